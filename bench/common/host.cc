@@ -70,8 +70,8 @@ Host::Host(const HostOptions& options)
   net_options.cluster = 1;
   net_options.listen = address_of(options, options.id);
   net = must(os::Net::open(loop, net_options));
-  registry.add(service::ServiceId::kKv, [] { return service::host<service::kv::State>(); });
-  registry.add(service::ServiceId::kMeta, [] { return service::host<service::meta::State>(); });
+  registry.add(state::ServiceId::kKv, [] { return state::host<kv::State>(); });
+  registry.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
   node = must(node::Node::open({clock, loop, *disk, *net, registry}, node_options(options)));
   if (options.places) {
     node::PlacementOptions placing;
@@ -134,7 +134,7 @@ bool Host::leads_all() {
     node::Group* const group = node->group(id);
     const std::vector<NodeId>& voters = group->raft().config().voters;
     const bool votes = std::find(voters.begin(), voters.end(), node->id()) != voters.end();
-    if (id == service::meta::kMetaGroup && !votes) {
+    if (id == meta::kMetaGroup && !votes) {
       continue;  // it has five voters at most, and a learner never leads
     }
     all = all && group->leads() && group->applied() >= group->raft().last_index();

@@ -59,7 +59,7 @@ class Host {
   os::Clock clock;
   std::unique_ptr<os::Disk> disk;
   std::unique_ptr<os::Net> net;
-  service::Registry registry;
+  state::Registry registry;
   std::unique_ptr<node::Node> node;
   std::unique_ptr<node::Placement> placement;  // or none
 

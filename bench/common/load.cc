@@ -13,8 +13,8 @@
 namespace quorate::bench {
 namespace {
 
-using service::kv::Put;
-using service::kv::PutMany;
+using kv::Put;
+using kv::PutMany;
 
 class Clients {
  public:
@@ -46,8 +46,8 @@ class Clients {
 
  private:
   void send(uint32_t client) {
-    service::Command command;
-    command.service = service::ServiceId::kKv;
+    state::Command command;
+    command.service = state::ServiceId::kKv;
     body_.clear();
     const uint64_t first = prng_.below(options_.keys);
     if (options_.batch == 1) {
@@ -55,7 +55,7 @@ class Clients {
       Put put;
       put.key = key_;
       put.value = value_;
-      service::kv::encode(put, body_);
+      kv::encode(put, body_);
     } else {
       make_batch(first);
     }
@@ -68,7 +68,7 @@ class Clients {
     const Instant begun = host_.clock.now();
     host_.node->propose(command,
                         [this, client, begun](const Status& status, std::string_view answer,
-                                              const service::Origin&) {
+                                              const state::Origin&) {
                           require_done(status, answer);
                           --in_flight_;
                           if (measuring_) {
@@ -89,7 +89,7 @@ class Clients {
       make_key(keys_[i], first + i);
       many.items.push_back({keys_[i], value_, {}});
     }
-    service::kv::encode(service::kv::Command(std::move(many)), body_);
+    kv::encode(kv::Command(std::move(many)), body_);
   }
 
   // This does not use printf, because that would take a noticeable share of the processor.
@@ -133,24 +133,24 @@ std::string LoadResult::note() const {
 
 void require_done(const Status& status, std::string_view answer) {
   Reader reader(answer);
-  const Status outcome = status.ok() ? service::decode_status(reader) : status;
+  const Status outcome = status.ok() ? state::decode_status(reader) : status;
   if (!outcome.ok()) {
     fail("a request failed: " + outcome.to_string());
   }
 }
 
 Proof find_keys(Host& host, const std::vector<StoredKey>& keys, std::string_view value,
-                service::ReadMode mode) {
+                state::ReadMode mode) {
   uint64_t answered = 0;
   uint64_t found = 0;
   for (const StoredKey& stored : keys) {
-    service::kv::Get get;
+    kv::Get get;
     get.key = stored.key;
     std::string body;
-    service::kv::encode(get, body);
+    kv::encode(get, body);
     host.node->query(
-        {stored.group, service::ServiceId::kKv, mode, body, Duration::seconds(kPatienceSeconds)},
-        [&](const Status& status, std::string_view answer, const service::Origin&) {
+        {stored.group, state::ServiceId::kKv, mode, body, Duration::seconds(kPatienceSeconds)},
+        [&](const Status& status, std::string_view answer, const state::Origin&) {
           require_done(status, answer);
           found += answer.find(value) != std::string_view::npos ? 1 : 0;
           ++answered;

@@ -47,7 +47,7 @@ struct StoredKey {
 };
 // Reads the keys, each of which must have this value.
 [[nodiscard]] Proof find_keys(Host& host, const std::vector<StoredKey>& keys,
-                              std::string_view value, service::ReadMode mode = {});
+                              std::string_view value, state::ReadMode mode = {});
 
 // Runs for `duration` after a warm-up of a fifth of it, then waits for what is in flight. At last
 // it reads the key that each client wrote last.

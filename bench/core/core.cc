@@ -101,11 +101,11 @@ void CoreBench::lease_reads() {
   Host& host = cluster.host();
   std::vector<std::string> keys;
   size_t stored = 0;
-  service::kv::Api api(*host.node);
+  kv::Api api(*host.node);
   while (keys.size() < arguments_.sized(10'000U, 10'000, 100)) {
     keys.push_back("key" + std::to_string(100'000'000 + keys.size()));
-    api.write(service::kv::Put{.key = keys.back(), .value = std::string(256, 'v')}, {},
-              [&stored](const Result<service::kv::Written>& written, const service::Origin&) {
+    api.write(kv::Put{.key = keys.back(), .value = std::string(256, 'v')}, {},
+              [&stored](const Result<kv::Written>& written, const state::Origin&) {
                 require(written.ok(), written.status().to_string());
                 ++stored;
               });
@@ -120,9 +120,9 @@ void CoreBench::lease_reads() {
   while (host.clock.now() < end || reads == refused) {
     for (int i = 0; i < 2000; ++i) {
       const std::string& key = keys[reads++ % keys.size()];
-      const service::LocalRead here =
-          host.node->read_here(host.node->group_of_slot(slot_of(key)), service::ServiceId::kKv, {});
-      const auto* state = service::typed<service::kv::State>(here.machine);
+      const state::LocalRead here =
+          host.node->read_here(host.node->group_of_slot(slot_of(key)), state::ServiceId::kKv, {});
+      const auto* state = state::typed<kv::State>(here.machine);
       if (state == nullptr) {
         ++refused;
         continue;

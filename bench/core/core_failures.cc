@@ -20,11 +20,11 @@ namespace quorate::bench {
 
 namespace {
 
-void propose(Host& host, GroupId group, const service::kv::Command& verb, Duration timeout,
-             service::Done done) {
+void propose(Host& host, GroupId group, const kv::Command& verb, Duration timeout,
+             state::Done done) {
   std::string body;
-  service::kv::encode(verb, body);
-  host.node->propose({group, service::ServiceId::kKv, {}, 0, body, timeout}, std::move(done));
+  kv::encode(verb, body);
+  host.node->propose({group, state::ServiceId::kKv, {}, 0, body, timeout}, std::move(done));
 }
 
 }  // namespace
@@ -51,8 +51,8 @@ struct CoreBench::Outside {
     bool done = false;
     NodeId answered;
     const std::string key = "single" + std::to_string(stored.size());
-    propose(*host, GroupId(1), service::kv::Put{.key = key, .value = value}, limit,
-            [&](const Status& status, std::string_view answer, const service::Origin& origin) {
+    propose(*host, GroupId(1), kv::Put{.key = key, .value = value}, limit,
+            [&](const Status& status, std::string_view answer, const state::Origin& origin) {
               if (status.ok()) {
                 require_done(status, answer);
               }
@@ -86,7 +86,7 @@ struct CoreBench::Outside {
     for (uint32_t i = 0; i < 500; ++i) {
       names.push_back("key" + std::to_string(first + i));
     }
-    service::kv::PutMany many;
+    kv::PutMany many;
     for (const std::string& name : names) {
       many.items.push_back({name, value, {}});
     }
@@ -94,7 +94,7 @@ struct CoreBench::Outside {
     stored.push_back({group, names.back()});
     ++open;
     propose(*host, group, std::move(many), Duration::seconds(60),
-            [&open](const Status& status, std::string_view answer, const service::Origin&) {
+            [&open](const Status& status, std::string_view answer, const state::Origin&) {
               require_done(status, answer);
               --open;
             });
@@ -120,8 +120,8 @@ class SteadyWriter {
     const GroupId group(1 + writes_ % host_.node->groups());
     open_ = true;
     const Instant begun = host_.clock.now();
-    propose(host_, group, service::kv::Put{.key = "steady", .value = "v"}, Duration::seconds(10),
-            [this, begun](const Status& status, std::string_view answer, const service::Origin&) {
+    propose(host_, group, kv::Put{.key = "steady", .value = "v"}, Duration::seconds(10),
+            [this, begun](const Status& status, std::string_view answer, const state::Origin&) {
               require_done(status, answer);
               open_ = false;
               ++writes_;
@@ -152,10 +152,10 @@ Proof write_and_read(const QuorateStore& store) {
 }
 
 void announce(Host& joining, const HostOptions& options) {
-  service::meta::AddNode knock;
+  meta::AddNode knock;
   knock.node.id = joining.node->id();
   knock.node.addresses.raft = address_of(options, options.id);
-  joining.placement->propose(knock, [](const service::meta::Answer&) {});
+  joining.placement->propose(knock, [](const meta::Answer&) {});
 }
 
 // A voter of every group, with all that is committed as far as it knows applied.
@@ -296,7 +296,7 @@ void CoreBench::catch_up() {
        "a node joins 2 others and holds all of " + std::to_string(megabytes) +
            " MB as a voter of every group (bar: 15 s for 1,024 MB, in proportion)",
        seconds, "s", bar, Better::kLower, note},
-      find_keys(joining, cluster.stored, cluster.value, {service::Consistency::kEventual, {}}));
+      find_keys(joining, cluster.stored, cluster.value, {state::Consistency::kEventual, {}}));
 }
 
 }  // namespace quorate::bench

@@ -29,7 +29,6 @@
 namespace quorate::bench {
 namespace {
 
-namespace kv = service::kv;
 
 constexpr double kNothing = std::numeric_limits<double>::infinity();  // is published
 
@@ -100,7 +99,7 @@ class Caller {
 
 template <class T>
 auto answer_to(const Caller::Answered& answered) {
-  return [answered](const Result<T>& answer, const service::Origin&) {
+  return [answered](const Result<T>& answer, const state::Origin&) {
     if constexpr (requires { answer->count; }) {
       answered(answer.status(), answer.ok() ? answer->count : 0);
     } else {
@@ -221,7 +220,7 @@ class FollowerReads {
 
   // The median over many runs, each in a turn of its own, so that the node can do its work between
   // them. Runs with an answer of another node count as well.
-  [[nodiscard]] double median_micros(service::ReadMode mode) {
+  [[nodiscard]] double median_micros(state::ReadMode mode) {
     took_.clear();
     here_ = answered_ = 0;
     host_.loop.defer([this, mode] { run(mode); });
@@ -262,7 +261,7 @@ class FollowerReads {
     for (size_t begin = 0; begin < keys_.size(); begin += kKeysAtOnce) {
       for (size_t at = begin; at < begin + kKeysAtOnce; ++at) {
         api_.write(kv::Put{.key = keys_[at], .value = value}, {},
-                   [this](const Result<kv::Written>& written, const service::Origin&) {
+                   [this](const Result<kv::Written>& written, const state::Origin&) {
                      require_ok(written.status());
                      ++stored_;
                    });
@@ -274,22 +273,22 @@ class FollowerReads {
   [[nodiscard]] bool has_all() {
     size_t found = 0;
     for (const std::string& key : keys_) {
-      api_.get({.key = key}, {.mode = {service::Consistency::kEventual, {}}},
-               [&found](const Result<kv::Found>& result, const service::Origin&) {
+      api_.get({.key = key}, {.mode = {state::Consistency::kEventual, {}}},
+               [&found](const Result<kv::Found>& result, const state::Origin&) {
                  found += result.ok() ? 1 : 0;
                });
     }
     return found == keys_.size();
   }
 
-  void run(service::ReadMode mode) {
+  void run(state::ReadMode mode) {
     const kv::ReadOptions options{.mode = mode};
     const size_t first = took_.size() * kReadsOfRun;
     in_run_ = true;
     const Time::time_point begin = Time::now();
     for (size_t read = first; read < first + kReadsOfRun; ++read) {
       api_.get({.key = keys_[read % keys_.size()]}, options,
-               [this](const Result<kv::Found>& found, const service::Origin& origin) {
+               [this](const Result<kv::Found>& found, const state::Origin& origin) {
                  require_ok(found.status());
                  ++answered_;
                  here_ += in_run_ && origin.node == NodeId(1) ? 1 : 0;
@@ -325,17 +324,17 @@ void run_kv_reads(Report& report, const Arguments& arguments, const std::string&
       arguments,
       {.port = take_ports(), .directory = directory + "/reads", .is_smallest = arguments.smallest});
   reads.prepare();
-  const auto add = [&](const char* id, const char* what, service::ReadMode mode) {
+  const auto add = [&](const char* id, const char* what, state::ReadMode mode) {
     const double micros = reads.median_micros(mode);
     report.add({id, what, micros, "us", 1, Better::kLower, reads.note()}, reads.proof());
   };
   if (eventual) {
     add("kv_eventual_read", "eventual read on the thread of a node that follows, p50",
-        {service::Consistency::kEventual, {}});
+        {state::Consistency::kEventual, {}});
   }
   if (bounded) {
     add("kv_bounded_read", "bounded read (100 ms) on the thread of a node that follows, p50",
-        {service::Consistency::kBounded, kBound});
+        {state::Consistency::kBounded, kBound});
   }
 }
 

@@ -20,7 +20,6 @@
 namespace quorate::bench {
 namespace {
 
-namespace kv = service::kv;
 
 constexpr size_t kKeyBytes = 16;
 constexpr size_t kStateValueBytes = 100;
@@ -122,7 +121,7 @@ class StateBench {
   void snapshot(kv::State& state) {
     const size_t chunk_bytes = node::Options().snapshot_step_bytes;
     Steps steps;
-    std::unique_ptr<service::SnapshotSource> source;
+    std::unique_ptr<state::SnapshotSource> source;
     steps.time([&] { source = state.freeze(); });
     uint64_t image_bytes = 0;
     std::string chunk;

@@ -106,7 +106,7 @@ class RemoteDoor final : public locks::VerbDoor<RemoteDoor> {
   // A route without fields in its path has all of them in the body, except for the domain.
   template <class V>
   wire::RequestRef request_of(const V& verb, std::string_view key) {
-    static constexpr service::Verb kBareRoute = {.name = {}, .text = {}, .http = "POST /"};
+    static constexpr verb::Verb kBareRoute = {.name = {}, .text = {}, .http = "POST /"};
     const std::string body = client::call_of(kBareRoute, client::Fields(verb), {}).body;
     const auto request = std::make_shared<wire::Request>();
     request->deadline = wire::after(core_->timeout());

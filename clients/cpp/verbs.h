@@ -13,17 +13,17 @@
 namespace quorate::wire {
 
 // Returns the error of the call. The null with which a query says not_found is that error, too.
-[[nodiscard]] Result<std::shared_ptr<client::Body>> body_of(const service::Verb& verb,
+[[nodiscard]] Result<std::shared_ptr<client::Body>> body_of(const verb::Verb& verb,
                                                             const Result<Reply>& reply);
 
-template <service::Declared V>
+template <verb::Declared V>
 [[nodiscard]] client::Answered<V> answer_of(const Result<Reply>& reply) {
   return client::received<client::AnswerOf<V>>(body_of(V::kVerb, reply));
 }
 
 // Asked: a verb that was sent. Like Client::command(), it is retried only if it cannot have been
 // carried out.
-template <service::Declared V>
+template <verb::Declared V>
 class Asked {
  public:
   // `wait`: how long the node may wait if it has nothing.

@@ -27,12 +27,12 @@ struct Cache::State {
   // Calls the verb on the node's thread; `take(answer)` makes the result there, while the views of
   // the answer are valid.
   template <class T, class V, class Take>
-  [[nodiscard]] Result<T> ask(const V& verb, const service::CallOptions& options, Take take) const {
+  [[nodiscard]] Result<T> ask(const V& verb, const verb::CallOptions& options, Take take) const {
     std::promise<Result<T>> promise;
     host->post([&] {
       host->assembly().services().of<service::cache::Verbs>().call(
           verb, options,
-          [&promise, &take](const Result<typename V::Answer>& answer, const service::Origin&) {
+          [&promise, &take](const Result<typename V::Answer>& answer, const state::Origin&) {
             promise.set_value(answer.ok() ? Result<T>(take(*answer)) : Result<T>(answer.status()));
           });
     });

@@ -109,7 +109,7 @@ Status Database::wait_ready(Duration timeout) {
   }
 }
 
-void Database::run_on_loop(UniqueFunction<void(service::kv::Api&)> action) {
+void Database::run_on_loop(UniqueFunction<void(kv::Api&)> action) {
   state_->host->post([host = state_->host.get(), action = std::move(action)]() mutable {
     action(host->assembly().kv());
   });

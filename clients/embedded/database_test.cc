@@ -65,13 +65,13 @@ TEST_F(Embedded, the_loop_takes_many_writes_without_a_thread_switch_each) {
   const std::unique_ptr<Database> database = open();
   std::promise<void> all;
   int left = 1'000;
-  database->run_on_loop([&](service::kv::Api& api) {
+  database->run_on_loop([&](kv::Api& api) {
     for (int i = 0; i < 1'000; ++i) {
       const std::string key = "k" + std::to_string(i);
-      service::kv::Put put;
+      kv::Put put;
       put.key = key;
       put.value = "v";
-      api.write(put, {}, [&](const Result<service::kv::Written>& written, const service::Origin&) {
+      api.write(put, {}, [&](const Result<kv::Written>& written, const state::Origin&) {
         EXPECT_TRUE(written.ok());
         if (--left == 0) {
           all.set_value();

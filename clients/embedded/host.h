@@ -76,14 +76,14 @@ struct Database::State {
   void run(Done<T> done, Action action) const {
     host->post([host = host.get(), name = keyspace, done = std::move(done),
                 action = std::move(action)]() mutable {
-      service::kv::Api& api = host->assembly().kv();
+      kv::Api& api = host->assembly().kv();
       if (name.empty()) {
-        action(api, service::kv::KeyspaceId(), std::move(done));
+        action(api, kv::KeyspaceId(), std::move(done));
         return;
       }
       host->assembly().keyspaces().resolve(
           name, [&api, done = std::move(done), action = std::move(action)](
-                    const Status& status, const service::kv::KeyspaceId& found) mutable {
+                    const Status& status, const kv::KeyspaceId& found) mutable {
             status.ok() ? action(api, found, std::move(done)) : done(status);
           });
     });
@@ -101,7 +101,7 @@ struct Database::State {
 // Converts an answer of the store by `make(answer, origin)` and passes it on.
 template <class T, class Make>
 auto told(Database::Done<T> done, Make make) {
-  return [done = std::move(done), make](const auto& answer, const service::Origin& origin) mutable {
+  return [done = std::move(done), make](const auto& answer, const state::Origin& origin) mutable {
     done(answer.ok() ? Result<T>(make(*answer, origin)) : Result<T>(answer.status()));
   };
 }

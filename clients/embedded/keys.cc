@@ -6,7 +6,6 @@
 
 namespace quorate {
 
-namespace kv = service::kv;
 
 namespace {
 
@@ -21,13 +20,13 @@ std::pair<Database::Done<T>, std::future<Result<T>>> promised() {
           std::move(future)};
 }
 
-constexpr auto kAny = [](const auto& answer, const service::Origin&) { return answer.count > 0; };
-constexpr auto kCount = [](const auto& answer, const service::Origin&) { return answer.count; };
+constexpr auto kAny = [](const auto& answer, const state::Origin&) { return answer.count > 0; };
+constexpr auto kCount = [](const auto& answer, const state::Origin&) { return answer.count; };
 
 // A key that is not there is an answer here.
 auto told_touched(Database::Done<bool> done) {
   return
-      [done = std::move(done)](const Result<kv::Touched>& touched, const service::Origin&) mutable {
+      [done = std::move(done)](const Result<kv::Touched>& touched, const state::Origin&) mutable {
         const bool is_answer = touched.ok() || touched.status().code() == Code::kNotFound;
         done(is_answer ? Result<bool>(touched.ok() && touched->count > 0)
                        : Result<bool>(touched.status()));
@@ -55,7 +54,7 @@ void Database::put_async(std::string key, std::string value, PutOptions options,
         }
         api.write(kv::Put{keyspace, key, value, lifetime_of(options), *condition},
                   write_options(options),
-                  told<Written>(std::move(tell), [](const kv::Written& it, const service::Origin&) {
+                  told<Written>(std::move(tell), [](const kv::Written& it, const state::Origin&) {
                     return Written{it.version, it.revision.value()};
                   }));
       });
@@ -65,7 +64,7 @@ void Database::get_async(std::string key, GetOptions options, Done<Entry> done) 
   state_->run<Entry>(std::move(done), [key = std::move(key), options](
                                           kv::Api& api, kv::KeyspaceId keyspace, Done<Entry> tell) {
     api.get({keyspace, key}, read_options(options),
-            told<Entry>(std::move(tell), [](const kv::Found& found, const service::Origin& origin) {
+            told<Entry>(std::move(tell), [](const kv::Found& found, const state::Origin& origin) {
               return entry_of(found.item, origin);
             }));
   });
@@ -110,7 +109,7 @@ void Database::increment_async(std::string key, int64_t by, WriteOptions options
       std::move(done), [key = std::move(key), by, options = std::move(options)](
                            kv::Api& api, kv::KeyspaceId keyspace, Done<int64_t> tell) {
         api.write(kv::Increment{keyspace, key, by}, write_options(options),
-                  told<int64_t>(std::move(tell), [](const kv::Counted& it, const service::Origin&) {
+                  told<int64_t>(std::move(tell), [](const kv::Counted& it, const state::Origin&) {
                     return it.value;
                   }));
       });
@@ -122,7 +121,7 @@ void Database::rate_limit_async(std::string name, RateLimit limit, WriteOptions 
                                           kv::Api& api, kv::KeyspaceId keyspace, Done<Rated> tell) {
     api.write(kv::RateLimit{keyspace, name, limit.burst, limit.tokens, limit.period, limit.cost},
               write_options(options),
-              told<Rated>(std::move(tell), [](const kv::Rated& it, const service::Origin&) {
+              told<Rated>(std::move(tell), [](const kv::Rated& it, const state::Origin&) {
                 return Rated{it.allowed, it.tokens_left, it.retry_after};
               }));
   });
@@ -154,7 +153,7 @@ void Database::get_many_async(Keys keys, GetOptions options, Done<Entries> done)
                                                                           Done<Entries> tell) {
     api.get_many(
         {keyspace, views_of(keys)}, read_options(options),
-        told<Entries>(std::move(tell), [](const kv::Items& found, const service::Origin& origin) {
+        told<Entries>(std::move(tell), [](const kv::Items& found, const state::Origin& origin) {
           Entries entries;
           for (const kv::Item& item : found.items) {
             entries.push_back(item.found() ? std::optional(entry_of(item, origin)) : std::nullopt);

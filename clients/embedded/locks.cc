@@ -74,7 +74,7 @@ class EmbeddedDoor final : public locks::VerbDoor<EmbeddedDoor> {
   // call must not cost the lease if it hangs.
   template <class T, class V, class Take>
   Result<T> call(const V& verb, locks::Asker asker, const locks::Once& once, Take take) {
-    service::CallOptions options;
+    verb::CallOptions options;
     options.timeout = asker == locks::Asker::kSettler ? patience_ : options.timeout;
     if constexpr (!lock::Api::kIsQuery<V>) {
       options.key = key_of(once, once.sent != Clock::time_point());
@@ -83,7 +83,7 @@ class EmbeddedDoor final : public locks::VerbDoor<EmbeddedDoor> {
     database_.run_with_locks([&](lock::Api& api) {
       api.call(
           verb, options,
-          [&promise, take](const Result<typename V::Answer>& answer, const service::Origin&) {
+          [&promise, take](const Result<typename V::Answer>& answer, const state::Origin&) {
             promise.set_value(answer.ok() ? Result<T>(take(*answer)) : Result<T>(answer.status()));
           });
     });
@@ -91,10 +91,10 @@ class EmbeddedDoor final : public locks::VerbDoor<EmbeddedDoor> {
   }
 
   // A repeated command may wait for as long as its time-out before it is applied.
-  static service::CommandKey key_of(const locks::Once& once, bool is_repeated) {
-    const auto key = service::CommandKey::of(once.key);
+  static state::CommandKey key_of(const locks::Once& once, bool is_repeated) {
+    const auto key = state::CommandKey::of(once.key);
     const Duration age = Duration::nanos((Clock::now() - once.sent).count());
-    return is_repeated ? service::repeated(key, age + kTimeout) : key;
+    return is_repeated ? state::repeated(key, age + kTimeout) : key;
   }
 
   // The callback may come after this function has given up, so it shares ownership of the promise.
@@ -103,9 +103,9 @@ class EmbeddedDoor final : public locks::VerbDoor<EmbeddedDoor> {
     std::future<Result<uint64_t>> token = promise->get_future();
     std::promise<uint64_t> begun;
     database_.run_with_locks([&](lock::Api& api) {
-      const service::CallOptions options = {.timeout = kTimeout,
+      const verb::CallOptions options = {.timeout = kTimeout,
                                             .key = key_of(claim.once, is_repeated)};
-      const auto done = [promise](const Result<lock::Acquired>& acquired, const service::Origin&) {
+      const auto done = [promise](const Result<lock::Acquired>& acquired, const state::Origin&) {
         promise->set_value(acquired.ok() ? Result<uint64_t>(acquired->token.value())
                                          : Result<uint64_t>(acquired.status()));
       };

@@ -195,7 +195,7 @@ TEST_F(EmbeddedLocks, a_session_lives_beyond_its_lease_and_ends_with_its_owner) 
   std::promise<void> closed;
   database_->run_with_locks([&closed](service::lock::Api& api) {
     api.call(service::lock::Close{{{}, "a"}}, {},
-             [&closed](const auto&, const service::Origin&) { closed.set_value(); });
+             [&closed](const auto&, const state::Origin&) { closed.set_value(); });
   });
   closed.get_future().get();
   for (int tries = 0; tries < 3'000 && !a->lost(); ++tries) {

@@ -3,10 +3,9 @@
 
 namespace quorate {
 
-namespace kv = service::kv;
 
 static_assert(static_cast<int>(ReadLevel::kEventual) ==
-              static_cast<int>(service::Consistency::kEventual));
+              static_cast<int>(state::Consistency::kEventual));
 
 namespace {
 
@@ -15,10 +14,10 @@ template <class Options>
 kv::WriteOptions common_options(const Options& options) {
   kv::WriteOptions write;
   write.timeout = options.timeout;
-  write.fence = {service::DomainId(options.fence.domain), options.fence.lock,
+  write.fence = {verb::DomainId(options.fence.domain), options.fence.lock,
                  Token(options.fence.token)};
   if (!options.idempotency_key.empty()) {
-    write.key = service::CommandKey::of(options.idempotency_key);
+    write.key = state::CommandKey::of(options.idempotency_key);
   }
   return write;
 }
@@ -30,7 +29,7 @@ kv::WriteOptions write_options(const PutOptions& options) { return common_option
 
 kv::ReadOptions read_options(const GetOptions& options) {
   kv::ReadOptions read;
-  read.mode.consistency = static_cast<service::Consistency>(options.level);
+  read.mode.consistency = static_cast<state::Consistency>(options.level);
   read.mode.bound = options.bound;
   if (options.timeout != Duration()) {
     read.timeout = options.timeout;
@@ -71,7 +70,7 @@ Result<kv::Condition> condition_of(const PutOptions& options) {
   return condition;
 }
 
-Entry entry_of(const kv::Item& item, const service::Origin& origin) {
+Entry entry_of(const kv::Item& item, const state::Origin& origin) {
   return {std::string(item.value),
           item.version,
           item.modified.value(),

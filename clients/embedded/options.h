@@ -11,16 +11,16 @@
 namespace quorate {
 
 // The results have views of the options.
-[[nodiscard]] service::kv::WriteOptions write_options(const WriteOptions& options);
-[[nodiscard]] service::kv::WriteOptions write_options(const PutOptions& options);
-[[nodiscard]] service::kv::ReadOptions read_options(const GetOptions& options);
+[[nodiscard]] kv::WriteOptions write_options(const WriteOptions& options);
+[[nodiscard]] kv::WriteOptions write_options(const PutOptions& options);
+[[nodiscard]] kv::ReadOptions read_options(const GetOptions& options);
 
-[[nodiscard]] service::kv::Lifetime lifetime_of(const PutOptions& options);
+[[nodiscard]] kv::Lifetime lifetime_of(const PutOptions& options);
 // For a new expiry time. A TTL that is not positive means that the key expires at once.
-[[nodiscard]] service::kv::Lifetime lifetime_of(Duration ttl);
+[[nodiscard]] kv::Lifetime lifetime_of(Duration ttl);
 // Returns invalid_argument if there are several conditions.
-[[nodiscard]] Result<service::kv::Condition> condition_of(const PutOptions& options);
+[[nodiscard]] Result<kv::Condition> condition_of(const PutOptions& options);
 
-[[nodiscard]] Entry entry_of(const service::kv::Item& item, const service::Origin& origin);
+[[nodiscard]] Entry entry_of(const kv::Item& item, const state::Origin& origin);
 
 }  // namespace quorate

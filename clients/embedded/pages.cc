@@ -5,7 +5,6 @@
 
 namespace quorate {
 
-namespace kv = service::kv;
 
 namespace {
 
@@ -38,7 +37,7 @@ Result<KeyspaceInfo> info_of(const Result<kv::Keyspace>& keyspace) {
   return info_of(*keyspace);
 }
 
-constexpr auto kChanged = [](const kv::Settled& it, const service::Origin&) {
+constexpr auto kChanged = [](const kv::Settled& it, const state::Origin&) {
   return it.steps > 0;
 };
 
@@ -62,7 +61,7 @@ Result<Page> Database::scan(ScanOptions options, GetOptions how) {
   return state_->ask<Page>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<Page> done) {
     api.scan({keyspace, range, options.backwards, !options.keys_only, options.limit},
              read_options(how),
-             told<Page>(std::move(done), [](const kv::Page& it, const service::Origin& origin) {
+             told<Page>(std::move(done), [](const kv::Page& it, const state::Origin& origin) {
                Page page;
                page.resume = it.resume;
                for (const kv::Item& item : it.items) {
@@ -87,7 +86,7 @@ Result<Page> Database::find(std::string index, FindOptions options, GetOptions h
               .with_values = !options.keys_only,
               .limit = options.limit},
              read_options(how),
-             told<Page>(std::move(done), [](const kv::Hits& it, const service::Origin& origin) {
+             told<Page>(std::move(done), [](const kv::Hits& it, const state::Origin& origin) {
                Page page;
                page.resume = it.resume;
                for (const kv::Hit& hit : it.hits) {
@@ -116,7 +115,7 @@ Result<std::vector<IndexInfo>> Database::indexes() {
   using Infos = std::vector<IndexInfo>;
   return state_->ask<Infos>([](kv::Api& api, kv::KeyspaceId keyspace, Done<Infos> done) {
     api.indexes({keyspace}, {},
-                told<Infos>(std::move(done), [](const kv::IndexList& list, const service::Origin&) {
+                told<Infos>(std::move(done), [](const kv::IndexList& list, const state::Origin&) {
                   Infos infos;
                   for (const kv::IndexList::Index& it : list.indexes) {
                     infos.push_back({std::string(it.name), std::string(it.path), it.unique,

@@ -9,14 +9,13 @@
 
 namespace quorate {
 
-namespace kv = service::kv;
-using edge::resp::TxnWords;
+using resp::TxnWords;
 
 namespace {
 
 Result<TxnDone> done_of(const kv::Ran& ran) {
   std::string bytes;
-  edge::resp::Reply reply(bytes, 2);
+  resp::Reply reply(bytes, 2);
   TxnWords::write(ran, reply);
   wire::ReplyParser parser;
   wire::Parsed parsed = Reply{};
@@ -50,7 +49,7 @@ void Database::txn_async(Txn txn, WriteOptions options, Done<TxnDone> done) {
     wire::Command command = {"KV.TXN"};
     command.add(txn);
     TxnWords words;
-    const std::string error = words.read(edge::resp::Arguments(command.words()).subspan(1));
+    const std::string error = words.read(resp::Arguments(command.words()).subspan(1));
     const Result<uint16_t> slot = slot_of_keys(api, keyspace, words);
     if (!error.empty() || !slot.ok()) {
       tell(error.empty() ? slot.status() : wire::status_of_error(error));
@@ -61,7 +60,7 @@ void Database::txn_async(Txn txn, WriteOptions options, Done<TxnDone> done) {
     run.db = kv::db_of(keyspace);
     run.access = api.access_of(nullptr, keyspace, *slot, false);
     api.run(api.group_of_slot(keyspace, *slot), run, write_options(options),
-            [tell = std::move(tell)](const Result<kv::Ran>& ran, const service::Origin&) mutable {
+            [tell = std::move(tell)](const Result<kv::Ran>& ran, const state::Origin&) mutable {
               tell(ran.ok() ? done_of(*ran) : Result<TxnDone>(ran.status()));
             });
   });

@@ -10,7 +10,6 @@
 
 namespace quorate {
 
-namespace kv = service::kv;
 
 namespace {
 

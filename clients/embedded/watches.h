@@ -18,19 +18,19 @@ class LocalWatches {
   using Done = UniqueFunction<void(Result<std::unique_ptr<Watch>>)>;
 
   // The loop must have stopped before this is destroyed. The watches then end as unavailable.
-  LocalWatches(service::kv::Api& api, os::Loop& loop)
+  LocalWatches(kv::Api& api, os::Loop& loop)
       : loop_(loop),
         watches_(api),
-        timer_(watches_.loop(), loop.clock(), loop, edge::WaitTimer::Pace::kYielding) {}
+        timer_(watches_.loop(), loop.clock(), loop, listener::WaitTimer::Pace::kYielding) {}
 
   // Nothing to begin after: from now on.
-  void start(service::kv::KeyspaceId keyspace, const std::string& prefix, const std::string& after,
+  void start(kv::KeyspaceId keyspace, const std::string& prefix, const std::string& after,
              Done done);
 
  private:
   os::Loop& loop_;
-  service::kv::Watches watches_;
-  edge::WaitTimer timer_;
+  kv::Watches watches_;
+  listener::WaitTimer timer_;
 };
 
 }  // namespace quorate

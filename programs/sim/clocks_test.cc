@@ -13,7 +13,6 @@
 namespace quorate::sim {
 namespace {
 
-namespace kv = service::kv;
 
 constexpr GroupId kOnly{1};
 constexpr Duration kHour = Duration::seconds(3'600);
@@ -33,7 +32,7 @@ class clocks : public ::testing::Test {
     bool done = false;
     all.door<StoreDoor>(at)->api().write(
         kv::Put{.key = key, .value = "v", .lifetime = kv::Lifetime::lasting(ttl)}, {},
-        [&done](const Result<kv::Written>& written, const service::Origin&) {
+        [&done](const Result<kv::Written>& written, const state::Origin&) {
           EXPECT_TRUE(written.ok()) << written.status().to_string();
           done = true;
         });
@@ -44,7 +43,7 @@ class clocks : public ::testing::Test {
     Status said(Code::kTimeout, "nothing was said");
     all.door<StoreDoor>(at)->api().get(
         {{}, key}, {},
-        [&said](const Result<kv::Found>& found, const service::Origin&) { said = found.status(); });
+        [&said](const Result<kv::Found>& found, const state::Origin&) { said = found.status(); });
     run(Duration::millis(500));
     EXPECT_TRUE(said.ok() || said.code() == Code::kNotFound) << said.to_string();
     return said.ok();

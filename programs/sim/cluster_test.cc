@@ -56,8 +56,8 @@ TEST_F(cluster, a_snapshot_that_cannot_be_read_while_it_is_installed_stops_the_n
   const Status failure = all.node(late)->failure();
   ASSERT_FALSE(failure.ok());
   EXPECT_NE(failure.message().find("being installed"), std::string::npos) << failure.to_string();
-  const service::LocalRead read =
-      all.node(late)->read_here(GroupId(1), kRegisters, {service::Consistency::kEventual, {}});
+  const state::LocalRead read =
+      all.node(late)->read_here(GroupId(1), kRegisters, {state::Consistency::kEventual, {}});
   EXPECT_EQ(read.machine, nullptr) << "half a machine answers nothing";
 
   all.disk(late).set_model(plan.disk);
@@ -130,10 +130,10 @@ TEST(idleness, what_a_node_led_whose_disk_has_failed_others_lead_also_if_it_was_
   DiskModel failing = quiet.disk;
   failing.write_fails_ppm = 1'000'000;
   idle.disk(failed).set_model(failing);
-  const std::string nothing = service::encode(service::ExpireSessions{});
+  const std::string nothing = state::encode(state::ExpireSessions{});
   idle.node(failed)->propose(
-      {.group = GroupId(2), .service = service::ServiceId::kNode, .session = {}, .body = nothing},
-      [](const Status&, std::string_view, const service::Origin&) {});
+      {.group = GroupId(2), .service = state::ServiceId::kNode, .session = {}, .body = nothing},
+      [](const Status&, std::string_view, const state::Origin&) {});
   still.run_until(still.now() + Duration::seconds(2));
   ASSERT_FALSE(idle.node(failed)->failure().ok());
   EXPECT_NE(idle.leader_of(GroupId(1)), failed);
@@ -189,11 +189,11 @@ TEST_F(cluster, a_leader_that_keeps_its_log_for_a_slow_follower_takes_one_snapsh
   stuck.sync_min = stuck.sync_max = Duration::seconds(60);
   all.disk(slow).set_model(stuck);
   const uint64_t before = leader->counters().snapshots_taken;
-  const std::string nothing = service::encode(service::ExpireSessions{});
+  const std::string nothing = state::encode(state::ExpireSessions{});
   for (int i = 0; i < 1'000 && leader->counters().snapshots_taken == before; ++i) {
     leader->propose(
-        {.group = GroupId(1), .service = service::ServiceId::kNode, .session = {}, .body = nothing},
-        [](const Status&, std::string_view, const service::Origin&) {});
+        {.group = GroupId(1), .service = state::ServiceId::kNode, .session = {}, .body = nothing},
+        [](const Status&, std::string_view, const state::Origin&) {});
     run(Duration::millis(5));
   }
   run(Duration::seconds(1));
@@ -244,9 +244,9 @@ class displacement : public ::testing::Test {
   }
   void put(NodeId at, const std::string& value) {
     all.door<StoreDoor>(at)->api().write(
-        service::kv::Put{.keyspace = service::kv::KeyspaceId(1), .key = "k", .value = value},
+        kv::Put{.keyspace = kv::KeyspaceId(1), .key = "k", .value = value},
         {.timeout = Duration::seconds(20)},
-        [this, value](const Result<service::kv::Written>& written, const service::Origin&) {
+        [this, value](const Result<kv::Written>& written, const state::Origin&) {
           heard[value] = written.ok() ? std::to_string(written->version)
                                       : std::string(row_of(written.status().code()).name);
         });
@@ -274,7 +274,7 @@ TEST_F(displacement, a_read_asked_late_in_a_turn_does_not_count_on_the_lease_of_
   ASSERT_EQ(old_leader, crowded);
   const auto put_at = [this](NodeId at, const std::string& value, auto done) {
     all.door<StoreDoor>(at)->api().write(
-        service::kv::Put{.keyspace = service::kv::KeyspaceId(1), .key = "k", .value = value}, {},
+        kv::Put{.keyspace = kv::KeyspaceId(1), .key = "k", .value = value}, {},
         [done](const auto& result, const auto&) {
           ASSERT_TRUE(result.ok()) << result.status().to_string();
           done();
@@ -291,8 +291,8 @@ TEST_F(displacement, a_read_asked_late_in_a_turn_does_not_count_on_the_lease_of_
     all.resume(old_leader);
     all.door<StoreDoor>(old_leader)
         ->api()
-        .get({.keyspace = service::kv::KeyspaceId(1), .key = "k"}, {},
-             [&](const Result<service::kv::Found>& found, const auto&) {
+        .get({.keyspace = kv::KeyspaceId(1), .key = "k"}, {},
+             [&](const Result<kv::Found>& found, const auto&) {
                read = found.ok() ? std::string(found->item.value) : found.status().to_string();
              });
   });
@@ -356,7 +356,7 @@ class succession : public ::testing::Test {
                                                               .wait = wait,
                                                               .lease = Duration::seconds(10)},
                                        {},
-                                       [this, owner](const auto& answer, const service::Origin&) {
+                                       [this, owner](const auto& answer, const state::Origin&) {
                                          granted += answer.ok() ? owner + " " : "";
                                        });
   }
@@ -393,7 +393,7 @@ TEST(solitude, who_stood_still_for_longer_than_a_lease_gives_its_owner_time_to_s
                                                               .items = {{.name = "a"}},
                                                               .wait = Duration(),
                                                               .lease = Duration::seconds(5)},
-                                       {}, [](const auto& answer, const service::Origin&) {
+                                       {}, [](const auto& answer, const state::Origin&) {
                                          EXPECT_TRUE(answer.ok()) << answer.status().to_string();
                                        });
   world.run_until(world.now() + Duration::seconds(1));
@@ -403,7 +403,7 @@ TEST(solitude, who_stood_still_for_longer_than_a_lease_gives_its_owner_time_to_s
   const auto is_held = [&] {
     bool held = false;
     all.door<LockDoor>(only)->api().call(service::lock::Info{kDomain, "a"}, {},
-                                         [&held](const auto& lock, const service::Origin&) {
+                                         [&held](const auto& lock, const state::Origin&) {
                                            held = lock.ok() && !lock->holders.empty();
                                          });
     world.run_until(world.now() + Duration::millis(100));
@@ -435,7 +435,7 @@ TEST_F(succession, a_leader_whose_clock_is_ahead_ends_no_lease_that_it_has_not_s
   ASSERT_EQ(all.leader_of(kGroup), successor);
   std::string holder;
   all.door<LockDoor>(successor)->api().call(
-      service::lock::Info{kDomain, "b"}, {}, [&holder](const auto& lock, const service::Origin&) {
+      service::lock::Info{kDomain, "b"}, {}, [&holder](const auto& lock, const state::Origin&) {
         holder = lock.ok() ? std::string(lock->holders.front().owner) : "nobody";
       });
   run(Duration::millis(100));

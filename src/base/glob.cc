@@ -6,7 +6,7 @@
 
 #include "base/limits.h"
 
-namespace quorate::service {
+namespace quorate {
 namespace {
 
 // A pattern with more elements matches no key. Those for the fields of a hash are shorter.
@@ -119,4 +119,4 @@ std::string literal_prefix(std::string_view pattern) {
   return prefix;
 }
 
-}  // namespace quorate::service
+}  // namespace quorate

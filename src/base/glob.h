@@ -9,7 +9,7 @@
 #include <string_view>
 #include <vector>
 
-namespace quorate::service {
+namespace quorate {
 
 // A pattern that many texts are compared with.
 //
@@ -37,4 +37,4 @@ class Glob {
 // The common prefix of all texts that match.
 [[nodiscard]] std::string literal_prefix(std::string_view pattern);
 
-}  // namespace quorate::service
+}  // namespace quorate

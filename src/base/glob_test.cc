@@ -8,7 +8,7 @@
 #include "base/limits.h"
 #include "base/prng.h"
 
-namespace quorate::service {
+namespace quorate {
 namespace {
 
 struct GlobCase {
@@ -91,4 +91,4 @@ TEST(glob, a_pattern_longer_than_any_key_matches_none) {
 }
 
 }  // namespace
-}  // namespace quorate::service
+}  // namespace quorate

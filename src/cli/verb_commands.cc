@@ -21,13 +21,13 @@
 namespace quorate::cli {
 
 namespace json = boost::json;
-using service::FieldInfo;
-using service::FieldType;
+using verb::FieldInfo;
+using verb::FieldType;
 
 struct VerbCommand {
   std::string_view service;
-  const service::VerbInfo* verb = nullptr;
-  service::HttpRoute route = {};
+  const verb::VerbInfo* verb = nullptr;
+  verb::HttpRoute route = {};
   std::vector<FieldInfo> fields = {};
   std::string name = {};
   std::string usage = {};
@@ -46,8 +46,8 @@ constexpr Flag kFenceFlag = {"--fence", "LOCK=TOKEN",
                              "only if nobody wrote here with a larger token of that lock"};
 constexpr Flag kDomainFlag = {"--fence-domain", "N", "the domain of that lock (0)"};
 
-std::string_view name_of(const service::Verb& verb) {
-  const std::string_view name = service::word_of(verb);
+std::string_view name_of(const verb::Verb& verb) {
+  const std::string_view name = verb::word_of(verb);
   const auto* const found = std::find_if(std::begin(kShellWords), std::end(kShellWords),
                                          [name](const auto& word) { return word.first == name; });
   return found == std::end(kShellWords) ? name : found->second;
@@ -78,7 +78,7 @@ std::string placeholder_of(const FieldInfo& field) {
 }
 
 std::string example_word(const FieldInfo& field) {
-  std::string text = service::example_of(
+  std::string text = verb::example_of(
       field.type == FieldType::kList && !field.items.empty() ? field.items.front() : field);
   std::erase(text, '"');
   return text.find(' ') == std::string::npos ? text : "'" + text + "'";
@@ -240,7 +240,7 @@ std::string list_fields(const json::object& answer) {
 }
 
 // Prints what was not done. That makes the command fail.
-bool tell_undone(const service::Verb& verb, const json::object& answer, Session& session) {
+bool tell_undone(const verb::Verb& verb, const json::object& answer, Session& session) {
   const json::array& undone = get_list(answer, verb.undone);
   for (const json::value& each : undone) {
     session.io().error(std::string(verb.undone) + ": " + std::string(each.as_string()) + "\n");
@@ -261,7 +261,7 @@ Flag flag_for(const FieldInfo& field, std::deque<std::string>& texts) {
           texts.emplace_back(without_stop(field.rule->text))};
 }
 
-std::string said_of(const service::Verb& verb, const json::object& answer) {
+std::string said_of(const verb::Verb& verb, const json::object& answer) {
   return verb.said.empty() ? list_fields(answer) : fill(verb.said, answer);
 }
 
@@ -270,7 +270,7 @@ Exit run_verb(const VerbCommand& command, Session& session) {
   if (const Status status = read_call(command, session, call); !status.ok()) {
     return session.usage_error(status.message());
   }
-  const service::Verb& verb = command.verb->verb;
+  const verb::Verb& verb = command.verb->verb;
   const Result<client::Answer> answer =
       command.verb->is_query ? session.call(std::move(call)) : session.write(std::move(call));
   const Exit exit =
@@ -279,14 +279,14 @@ Exit run_verb(const VerbCommand& command, Session& session) {
   return exit == Exit::kDone && has_undone ? Exit::kRefused : exit;
 }
 
-std::vector<Command> verb_commands(const service::ServiceInfo& service,
+std::vector<Command> verb_commands(const verb::ServiceInfo& service,
                                    std::span<const Command> exceptions) {
   static std::deque<VerbCommand> kept;
   std::vector<Command> commands(exceptions.begin(), exceptions.end());
-  for (const service::VerbInfo& info : service.verbs()) {
+  for (const verb::VerbInfo& info : service.verbs()) {
     const std::string_view name = name_of(info.verb);
-    std::vector<FieldInfo> fields = service::fields_of(info);
-    if (!service::has_word(info.verb) || takes_structs(fields) ||
+    std::vector<FieldInfo> fields = verb::fields_of(info);
+    if (!verb::has_word(info.verb) || takes_structs(fields) ||
         std::ranges::count(commands, name, &Command::name) != 0) {
       continue;
     }
@@ -295,7 +295,7 @@ std::vector<Command> verb_commands(const service::ServiceInfo& service,
     VerbCommand& verb =
         kept.emplace_back(VerbCommand{.service = service.name.one,
                                       .verb = &info,
-                                      .route = service::http_route_of(service.name, info),
+                                      .route = verb::http_route_of(service.name, info),
                                       .fields = std::move(fields),
                                       .name = std::string(name)});
     describe(verb);

@@ -19,15 +19,15 @@ namespace quorate::cli {
 
 // The exceptions come first, then the other verbs of the service. The commands refer to memory
 // that is never freed, so call this once for each service.
-[[nodiscard]] std::vector<Command> verb_commands(const service::ServiceInfo& service,
+[[nodiscard]] std::vector<Command> verb_commands(const verb::ServiceInfo& service,
                                                  std::span<const Command> exceptions);
 [[nodiscard]] Exit run_verb(const VerbCommand& command, Session& session);
 
 // "--keep-ttl" for the field keep_ttl.
-[[nodiscard]] std::string flag_of(const service::FieldInfo& field);
+[[nodiscard]] std::string flag_of(const verb::FieldInfo& field);
 // That flag with its help; it views `texts`.
-[[nodiscard]] Flag flag_for(const service::FieldInfo& field, std::deque<std::string>& texts);
+[[nodiscard]] Flag flag_for(const verb::FieldInfo& field, std::deque<std::string>& texts);
 // The text for an answer, as Verb::said has it.
-[[nodiscard]] std::string said_of(const service::Verb& verb, const boost::json::object& answer);
+[[nodiscard]] std::string said_of(const verb::Verb& verb, const boost::json::object& answer);
 
 }  // namespace quorate::cli

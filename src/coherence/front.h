@@ -16,7 +16,7 @@ namespace quorate::coherence {
 
 // A linearizable query whose answer this node may cache.
 struct Read {
-  service::Query query;  // its mode does not matter
+  state::Query query;  // its mode does not matter
   LineId line;           // as the machine names it for this query
   uint32_t region = 0;   // whose room the answer takes
 };
@@ -26,13 +26,13 @@ class Front {
   virtual ~Front() = default;
   // Answers from memory if that answer is certain to be the newest, otherwise from the group's
   // leader. `done` may run before this returns; it must not call the functions below.
-  virtual void read(const Read& read, service::Done done) = 0;
+  virtual void read(const Read& read, state::Done done) = 0;
   // May be called on any thread if the node was given an Exclusion. Returns the answer if it is in
   // memory and certain to be the newest. If this is false, use read().
   [[nodiscard]] virtual bool hit(const Read& read, std::string& answer) = 0;
   // Asks the leader of the group to change a value that only it has, in its memory: the body is a
   // HomeRequest, the answer a HomeAnswer. Such values are read as others, by the service kCache.
-  virtual void change(const service::Query& request, service::Done done) = 0;
+  virtual void change(const state::Query& request, state::Done done) = 0;
   // The values that this node has as such a leader.
   [[nodiscard]] virtual HomeStore& store() = 0;
   // `wake` is called when there may be something to save in store().

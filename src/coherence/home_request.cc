@@ -52,9 +52,9 @@ Result<HomeRequest> decode_home_request(std::string_view bytes) {
     request.room.entries_max = reader.varint();
     request.room.bytes_max = reader.varint();
     const uint8_t eviction = reader.u8();
-    const std::string_view once = reader.raw(service::CommandKey::kBytes);
+    const std::string_view once = reader.raw(state::CommandKey::kBytes);
     if (reader.ok()) {
-      request.once = service::CommandKey::from_bytes(once);
+      request.once = state::CommandKey::from_bytes(once);
     }
     request.condition = static_cast<HomeRequest::Condition>(condition);
     request.room.eviction = static_cast<Eviction>(eviction);

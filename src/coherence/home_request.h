@@ -53,7 +53,7 @@ struct HomeRequest {
   RegionOptions room = {};
   // The idempotency key of the write that this is a step of. A home that has done the write says so
   // and changes nothing. None: the write is new.
-  service::CommandKey once = {};
+  state::CommandKey once = {};
   uint64_t epoch = 0;  // of the settings by which the request was routed
   bool operator==(const HomeRequest&) const = default;
 

@@ -140,8 +140,8 @@ class HomeStore {
     bool is_handed_over = false;
     std::map<uint32_t, Keys> regions = {};
     std::map<uint32_t, uint64_t> unsaved_by_region = {};
-    std::map<service::CommandKey, Finished> finished = {};
-    std::deque<service::CommandKey> finish_order = {};
+    std::map<state::CommandKey, Finished> finished = {};
+    std::deque<state::CommandKey> finish_order = {};
   };
   struct Room {
     Region clean;

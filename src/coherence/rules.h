@@ -23,13 +23,13 @@ struct Rule {
   // change nothing.
   void (*add_touched)(std::string_view command, TouchedLines& touched) = nullptr;
   // Nothing if the machine's answer to the query must not be kept.
-  std::optional<Keepable> (*keepable)(const service::Hosted& machine, std::string_view query,
+  std::optional<Keepable> (*keepable)(const state::Hosted& machine, std::string_view query,
                                       Stamp now) = nullptr;
 };
 
 class Rules {
  public:
-  void add(service::ServiceId service, const Rule& rule) {
+  void add(state::ServiceId service, const Rule& rule) {
     ASSERT(rule.add_touched != nullptr && rule.keepable != nullptr);
     rules_[static_cast<size_t>(service)] = rule;
     is_empty_ = false;
@@ -37,11 +37,11 @@ class Rules {
   [[nodiscard]] bool empty() const { return is_empty_; }
 
   // Adds the lines that a command may change.
-  void add_touched(service::ServiceId service, std::string_view command,
+  void add_touched(state::ServiceId service, std::string_view command,
                    TouchedLines& touched) const {
     const Rule& rule = rules_[static_cast<size_t>(service)];
     if (rule.add_touched != nullptr) {
-      rule.add_touched(service::without_routing(command), touched);
+      rule.add_touched(state::without_routing(command), touched);
     }
     if (service == State::kService) {  // no answer outlives the place of its region
       const Result<State::Command> own = State::decode_command(command);
@@ -51,21 +51,21 @@ class Rules {
   // Returns the lines that the commands of an entry may change.
   [[nodiscard]] TouchedLines touched(std::string_view payload) const {
     TouchedLines touched;
-    service::BatchReader reader(payload);
-    for (service::BatchCommand command; reader.next(command);) {
+    state::BatchReader reader(payload);
+    for (state::BatchCommand command; reader.next(command);) {
       add_touched(command.service, command.body, touched);
     }
     return touched;
   }
-  [[nodiscard]] std::optional<Keepable> keepable(service::ServiceId service,
-                                                 const service::Hosted& machine,
+  [[nodiscard]] std::optional<Keepable> keepable(state::ServiceId service,
+                                                 const state::Hosted& machine,
                                                  std::string_view query, Stamp now) const {
     const Rule& rule = rules_[static_cast<size_t>(service)];
     return rule.keepable == nullptr ? std::nullopt : rule.keepable(machine, query, now);
   }
 
  private:
-  std::array<Rule, service::kServicesMax> rules_;
+  std::array<Rule, state::kServicesMax> rules_;
   bool is_empty_ = true;
 };
 

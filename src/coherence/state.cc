@@ -10,7 +10,7 @@
 namespace quorate::coherence {
 namespace {
 
-static_assert(service::Machine<State>);
+static_assert(state::Machine<State>);
 
 // A write waits for so long after each change of leader, so no longer lease makes sense.
 constexpr int64_t kLeaseMicrosMax = 60 * 1'000'000;
@@ -19,7 +19,7 @@ constexpr uint8_t kLeaseCommand = 0;
 constexpr uint8_t kPlaceCommand = 1;
 constexpr size_t kImageBytesMax = 8 + size_t{13} * (limits::kKeyspacesMax + 1);
 
-class Image final : public service::SnapshotSource {
+class Image final : public state::SnapshotSource {
  public:
   explicit Image(std::string bytes) : bytes_(std::move(bytes)) {}
   bool next(size_t, std::string& out) override {
@@ -74,7 +74,7 @@ Result<State::Command> State::decode_command(std::string_view bytes) {
   return Command{Duration::micros(static_cast<int64_t>(number))};
 }
 
-State::Answer State::apply(const Command& command, const service::Moment&) {
+State::Answer State::apply(const Command& command, const state::Moment&) {
   lease_ = std::max(lease_, command.lease);
   if (command.place.has_value() && *command.place > place_of(command.region)) {
     places_[command.region] = *command.place;
@@ -108,7 +108,7 @@ uint64_t State::digest() const {
   return places_.empty() ? static_cast<uint64_t>(lease_.micros()) : hash64(image());
 }
 
-std::unique_ptr<service::SnapshotSource> State::freeze() const {
+std::unique_ptr<state::SnapshotSource> State::freeze() const {
   return std::make_unique<Image>(image());
 }
 

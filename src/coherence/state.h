@@ -45,7 +45,7 @@ struct Place {
 class State {
  public:
   // The number under which groups host this machine.
-  static constexpr service::ServiceId kService = service::ServiceId::kCache;
+  static constexpr state::ServiceId kService = state::ServiceId::kCache;
 
   struct Command {
     Duration lease = {};
@@ -63,7 +63,7 @@ class State {
   [[nodiscard]] static Result<Command> decode_command(std::string_view bytes);
   [[nodiscard]] static Result<Query> decode_query(std::string_view) { return Query{}; }
   static void encode_answer(const Answer& answer, std::string& out) {
-    service::encode_status(answer.status, out);
+    state::encode_status(answer.status, out);
   }
 
   [[nodiscard]] Duration lease() const { return lease_; }
@@ -72,11 +72,11 @@ class State {
   // Zero while the values of the region are in the log.
   [[nodiscard]] uint64_t epoch_of(uint64_t region) const;
 
-  [[nodiscard]] Answer apply(const Command& command, const service::Moment&);
+  [[nodiscard]] Answer apply(const Command& command, const state::Moment&);
   [[nodiscard]] Answer query(const Query&, Stamp) const { return {}; }
   [[nodiscard]] Stamp next_due() const { return Stamp::never(); }
   [[nodiscard]] std::string due_command(Stamp) const { return {}; }
-  [[nodiscard]] std::unique_ptr<service::SnapshotSource> freeze() const;
+  [[nodiscard]] std::unique_ptr<state::SnapshotSource> freeze() const;
   void restore_begin();
   [[nodiscard]] Status restore_piece(std::string_view piece);
   [[nodiscard]] Status restore_end();

@@ -16,7 +16,7 @@
 #include "base/status.h"
 #include "base/time.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 struct NodeStatus {
   NodeId id;
@@ -151,4 +151,4 @@ class Admin {
   virtual void set_leader_zones(std::vector<std::string> zones, Done done) = 0;
 };
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

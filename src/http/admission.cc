@@ -5,7 +5,7 @@
 #include "http/live_exchange.h"
 #include "http/shared.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 // A page of any site can make a browser send requests with the credentials that the browser
 // remembers, or to a node without access control on loopback. The browser says which site the page
@@ -25,8 +25,8 @@ bool Connection::is_of_another_site(const Request& request) {
 
 namespace {
 
-Result<Credentials> shown_in(std::string_view authorization) {
-  Result<Credentials> credentials = read_credentials(authorization);
+Result<listener::Credentials> shown_in(std::string_view authorization) {
+  Result<listener::Credentials> credentials = read_credentials(authorization);
   if (credentials.ok() && credentials->none()) {
     return Status(Reason::kNoCredentials);
   }
@@ -60,7 +60,7 @@ bool changes_cluster(const LiveExchange& exchange) {
 void Connection::admit_sender() {
   enter(State::kAdmitting, shared_->options.body_timeout);
   const auto shown = parser_->get()[boost::beast::http::field::authorization];
-  const Result<Credentials> credentials = shown_in({shown.data(), shown.size()});
+  const Result<listener::Credentials> credentials = shown_in({shown.data(), shown.size()});
   if (!credentials.ok()) {
     turn_away(credentials.status());
     return;
@@ -91,7 +91,7 @@ void Connection::enter_gate(const std::shared_ptr<LiveExchange>& exchange) {
     enter_open(exchange);
     return;
   }
-  const Result<Credentials> credentials =
+  const Result<listener::Credentials> credentials =
       shown_in(exchange->request().header("Authorization").value_or(""));
   if (!credentials.ok()) {
     exchange->send(refusal(credentials.status()));
@@ -148,4 +148,4 @@ void Connection::note(const LiveExchange& exchange, int status) {
                               std::to_string(status));
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

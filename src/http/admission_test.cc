@@ -2,15 +2,15 @@
 // Tests of the limits for request bodies before the sender is known, and while others send as well.
 #include "http/server_fixture_test.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 // Knows one administrator, by a token and by the password "late", which is looked at for a while.
-class TestGate final : public Gate {
+class TestGate final : public listener::Gate {
  public:
   explicit TestGate(boost::asio::io_context& loop) : loop_(loop) {}
 
-  void admit(const Credentials& credentials, std::string_view, Admitted done) override {
+  void admit(const listener::Credentials& credentials, std::string_view, Admitted done) override {
     const auto known = std::make_shared<const Caller>(
         "ann", std::vector<Caller::Grant>{{Caller::kEveryService, true, 0, "", rights::kAll}});
     if (credentials.secret == "late") {
@@ -127,4 +127,4 @@ TEST_F(HttpAdmission, unfinished_requests_have_a_budget_together) {
 }
 
 }  // namespace
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

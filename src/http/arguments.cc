@@ -15,7 +15,7 @@
 #include "state/sessions.h"
 #include "verb/check.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 namespace json = boost::json;
@@ -40,13 +40,13 @@ constexpr uint64_t kIdempotencyAgeMillisMax = 24 * 3'600 * 1'000;
 
 struct ConsistencyRow {
   std::string_view name;
-  service::Consistency value;
+  state::Consistency value;
 };
 constexpr std::array<ConsistencyRow, 4> kConsistencies = {{
-    {"linearizable", service::Consistency::kLinearizable},
-    {"follower", service::Consistency::kFollower},
-    {"bounded", service::Consistency::kBounded},
-    {"eventual", service::Consistency::kEventual},
+    {"linearizable", state::Consistency::kLinearizable},
+    {"follower", state::Consistency::kFollower},
+    {"bounded", state::Consistency::kBounded},
+    {"eventual", state::Consistency::kEventual},
 }};
 
 // A hundred years: longer than any sensible value, and safe to add to any stamp.
@@ -359,9 +359,9 @@ Result<Duration> read_timeout(const Request& request) {
 }
 
 // The path is decoded, since clients may encode the same one differently.
-service::CommandKey key_of(const Request& request, std::string_view name) {
+state::CommandKey key_of(const Request& request, std::string_view name) {
   const std::string_view path = request.target.substr(0, request.target.find('?'));
-  return service::scoped_key(
+  return state::scoped_key(
       {request.caller == nullptr ? std::string_view() : request.caller->name(),
        name_of(request.method), percent_decode(path).value_or(std::string(path))},
       name);
@@ -383,19 +383,19 @@ Result<CallOptions> read_call_options(const Request& request) {
       RETURN_IF_ERROR(millis);
       const auto since = static_cast<int64_t>(std::min(*millis, kIdempotencyAgeMillisMax));
       // The command may wait here until its timeout, and so be that much older when it is applied.
-      options.key = service::repeated(options.key, Duration::millis(since) + *timeout);
+      options.key = state::repeated(options.key, Duration::millis(since) + *timeout);
     }
   }
   return options;
 }
 
 // Parses LOCK=TOKEN. The token follows the last =, because a name may contain more of them.
-Result<service::Fence> read_fence(const Request& request) {
-  service::Fence fence;
+Result<verb::Fence> read_fence(const Request& request) {
+  verb::Fence fence;
   const auto text = argument(request, "fence", "Quorate-Fence");
   const auto domain = request.query_value("fence_domain");
   if (!text) {
-    return domain ? Result<service::Fence>(
+    return domain ? Result<verb::Fence>(
                         Status(Code::kInvalidArgument, "'fence_domain' goes with 'fence'"))
                   : fence;
   }
@@ -410,14 +410,14 @@ Result<service::Fence> read_fence(const Request& request) {
   if (*number > UINT32_MAX) {
     return wrong_field("fence_domain", "a smaller number");
   }
-  fence = {service::DomainId(static_cast<uint32_t>(*number)), text->substr(0, split),
+  fence = {verb::DomainId(static_cast<uint32_t>(*number)), text->substr(0, split),
            Token(*token)};
-  RETURN_IF_ERROR(service::check(fence));
+  RETURN_IF_ERROR(verb::check(fence));
   return fence;
 }
 
-Result<service::ReadMode> read_mode(const Request& request) {
-  service::ReadMode mode;
+Result<state::ReadMode> read_mode(const Request& request) {
+  state::ReadMode mode;
   const auto name = argument(request, "consistency", "Quorate-Consistency");
   const auto bound = argument(request, "bound", "Quorate-Bound");
   if (name) {
@@ -429,7 +429,7 @@ Result<service::ReadMode> read_mode(const Request& request) {
     }
     mode.consistency = found->value;
   }
-  if ((mode.consistency == service::Consistency::kBounded) != bound.has_value()) {
+  if ((mode.consistency == state::Consistency::kBounded) != bound.has_value()) {
     return Status(Code::kInvalidArgument, "'bound' and consistency=bounded need each other");
   }
   if (bound) {
@@ -504,7 +504,7 @@ void write_bytes(std::string_view name, std::string_view bytes, JsonWriter& json
   }
 }
 
-void add_origin(const service::Origin& origin, Response& response) {
+void add_origin(const state::Origin& origin, Response& response) {
   response.headers.reserve(response.headers.size() + 5);
   response.headers.emplace_back("Quorate-Group", std::to_string(origin.group.value()));
   response.headers.emplace_back("Quorate-Index", std::to_string(origin.index.value()));
@@ -520,7 +520,7 @@ void add_origin(const service::Origin& origin, Response& response) {
   }
 }
 
-void fail_from(const Responder& responder, const Status& status, const service::Origin& origin) {
+void fail_from(const Responder& responder, const Status& status, const state::Origin& origin) {
   std::string details;
   if (status.code() == Code::kDeadlock) {  // its message says who waits for whom
     JsonWriter json(details);
@@ -533,4 +533,4 @@ void fail_from(const Responder& responder, const Status& status, const service::
   responder.send(std::move(response));
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -22,7 +22,7 @@
 #include "state/proposer.h"
 #include "verb/fence.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 // Holds the bytes that JSON fields decode to, for as long as the commands that view them.
 using Arena = std::deque<std::string>;
@@ -53,7 +53,7 @@ class Reading {
 
 // The options that every call of a service has.
 struct CallOptions {
-  service::CommandKey key = {};  // Idempotency-Key
+  state::CommandKey key = {};  // Idempotency-Key
   Duration timeout = {};
   const Caller* caller = nullptr;
 };
@@ -62,9 +62,9 @@ struct CallOptions {
 [[nodiscard]] Status wrong(std::string text);
 [[nodiscard]] Result<CallOptions> read_call_options(const Request& request);
 // Reads fence (or the header Quorate-Fence) and fence_domain; returns none if they are missing.
-[[nodiscard]] Result<service::Fence> read_fence(const Request& request);
+[[nodiscard]] Result<verb::Fence> read_fence(const Request& request);
 // Reads consistency and bound.
-[[nodiscard]] Result<service::ReadMode> read_mode(const Request& request);
+[[nodiscard]] Result<state::ReadMode> read_mode(const Request& request);
 [[nodiscard]] Result<bool> read_flag(const Request& request, std::string_view name);
 // True if a watch should send server-sent events, false for lines of JSON.
 [[nodiscard]] Result<bool> wants_events(const Request& request);
@@ -111,7 +111,7 @@ struct CallOptions {
 
 // Writes "name_base64" if the bytes are not text.
 void write_bytes(std::string_view name, std::string_view bytes, JsonWriter& json);
-void add_origin(const service::Origin& origin, Response& response);
+void add_origin(const state::Origin& origin, Response& response);
 // Responds with a JSON object, whose fields `write` writes.
 template <class Write>
 void send_object(const Responder& responder, Write write) {
@@ -124,6 +124,6 @@ void send_object(const Responder& responder, Write write) {
   responder.send(std::move(response));
 }
 // Adds the origin if a node refused the request, but not if no node answered.
-void fail_from(const Responder& responder, const Status& status, const service::Origin& origin);
+void fail_from(const Responder& responder, const Status& status, const state::Origin& origin);
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

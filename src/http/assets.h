@@ -5,7 +5,7 @@
 #include <span>
 #include <string_view>
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 struct Asset {
   std::string_view name;
@@ -14,4 +14,4 @@ struct Asset {
 
 [[nodiscard]] std::span<const Asset> assets();
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

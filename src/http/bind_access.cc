@@ -9,11 +9,10 @@
 #include "http/json.h"
 #include "http/routes.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 namespace json = boost::json;
-namespace meta = service::meta;
 using AccessKind = AccessAdmin::Kind;
 
 struct RightName {
@@ -26,15 +25,15 @@ constexpr RightName kRights[] = {
 // ---- reading -----------------------------------------------------------------------------------
 
 // kNode stands for all services in a grant.
-Result<service::ServiceId> read_service(const std::string& name) {
+Result<state::ServiceId> read_service(const std::string& name) {
   if (name.empty()) {
-    return service::ServiceId::kNode;
+    return state::ServiceId::kNode;
   }
   std::string known;
   for (const std::string_view& each : service::kClientServices) {
     if (each == name) {
       // kClientServices is a view of the table of names, in which the position is the ServiceId.
-      return static_cast<service::ServiceId>(&each - service::kNamesOf<service::ServiceId>.data());
+      return static_cast<state::ServiceId>(&each - verb::kNamesOf<state::ServiceId>.data());
     }
     known.append(known.empty() ? "" : ", ").append(each);
   }
@@ -102,9 +101,9 @@ Result<AccessAdmin::Grants> read_grants(const json::object& object) {
 
 void write_grant(const meta::Grant& grant, JsonWriter& json) {
   json.begin_object();
-  if (grant.service != service::ServiceId::kNode) {
+  if (grant.service != state::ServiceId::kNode) {
     json.field("service",
-               service::kNamesOf<service::ServiceId>[static_cast<size_t>(grant.service)]);
+               verb::kNamesOf<state::ServiceId>[static_cast<size_t>(grant.service)]);
   }
   if (!grant.scope.empty()) {
     json.field("scope", grant.scope);
@@ -146,7 +145,7 @@ template <AccessKind kind>
 Status list(AccessAdmin& access, const Request& request, const Responder& responder) {
   Reading read;
   const bool hashes = read(read_flag(request, "hashes"));
-  const service::ReadMode mode = read(read_mode(request));
+  const state::ReadMode mode = read(read_mode(request));
   RETURN_IF_ERROR(read.status());
   access.list(kind, std::string(request.query_value("after").value_or("")), mode,
               [responder, hashes](const Result<AccessPage>& page) {
@@ -234,7 +233,7 @@ Status audit_head(AccessAdmin& access, const Request&, const Responder& responde
 }
 
 // A right over a prefix is one over each name that begins with it.
-void write_rights(const Request& request, service::ServiceId id, JsonWriter& json) {
+void write_rights(const Request& request, state::ServiceId id, JsonWriter& json) {
   const std::string prefix(request.query_value("prefix").value_or(""));
   const Caller::Place place = {.service = static_cast<uint8_t>(id)};
   json.key("may").begin_array();
@@ -249,7 +248,7 @@ void write_rights(const Request& request, service::ServiceId id, JsonWriter& jso
 // A request has no caller if access is not controlled.
 Status who_am_i(AccessAdmin&, const Request& request, const Responder& responder) {
   const std::string asked(request.query_value("service").value_or(""));
-  const Result<service::ServiceId> id = read_service(asked);
+  const Result<state::ServiceId> id = read_service(asked);
   RETURN_IF_ERROR(id);
   send_object(responder, [&](JsonWriter& json) {
     json.field("controlled", request.caller != nullptr);
@@ -373,4 +372,4 @@ void bind_access(AccessAdmin& access, Router& router) {
   add_routes(kAccessRoutes, &access, router);
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

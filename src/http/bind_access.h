@@ -18,10 +18,10 @@
 #include "meta/types.h"
 #include "state/proposer.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 struct AccessPage {
-  std::vector<service::meta::Principal> principals;
+  std::vector<meta::Principal> principals;
   bool more = false;
 };
 
@@ -34,11 +34,11 @@ struct AuditHead {
 // server implements it.
 class AccessAdmin {
  public:
-  using Kind = service::meta::PrincipalKind;
-  using Grants = std::vector<service::meta::Grant>;
+  using Kind = meta::PrincipalKind;
+  using Grants = std::vector<meta::Grant>;
   virtual ~AccessAdmin() = default;
 
-  virtual void list(Kind kind, const std::string& after, service::ReadMode mode,
+  virtual void list(Kind kind, const std::string& after, state::ReadMode mode,
                     UniqueFunction<void(Result<AccessPage>)> done) = 0;
   // Without a password the user keeps the one there is.
   virtual void put_user(const std::string& name, const std::string& password, const Grants& grants,
@@ -48,7 +48,7 @@ class AccessAdmin {
                             UniqueFunction<void(Result<std::string>)> done) = 0;
   // Creates a user or token of a backup, whose hash is known and not its secret. Returns
   // kAlreadyExists if a different one has the name.
-  virtual void restore(const service::meta::Principal& principal,
+  virtual void restore(const meta::Principal& principal,
                        UniqueFunction<void(Status)> done) = 0;
   virtual void remove(Kind kind, const std::string& name, UniqueFunction<void(Status)> done) = 0;
   [[nodiscard]] virtual AuditHead audit() = 0;
@@ -57,4 +57,4 @@ class AccessAdmin {
 // `access` must outlive the router.
 void bind_access(AccessAdmin& access, Router& router);
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -10,7 +10,7 @@
 #include "http/json.h"
 #include "http/routes.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 // ---- the pages ---------------------------------------------------------------------------------
@@ -472,4 +472,4 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
 
 void bind_cluster(Admin& admin, Router& router) { add_routes(kClusterRoutes, &admin, router); }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

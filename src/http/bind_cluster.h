@@ -5,9 +5,9 @@
 #include "http/admin.h"
 #include "http/router.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 // Both must outlive the router.
 void bind_cluster(Admin& admin, Router& router);
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -14,7 +14,7 @@
 #include "http/assets.h"
 #include "http/encoding.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 constexpr std::string_view kPage = "index.html";
@@ -161,4 +161,4 @@ void bind_page(Router& router, const std::string& directory) {
   });
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -11,10 +11,10 @@
 
 #include "http/router.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 // `directory`: read the files from there at each request, for work on the page; empty: those that
 // are compiled in.
 void bind_page(Router& router, const std::string& directory);
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

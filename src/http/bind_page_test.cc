@@ -10,7 +10,7 @@
 #include "http/encoding.h"
 #include "http/exchange.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 class Recorded final : public Exchange {
@@ -97,4 +97,4 @@ TEST_F(BindPageTest, a_browser_that_has_the_page_is_told_so) {
 }
 
 }  // namespace
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

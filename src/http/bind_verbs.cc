@@ -12,16 +12,16 @@
 #include "http/json_source.h"
 #include "verb/schema.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
-using service::FieldInfo;
-using service::FieldType;
-using service::VerbInfo;
+using verb::FieldInfo;
+using verb::FieldType;
+using verb::VerbInfo;
 
 namespace {
 
-constexpr service::Rule kWaitRule = {.text = "How long to wait if there is nothing, such as 20s."};
-constexpr service::Field kWait = {.name = "wait", .rule = kWaitRule};
+constexpr verb::Rule kWaitRule = {.text = "How long to wait if there is nothing, such as 20s."};
+constexpr verb::Field kWait = {.name = "wait", .rule = kWaitRule};
 
 constexpr Parameter kFenceParameter = {
     "fence", In::kQuery, "string",
@@ -37,10 +37,10 @@ constexpr Parameter kBoundParameter = {
 
 // The route views these texts, so they live as long as its handler.
 struct Route {
-  const service::AnyApi& api;
+  const verb::AnyApi& api;
   const env::Clock& clock;
   const VerbInfo& verb;
-  service::HttpRoute http;
+  verb::HttpRoute http;
   std::string summary = {};
   std::vector<Parameter> parameters = {};
   std::string body = {};
@@ -72,7 +72,7 @@ void add_parameters(Route& route, const std::vector<FieldInfo>& fields) {
       route.parameters.push_back({field.name, In::kQuery, schema_type_of(field), field.rule->text});
     } else {
       shown += (shown.empty() ? "\"" : ",\"") + std::string(field.name) +
-               "\":" + service::example_of(field);
+               "\":" + verb::example_of(field);
     }
   }
   if (route.verb.may_wait && !route.http.has_body()) {
@@ -93,7 +93,7 @@ void add_parameters(Route& route, const std::vector<FieldInfo>& fields) {
 }
 
 void run(const Route& route, const Request& request, const Responder& responder) {
-  Result<service::CallOptions> options = read_options(request, route.verb);
+  Result<verb::CallOptions> options = read_options(request, route.verb);
   if (!options.ok()) {
     responder.fail(options.status());
     return;
@@ -106,8 +106,8 @@ void run(const Route& route, const Request& request, const Responder& responder)
   }
   const uint64_t call =
       route.api.call(route.verb, source, *options,
-                     [responder, &clock = route.clock](const Result<service::Printable>& answer,
-                                                       const service::Origin& origin) {
+                     [responder, &clock = route.clock](const Result<verb::Printable>& answer,
+                                                       const state::Origin& origin) {
                        send_answer(answer, origin, clock.wall(), responder);
                      });
   // A verb that waits by itself, such as the acquire of a lock, names its call as well.
@@ -118,10 +118,10 @@ void run(const Route& route, const Request& request, const Responder& responder)
 }
 
 void bind(std::shared_ptr<Route> route, Router& router) {
-  const std::vector<FieldInfo> fields = service::fields_of(route->verb);
+  const std::vector<FieldInfo> fields = verb::fields_of(route->verb);
   add_parameters(*route, fields);
   route->answer = example_of_answer(route->verb);
-  const service::Verb& verb = route->verb.verb;
+  const verb::Verb& verb = route->verb.verb;
   route->summary.append(verb.text).append(verb.details.empty() ? "" : " ").append(verb.details);
   const RouteText text = {.method = method_named(route->http.method),
                           .pattern = route->http.pattern,
@@ -141,12 +141,12 @@ void bind(std::shared_ptr<Route> route, Router& router) {
 
 }  // namespace
 
-void bind_verbs(const service::AnyApi& api, const env::Clock& clock, Router& router) {
+void bind_verbs(const verb::AnyApi& api, const env::Clock& clock, Router& router) {
   for (const VerbInfo& verb : api.verbs()) {
     bind(std::make_shared<Route>(Route{.api = api,
                                        .clock = clock,
                                        .verb = verb,
-                                       .http = service::http_route_of(api.name(), verb)}),
+                                       .http = verb::http_route_of(api.name(), verb)}),
          router);
   }
 }
@@ -161,25 +161,25 @@ std::string example_of_answer(const VerbInfo& verb) {
   return example;
 }
 
-Result<service::CallOptions> read_options(const Request& request, const VerbInfo& verb) {
+Result<verb::CallOptions> read_options(const Request& request, const VerbInfo& verb) {
   const Result<CallOptions> call = read_call_options(request);
   RETURN_IF_ERROR(call);
-  service::CallOptions options = {
+  verb::CallOptions options = {
       .timeout = call->timeout, .caller = call->caller, .key = call->key};
   if (verb.can_be_fenced) {
-    const Result<service::Fence> fence = read_fence(request);
+    const Result<verb::Fence> fence = read_fence(request);
     RETURN_IF_ERROR(fence);
     options.fence = *fence;
   }
   if (verb.is_query) {
-    const Result<service::ReadMode> mode = read_mode(request);
+    const Result<state::ReadMode> mode = read_mode(request);
     RETURN_IF_ERROR(mode);
     options.mode = *mode;
   }
   return options;
 }
 
-void send_answer(const Result<service::Printable>& answer, const service::Origin& origin, Stamp now,
+void send_answer(const Result<verb::Printable>& answer, const state::Origin& origin, Stamp now,
                  const Responder& responder) {
   if (!answer.ok()) {
     fail_from(responder, answer.status(), origin);
@@ -196,11 +196,11 @@ void send_answer(const Result<service::Printable>& answer, const service::Origin
   responder.send(std::move(response));
 }
 
-void give_up_if_gone(const service::AnyApi& api, uint64_t call, const Responder& responder) {
+void give_up_if_gone(const verb::AnyApi& api, uint64_t call, const Responder& responder) {
   responder.on_gone([&api, call, responder] {
     api.give_up(call);
     responder.fail(Status(Code::kUnavailable, "this node stops; the wait is given up"));
   });
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -17,7 +17,7 @@
 #include "env/clock.h"
 #include "verb/any_api.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 // The documentation of what every call has, and every command.
 inline constexpr Parameter kTimeoutParameter = {
@@ -27,27 +27,27 @@ inline constexpr Parameter kKeyParameter = {
     "Names this write: repeated with the same key it is done once, and has the same response."};
 
 // The api and the clock must outlive the router.
-void bind_verbs(const service::AnyApi& api, const env::Clock& clock, Router& router);
+void bind_verbs(const verb::AnyApi& api, const env::Clock& clock, Router& router);
 
 // The options of a call as a request has them; `verb` says which of them there are.
-[[nodiscard]] Result<service::CallOptions> read_options(const Request& request,
-                                                        const service::VerbInfo& verb);
+[[nodiscard]] Result<verb::CallOptions> read_options(const Request& request,
+                                                        const verb::VerbInfo& verb);
 // Responds with an answer, or with what went wrong. The second form makes the `done` of a typed
 // call.
-void send_answer(const Result<service::Printable>& answer, const service::Origin& origin, Stamp now,
+void send_answer(const Result<verb::Printable>& answer, const state::Origin& origin, Stamp now,
                  const Responder& responder);
 template <class Answer>
 [[nodiscard]] auto sender_of(const Responder& responder, const env::Clock& clock) {
-  return [responder, &clock](const Result<Answer>& answer, const service::Origin& origin) {
-    send_answer(answer.ok() ? Result<service::Printable>(service::Printable(*answer))
-                            : Result<service::Printable>(answer.status()),
+  return [responder, &clock](const Result<Answer>& answer, const state::Origin& origin) {
+    send_answer(answer.ok() ? Result<verb::Printable>(verb::Printable(*answer))
+                            : Result<verb::Printable>(answer.status()),
                 origin, clock.wall(), responder);
   };
 }
 // Gives up a call that waits when the client leaves or the server stops.
-void give_up_if_gone(const service::AnyApi& api, uint64_t call, const Responder& responder);
+void give_up_if_gone(const verb::AnyApi& api, uint64_t call, const Responder& responder);
 
 // The response of a verb with all its fields, for the documentation.
-[[nodiscard]] std::string example_of_answer(const service::VerbInfo& verb);
+[[nodiscard]] std::string example_of_answer(const verb::VerbInfo& verb);
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -9,7 +9,7 @@
 #include "http/docs_page.h"
 #include "http/testing.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 class RecordingAdmin final : public Admin {
@@ -266,4 +266,4 @@ TEST(arguments, a_field_that_is_named_twice_is_refused) {
 }
 
 }  // namespace
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -10,7 +10,7 @@
 #include "http/live_exchange.h"
 #include "http/shared.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 namespace beast = boost::beast::http;
@@ -72,7 +72,7 @@ Status check_cluster(const Request& request, const ServerOptions& options) {
 
 Connection::Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<Stream> stream,
                        Origin origin)
-    : edge::Connection(shared, std::move(stream), origin), shared_(std::move(shared)) {}
+    : listener::Connection(shared, std::move(stream), origin), shared_(std::move(shared)) {}
 
 void Connection::enter(State state, Duration allowed) {
   state_ = state;
@@ -195,7 +195,7 @@ bool Connection::after_head() {
 
 // Returns false if there is no room for it.
 bool Connection::begin_body() {
-  if (parser_->content_length().value_or(0) > shared_->input()->room() + ByteBudget::kFreeBytes) {
+  if (parser_->content_length().value_or(0) > shared_->input()->room() + listener::ByteBudget::kFreeBytes) {
     fail(503, Code::kResourceExhausted, kFull);
     return false;
   }
@@ -398,4 +398,4 @@ void Connection::on_drain() {
   }
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

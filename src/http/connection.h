@@ -17,11 +17,11 @@
 #include "http/exchange.h"
 #include "http/server.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 class LiveExchange;
 
-class Connection final : public edge::Connection {
+class Connection final : public listener::Connection {
  public:
   using Message = boost::beast::http::request<boost::beast::http::string_body>;
 
@@ -104,4 +104,4 @@ class Connection final : public edge::Connection {
   Instant admit_at_ = Instant::never();  // again, whoever the stream is for
 };
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

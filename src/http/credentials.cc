@@ -3,7 +3,7 @@
 
 #include "base/text.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 // The rest of the header, if it begins with this scheme, whatever its case.
@@ -23,13 +23,13 @@ std::optional<std::string_view> after_scheme(std::string_view header, std::strin
 
 }  // namespace
 
-Result<Credentials> read_credentials(std::string_view header) {
+Result<listener::Credentials> read_credentials(std::string_view header) {
   if (header.empty()) {
-    return Credentials();
+    return listener::Credentials();
   }
   const Status unreadable(Code::kUnauthenticated, "the Authorization header cannot be read");
   if (const auto token = after_scheme(header, "bearer")) {
-    return token->empty() ? Result<Credentials>(unreadable) : Credentials{"", std::string(*token)};
+    return token->empty() ? Result<listener::Credentials>(unreadable) : listener::Credentials{"", std::string(*token)};
   }
   const auto encoded = after_scheme(header, "basic");
   const auto pair = encoded ? base64_decode(*encoded) : std::nullopt;
@@ -37,7 +37,7 @@ Result<Credentials> read_credentials(std::string_view header) {
   if (colon == std::string::npos || colon == 0) {
     return unreadable;
   }
-  return Credentials{pair->substr(0, colon), pair->substr(colon + 1)};
+  return listener::Credentials{pair->substr(0, colon), pair->substr(colon + 1)};
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

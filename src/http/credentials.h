@@ -7,9 +7,9 @@
 #include "base/status.h"
 #include "listener/gate.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 // None for an empty header. Unauthenticated for any other scheme, or what cannot be read.
-[[nodiscard]] Result<Credentials> read_credentials(std::string_view header);
+[[nodiscard]] Result<listener::Credentials> read_credentials(std::string_view header);
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -3,7 +3,7 @@
 
 #include <gtest/gtest.h>
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 TEST(credentials, are_a_token_or_a_user_and_a_password) {
@@ -19,7 +19,7 @@ TEST(credentials, are_a_token_or_a_user_and_a_password) {
       {"BASIC YWRhOg==", "ada", ""},
   };
   for (const auto& row : kRows) {
-    const Result<Credentials> got = read_credentials(row.header);
+    const Result<listener::Credentials> got = read_credentials(row.header);
     ASSERT_TRUE(got.ok()) << row.header;
     EXPECT_EQ(got->user, row.user) << row.header;
     EXPECT_EQ(got->secret, row.secret) << row.header;
@@ -34,4 +34,4 @@ TEST(credentials, anything_else_is_refused) {
 }
 
 }  // namespace
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

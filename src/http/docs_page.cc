@@ -10,7 +10,7 @@
 #include "base/text.h"
 #include "http/json.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 std::string_view place_of(In in) {
@@ -472,4 +472,4 @@ void bind_docs(Router& router, std::string_view version) {
              });
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -8,7 +8,7 @@
 
 #include "http/router.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 [[nodiscard]] std::string openapi_document(const Router& router, std::string_view version);
 [[nodiscard]] std::string docs_page(const Router& router, std::string_view version);
@@ -16,4 +16,4 @@ namespace quorate::edge::http {
 // Adds both pages; call it last, for they show what was added before.
 void bind_docs(Router& router, std::string_view version);
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -10,7 +10,7 @@
 
 #include "base/assert.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 constexpr int kGzipWindowBits = 15 + 16;  // the greatest window, with the frame of gzip
@@ -277,4 +277,4 @@ Result<std::string> unpack(Coding coding, std::string_view packed, size_t bytes_
   return unpacker.take();
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -15,7 +15,7 @@
 
 #include "base/status.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 enum class Coding { kIdentity, kGzip, kZstd };
 
@@ -63,4 +63,4 @@ class Unpacker {
 // Runs all steps at once.
 [[nodiscard]] Result<std::string> unpack(Coding coding, std::string_view packed, size_t bytes_max);
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -8,7 +8,7 @@
 #include "base/prng.h"
 #include "testing/seed.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 constexpr Coding kPacked[] = {Coding::kGzip, Coding::kZstd};
@@ -148,4 +148,4 @@ TEST(content_coding, what_is_not_whole_is_refused) {
 }
 
 }  // namespace
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

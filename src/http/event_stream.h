@@ -13,11 +13,11 @@
 #include "http/message.h"
 #include "verb/watch_loop.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 inline constexpr Duration kWatchHeartbeatInterval = Duration::seconds(5);
 
-// `Client` is service::WatchClient, or the class that a service derives from it.
+// `Client` is verb::WatchClient, or the class that a service derives from it.
 template <class Client>
 class EventStream : public Client {
  public:
@@ -62,4 +62,4 @@ class EventStream : public Client {
   std::shared_ptr<BodyStream> stream_;  // null before open()
 };
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

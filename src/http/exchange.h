@@ -7,7 +7,7 @@
 
 #include "http/message.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 class Exchange {
  public:
@@ -20,4 +20,4 @@ class Exchange {
                                                            UniqueFunction<void()> gone) = 0;
 };
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

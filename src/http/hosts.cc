@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <boost/asio/ip/address.hpp>
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 // Without its last dot: "db1.example." is the same name.
@@ -51,4 +51,4 @@ bool Hosts::takes(std::string_view host) const {
   return !error || std::find(names_.begin(), names_.end(), name) != names_.end();
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -12,7 +12,7 @@
 #include <string_view>
 #include <vector>
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 class Hosts {
  public:
@@ -27,4 +27,4 @@ class Hosts {
   bool all_ = false;
 };
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -3,7 +3,7 @@
 
 #include <gtest/gtest.h>
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 struct Row {
@@ -41,4 +41,4 @@ TEST(hosts, only_names_that_no_stranger_can_own_are_taken) {
 TEST(hosts, a_star_takes_every_name) { EXPECT_TRUE(Hosts({"*"}).takes("evil.example:8001")); }
 
 }  // namespace
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

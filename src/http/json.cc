@@ -3,7 +3,7 @@
 
 #include "base/text.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 void append_json_text(std::string_view text, std::string& out) {
   static constexpr char kHex[] = "0123456789abcdef";
@@ -77,4 +77,4 @@ JsonWriter& JsonWriter::raw(std::string_view json) {
   return *this;
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

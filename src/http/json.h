@@ -13,7 +13,7 @@
 #include <string>
 #include <string_view>
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 class JsonWriter {
  public:
@@ -58,4 +58,4 @@ class JsonWriter {
 // The text with its quotes.
 void append_json_text(std::string_view text, std::string& out);
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -7,9 +7,9 @@
 #include "base/text.h"
 #include "http/arguments.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
-using service::Field;
+using verb::Field;
 
 void JsonSink::name(const Field& field) {
   if (!field.name.empty()) {
@@ -57,7 +57,7 @@ void JsonSink::millis(std::string_view name, int64_t value) {
 void JsonSink::duration(const Field& field, Duration value) { millis(field.name, value.millis()); }
 
 void JsonSink::stamp(const Field& field, Stamp value) {
-  const service::Rule& rule = field.rule;
+  const verb::Rule& rule = field.rule;
   if (value == Stamp::never() && is_example()) {
     value = now_;  // a null would not show the type
   }
@@ -88,4 +88,4 @@ void JsonSink::begin_object(const Field& field) {
   json_.begin_object();
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

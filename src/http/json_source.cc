@@ -7,10 +7,10 @@
 
 #include "base/text.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 namespace json = boost::json;
-using service::Field;
+using verb::Field;
 
 namespace {
 
@@ -45,7 +45,7 @@ std::optional<std::string_view> JsonSource::outside_body(const Field& field) {
       return std::string_view(value);
     }
   }
-  const bool is_in_query = in_ == In::kQuery || field.rule.resource == service::Resource::kScope;
+  const bool is_in_query = in_ == In::kQuery || field.rule.resource == verb::Resource::kScope;
   return is_in_query ? request_->query_value(field.name) : std::nullopt;
 }
 
@@ -57,7 +57,7 @@ const json::value* JsonSource::find(const Field& field) {
     note(wrong("each of '" + std::string(list_) + "' must be an object"));
     return nullptr;
   }
-  if (request_ != nullptr && field.rule.resource == service::Resource::kScope) {
+  if (request_ != nullptr && field.rule.resource == verb::Resource::kScope) {
     return nullptr;  // it stands in the query string only
   }
   asked_.push_back(field.name);
@@ -219,4 +219,4 @@ Status JsonSource::finish() {
   return noted();
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

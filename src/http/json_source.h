@@ -13,21 +13,21 @@
 #include "http/arguments.h"
 #include "verb/form.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
-class JsonSource final : public service::FieldSource {
+class JsonSource final : public verb::FieldSource {
  public:
   enum class In : uint8_t { kBody, kQuery };
 
   // The request must outlive it.
   JsonSource(const Request& request, In in);
 
-  std::optional<std::string_view> text(const service::Field& field) override;
-  std::optional<uint64_t> number(const service::Field& field) override;
-  std::optional<Duration> duration(const service::Field& field) override;
-  std::optional<bool> flag(const service::Field& field) override;
-  void list(const service::Field& field, UniqueFunction<void(FieldSource&)> each) override;
-  void pairs(const service::Field& field, Pairs each) override;
+  std::optional<std::string_view> text(const verb::Field& field) override;
+  std::optional<uint64_t> number(const verb::Field& field) override;
+  std::optional<Duration> duration(const verb::Field& field) override;
+  std::optional<bool> flag(const verb::Field& field) override;
+  void list(const verb::Field& field, UniqueFunction<void(FieldSource&)> each) override;
+  void pairs(const verb::Field& field, Pairs each) override;
   // Unknown fields of the body are reported first, because a typing error explains a missing field.
   [[nodiscard]] Status finish() override;
 
@@ -35,9 +35,9 @@ class JsonSource final : public service::FieldSource {
   // An item of a list.
   JsonSource(const boost::json::value& item, std::string_view list, Arena& arena);
 
-  [[nodiscard]] std::optional<std::string_view> outside_body(const service::Field& field);
+  [[nodiscard]] std::optional<std::string_view> outside_body(const verb::Field& field);
   // Null if it is not there.
-  [[nodiscard]] const boost::json::value* find(const service::Field& field);
+  [[nodiscard]] const boost::json::value* find(const verb::Field& field);
   template <class T, class Read>
   [[nodiscard]] std::optional<T> read(Read read);
 
@@ -52,4 +52,4 @@ class JsonSource final : public service::FieldSource {
   Arena& arena_;
 };
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

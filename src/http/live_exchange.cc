@@ -6,7 +6,7 @@
 #include "http/credentials.h"
 #include "http/encoding.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 namespace beast = boost::beast::http;
@@ -74,7 +74,7 @@ class LiveStream final : public BodyStream {
 }  // namespace
 
 LiveExchange::LiveExchange(const std::shared_ptr<Connection>& connection,
-                           Connection::Message message, std::string_view peer, ByteShare share,
+                           Connection::Message message, std::string_view peer, listener::ByteShare share,
                            Instant begun)
     : connection_(connection),
       message_(std::move(message)),
@@ -136,8 +136,8 @@ bool LiveExchange::is_long_work() const {
          (!request_.body.empty() && request_.header("Content-Encoding").has_value());
 }
 
-void LiveExchange::admit_again(Gate& gate) {
-  const Result<Credentials> credentials =
+void LiveExchange::admit_again(listener::Gate& gate) {
+  const Result<listener::Credentials> credentials =
       read_credentials(request_.header("Authorization").value_or(""));
   ASSERT(credentials.ok() && request_.caller != nullptr);
   gate.admit(*credentials, peer_, [self = shared_from_this()](Result<CallerRef> caller) {
@@ -176,4 +176,4 @@ std::shared_ptr<BodyStream> LiveExchange::stream(Response response, UniqueFuncti
   return std::make_shared<LiveStream>(connection_);
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

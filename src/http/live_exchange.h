@@ -8,12 +8,12 @@
 #include "http/connection.h"
 #include "http/encoding.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 class LiveExchange final : public Exchange, public std::enable_shared_from_this<LiveExchange> {
  public:
   LiveExchange(const std::shared_ptr<Connection>& connection, Connection::Message message,
-               std::string_view peer, ByteShare share, Instant begun);
+               std::string_view peer, listener::ByteShare share, Instant begun);
   ~LiveExchange() override;
 
   [[nodiscard]] const Request& request() const override { return request_; }
@@ -30,7 +30,7 @@ class LiveExchange final : public Exchange, public std::enable_shared_from_this<
   void set_caller(CallerRef caller) { request_.caller = std::move(caller); }
   // Updates the caller of a long stream. Its writer finds the present rights in the request, and
   // checks them again. A deleted user has none. Before: the gate gave it a caller.
-  void admit_again(Gate& gate);
+  void admit_again(listener::Gate& gate);
   // True if handling the body may keep the loop busy for milliseconds.
   [[nodiscard]] bool is_long_work() const;
   [[nodiscard]] Router::Route* route() const { return route_; }
@@ -43,11 +43,11 @@ class LiveExchange final : public Exchange, public std::enable_shared_from_this<
   Connection::Message message_;
   Request request_;
   std::string peer_;
-  ByteShare share_;  // of the message
+  listener::ByteShare share_;  // of the message
   Instant begun_;
   std::unique_ptr<Unpacker> unpacker_;  // of message_.body()
   Router::Route* route_ = nullptr;
   bool answered_ = false;
 };
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

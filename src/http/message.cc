@@ -8,7 +8,7 @@
 #include "http/exchange.h"
 #include "http/json.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 bool same_name(std::string_view a, std::string_view b) {
@@ -116,4 +116,4 @@ std::shared_ptr<BodyStream> Responder::stream(Response response,
   return exchange_->stream(std::move(response), std::move(gone));
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -19,7 +19,7 @@
 #include "base/function.h"
 #include "base/status.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 enum class Method : uint8_t { kGet, kHead, kPut, kPost, kDelete, kOptions, kOther };
 [[nodiscard]] std::string_view name_of(Method method);
@@ -94,4 +94,4 @@ class Responder {
   std::shared_ptr<Exchange> exchange_;
 };
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -9,7 +9,7 @@
 #include "http/live_exchange.h"
 #include "http/shared.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 bool has_no_body(int status) { return status < 200 || status == 204 || status == 304; }
@@ -201,4 +201,4 @@ void Connection::fail(Response response) {
   flush();
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -6,7 +6,7 @@
 #include "base/assert.h"
 #include "base/text.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 using Segments = std::vector<std::string_view>;
@@ -136,4 +136,4 @@ Router::Match Router::find(Method method, const Target& target) {
   return match;
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

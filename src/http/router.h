@@ -17,7 +17,7 @@
 #include "http/message.h"
 #include "http/url.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 enum class In : uint8_t { kPath, kQuery, kHeader };
 
@@ -102,4 +102,4 @@ class Router {
   std::vector<Route*> others_;
 };
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

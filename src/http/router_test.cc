@@ -11,7 +11,7 @@
 #include "http/json.h"
 #include "testing/seed.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 struct RouteRow {
@@ -206,4 +206,4 @@ TEST(errors, an_event_gets_a_prefix_on_every_line) {
 }
 
 }  // namespace
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -7,7 +7,7 @@
 #include "http/arguments.h"
 #include "http/router.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 // `Context`: what the functions of a table share.
 template <class Context>
@@ -34,4 +34,4 @@ void add_routes(const RouteRow<Context> (&rows)[kCount], const Pointer& context,
   }
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

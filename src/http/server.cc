@@ -9,7 +9,7 @@
 #include "http/connection.h"
 #include "http/shared.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 std::string http_date(Stamp wall) {
@@ -27,7 +27,7 @@ std::string name_of(const Router::Route* route) {
                                 std::string(route->text.pattern);
 }
 
-Connections::Limits limits_of(const ServerOptions& options) {
+listener::Connections::Limits limits_of(const ServerOptions& options) {
   return {.connections_max = options.connections_max,
           .input_bytes_max = options.input_bytes_max,
           .output_bytes_max = options.output_bytes_max,
@@ -44,7 +44,7 @@ Connections::Limits limits_of(const ServerOptions& options) {
 
 Server::Shared::Shared(boost::asio::io_context& loop, const env::Clock& clock, Router& table,
                        const ServerOptions& limit, Metrics* registry)
-    : Connections(loop, clock, limits_of(limit)),
+    : listener::Connections(loop, clock, limits_of(limit)),
       router(table),
       options(limit),
       metrics(registry),
@@ -56,8 +56,8 @@ Server::Shared::Shared(boost::asio::io_context& loop, const env::Clock& clock, R
   }
 }
 
-std::shared_ptr<edge::Connection> Server::Shared::make(std::unique_ptr<Stream> stream,
-                                                       edge::Connection::Origin origin) {
+std::shared_ptr<listener::Connection> Server::Shared::make(std::unique_ptr<Stream> stream,
+                                                       listener::Connection::Origin origin) {
   return std::make_shared<Connection>(std::static_pointer_cast<Shared>(shared_from_this()),
                                       std::move(stream), origin);
 }
@@ -120,8 +120,8 @@ void Server::set_end_of_turn(UniqueFunction<void(UniqueFunction<void()>)> at_end
   shared_->set_end_of_turn(std::move(at_end_of_turn));
 }
 
-Result<uint16_t> Server::listen(const ListenOptions& options) { return shared_->listen(options); }
+Result<uint16_t> Server::listen(const listener::ListenOptions& options) { return shared_->listen(options); }
 void Server::drain(UniqueFunction<void()> done) { shared_->drain(std::move(done)); }
 size_t Server::connections() const { return shared_->size(); }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

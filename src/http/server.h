@@ -33,7 +33,7 @@
 #include "listener/listener.h"
 #include "env/clock.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 // A request with this header is only for the cluster with that identity, or with "any" for every
 // cluster. Its response has the header too, with the identity of this one.
@@ -43,14 +43,14 @@ struct ServerOptions {
   size_t connections_max = limits::kConnectionsMax;
   size_t header_bytes_max = limits::kHttpHeaderBytesMax;
   size_t body_bytes_max = limits::kRequestBytesMax;
-  size_t input_bytes_max = ByteBudget::kBytesMax;   // of requests, over all connections
-  size_t output_bytes_max = ByteBudget::kBytesMax;  // of responses, likewise
+  size_t input_bytes_max = listener::ByteBudget::kBytesMax;   // of requests, over all connections
+  size_t output_bytes_max = listener::ByteBudget::kBytesMax;  // of responses, likewise
   Duration idle_timeout = Duration::seconds(75);    // between two requests
   Duration header_timeout = Duration::seconds(10);  // from its first byte to the end of a head
   Duration body_timeout = Duration::seconds(60);    // for the whole body
   Duration write_timeout = Duration::seconds(60);   // without any progress of the reader
   Duration stream_ping = Duration::seconds(15);     // comment lines that keep proxies patient
-  Gate* gate = nullptr;                             // null: access is not controlled
+  listener::Gate* gate = nullptr;                             // null: access is not controlled
   // The allowed host names of requests if there is no gate. None: any name.
   std::optional<Hosts> hosts;
   // Returns the identity of the cluster, or an empty text while this node does not know it.
@@ -70,7 +70,7 @@ class Server {
   // together; without this, that is the loop's next turn. Before: there are no connections.
   void set_end_of_turn(UniqueFunction<void(UniqueFunction<void()>)> at_end_of_turn);
   // Returns the port. May be called for several addresses.
-  [[nodiscard]] Result<uint16_t> listen(const ListenOptions& options);
+  [[nodiscard]] Result<uint16_t> listen(const listener::ListenOptions& options);
   // Stops listening, closes idle connections and lets current requests finish; `done` runs when no
   // connection is left. Streams end.
   void drain(UniqueFunction<void()> done);
@@ -82,4 +82,4 @@ class Server {
   std::shared_ptr<Shared> shared_;
 };
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

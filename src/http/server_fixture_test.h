@@ -16,7 +16,7 @@
 
 #include "http/server.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 class RealClock final : public env::Clock {
  public:
@@ -194,4 +194,4 @@ inline size_t count(std::string_view text, std::string_view part) {
   return n;
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

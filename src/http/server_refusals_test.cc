@@ -2,7 +2,7 @@
 // Tests of refused requests and closed connections, with their error texts.
 #include "http/server_fixture_test.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 TEST_F(HttpServer, a_head_or_body_over_its_limit_is_refused_in_words) {
@@ -225,4 +225,4 @@ TEST_F(HttpServer, a_host_header_is_required_of_http_1_1_only) {
 }
 
 }  // namespace
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -9,7 +9,7 @@
 #include "http/server_fixture_test.h"
 #include "testing/seed.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 TEST_F(HttpServer, bodies_are_packed_where_both_sides_say_so) {
@@ -340,4 +340,4 @@ TEST_F(HttpServer, an_answer_after_the_client_has_gone_is_harmless) {
 }
 
 }  // namespace
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -10,19 +10,19 @@
 #include "listener/connections.h"
 #include "http/server.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 struct RouteMetrics {
   Counter* by_class[6] = {};  // of status 1xx..5xx; index is the hundreds
   Histogram* seconds = nullptr;
 };
 
-struct Server::Shared final : Connections {
+struct Server::Shared final : listener::Connections {
   Shared(boost::asio::io_context& loop, const env::Clock& clock, Router& table,
          const ServerOptions& limit, Metrics* registry);
 
-  [[nodiscard]] std::shared_ptr<edge::Connection> make(std::unique_ptr<Stream> stream,
-                                                       edge::Connection::Origin origin) override;
+  [[nodiscard]] std::shared_ptr<listener::Connection> make(std::unique_ptr<Stream> stream,
+                                                       listener::Connection::Origin origin) override;
   void on_sweep() override;
   // Runs work that may take long: one such task at a time, and other connections are served in
   // between.
@@ -39,4 +39,4 @@ struct Server::Shared final : Connections {
   std::string date;  // of the Date header, made anew by the sweep
 };
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -10,13 +10,13 @@
 #include "env/timer.h"
 #include "verb/any_api.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 // All must outlive the router.
 struct ServiceParts {
-  std::span<const service::AnyApi> services;
+  std::span<const verb::AnyApi> services;
   const env::Clock& clock;
   env::Timer& timer;
 };
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -12,7 +12,7 @@
 #include "http/exchange.h"
 #include "http/router.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 // A stream that keeps its bytes for the test, and that ends like a real one if the reader is slow.
 class CaughtStream final : public BodyStream {
@@ -124,4 +124,4 @@ using TestHeaders = std::vector<std::pair<std::string_view, std::string_view>>;
   return exchange->answered ? exchange->answer : Response{.status = 0};
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

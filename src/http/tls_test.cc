@@ -17,7 +17,7 @@
 
 #include "http/server.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 namespace asio = boost::asio;
@@ -79,8 +79,8 @@ class HttpsServer : public ::testing::Test {
 
   uint16_t start(const std::string& client_authority = {}) {
     server_ = std::make_unique<Server>(loop_, clock_, router_, ServerOptions(), nullptr);
-    ListenOptions options;
-    options.tls = *Tls::load({certificate_, key_, client_authority});
+    listener::ListenOptions options;
+    options.tls = *listener::Tls::load({certificate_, key_, client_authority});
     const Result<uint16_t> port = server_->listen(options);
     EXPECT_TRUE(port.ok()) << port.status().to_string();
     thread_ = std::thread([this] { loop_.run(); });
@@ -152,16 +152,16 @@ TEST_F(HttpsServer, a_client_that_speaks_no_tls_hears_so_in_the_clear_and_nothin
 }
 
 TEST_F(HttpsServer, says_which_file_is_wrong) {
-  const TlsFiles wrong[] = {{directory_ + "/none.pem", key_, ""},
+  const listener::TlsFiles wrong[] = {{directory_ + "/none.pem", key_, ""},
                             {certificate_, "", ""},
                             {certificate_, certificate_, ""},
                             {certificate_, key_, directory_ + "/none.pem"}};
-  for (const TlsFiles& files : wrong) {
-    const auto loaded = Tls::load(files);
+  for (const listener::TlsFiles& files : wrong) {
+    const auto loaded = listener::Tls::load(files);
     ASSERT_FALSE(loaded.ok());
     EXPECT_FALSE(loaded.status().message().empty());
   }
 }
 
 }  // namespace
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -3,7 +3,7 @@
 
 #include "base/text.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 bool parse_query(std::string_view text, Target& target) {
@@ -63,4 +63,4 @@ std::optional<Target> parse_target(std::string_view text) {
   }
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -11,7 +11,7 @@
 #include <utility>
 #include <vector>
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 struct Target {
   std::vector<std::string_view> segments;  // of the path, still encoded; views into the input
@@ -22,4 +22,4 @@ struct Target {
 // wrongly encoded.
 [[nodiscard]] std::optional<Target> parse_target(std::string_view target);
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -17,7 +17,7 @@
 #include "base/time.h"
 #include "kv/pages.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 struct Found {  // get; not_found is a refusal
   Item item = {};
@@ -171,9 +171,9 @@ void encode(const Written& written, std::string& out);
 // A Status in the result is the refusal, or kCorrupted if the bytes are no answer.
 [[nodiscard]] Answer decode_answer(std::string_view bytes);
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv
 
 template <>
 inline constexpr std::array<std::string_view, 4>
-    quorate::service::kNamesOf<quorate::service::kv::Ran::End> = {"done", "blocked", "writes",
+    quorate::verb::kNamesOf<quorate::kv::Ran::End> = {"done", "blocked", "writes",
                                                                   "too_long"};

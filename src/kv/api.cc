@@ -13,7 +13,7 @@
 #include "base/limits.h"
 #include "verb/gathered.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 constexpr char kTooManyBytes[] = "the response would be too large; ask for fewer keys";
@@ -63,7 +63,7 @@ void gather(Proposer& proposer, Checked<Verb> query, const ReadOptions& options,
   std::string body;
   begin_routed(options.routing, body);
   encode(Query(*query), body);
-  service::gather(proposer,
+  verb::gather(proposer,
                   {.group = part.group,
                    .service = ServiceId::kKv,
                    .mode = options.mode,
@@ -591,4 +591,4 @@ std::vector<GroupId> Api::groups_of(KeyspaceId keyspace, const Range& range) con
   return groups;
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -32,7 +32,7 @@
 #include "state/routing.h"
 #include "verb/call.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 struct WriteOptions {
   SessionId session = {};  // kOwnSession: the node makes retries safe, within one group
@@ -338,4 +338,4 @@ class Api {
   std::string scratch_;  // a body in the making, kept for its capacity
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -5,7 +5,7 @@
 
 #include "kv/api.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Command& command,
                    redis::Arguments arguments) {
@@ -83,4 +83,4 @@ void Api::listen(GroupId group, const Listen& query, DoneOf<Listen> done) {
                       });
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -13,7 +13,7 @@
 #include "kv/cluster_test.h"
 #include "state/slots.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 class ApiTest : public ::testing::Test {
@@ -225,8 +225,8 @@ TEST_F(ApiTest, pages_of_all_groups_merge_into_one_order) {
 
 // A hundred groups, each of which has a single key with a value of 8 MiB.
 struct ManyGroups final : Proposer {
-  void propose(const service::Command&, Done) override {}
-  void query(const service::Query& query, Done done) override {
+  void propose(const state::Command&, Done) override {}
+  void query(const state::Query& query, Done done) override {
     const std::string key = std::to_string(100 + query.group.value());
     const std::string value(limits::kValueBytesMax, 'v');
     const Item item{.key = key, .value = value, .version = 1};
@@ -326,4 +326,4 @@ TEST_F(ApiTest, rate_limits_and_changes_are_of_one_group) {
 }
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

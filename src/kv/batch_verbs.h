@@ -11,7 +11,7 @@
 
 #include "kv/key_verbs.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 inline constexpr Rule kPutItems = {
     .min = 1,
@@ -288,13 +288,13 @@ struct ExpireDue {
   bool operator==(const ExpireDue&) const = default;
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv
 
-namespace quorate::service {
+namespace quorate::verb {
 template <>
 inline constexpr std::array<std::string_view, 5> kNamesOf<kv::Compare::What> = {
     "version", "created", "modified", "value", "ends"};
 template <>
 inline constexpr std::array<std::string_view, 4> kNamesOf<kv::Compare::Relation> = {
     "equal", "not_equal", "less", "greater"};
-}  // namespace quorate::service
+}  // namespace quorate::verb

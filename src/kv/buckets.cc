@@ -12,7 +12,7 @@
 #include "base/mutant.h"
 #include "kv/key_commands.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 using Wide = unsigned __int128;
@@ -86,4 +86,4 @@ Answer take_tokens(Keys& keys, const RateLimit& command, Stamp at) {
   return rated;
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

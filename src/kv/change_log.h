@@ -14,7 +14,7 @@
 
 #include "kv/history.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 class ChangeLog {
  public:
@@ -87,4 +87,4 @@ class ChangeLog {
   History messages_;
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

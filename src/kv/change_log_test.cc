@@ -5,7 +5,7 @@
 
 #include <string>
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 std::string logged_keys(const ChangeLog& log) {
@@ -45,4 +45,4 @@ TEST(kv_change_log, the_changes_of_a_trial_never_reach_the_history) {
 }
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -16,7 +16,7 @@
 #include "state/listeners_test.h"
 #include "state/registry.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 inline constexpr uint32_t kGroups = 4;
 
@@ -33,7 +33,7 @@ class Cluster final : public NotifyingProposer, public AnswerSink {
     proposals = 0;
   }
 
-  void propose(const service::Command& command, Done done) override {
+  void propose(const state::Command& command, Done done) override {
     ++proposals;
     const Status today = weather_of(command.group);
     if (!today.ok()) {
@@ -50,7 +50,7 @@ class Cluster final : public NotifyingProposer, public AnswerSink {
     ASSERT_TRUE(machine(command.group).apply(payload, {now, ++index}, this).ok());
     done(status_, answer_, {command.group, index, {}, NodeId(1)});
   }
-  void query(const service::Query& query, Done done) override {
+  void query(const state::Query& query, Done done) override {
     const Status today = weather_of(query.group);
     std::string answer;
     if (today.ok()) {
@@ -90,7 +90,7 @@ class Cluster final : public NotifyingProposer, public AnswerSink {
  private:
   void found() {
     const std::string body = founding_command(kGroups);
-    service::Command command;
+    state::Command command;
     command.service = ServiceId::kMeta;
     command.body = body;
     propose(command, [](const Status& status, std::string_view, const Origin&) {
@@ -107,4 +107,4 @@ class Cluster final : public NotifyingProposer, public AnswerSink {
   std::string answer_;
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -13,7 +13,7 @@
 #include "verb/call.h"
 #include "verb/machine_verbs.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 constexpr Fault invalid(std::string_view text) { return {Code::kInvalidArgument, text}; }
@@ -233,4 +233,4 @@ std::string prefix_end(std::string_view prefix) {
   return end;
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

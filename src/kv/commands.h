@@ -24,7 +24,7 @@
 #include "verb/fence.h"
 #include "verb/permit.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 // Does what a holder of a lock asks for, unless a later holder has written to this keyspace, in
 // this group (fence.h): precondition_failed. From then on earlier ones are refused, also if the
@@ -81,7 +81,7 @@ void begin_fenced(const Fence& fence, std::string& out);
 // Ok if the caller may do this, or if `caller` is null.
 template <class V>
 [[nodiscard]] Status permit(const Caller* caller, const V& verb) {
-  return service::permit(caller, ServiceId::kKv, verb);
+  return verb::permit(caller, ServiceId::kKv, verb);
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

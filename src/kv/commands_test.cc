@@ -17,7 +17,7 @@
 #include "verb/declared_test.h"
 #include "verb/records_test.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 std::vector<Command> commands() {
@@ -291,4 +291,4 @@ TEST(kv_codec, the_end_of_a_prefix_is_just_behind_its_keys) {
 }
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

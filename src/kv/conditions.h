@@ -11,7 +11,7 @@
 #include "redis/versioned.h"
 #include "verb/rules.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 // How long a key shall live, from the stamp of the command that says so.
 class Lifetime {
@@ -58,13 +58,13 @@ using Condition = redis::Condition;
 // The rule of a condition for which clients may also give "if_absent".
 inline constexpr Rule kMayBeAbsent = {.text = "Only if the key does not exist."};
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv
 
-namespace quorate::service {
+namespace quorate::verb {
 template <>
 inline constexpr std::array<std::string_view, 4> kNamesOf<kv::Lifetime::Kind> = {"forever", "keep",
                                                                                  "for", "until"};
 template <>
 inline constexpr std::array<std::string_view, 6> kNamesOf<kv::Condition::Kind> = {
     "none", "absent", "present", "version", "modified", "value"};
-}  // namespace quorate::service
+}  // namespace quorate::verb

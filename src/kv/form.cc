@@ -3,7 +3,7 @@
 
 #include <algorithm>
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 constexpr Rule kTtl = {.text = "1500ms, 30s, 10m, 2h, 7d, or seconds.", .example = R"("30m")"};
@@ -176,4 +176,4 @@ void Form::refuse_if(bool is_wrong, const char* text) {
   }
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

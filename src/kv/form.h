@@ -21,7 +21,7 @@
 #include "kv/commands.h"
 #include "verb/schema.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 // Holds the bytes that a verb views and its request does not have. It allocates nothing while it
 // is empty.
@@ -101,4 +101,4 @@ inline constexpr VerbInfo kInfoOf = {
   return verb.http.starts_with("POST /v1/kv:");
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -11,7 +11,7 @@
 #include "kv/commands.h"
 #include "state/machines_test.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 inline constexpr uint32_t kTestGroups = 2;
 
@@ -32,7 +32,7 @@ inline constexpr uint32_t kTestGroups = 2;
 // Creates the catalogue, which contains the keyspaces.
 inline void found(Machines& machines, Stamp now) {
   const std::string body = founding_command(kTestGroups);
-  service::Command command;
+  state::Command command;
   command.service = ServiceId::kMeta;
   command.body = body;
   const Machines::Said said = machines.apply(command, now);
@@ -44,7 +44,7 @@ inline void tend(Proposer& proposer) {
   std::string body;
   encode(Command(Tend{1'000}), body);
   for (uint32_t id = 1; id <= kTestGroups; ++id) {
-    service::Command command;
+    state::Command command;
     command.group = GroupId(id);
     command.service = ServiceId::kKv;
     command.body = body;
@@ -52,4 +52,4 @@ inline void tend(Proposer& proposer) {
   }
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

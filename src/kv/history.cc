@@ -9,7 +9,7 @@
 #include "kv/packed.h"
 #include "verb/fields.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 constexpr uint8_t kHadPrevious = 1;
@@ -265,4 +265,4 @@ void History::read(const Changes& query, ChangeList& list,
   });
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -32,7 +32,7 @@
 #include "kv/commands.h"
 #include "state/slab.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 // The remaining room for keys and values in a page. The first item always fits, however large it
 // is, so that a reader always advances. Nothing is added to a large one, because an answer has to
@@ -175,4 +175,4 @@ class History {
   Stamp last_;  // of the change at end_
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -6,7 +6,7 @@
 #include <string>
 #include <vector>
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 std::vector<History::Entry> entries_of(const History& history) {
@@ -141,4 +141,4 @@ TEST(kv_history, a_command_that_removes_more_than_fits_says_of_the_rest_only_tha
 }
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -11,7 +11,7 @@
 #include "kv/json_field.h"
 #include "kv/ordered.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 using Stage = IndexStage;
@@ -399,4 +399,4 @@ void SecondaryIndexes::check_invariants(KeyspaceId keyspace) const {
   }
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -22,7 +22,7 @@
 #include "kv/record.h"
 #include "state/table.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 class SecondaryIndexes {
  public:
@@ -90,4 +90,4 @@ class SecondaryIndexes {
   std::vector<Planned> planned_;                      // of the current write
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -5,7 +5,7 @@
 
 #include <string>
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 class KvIndexes : public ::testing::Test {
@@ -72,4 +72,4 @@ TEST_F(KvIndexes, a_name_is_taken_until_the_last_entry_is_gone) {
 }
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

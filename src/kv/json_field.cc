@@ -6,7 +6,7 @@
 #include "base/assert.h"
 #include "base/limits.h"
 
-namespace quorate::service {
+namespace quorate::kv {
 namespace {
 
 bool is_digit(char c) { return c >= '0' && c <= '9'; }
@@ -318,4 +318,4 @@ Status check_path(std::string_view path) {
              : Status::success();
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::kv

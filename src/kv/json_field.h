@@ -9,7 +9,7 @@
 
 #include "base/status.h"
 
-namespace quorate::service {
+namespace quorate::kv {
 
 // The value at a path. `text` is a number as it is written, or a string without its quotes but with
 // its escapes; a view of the JSON text.
@@ -35,4 +35,4 @@ struct JsonScalar {
 // name.
 [[nodiscard]] Status check_path(std::string_view path);
 
-}  // namespace quorate::service
+}  // namespace quorate::kv

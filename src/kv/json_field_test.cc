@@ -9,7 +9,7 @@
 #include "base/prng.h"
 #include "testing/seed.h"
 
-namespace quorate::service {
+namespace quorate::kv {
 namespace {
 
 using Kind = JsonScalar::Kind;
@@ -124,4 +124,4 @@ TEST(json_field, a_path_has_no_empty_names) {
 }
 
 }  // namespace
-}  // namespace quorate::service
+}  // namespace quorate::kv

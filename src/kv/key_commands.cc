@@ -9,7 +9,7 @@
 #include "base/limits.h"
 #include "base/mutant.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 // ---- one key ------------------------------------------------------------------------------------
 
@@ -203,4 +203,4 @@ Answer KeyCommands::run(const ExpireDue& command, const Moment& moment) {
   return expired;
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -13,7 +13,7 @@
 #include "kv/commands.h"
 #include "kv/keys.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 class KeyCommands {
  public:
@@ -51,4 +51,4 @@ class KeyCommands {
 [[nodiscard]] Status pass_fence(Keys& keys, KeyspaceId keyspace, const Fence& fence, Stamp at);
 [[nodiscard]] Answer take_tokens(Keys& keys, const RateLimit& command, Stamp at);
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -7,7 +7,7 @@
 
 #include "kv/parts_test.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 class KvKeyCommands : public KvParts {
@@ -59,4 +59,4 @@ TEST_F(KvKeyCommands, a_bucket_is_forgotten_when_it_is_full_again) {
 }
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

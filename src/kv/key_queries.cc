@@ -10,7 +10,7 @@
 #include "base/mutant.h"
 #include "kv/ordered.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 constexpr size_t kItemOverheadBytes = 32;  // numbers of an item in an answer
@@ -330,4 +330,4 @@ Answer KeyQueries::answer(const Find& query, Stamp now) const {
   return hits;
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -13,7 +13,7 @@
 #include "kv/commands.h"
 #include "kv/keys.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 class KeyQueries {
  public:
@@ -48,4 +48,4 @@ class KeyQueries {
   mutable std::deque<std::string> unpacked_;
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

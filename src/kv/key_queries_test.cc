@@ -7,7 +7,7 @@
 
 #include "kv/parts_test.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 class KvKeyQueries : public KvParts {
@@ -50,4 +50,4 @@ TEST_F(KvKeyQueries, changes_and_trails_must_begin_inside_the_history) {
 }
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

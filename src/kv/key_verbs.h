@@ -11,7 +11,7 @@
 #include "kv/conditions.h"
 #include "kv/queries.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 inline constexpr Rule kNewValue = {.max = limits::kValueBytesMax, .example = R"("hello")"};
 inline constexpr Rule kValuePart = {.max = limits::kValueBytesMax, .example = R"(" world")"};
@@ -216,10 +216,10 @@ struct RateLimit {
   bool operator==(const RateLimit&) const = default;
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv
 
-namespace quorate::service {
+namespace quorate::verb {
 template <>
 inline constexpr std::array<std::string_view, 5> kNamesOf<kv::Touch::When> = {
     "always", "if_forever", "if_ending", "if_later", "if_sooner"};
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -9,7 +9,7 @@
 #include "base/prng.h"
 #include "kv/packed.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 int64_t has_end(Stamp expires) { return expires == Stamp::never() ? 0 : 1; }
@@ -385,4 +385,4 @@ void Keys::check_invariants() const {
   }
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -22,7 +22,7 @@
 #include "state/machine.h"
 #include "state/table.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 // The cost of a byte relative to one that is copied: if it is compressed; if a command of many
 // writes stores it in a value that is too large for that (table and history allocate new memory);
@@ -141,4 +141,4 @@ class Keys {
   Due due_;
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

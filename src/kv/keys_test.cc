@@ -7,7 +7,7 @@
 
 #include "kv/parts_test.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 using KvKeys = KvParts;
@@ -71,4 +71,4 @@ TEST_F(KvKeys, the_commands_of_an_entry_share_their_work) {
 }
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

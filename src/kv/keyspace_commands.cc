@@ -6,7 +6,7 @@
 
 #include "base/limits.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 // The same settings may come repeatedly and late, because a client repeats them until every group
 // has answered.
@@ -140,4 +140,4 @@ std::set<KeyspaceId> KeyspaceCommands::with_work() const {
   return all;
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

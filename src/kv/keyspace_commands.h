@@ -12,7 +12,7 @@
 #include "kv/commands.h"
 #include "kv/keys.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 class KeyspaceCommands {
  public:
@@ -45,4 +45,4 @@ class KeyspaceCommands {
   std::set<KeyspaceId> tending_;
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

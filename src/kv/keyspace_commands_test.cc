@@ -5,7 +5,7 @@
 
 #include "kv/parts_test.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 class KvKeyspaceCommands : public KvParts {
@@ -55,4 +55,4 @@ TEST_F(KvKeyspaceCommands, work_is_found_again_after_a_restore) {
 }
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

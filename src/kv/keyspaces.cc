@@ -9,7 +9,7 @@
 #include "base/text.h"
 #include "meta/state.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 constexpr uint8_t kSettingsVersion = 2;  // 1 said nothing of compression
@@ -455,4 +455,4 @@ void Keyspaces::tell_groups(const Keyspace& keyspace, const Command& command,
   }
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -27,7 +27,7 @@
 #include "meta/api.h"
 #include "kv/api.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 // It always exists: its keys live in the group of their slot, whatever the number of groups.
 inline constexpr std::string_view kDefaultKeyspace = Caller::kDefaultScopeName;
@@ -122,4 +122,4 @@ class Keyspaces {
   meta::Api meta_;
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -9,7 +9,7 @@
 
 #include "kv/cluster_test.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 using Stage = KeyspaceSettings::Stage;
@@ -192,4 +192,4 @@ INSTANTIATE_TEST_SUITE_P(catalogue, KeyspacesTest, ::testing::Values(true, false
                          [](const auto& row) { return row.param ? "here" : "elsewhere"; });
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -19,7 +19,7 @@
 #include "state/group_machine.h"
 #include "testing/seed.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 // The mutation table runs this binary once per deliberate bug.
@@ -508,4 +508,4 @@ TEST(kv_model, an_index_finds_what_a_walk_finds) {
 }
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

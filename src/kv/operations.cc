@@ -8,7 +8,7 @@
 #include "redis/call.h"
 #include "redis/wire/part.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 // The words of one command, and the digits of its numbers.
@@ -247,4 +247,4 @@ OpAnswer Operations::Decoder::decode_reply(Kind kind, std::string_view reply) {
   return Counted{value, map.revision(), version};
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

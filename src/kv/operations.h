@@ -14,7 +14,7 @@
 #include "kv/answers.h"
 #include "kv/commands.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 // A Request as a Run.
 class Operations {
@@ -60,4 +60,4 @@ class Operations {
   Decoder decoder_;
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -8,7 +8,7 @@
 #include "base/assert.h"
 #include "base/limits.h"
 
-namespace quorate::service {
+namespace quorate::kv {
 namespace {
 
 constexpr char kNull = 0x10;
@@ -162,4 +162,4 @@ std::string end_of_kind(std::string_view ordered) {
   return end;
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::kv

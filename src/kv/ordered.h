@@ -19,7 +19,7 @@
 
 #include "kv/json_field.h"
 
-namespace quorate::service {
+namespace quorate::kv {
 
 // Appends; false, and `out` as it was, for none, for an exponent beyond 30,000, and for what takes
 // more than limits::kKvIndexedBytesMax.
@@ -34,4 +34,4 @@ namespace quorate::service {
 // The least bytes that a value of its kind may have.
 [[nodiscard]] std::string begin_of_kind(std::string_view ordered);
 
-}  // namespace quorate::service
+}  // namespace quorate::kv

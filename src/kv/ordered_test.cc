@@ -12,7 +12,7 @@
 #include "base/prng.h"
 #include "testing/seed.h"
 
-namespace quorate::service {
+namespace quorate::kv {
 namespace {
 
 std::optional<std::string> ordered(std::string_view json) {
@@ -132,4 +132,4 @@ TEST(ordered, any_bytes_do_no_harm) {
 }
 
 }  // namespace
-}  // namespace quorate::service
+}  // namespace quorate::kv

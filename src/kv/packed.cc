@@ -9,7 +9,7 @@
 
 #include "base/assert.h"
 
-namespace quorate::service {
+namespace quorate::kv {
 namespace {
 
 constexpr size_t kMatchBytesMin = 4;
@@ -195,4 +195,4 @@ bool unpack(std::string_view packed, size_t size, std::string& value) {
   return Decoder(packed, size, value).run();
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::kv

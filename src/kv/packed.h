@@ -18,7 +18,7 @@
 #include <string>
 #include <string_view>
 
-namespace quorate::service {
+namespace quorate::kv {
 
 // Sets `packed` and says true if that takes at least an eighth less than the value; a step for each
 // of its bytes, and fewer where nothing repeats.
@@ -29,4 +29,4 @@ namespace quorate::service {
 // value, since the memory is allocated first.
 [[nodiscard]] bool unpack(std::string_view packed, size_t size, std::string& value);
 
-}  // namespace quorate::service
+}  // namespace quorate::kv

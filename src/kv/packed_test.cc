@@ -10,7 +10,7 @@
 #include "base/prng.h"
 #include "testing/seed.h"
 
-namespace quorate::service {
+namespace quorate::kv {
 namespace {
 
 std::string repeated(std::string_view part, size_t times) {
@@ -135,4 +135,4 @@ TEST(packed, any_bytes_do_no_harm) {
 }
 
 }  // namespace
-}  // namespace quorate::service
+}  // namespace quorate::kv

@@ -14,7 +14,7 @@
 #include "kv/ordered.h"
 #include "verb/rules.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 using KeyspaceId = Strong<struct KeyspaceTag, uint32_t>;
 
@@ -275,9 +275,9 @@ struct Trailed {  // trail
   bool operator==(const Trailed&) const = default;
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv
 
-namespace quorate::service {
+namespace quorate::verb {
 template <>
 inline constexpr std::array<std::string_view, 13> kNamesOf<kv::Change::Kind> = {
     "put",     "delete", "expire", "touch",   "settle",        "drop",     "index",
@@ -297,4 +297,4 @@ namespace kv {
   return kNamesOf<IndexStage>[static_cast<size_t>(stage)];
 }
 }  // namespace kv
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -10,7 +10,7 @@
 #include "kv/keys.h"
 #include "kv/undo.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 class KvParts : public ::testing::Test {
  protected:
@@ -50,4 +50,4 @@ class KvParts : public ::testing::Test {
   Undo undo{table, log, keys};
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -5,7 +5,7 @@
 
 #include "kv/commands.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 constexpr uint8_t kKv = static_cast<uint8_t>(ServiceId::kKv);
@@ -106,4 +106,4 @@ TEST(permit, nobody_in_particular_may_do_everything) {
 }
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -19,7 +19,7 @@
 #include "kv/responses.h"
 #include "verb/rules.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 inline constexpr Rule kInKeyspace = {.max = limits::kKeyspacesMax, .resource = Resource::kScope};
 inline constexpr Rule kKeyName = {
@@ -292,4 +292,4 @@ struct Indexes {
   bool operator==(const Indexes&) const = default;
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -37,7 +37,7 @@
 #include "kv/packed.h"
 #include "state/table.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 enum class RecordKind : uint8_t {
   kKey = 0,
@@ -401,4 +401,4 @@ struct EntryName {
   return true;
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -8,7 +8,7 @@
 #include "redis/lua/lua.h"
 #include "kv/state.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 class KvBudget : public ::testing::Test {
@@ -184,4 +184,4 @@ TEST_F(KvBudget, a_sort_pauses_although_its_comparisons_are_charged_in_advance) 
 }
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -10,7 +10,7 @@
 #include "redis/messages.h"
 #include "kv/redis_part.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 constexpr Duration kHoldTime = Duration::seconds(10);
@@ -198,4 +198,4 @@ DueStep RedisPart::due_step(Stamp now, const Heard& heard, uint64_t sweep_items)
   return step;
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -21,7 +21,7 @@
 #include "kv/keys.h"
 #include "kv/undo.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 class RedisPart final : private Keys::Publisher {
  public:
@@ -156,4 +156,4 @@ class RedisStore final : public redis::Store {
   uint64_t collected_work_ = 0;  // work() at the last collect_cost()
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -9,7 +9,7 @@
 #include "redis/messages.h"
 #include "kv/parts_test.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 class KvRedisPart : public KvParts {
@@ -73,4 +73,4 @@ TEST_F(KvRedisPart, the_leader_evicts_down_to_the_quota) {
 }
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

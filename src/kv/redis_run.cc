@@ -9,7 +9,7 @@
 #include "verb/call.h"
 #include "verb/to_bytes.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 // A pipeline ends behind the command whose reply passes this.
@@ -518,4 +518,4 @@ Status RedisStore::check_growth() const {
   return Status::success();
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -9,7 +9,7 @@
 #include "redis/rig_test.h"
 #include "testing/seed.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 class KvRedis : public ::testing::Test {
@@ -257,4 +257,4 @@ TEST_F(KvRedis, a_trial_undoes_whatever_a_script_does) {
 }
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -11,7 +11,7 @@
 #include "redis/call.h"
 #include "kv/batch_verbs.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 // The databases 1 to 15 of the default keyspace are the last keyspaces. They live in its groups,
 // and share its rights, quota, scripts and channels.
@@ -163,9 +163,9 @@ struct Evict {
 using Query =
     std::variant<Get, GetMany, Scan, Changes, Stats, Dump, Find, Indexes, Run, Trail, Listen>;
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv
 
 template <>
 inline constexpr std::array<std::string_view, 4>
-    quorate::service::kNamesOf<quorate::service::kv::Run::Kind> = {"pipeline", "atomic", "blocking",
+    quorate::verb::kNamesOf<quorate::kv::Run::Kind> = {"pipeline", "atomic", "blocking",
                                                                    "effects"};

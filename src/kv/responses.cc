@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "kv/responses.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 ShownItem shown_previous(const Item& item) {
@@ -71,4 +71,4 @@ IndexesResponse IndexesResponse::of(const IndexList& list, const Wanted&) {
   return response;
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

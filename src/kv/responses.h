@@ -14,7 +14,7 @@
 
 #include "kv/answers.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 inline constexpr Rule kUnlessEmpty = {.omit_default = true};
 
@@ -197,4 +197,4 @@ template <class V>
   }
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

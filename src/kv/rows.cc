@@ -7,7 +7,7 @@
 #include "redis/collection.h"
 #include "redis/messages.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 constexpr char kGarbage[] = {static_cast<char>(RecordKind::kChore), 'g', 0};
@@ -230,4 +230,4 @@ size_t Eviction::slot_of(std::string_view table_key) const {
   return hash64(table_key) % used_at_.size();
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -24,7 +24,7 @@
 #include "state/due.h"
 #include "state/table.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 // True for the table key of a row that belongs to a running node, and so in no backup.
 [[nodiscard]] bool is_subscription(std::string_view table_key);
@@ -121,4 +121,4 @@ class Rows {
   Due holds_;
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -7,7 +7,7 @@
 
 #include "redis/messages.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 class KvRows : public ::testing::Test {
@@ -85,4 +85,4 @@ TEST_F(KvRows, eviction_follows_the_setting_on_the_shelf) {
 }
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

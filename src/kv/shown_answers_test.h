@@ -11,7 +11,7 @@
 #include "kv/answers.h"
 #include "kv/ordered.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 class ShownAnswers {
  public:
@@ -175,4 +175,4 @@ class ShownAnswers {
   const Stamp now_;
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -7,7 +7,7 @@
 #include "base/limits.h"
 #include "base/mutant.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 // The leader evicts after the writes. So a keyspace that evicts may have twice its quota, and this.
@@ -188,4 +188,4 @@ void Spaces::check_invariants(const std::map<KeyspaceId, Amount>& counted) const
   ASSERT(has_limited == has_any_quota_);
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

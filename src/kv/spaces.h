@@ -17,7 +17,7 @@
 #include "kv/rows.h"
 #include "state/table.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 // Counts keys and values. A compressed value counts with its original size; `saved` is the
 // difference.
@@ -88,4 +88,4 @@ class Spaces {
   bool has_any_quota_ = false;
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

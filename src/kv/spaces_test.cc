@@ -3,7 +3,7 @@
 
 #include <gtest/gtest.h>
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 class KvSpaces : public ::testing::Test {
@@ -61,4 +61,4 @@ TEST_F(KvSpaces, a_dropped_keyspace_refuses_writes_also_after_a_restore) {
 }
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -10,7 +10,7 @@
 #include "base/text.h"
 #include "kv/redis_part.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 constexpr uint8_t kImageVersion = 3;
@@ -231,4 +231,4 @@ size_t State::memory_bytes() const {
          redis_->memory_bytes();
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

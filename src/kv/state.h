@@ -40,7 +40,7 @@
 #include "state/table.h"
 #include "verb/machine_verbs.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 class RedisPart;
 
@@ -148,4 +148,4 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
 static_assert(Machine<State>);
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -18,7 +18,7 @@
 #include "state/restart_test.h"
 #include "testing/transcript.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 using testing::Line;
@@ -420,4 +420,4 @@ TEST(kv, transcripts) {
 }
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -5,7 +5,7 @@
 #include "base/limits.h"
 #include "kv/key_commands.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 template <class T>
@@ -65,4 +65,4 @@ Status pass_fence(Keys& keys, KeyspaceId keyspace, const Fence& fence, Stamp at)
   return Status::success();
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

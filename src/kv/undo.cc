@@ -3,7 +3,7 @@
 
 #include "base/assert.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 constexpr size_t kUndoneBetweenBreaths = 256;
@@ -42,4 +42,4 @@ void Undo::undo(Breath* breath) {
   end();
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

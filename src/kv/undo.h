@@ -15,7 +15,7 @@
 #include "state/machine.h"
 #include "state/table.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 class Undo {
  public:
@@ -43,4 +43,4 @@ class Undo {
   std::vector<Mark> marks_;
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -7,7 +7,7 @@
 
 #include "kv/parts_test.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 using KvUndo = KvParts;
@@ -58,4 +58,4 @@ TEST_F(KvUndo, a_long_undo_pauses) {
 }
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

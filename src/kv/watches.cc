@@ -10,7 +10,7 @@
 #include "base/mutant.h"
 #include "base/text.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 // One page: a watch that is far behind must not hold the loop for long. Written for a client it may
@@ -132,7 +132,7 @@ Result<Watches::Spec> Watches::admit(const Caller* caller, KeyspaceId keyspace,
                                      std::string_view prefix,
                                      std::optional<std::string_view> cursor) const {
   const Changes changes{.keyspace = keyspace, .prefix = prefix};
-  RETURN_IF_ERROR(service::check(changes));
+  RETURN_IF_ERROR(verb::check(changes));
   RETURN_IF_ERROR(kv::permit(caller, changes));
   RETURN_IF_ERROR(loop_.admit());
   Spec spec{.keyspace = keyspace, .prefix = std::string(prefix)};
@@ -303,4 +303,4 @@ void Watches::PrefixWatch::note_dropped(size_t place) {
   }
 }
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

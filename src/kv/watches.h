@@ -27,7 +27,7 @@
 #include "kv/api.h"
 #include "verb/watch_loop.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 
 class Watches {
  public:
@@ -84,4 +84,4 @@ class Watches {
   WatchLoop loop_;
 };
 
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -10,7 +10,7 @@
 
 #include "kv/cluster_test.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 using Positions = std::vector<Watches::Position>;
@@ -338,4 +338,4 @@ INSTANTIATE_TEST_SUITE_P(replica, WatchesTest, ::testing::Values(true, false),
                          [](const auto& row) { return row.param ? "here" : "elsewhere"; });
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -11,7 +11,7 @@
 #include "kv/operations.h"
 #include "kv/state.h"
 
-namespace quorate::service::kv {
+namespace quorate::kv {
 namespace {
 
 constexpr Stamp kNow = Stamp::from_millis(1'000'000);
@@ -184,4 +184,4 @@ TEST_F(KvWork, no_command_makes_a_value_that_is_over_the_limit) {
 }
 
 }  // namespace
-}  // namespace quorate::service::kv
+}  // namespace quorate::kv

@@ -18,7 +18,7 @@
 #include "base/assert.h"
 #include "base/time.h"
 
-namespace quorate::edge {
+namespace quorate::listener {
 
 class ByteBudget {
  public:
@@ -72,4 +72,4 @@ class ByteShare {
 // A client that has read nothing for so long is disconnected if others need the memory.
 inline constexpr Duration kStuckTime = Duration::seconds(1);
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

@@ -3,7 +3,7 @@
 
 #include <gtest/gtest.h>
 
-namespace quorate::edge {
+namespace quorate::listener {
 namespace {
 
 constexpr size_t kFree = ByteBudget::kFreeBytes;
@@ -36,4 +36,4 @@ TEST(byte_budget, a_share_gives_back_what_it_held_once) {
 }
 
 }  // namespace
-}  // namespace quorate::edge
+}  // namespace quorate::listener

@@ -7,7 +7,7 @@
 
 #include "listener/connections.h"
 
-namespace quorate::edge {
+namespace quorate::listener {
 namespace {
 
 // After so many requests, or long responses, other connections have their turn.
@@ -338,4 +338,4 @@ void Connection::close() {
   all_->forget(*this);
 }
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

@@ -27,7 +27,7 @@
 #include "listener/output.h"
 #include "listener/stream.h"
 
-namespace quorate::edge {
+namespace quorate::listener {
 
 class Connections;
 
@@ -193,4 +193,4 @@ class Connection : public std::enable_shared_from_this<Connection> {
   std::vector<UniqueFunction<void()>> wakes_;
 };
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

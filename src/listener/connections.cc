@@ -8,7 +8,7 @@
 
 #include "base/assert.h"
 
-namespace quorate::edge {
+namespace quorate::listener {
 namespace {
 
 // The number of connections with many requests that one handler serves.
@@ -195,4 +195,4 @@ void Connections::run_queue() {
   }
 }
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

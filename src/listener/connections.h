@@ -22,7 +22,7 @@
 #include "listener/sweep.h"
 #include "env/clock.h"
 
-namespace quorate::edge {
+namespace quorate::listener {
 
 class Connections : public std::enable_shared_from_this<Connections> {
  public:
@@ -122,4 +122,4 @@ class Connections : public std::enable_shared_from_this<Connections> {
   UniqueFunction<void()> drained_;
 };
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

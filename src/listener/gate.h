@@ -11,7 +11,7 @@
 #include "base/function.h"
 #include "base/status.h"
 
-namespace quorate::edge {
+namespace quorate::listener {
 
 struct Credentials {
   std::string user;  // empty: `secret` is a token
@@ -37,4 +37,4 @@ class Gate {
                     std::string_view outcome) = 0;
 };
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

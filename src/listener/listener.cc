@@ -11,7 +11,7 @@
 
 #include "listener/poller.h"
 
-namespace quorate::edge {
+namespace quorate::listener {
 
 namespace asio = boost::asio;
 using asio::ip::tcp;
@@ -158,4 +158,4 @@ void Listener::stop() {
   state_->timer.cancel();
 }
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

@@ -16,7 +16,7 @@
 #include "listener/stream.h"
 #include "listener/tls.h"
 
-namespace quorate::edge {
+namespace quorate::listener {
 
 struct ListenOptions {
   std::string address = "127.0.0.1";  // numeric, or "localhost"
@@ -51,4 +51,4 @@ class Listener {
   std::shared_ptr<State> state_;
 };
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

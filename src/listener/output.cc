@@ -6,7 +6,7 @@
 
 #include "base/assert.h"
 
-namespace quorate::edge {
+namespace quorate::listener {
 namespace {
 
 // The limit of one write call, so that the write timeout measures progress and not size.
@@ -88,4 +88,4 @@ void Output::drop() {
   offset_ = writing_ > 0 ? offset_ : 0;
 }
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

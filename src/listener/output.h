@@ -14,7 +14,7 @@
 #include <string>
 #include <vector>
 
-namespace quorate::edge {
+namespace quorate::listener {
 
 class Output {
  public:
@@ -43,4 +43,4 @@ class Output {
   size_t offset_ = 0;
 };
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

@@ -8,7 +8,7 @@
 #include "base/prng.h"
 #include "testing/seed.h"
 
-namespace quorate::edge {
+namespace quorate::listener {
 namespace {
 
 std::string text_of(const std::vector<boost::asio::const_buffer>& buffers) {
@@ -80,4 +80,4 @@ TEST(output, everything_leaves_once_and_in_order_however_it_is_written) {
 }
 
 }  // namespace
-}  // namespace quorate::edge
+}  // namespace quorate::listener

@@ -15,7 +15,7 @@
 #include "listener/poller.h"
 #include "listener/stream.h"
 
-namespace quorate::edge {
+namespace quorate::listener {
 namespace {
 
 namespace asio = boost::asio;
@@ -227,4 +227,4 @@ std::unique_ptr<Stream> make_plain_stream(std::shared_ptr<Poller> poller, tcp::s
   return std::make_unique<PlainStream>(std::move(poller), std::move(socket), std::move(peer));
 }
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

@@ -9,7 +9,7 @@
 
 #include "base/assert.h"
 
-namespace quorate::edge {
+namespace quorate::listener {
 namespace {
 
 namespace asio = boost::asio;
@@ -153,4 +153,4 @@ void Poller::run(std::unique_ptr<Batch> batch) {
   }
 }
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

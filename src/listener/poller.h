@@ -28,7 +28,7 @@
 #include "base/status.h"
 #include "listener/stream.h"
 
-namespace quorate::edge {
+namespace quorate::listener {
 
 class Poller : public std::enable_shared_from_this<Poller> {
  public:
@@ -98,4 +98,4 @@ class Poller : public std::enable_shared_from_this<Poller> {
   Batch* batch_ = nullptr;  // on its way, not yet run
 };
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

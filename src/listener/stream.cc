@@ -10,7 +10,7 @@
 #include <boost/asio/ssl/stream.hpp>
 #include <boost/asio/write.hpp>
 
-namespace quorate::edge {
+namespace quorate::listener {
 namespace {
 
 namespace asio = boost::asio;
@@ -127,4 +127,4 @@ std::unique_ptr<Stream> make_tls_stream(tcp::socket socket,
   return std::make_unique<TlsStream>(std::move(socket), std::move(context));
 }
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

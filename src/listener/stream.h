@@ -18,7 +18,7 @@ namespace boost::asio::ssl {
 class context;
 }
 
-namespace quorate::edge {
+namespace quorate::listener {
 
 using IoError = boost::system::error_code;
 
@@ -63,4 +63,4 @@ class Poller;
 // The bytes in the send queue of a TCP socket, also after a reset. SIZE_MAX if it is closed.
 [[nodiscard]] size_t unacknowledged_of(int descriptor);
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

@@ -17,7 +17,7 @@
 
 #include "listener/poller.h"
 
-namespace quorate::edge {
+namespace quorate::listener {
 namespace {
 
 namespace asio = boost::asio;
@@ -213,4 +213,4 @@ TEST_F(PlainStreams, clients_that_are_ready_together_are_served_a_few_at_a_time)
 }
 
 }  // namespace
-}  // namespace quorate::edge
+}  // namespace quorate::listener

@@ -16,7 +16,7 @@
 #include "base/limits.h"
 #include "base/time.h"
 
-namespace quorate::edge {
+namespace quorate::listener {
 
 template <class Key, class Connection>
 class Sweep {
@@ -47,4 +47,4 @@ class Sweep {
   bool begun_ = false;
 };
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

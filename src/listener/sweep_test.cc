@@ -5,7 +5,7 @@
 
 #include <set>
 
-namespace quorate::edge {
+namespace quorate::listener {
 namespace {
 
 constexpr size_t kFew = limits::kConnectionsSweptAtOnce;
@@ -78,4 +78,4 @@ TEST(Sweep, a_round_takes_an_interval_however_many_there_are) {
 }
 
 }  // namespace
-}  // namespace quorate::edge
+}  // namespace quorate::listener

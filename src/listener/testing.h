@@ -8,7 +8,7 @@
 #include "env/clock.h"
 #include "env/timer.h"
 
-namespace quorate::edge {
+namespace quorate::listener {
 
 // Its wall clock is the one by which the test's machines live.
 class StampClock final : public env::Clock {
@@ -47,4 +47,4 @@ class HandTimer final : public env::Timer {
   std::vector<Callback> started_;
 };
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

@@ -3,7 +3,7 @@
 
 #include <boost/asio/ssl/context.hpp>
 
-namespace quorate::edge {
+namespace quorate::listener {
 
 namespace ssl = boost::asio::ssl;
 
@@ -43,4 +43,4 @@ Status Tls::reload() {
   return Status::success();
 }
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

@@ -12,7 +12,7 @@ namespace boost::asio::ssl {
 class context;
 }
 
-namespace quorate::edge {
+namespace quorate::listener {
 
 struct TlsFiles {
   std::string certificate;       // PEM, with its chain
@@ -39,4 +39,4 @@ class Tls {
   std::shared_ptr<boost::asio::ssl::context> context_;
 };
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

@@ -10,7 +10,7 @@
 #include "env/timer.h"
 #include "verb/polled.h"
 
-namespace quorate::edge {
+namespace quorate::listener {
 
 class WaitTimer {
  public:
@@ -19,7 +19,7 @@ class WaitTimer {
   enum class Pace : uint8_t { kPrompt, kYielding };
 
   // All must outlive it.
-  WaitTimer(service::Polled& polled, const env::Clock& clock, env::Timer& timer,
+  WaitTimer(verb::Polled& polled, const env::Clock& clock, env::Timer& timer,
             Pace pace = Pace::kPrompt)
       : polled_(polled), clock_(clock), timer_(timer), pace_(pace) {
     polled_.on_wait([this] { arm(); });
@@ -61,7 +61,7 @@ class WaitTimer {
     arm();
   }
 
-  service::Polled& polled_;
+  verb::Polled& polled_;
   const env::Clock& clock_;
   env::Timer& timer_;
   const Pace pace_;
@@ -71,4 +71,4 @@ class WaitTimer {
   bool is_polling_ = false;
 };
 
-}  // namespace quorate::edge
+}  // namespace quorate::listener

@@ -4,7 +4,7 @@
 #include "meta/format.h"
 #include "state/registry.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 
 std::string encode_query(const Query& query) {
   std::string out;
@@ -37,4 +37,4 @@ Answer decode_answer(std::string_view bytes) {
   return success;
 }
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

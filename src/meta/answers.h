@@ -11,7 +11,7 @@
 #include "base/status.h"
 #include "meta/types.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 
 // ---- queries ------------------------------------------------------------------------------------
 
@@ -173,11 +173,11 @@ void encode_answer(const Answer& answer, std::string& out);
 // kCorrupted if the bytes are not an answer.
 [[nodiscard]] Answer decode_answer(std::string_view bytes);
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta
 
-namespace quorate::service {
+namespace quorate::verb {
 template <>
 inline constexpr uint8_t kFirstTag<meta::Query> = 1;
 template <>
 inline constexpr uint8_t kFirstTag<meta::Success> = 1;
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -3,10 +3,10 @@
 
 #include <utility>
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 namespace {
 
-service::Done decoding(Api::Done done) {
+state::Done decoding(Api::Done done) {
   return [done = std::move(done)](const Status& status, std::string_view answer,
                                   const Origin& origin) mutable {
     done(status.ok() ? decode_answer(answer) : Answer(status), origin);
@@ -17,7 +17,7 @@ service::Done decoding(Api::Done done) {
 
 void Api::apply(const Command& command, Done done, Duration timeout, CommandKey key) {
   const std::string body = encode_command(command);
-  service::Command proposed;
+  state::Command proposed;
   proposed.group = kMetaGroup;
   proposed.service = ServiceId::kMeta;
   proposed.body = body;
@@ -28,7 +28,7 @@ void Api::apply(const Command& command, Done done, Duration timeout, CommandKey 
 
 void Api::query(const Query& query, ReadMode mode, Done done, Duration timeout) {
   const std::string body = encode_query(query);
-  service::Query asked;
+  state::Query asked;
   asked.group = kMetaGroup;
   asked.service = ServiceId::kMeta;
   asked.mode = mode;
@@ -37,4 +37,4 @@ void Api::query(const Query& query, ReadMode mode, Done done, Duration timeout) 
   proposer_.query(asked, decoding(std::move(done)));
 }
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

@@ -11,7 +11,7 @@
 #include "meta/commands.h"
 #include "state/proposer.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 
 class Api {
  public:
@@ -31,4 +31,4 @@ class Api {
   Proposer& proposer_;
 };
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

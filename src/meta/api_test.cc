@@ -6,13 +6,13 @@
 
 #include "meta/state.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 namespace {
 
 // One machine behind a Proposer that can simulate failures.
 class OneMachine final : public Proposer {
  public:
-  void propose(const service::Command& command, service::Done done) override {
+  void propose(const state::Command& command, state::Done done) override {
     EXPECT_EQ(command.group, kMetaGroup);
     std::string answer;
     if (weather_.ok()) {
@@ -20,7 +20,7 @@ class OneMachine final : public Proposer {
     }
     done(weather_, answer, {});
   }
-  void query(const service::Query& query, service::Done done) override {
+  void query(const state::Query& query, state::Done done) override {
     std::string answer;
     hosted_->query(query.body, Stamp(), answer);
     done(weather_, answer, {});
@@ -63,4 +63,4 @@ TEST(meta_api, answers_refusals_and_weather_come_back_as_what_they_are) {
 }
 
 }  // namespace
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

@@ -3,7 +3,7 @@
 
 #include "meta/format.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 
 std::string encode_command(const Command& command) {
   std::string out;
@@ -19,4 +19,4 @@ Result<Command> decode_command(std::string_view bytes) {
   return command;
 }
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

@@ -13,7 +13,7 @@
 #include "base/status.h"
 #include "meta/types.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 
 struct NodeSpec {
   NodeId id;
@@ -283,9 +283,9 @@ using Command =
 // kCorrupted if the bytes are not exactly one command.
 [[nodiscard]] Result<Command> decode_command(std::string_view bytes);
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta
 
-namespace quorate::service {
+namespace quorate::verb {
 template <>
 inline constexpr uint8_t kFirstTag<meta::Command> = 1;
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -13,7 +13,7 @@
 #include "meta/state.h"
 #include "testing/seed.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 namespace {
 
 NodeSpec spec(uint32_t id) {
@@ -193,4 +193,4 @@ TEST(meta_codec, the_longest_texts_and_lists_fit_their_records) {
 }
 
 }  // namespace
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

@@ -13,7 +13,7 @@
 #include "meta/plan.h"
 #include "meta/state.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 namespace {
 
 constexpr uint32_t kGroups = 8;
@@ -376,4 +376,4 @@ TEST(convergence, a_dead_node_that_is_replaced_gives_exactly_its_share_to_the_ne
 }
 
 }  // namespace
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

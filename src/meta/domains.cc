@@ -7,7 +7,7 @@
 
 #include "base/assert.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 
 Domains::Domains(const std::vector<Candidate>& nodes, size_t replicas)
     : nodes_(nodes), replicas_(replicas) {
@@ -112,4 +112,4 @@ size_t Domains::room() const {
   return sum;
 }
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

@@ -15,7 +15,7 @@
 
 #include "meta/placement.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 
 class Domains {
  public:
@@ -52,4 +52,4 @@ class Domains {
   bool restricts_ = false;
 };
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

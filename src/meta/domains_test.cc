@@ -12,7 +12,7 @@
 #include "base/prng.h"
 #include "meta/topology.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 namespace {
 
 // "a/1 a/2 b /7": the zone and host of each node.
@@ -154,4 +154,4 @@ TEST(domains, any_series_of_layouts_is_placed_evenly_within_the_limits_and_then_
 }
 
 }  // namespace
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

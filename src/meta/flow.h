@@ -9,7 +9,7 @@
 
 #include "base/assert.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 
 class PairCounts {
  public:
@@ -57,4 +57,4 @@ template <class Joined, class Target>
   return {};
 }
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

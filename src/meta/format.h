@@ -8,7 +8,7 @@
 
 #include "verb/bytes.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 
 inline constexpr uint8_t kFormatVersion = 2;
 
@@ -25,4 +25,4 @@ template <class T>
          read_value(bytes.substr(1), value);
 }
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

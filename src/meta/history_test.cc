@@ -11,7 +11,7 @@
 #include "state/registry.h"
 #include "testing/seed.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 namespace {
 
 Command random_command(Prng& prng) {
@@ -208,4 +208,4 @@ TEST(meta, hosted_it_answers_in_bytes) {
 }
 
 }  // namespace
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

@@ -8,7 +8,7 @@
 #include "base/prng.h"
 #include "meta/state.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 
 // Through freeze and restore, in pieces of every size.
 inline Status copy_by_image(State& from, State& to, uint64_t seed) {
@@ -26,4 +26,4 @@ inline Status copy_by_image(State& from, State& to, uint64_t seed) {
   return to.restore_end();
 }
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

@@ -7,7 +7,7 @@
 
 #include "meta/topology.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 
 inline std::string text(NodeId node) { return "node " + std::to_string(node.value()); }
 
@@ -40,4 +40,4 @@ inline bool ascending(const std::vector<NodeId>& nodes) {
   return true;
 }
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

@@ -15,7 +15,7 @@
 #include "meta/domains.h"
 #include "meta/flow.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 namespace {
 
 GroupId group_at(size_t position) { return GroupId(static_cast<uint32_t>(position) + 1); }
@@ -554,4 +554,4 @@ std::vector<NodeId> place_meta(const PlacementRules& rules, uint32_t voters_max,
   return voters;
 }
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

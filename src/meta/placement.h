@@ -22,7 +22,7 @@
 #include "base/ids.h"
 #include "meta/types.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 
 struct Candidate {
   NodeId node;
@@ -67,4 +67,4 @@ struct Claim {
 [[nodiscard]] std::vector<NodeId> place_meta(const PlacementRules& rules, uint32_t voters_max,
                                              const std::vector<NodeId>& current);
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

@@ -11,7 +11,7 @@
 #include "base/prng.h"
 #include "testing/seed.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 namespace {
 
 PlacementRules rules_for(std::vector<uint32_t> nodes, uint32_t replication = 3, uint64_t seed = 1) {
@@ -266,4 +266,4 @@ TEST(placement, another_cluster_places_differently) {
 }
 
 }  // namespace
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

@@ -8,7 +8,7 @@
 #include "base/limits.h"
 #include "base/mutant.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 namespace {
 
 size_t majority(size_t voters) { return voters / 2 + 1; }
@@ -298,4 +298,4 @@ ReplicaWork replica_work(const Map& map, NodeId self, const std::vector<LocalRep
   return work;
 }
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

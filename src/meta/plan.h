@@ -26,7 +26,7 @@
 #include "base/ids.h"
 #include "meta/types.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 
 struct PeerState {
   NodeId node;
@@ -102,4 +102,4 @@ struct ReplicaWork {
 [[nodiscard]] ReplicaWork replica_work(const Map& map, NodeId self,
                                        const std::vector<LocalReplica>& local);
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

@@ -7,7 +7,7 @@
 #include <algorithm>
 #include <string>
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 namespace {
 
 std::vector<NodeId> nodes(const std::string& digits) {
@@ -341,4 +341,4 @@ TEST(plan, a_replica_is_created_where_it_is_wanted_and_destroyed_where_the_group
 }
 
 }  // namespace
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

@@ -10,7 +10,7 @@
 #include "meta/placement.h"
 #include "meta/topology.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 namespace {
 
 // The nodes that may have replicas; with `meta` also those without data groups that may vote in the
@@ -357,4 +357,4 @@ void Topology::check_invariants() const {
   ASSERT(slot == (map_.groups.empty() ? 0 : kSlots));
 }
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

@@ -9,7 +9,7 @@
 #include "base/limits.h"
 #include "meta/format.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 namespace {
 
 constexpr char kObjects = 'o';
@@ -397,4 +397,4 @@ Status State::restore_end() {
   return Status::success();
 }
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

@@ -18,7 +18,7 @@
 #include "state/registry.h"
 #include "state/table.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 
 class State {
  public:
@@ -91,4 +91,4 @@ class State {
 
 static_assert(Machine<State>);
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

@@ -12,7 +12,7 @@
 #include "meta/image_testing.h"
 #include "testing/transcript.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 namespace {
 
 using testing::Line;
@@ -383,4 +383,4 @@ TEST(meta, transcripts) {
 }
 
 }  // namespace
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

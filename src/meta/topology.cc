@@ -9,7 +9,7 @@
 #include "base/limits.h"
 #include "meta/node_rules.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 namespace {
 
 Status check_addresses(const Addresses& addresses) {
@@ -378,4 +378,4 @@ Answer Topology::apply(const EvictNode& command, Stamp at) {
   return Success(replan());
 }
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

@@ -18,7 +18,7 @@
 #include "meta/commands.h"
 #include "meta/types.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 
 class Topology {
  public:
@@ -74,4 +74,4 @@ class Topology {
 // Says why a dead node must keep its replicas, if it must.
 [[nodiscard]] Status may_evict(const Map& map, NodeId node);
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

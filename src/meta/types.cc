@@ -6,7 +6,7 @@
 #include "base/assert.h"
 #include "base/hash.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 namespace {
 
 template <class Nodes>
@@ -53,4 +53,4 @@ std::string_view name_of(ServiceId service) {
   return kNamesOf<ServiceId>[static_cast<size_t>(service)];
 }
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta

@@ -21,7 +21,7 @@
 #include "state/machine.h"
 #include "verb/rules.h"
 
-namespace quorate::service::meta {
+namespace quorate::meta {
 
 inline constexpr GroupId kMetaGroup{};
 
@@ -254,10 +254,10 @@ struct Principal {
 [[nodiscard]] std::string_view name_of(NodeState state);
 [[nodiscard]] std::string_view name_of(ServiceId service);
 
-}  // namespace quorate::service::meta
+}  // namespace quorate::meta
 
 // An empty name counts as missing.
-namespace quorate::service {
+namespace quorate::verb {
 template <>
 inline constexpr std::array<std::string_view, 5> kNamesOf<meta::NodeState> = {
     "", "joining", "active", "draining", "removed"};
@@ -270,4 +270,4 @@ inline constexpr std::array<std::string_view, 8> kNamesOf<ServiceId> = {
 // The names of the services that clients use, and that a grant can name.
 inline constexpr std::span<const std::string_view> kClientServices =
     std::span(kNamesOf<ServiceId>).subspan(1, kNamesOf<ServiceId>.size() - 2);
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -21,7 +21,7 @@ struct CacheOptions {
   coherence::Exclusion* shared = nullptr;
 
   // Returns the keys that a command may change. Without rules, these are all keys.
-  [[nodiscard]] TouchedKeys touched_by(service::ServiceId service, std::string_view body) const {
+  [[nodiscard]] TouchedKeys touched_by(state::ServiceId service, std::string_view body) const {
     TouchedKeys touched{.everything = rules.empty()};
     rules.add_touched(service, body, touched);
     return touched;

@@ -10,7 +10,7 @@
 
 namespace quorate::node {
 
-Caching::Caching(CachingPorts& ports, service::Proposer& proposer, const Settings& settings)
+Caching::Caching(CachingPorts& ports, state::Proposer& proposer, const Settings& settings)
     : ports_(ports),
       proposer_(proposer),
       settings_(settings),
@@ -25,12 +25,12 @@ Caching::Caching(CachingPorts& ports, service::Proposer& proposer, const Setting
 
 // ---- reads --------------------------------------------------------------------------------------
 
-void Caching::read(const coherence::Read& read, service::Done done) {
+void Caching::read(const coherence::Read& read, state::Done done) {
   if (reads_state(read.query.group)) {
     if (read.query.service == coherence::State::kService) {
       return read_home(read.query, std::move(done));
     }
-    service::Query query = read.query;
+    state::Query query = read.query;
     query.mode = {};
     proposer_.query(query, std::move(done));
     return;
@@ -40,12 +40,12 @@ void Caching::read(const coherence::Read& read, service::Done done) {
   // value.
   const Instant now = ports_.now();
   if (std::string answer; hit(read, answer)) {
-    done(Status(), answer, service::Origin{group, {}, {}, settings_.self});
+    done(Status(), answer, state::Origin{group, {}, {}, settings_.self});
     return;
   }
   if (readers_.size() >= limits::kPendingRequestsMax) {
     done(Status(Code::kResourceExhausted, "too many reads wait for their leaders"), {},
-         service::Origin{group, {}, {}, settings_.self});
+         state::Origin{group, {}, {}, settings_.self});
     return;
   }
   const coherence::Holder::ReaderId id = next_reader_++;
@@ -65,32 +65,32 @@ bool Caching::hit(const coherence::Read& read, std::string& answer) {
 }
 
 // Without a look at the lines of this node.
-void Caching::read_home(const service::Query& query, service::Done done) {
+void Caching::read_home(const state::Query& query, state::Done done) {
   if (!settings_.is_on) {
     return refuse(query.group, std::move(done));
   }
   ports_.fetch(query, [done = std::move(done)](const Status& status, std::string_view answer,
-                                               const service::Origin& origin) mutable {
+                                               const state::Origin& origin) mutable {
     const Result<coherence::Fill> fill =
         status.ok() ? coherence::take_fill(answer) : Result<coherence::Fill>(status);
     done(fill.status(), fill.ok() ? answer : std::string_view(), origin);
   });
 }
 
-void Caching::refuse(GroupId group, service::Done done) {
+void Caching::refuse(GroupId group, state::Done done) {
   done(Status(Code::kPreconditionFailed,
               "caches without a log of their own need raft.lease_reads, which is off"),
-       {}, service::Origin{group, {}, {}, settings_.self});
+       {}, state::Origin{group, {}, {}, settings_.self});
 }
 
-void Caching::change(const service::Query& request, service::Done done) {
+void Caching::change(const state::Query& request, state::Done done) {
   settings_.is_on ? ports_.change(request, std::move(done))
                   : refuse(request.group, std::move(done));
 }
 
 void Caching::ask(coherence::Holder::ReaderId id) {
   const Reader& reader = readers_.at(id);
-  service::Query query = reader.read.query;
+  state::Query query = reader.read.query;
   query.body = reader.body;
   const Instant now = ports_.now();
   coherence::Holder::Miss miss;
@@ -105,7 +105,7 @@ void Caching::ask(coherence::Holder::ReaderId id) {
   query.timeout = reader.deadline - now;
   ports_.fetch(query,
                [this, alive = alive_, request = miss.request](
-                   const Status& status, std::string_view answer, const service::Origin& origin) {
+                   const Status& status, std::string_view answer, const state::Origin& origin) {
                  if (*alive) {
                    on_fetched(request, status, answer, origin);
                  }
@@ -113,7 +113,7 @@ void Caching::ask(coherence::Holder::ReaderId id) {
 }
 
 void Caching::on_fetched(coherence::Holder::RequestId request, const Status& status,
-                         std::string_view answer, const service::Origin& origin) {
+                         std::string_view answer, const state::Origin& origin) {
   const Result<coherence::Fill> fill =
       status.ok() ? coherence::take_fill(answer) : Result<coherence::Fill>(status);
   const Status outcome = fill.status();
@@ -162,9 +162,9 @@ coherence::Fill Caching::fill(GroupId group, const coherence::Keepable& answer, 
   return fill;
 }
 
-service::Done Caching::without_keeping(service::Done done) {
+state::Done Caching::without_keeping(state::Done done) {
   return [done = std::move(done)](const Status& status, std::string_view answer,
-                                  const service::Origin& origin) mutable {
+                                  const state::Origin& origin) mutable {
     std::string filled;
     coherence::encode(coherence::Fill(), filled);
     filled.append(answer);
@@ -189,7 +189,7 @@ void Caching::restart(GroupId group, Term term, Instant now) {
 }
 
 void Caching::hand_on(HomeCall call) {
-  service::Query query;
+  state::Query query;
   query.group = call.group;
   query.service = coherence::State::kService;
   query.body = call.body;

@@ -44,15 +44,15 @@ class Caching final : public coherence::Front {
     coherence::Exclusion* exclusion = nullptr;
   };
 
-  Caching(CachingPorts& ports, service::Proposer& proposer, const Settings& settings);
+  Caching(CachingPorts& ports, state::Proposer& proposer, const Settings& settings);
   ~Caching() override { *alive_ = false; }
   Caching(const Caching&) = delete;
   Caching& operator=(const Caching&) = delete;
 
   // ---- coherence::Front -----------------------------------------------------------------------
-  void read(const coherence::Read& read, service::Done done) override;
+  void read(const coherence::Read& read, state::Done done) override;
   [[nodiscard]] bool hit(const coherence::Read& read, std::string& answer) override;
-  void change(const service::Query& request, service::Done done) override;
+  void change(const state::Query& request, state::Done done) override;
   [[nodiscard]] coherence::HomeStore& store() override { return calls_.store(); }
   void on_unsaved(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
   void set_region(uint32_t region, const coherence::RegionOptions& options) override {
@@ -79,7 +79,7 @@ class Caching final : public coherence::Front {
                                      NodeId reader);
   // For a read that another leader will answer: neither this node nor the one that asked may cache
   // the answer that is passed on.
-  [[nodiscard]] static service::Done without_keeping(service::Done done);
+  [[nodiscard]] static state::Done without_keeping(state::Done done);
   // False if the bytes are no message.
   [[nodiscard]] bool on_message(NodeId from, std::string_view bytes);
   // Serves a request to a value in this node's memory. Before: this node leads the group.
@@ -100,7 +100,7 @@ class Caching final : public coherence::Front {
     coherence::Read read;
     std::string body;
     Instant deadline;
-    service::Done done;
+    state::Done done;
   };
 
   // True if the whole state is in this node's memory, so that reads go there.
@@ -111,14 +111,14 @@ class Caching final : public coherence::Front {
   void send(NodeId to, const coherence::Message& message);
   void tell_unsaved();
   void hand_on(HomeCall call);
-  void read_home(const service::Query& query, service::Done done);
-  void refuse(GroupId group, service::Done done);
+  void read_home(const state::Query& query, state::Done done);
+  void refuse(GroupId group, state::Done done);
   void ask(coherence::Holder::ReaderId id);
   void on_fetched(coherence::Holder::RequestId request, const Status& status,
-                  std::string_view answer, const service::Origin& origin);
+                  std::string_view answer, const state::Origin& origin);
 
   CachingPorts& ports_;
-  service::Proposer& proposer_;
+  state::Proposer& proposer_;
   const Settings settings_;
   coherence::Holder holder_;
   coherence::Home home_;

@@ -22,10 +22,10 @@ class FrontPorts final : public CachingPorts {
  public:
   bool is_certain(GroupId) override { return true; }
   void send(NodeId, const coherence::Message& message) override { sent.push_back(message); }
-  void fetch(const service::Query&, service::Done done) override {
+  void fetch(const state::Query&, state::Done done) override {
     fetched.push_back(std::move(done));
   }
-  void change(const service::Query&, service::Done) override {}
+  void change(const state::Query&, state::Done) override {}
   void go_on(GroupId) override {}
   bool leads(GroupId) const override { return is_leader; }
   bool knows_earlier_leaders(GroupId) override { return true; }
@@ -37,14 +37,14 @@ class FrontPorts final : public CachingPorts {
   bool is_leader = true;
   Instant clock = Instant() + Duration::seconds(10);
   std::vector<coherence::Message> sent;
-  std::vector<service::Done> fetched;
+  std::vector<state::Done> fetched;
 };
 
-class NoProposer final : public service::Proposer {
+class NoProposer final : public state::Proposer {
  public:
-  void propose(const service::Command&, service::Done) override {}
-  void query(const service::Query&, service::Done) override {}
-  service::LocalRead read_here(GroupId, service::ServiceId, service::ReadMode) override {
+  void propose(const state::Command&, state::Done) override {}
+  void query(const state::Query&, state::Done) override {}
+  state::LocalRead read_here(GroupId, state::ServiceId, state::ReadMode) override {
     return {};
   }
   [[nodiscard]] uint32_t groups() const override { return 1; }
@@ -59,7 +59,7 @@ class CachingTest : public ::testing::Test {
                   .changes = request.changes(),
                   .deadline = ports.clock + Duration::seconds(1),
                   .keeper = kOther,
-                  .done = [](const Status&, std::string_view, const service::Origin&) {}};
+                  .done = [](const Status&, std::string_view, const state::Origin&) {}};
     coherence::encode(request, call.body);
     caching.take(std::move(call));
   }
@@ -69,7 +69,7 @@ class CachingTest : public ::testing::Test {
     read.query.body = "question";
     read.query.timeout = timeout;
     caching.read(read,
-                 [this](const Status& status, std::string_view answer, const service::Origin&) {
+                 [this](const Status& status, std::string_view answer, const state::Origin&) {
                    said += std::string(status.ok() ? answer : row_of(status.code()).name) + " ";
                  });
   }
@@ -115,7 +115,7 @@ TEST_F(CachingTest, a_reader_without_time_left_gets_no_answer_to_an_earlier_ques
   std::string answer;
   coherence::encode(coherence::Fill(), answer);
   answer += "old";
-  ports.fetched.front()(Status(), answer, service::Origin{kCachedGroup, {}, {}, kOther});
+  ports.fetched.front()(Status(), answer, state::Origin{kCachedGroup, {}, {}, kOther});
   EXPECT_EQ(said, "timeout old ");
 }
 

@@ -25,7 +25,7 @@ struct World {
   env::Timer& timer;
   env::Disk& disk;
   env::Net& net;
-  const service::Registry& registry;
+  const state::Registry& registry;
 };
 
 // Time, settings and counters. It leads to no other part, so a test can make one without a node.

@@ -12,18 +12,18 @@
 namespace quorate::node {
 namespace {
 
-using service::ServiceId;
+using state::ServiceId;
 
 class EarlierLeases : public OneNode {
  protected:
   EarlierLeases() {
     options_.groups = 1;
-    registry_.add(ServiceId::kCache, [] { return service::host<coherence::State>(); });
-    registry_.add(ServiceId::kLock, [] { return service::host<service::lock::State>(); });
+    registry_.add(ServiceId::kCache, [] { return state::host<coherence::State>(); });
+    registry_.add(ServiceId::kLock, [] { return state::host<service::lock::State>(); });
     const coherence::Rule rule = {
         .add_touched = [](std::string_view,
                           coherence::TouchedLines& lines) { lines.everything = true; },
-        .keepable = [](const service::Hosted&, std::string_view,
+        .keepable = [](const state::Hosted&, std::string_view,
                        Stamp) { return std::optional<coherence::Keepable>(); }};
     options_.cache.rules.add(ServiceId::kKv, rule);
     options_.cache.rules.add(ServiceId::kLock, rule);
@@ -36,7 +36,7 @@ class EarlierLeases : public OneNode {
   // Writes to the log that nodes may cache answers for this long.
   void grant(Duration lease) {
     const std::string body = coherence::State::encode_command({lease});
-    service::Command command;
+    state::Command command;
     command.group = kGroup;
     command.service = ServiceId::kCache;
     command.body = body;

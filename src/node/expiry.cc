@@ -12,16 +12,16 @@ namespace {
 // An expiry command that some member does not know yet waits until that member is upgraded.
 constexpr Duration kUpgradePause = Duration::seconds(1);
 
-class HeardAt final : public service::Heard {
+class HeardAt final : public state::Heard {
  public:
-  HeardAt(const service::Leases& leases, Instant at) : leases_(leases), at_(at) {}
-  [[nodiscard]] Duration silence_of(service::ServiceId service,
+  HeardAt(const state::Leases& leases, Instant at) : leases_(leases), at_(at) {}
+  [[nodiscard]] Duration silence_of(state::ServiceId service,
                                     std::string_view subject) const override {
     return leases_.silence_of(service, subject, at_);
   }
 
  private:
-  const service::Leases& leases_;
+  const state::Leases& leases_;
   const Instant at_;
 };
 
@@ -36,7 +36,7 @@ bool Expiry::look(Stamp time, Instant now) {
 }
 
 void Expiry::make_command(Stamp time, Instant now, uint8_t level) {
-  service::BatchWriter batch;
+  state::BatchWriter batch;
   const Duration pause = state_.machine().add_due_commands(time, HeardAt(leases_, now), batch);
   if (batch.level() > level) {  // a member of an older release would halt at it
     again_ = now + kUpgradePause;
@@ -54,12 +54,12 @@ void Expiry::drop_command() {
 }
 
 void Expiry::hear(const WaitingRead& beat, Instant now) {
-  const service::GroupMachine& machine = state_.machine();
+  const state::GroupMachine& machine = state_.machine();
   std::vector<std::string> subjects;
   machine.subjects(beat.service, beat.body, subjects);
   for (const std::string& subject : subjects) {
     leases_.hear(beat.service, subject, now,
-                 [&machine](service::ServiceId service, std::string_view known) {
+                 [&machine](state::ServiceId service, std::string_view known) {
                    return machine.has_subject(service, known);
                  });
   }

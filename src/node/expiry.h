@@ -54,7 +54,7 @@ class Expiry {
   void drop_command();
 
   // ---- heartbeats -------------------------------------------------------------------------------
-  [[nodiscard]] service::Leases& leases() { return leases_; }
+  [[nodiscard]] state::Leases& leases() { return leases_; }
   [[nodiscard]] bool must_beats_wait() const {
     return !index_.none() || !command_.empty() || state_.is_occupied();
   }
@@ -85,7 +85,7 @@ class Expiry {
   Instant again_;         // the end of a pause
   Index index_;           // of the command that is in the log and not applied; none: no
   Buffer command_;
-  service::Leases leases_;
+  state::Leases leases_;
   std::vector<WaitingRead> beats_;
 };
 

@@ -11,7 +11,7 @@ namespace {
 TEST_F(OnePart, one_expiry_command_is_under_way_at_a_time_and_heartbeats_wait_for_it) {
   GroupState state = new_state();
   Expiry expiry(state);
-  const auto second = service::kv::Lifetime::lasting(Duration::seconds(1));
+  const auto second = kv::Lifetime::lasting(Duration::seconds(1));
   ASSERT_TRUE(apply(state, next_entry(state, batch_of(put_of("k", second)))).ok());
   expiry.on_applied();
   EXPECT_TRUE(expiry.wants_look(context_.now));
@@ -21,7 +21,7 @@ TEST_F(OnePart, one_expiry_command_is_under_way_at_a_time_and_heartbeats_wait_fo
   pass(Duration::seconds(2));
   const Stamp time = state.time_at(context_.now);
   ASSERT_TRUE(expiry.look(time, context_.now));
-  expiry.make_command(time, context_.now, service::kFormatLevel);
+  expiry.make_command(time, context_.now, state::kFormatLevel);
   const raft::Entry entry = next_entry(state, std::string(expiry.take_command().view()));
   expiry.proposed(entry.index);
   EXPECT_FALSE(expiry.may_look(context_.now));

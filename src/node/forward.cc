@@ -52,10 +52,10 @@ void put_in_doubt(Forwarded& request) {
     return;
   }
   if (!request.key.none()) {
-    request.key = service::repeated(request.key, request.deadline - request.sent_at);
+    request.key = state::repeated(request.key, request.deadline - request.sent_at);
   }
   request.done = [done = std::move(request.done)](const Status& status, std::string_view answer,
-                                                  const service::Origin& origin) mutable {
+                                                  const state::Origin& origin) mutable {
     const Code code = status.code();
     const bool nothing_done = code == Code::kUnavailable || code == Code::kNotLeader ||
                               code == Code::kTimeout || code == Code::kResourceExhausted;
@@ -66,13 +66,13 @@ void put_in_doubt(Forwarded& request) {
 
 }  // namespace
 
-service::Command command_of(const Forwarded& request, Instant now) {
+state::Command command_of(const Forwarded& request, Instant now) {
   return {request.group, request.service,        request.session, request.sequence,
           request.body,  request.deadline - now, request.key,     request.level};
 }
 
-std::unique_ptr<Forwarded> to_forward(const service::Command& command, Instant deadline,
-                                      service::Done done) {
+std::unique_ptr<Forwarded> to_forward(const state::Command& command, Instant deadline,
+                                      state::Done done) {
   auto request = std::make_unique<Forwarded>();
   request->group = command.group;
   request->service = command.service;
@@ -86,8 +86,8 @@ std::unique_ptr<Forwarded> to_forward(const service::Command& command, Instant d
   return request;
 }
 
-std::unique_ptr<Forwarded> to_forward(ForwardKind kind, const service::Query& query,
-                                      Instant deadline, service::Done done) {
+std::unique_ptr<Forwarded> to_forward(ForwardKind kind, const state::Query& query,
+                                      Instant deadline, state::Done done) {
   auto request = std::make_unique<Forwarded>();
   request->kind = kind;
   request->group = query.group;
@@ -127,25 +127,25 @@ Result<Forwarded> decode_request(std::string_view bytes, Instant now) {
   request.kind = static_cast<ForwardKind>(kind);
   request.group = reader.id<GroupId>();
   const uint8_t service = reader.u8();
-  request.service = static_cast<service::ServiceId>(service);
+  request.service = static_cast<state::ServiceId>(service);
   request.session = reader.id<SessionId>();
   request.sequence = reader.varint();
-  const std::string_view key = reader.raw(service::CommandKey::kBytes);
+  const std::string_view key = reader.raw(state::CommandKey::kBytes);
   request.level = reader.u8();
   const uint8_t mode = reader.u8();
   const uint8_t consistency = mode & ~kWantsNotice;
   request.mode.wants_notice = mode != consistency;
-  request.mode.consistency = static_cast<service::Consistency>(consistency);
+  request.mode.consistency = static_cast<state::Consistency>(consistency);
   const uint64_t bound = reader.varint();
   const uint64_t left = reader.varint();
   request.body = std::string(reader.bytes());
-  const bool sane = version_known && kind >= 1 && kind <= 8 && service < service::kServicesMax &&
-                    consistency <= static_cast<uint8_t>(service::Consistency::kEventual) &&
+  const bool sane = version_known && kind >= 1 && kind <= 8 && service < state::kServicesMax &&
+                    consistency <= static_cast<uint8_t>(state::Consistency::kEventual) &&
                     bound <= uint64_t{kMicrosMax} && left <= uint64_t{kMicrosMax};
   if (!reader.done() || !sane) {
     return Status(Code::kCorrupted, "a forwarded request cannot be read");
   }
-  request.key = service::CommandKey::from_bytes(key);
+  request.key = state::CommandKey::from_bytes(key);
   request.mode.bound = Duration::micros(static_cast<int64_t>(bound));
   request.deadline = now + Duration::micros(static_cast<int64_t>(left));
   return request;
@@ -206,8 +206,8 @@ std::optional<std::string_view> decode_question(std::string_view bytes) {
 }
 
 NodeId Targets::of(const Forwarded& request) {
-  const bool may_be_old = request.mode.consistency == service::Consistency::kBounded ||
-                          request.mode.consistency == service::Consistency::kEventual;
+  const bool may_be_old = request.mode.consistency == state::Consistency::kBounded ||
+                          request.mode.consistency == state::Consistency::kEventual;
   if (may_be_old && request.attempts <= 1) {
     if (const NodeId near = routes_.nearer_holder_of(request.group); !near.none()) {
       return near;
@@ -416,7 +416,7 @@ void Forwarder::refuse_all(const Status& status) {
     line.waiting.clear();
   }
   for (const std::unique_ptr<Forwarded>& request : all) {
-    request->done(status, {}, service::Origin{request->group, {}, {}, self_});
+    request->done(status, {}, state::Origin{request->group, {}, {}, self_});
   }
 }
 
@@ -490,7 +490,7 @@ void Forwarder::end_late(Requests& requests, Instant now) {
   requests = std::move(kept);
   for (const std::unique_ptr<Forwarded>& request : late) {
     request->done(Status(Code::kUnavailable, "no leader for the group in time"), {},
-                  service::Origin{request->group, {}, {}, self_});
+                  state::Origin{request->group, {}, {}, self_});
   }
 }
 
@@ -498,7 +498,7 @@ void Forwarder::end_late(Requests& requests, Instant now) {
 // alone.
 void Forwarder::end(Forwarded& request, const Status& status) {
   const GroupId group = request.group;
-  request.done(status, {}, service::Origin{group, {}, {}, self_});
+  request.done(status, {}, state::Origin{group, {}, {}, self_});
   if (end_trial(request)) {
     try_first(group);
   }

@@ -64,17 +64,17 @@ enum class ForwardKind : uint8_t {
 struct Forwarded {
   ForwardKind kind = ForwardKind::kCommand;
   GroupId group;
-  service::ServiceId service = {};
+  state::ServiceId service = {};
   SessionId session;
   uint64_t sequence = 0;
-  service::CommandKey key;
-  uint8_t level = 0;  // as of service::Command
-  service::ReadMode mode;
+  state::CommandKey key;
+  uint8_t level = 0;  // as of state::Command
+  state::ReadMode mode;
   std::string body;
   // Not on the wire; the remaining time is.
   Instant deadline;
   NodeId asked_by;  // which node sent it; none: this one
-  service::Done done;
+  state::Done done;
   uint32_t attempts = 0;
   Instant sent_at;        // the last attempt that went to another node
   uint64_t trial = 0;     // not zero: it is, or was, the first of its line, and tried alone
@@ -82,17 +82,17 @@ struct Forwarded {
 };
 
 // These make a request that can travel. It has a copy of the bytes.
-[[nodiscard]] std::unique_ptr<Forwarded> to_forward(const service::Command& command,
-                                                    Instant deadline, service::Done done);
-[[nodiscard]] std::unique_ptr<Forwarded> to_forward(ForwardKind kind, const service::Query& query,
-                                                    Instant deadline, service::Done done);
+[[nodiscard]] std::unique_ptr<Forwarded> to_forward(const state::Command& command,
+                                                    Instant deadline, state::Done done);
+[[nodiscard]] std::unique_ptr<Forwarded> to_forward(ForwardKind kind, const state::Query& query,
+                                                    Instant deadline, state::Done done);
 // The command of a request, with views into it.
-[[nodiscard]] service::Command command_of(const Forwarded& request, Instant now);
+[[nodiscard]] state::Command command_of(const Forwarded& request, Instant now);
 
 struct ForwardAnswer {
   Status status;
   NodeId leader;  // with kNotLeader: where to try; may be zero
-  service::Origin origin;
+  state::Origin origin;
   std::string_view answer;  // a slice of what was decoded
 };
 

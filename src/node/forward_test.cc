@@ -17,11 +17,11 @@ Forwarded sample() {
   Forwarded request;
   request.kind = ForwardKind::kQuery;
   request.group = GroupId(7);
-  request.service = service::ServiceId::kLock;
+  request.service = state::ServiceId::kLock;
   request.session = SessionId(9);
   request.sequence = 11;
-  request.key = service::CommandKey::of("key");
-  request.mode = {service::Consistency::kBounded, Duration::millis(5)};
+  request.key = state::CommandKey::of("key");
+  request.mode = {state::Consistency::kBounded, Duration::millis(5)};
   request.body = "body";
   return request;
 }
@@ -32,11 +32,11 @@ TEST(forward_codec, a_request_survives_the_trip) {
   ASSERT_TRUE(back.ok());
   EXPECT_EQ(back->kind, ForwardKind::kQuery);
   EXPECT_EQ(back->group, GroupId(7));
-  EXPECT_EQ(back->service, service::ServiceId::kLock);
+  EXPECT_EQ(back->service, state::ServiceId::kLock);
   EXPECT_EQ(back->session, SessionId(9));
   EXPECT_EQ(back->sequence, 11u);
-  EXPECT_EQ(back->key, service::CommandKey::of("key"));
-  EXPECT_EQ(back->mode.consistency, service::Consistency::kBounded);
+  EXPECT_EQ(back->key, state::CommandKey::of("key"));
+  EXPECT_EQ(back->mode.consistency, state::Consistency::kBounded);
   EXPECT_EQ(back->mode.bound, Duration::millis(5));
   EXPECT_EQ(back->body, "body");
   EXPECT_EQ(back->deadline, Instant() + Duration::millis(70));
@@ -45,7 +45,7 @@ TEST(forward_codec, a_request_survives_the_trip) {
 TEST(forward_codec, a_time_of_more_than_a_day_is_sent_as_a_day) {
   constexpr Duration kDay = Duration::seconds(24 * 3'600);
   Forwarded request;
-  request.mode = {service::Consistency::kBounded, kDay + kDay};
+  request.mode = {state::Consistency::kBounded, kDay + kDay};
   const Result<Forwarded> back = decode_request(encode_request(request, kDay + kDay), Instant());
   ASSERT_TRUE(back.ok());
   EXPECT_EQ(back->mode.bound, kDay);
@@ -103,7 +103,7 @@ class ForwarderTest : public ::testing::Test, protected ForwardRoutes {
   struct Call {
     NodeId target;
     std::string body;
-    service::CommandKey key;
+    state::CommandKey key;
     UniqueFunction<void(const Status&, std::string_view)> done;
   };
 
@@ -133,14 +133,14 @@ class ForwarderTest : public ::testing::Test, protected ForwardRoutes {
     request->body = name;
     request->deadline = time + deadline_after;
     request->done = [this, name](const Status& status, std::string_view answer,
-                                 const service::Origin&) {
+                                 const state::Origin&) {
       heard += name + (name.empty() ? "" : "=");
       heard += status.ok() ? std::string(answer) : std::string(row_of(status.code()).name);
       heard += " ";
     };
     return request;
   }
-  void start(ForwardKind kind, const service::CommandKey& key = {}) {
+  void start(ForwardKind kind, const state::CommandKey& key = {}) {
     std::unique_ptr<Forwarded> request = make(kind);
     request->key = key;
     forwarder.start(std::move(request));
@@ -241,7 +241,7 @@ TEST_F(ForwarderTest, a_command_on_a_broken_link_is_an_unknown_outcome) {
 }
 
 TEST_F(ForwarderTest, a_command_with_a_key_is_sent_again_instead) {
-  start(ForwardKind::kCommand, service::CommandKey::of("once"));
+  start(ForwardKind::kCommand, state::CommandKey::of("once"));
   fail(Code::kUnknownOutcome);
   EXPECT_EQ(heard, "");
   advance(20);
@@ -250,7 +250,7 @@ TEST_F(ForwarderTest, a_command_with_a_key_is_sent_again_instead) {
 }
 
 TEST_F(ForwarderTest, a_repeat_under_a_key_says_that_it_is_one) {
-  const service::CommandKey key = service::CommandKey::of("once");
+  const state::CommandKey key = state::CommandKey::of("once");
   std::unique_ptr<Forwarded> request = make(ForwardKind::kCommand);
   request->key = key;
   forwarder.start(std::move(request));
@@ -260,13 +260,13 @@ TEST_F(ForwarderTest, a_repeat_under_a_key_says_that_it_is_one) {
   EXPECT_EQ(calls[0].key, key);
   fail(Code::kUnknownOutcome);
   advance(20);
-  EXPECT_EQ(calls[0].key, service::repeated(key, Duration::millis(400)));
+  EXPECT_EQ(calls[0].key, state::repeated(key, Duration::millis(400)));
 }
 
 // A key promises that a repeat is harmless; it does not make a command one that was sent.
 TEST_F(ForwarderTest, a_command_that_nobody_took_was_not_done_even_with_a_key) {
   leader = NodeId();
-  start(ForwardKind::kCommand, service::CommandKey::of("once"));
+  start(ForwardKind::kCommand, state::CommandKey::of("once"));
   answer(Status(Code::kNotLeader, ""));
   advance(20);
   fail(Code::kUnavailable);
@@ -276,12 +276,12 @@ TEST_F(ForwarderTest, a_command_that_nobody_took_was_not_done_even_with_a_key) {
 }
 
 TEST_F(ForwarderTest, once_in_doubt_a_command_stays_so_whoever_refuses_its_repeat) {
-  start(ForwardKind::kCommand, service::CommandKey::of("once"));
+  start(ForwardKind::kCommand, state::CommandKey::of("once"));
   fail(Code::kUnknownOutcome);
   advance(20);
   answer(Status(Code::kResourceExhausted, ""));
   EXPECT_EQ(heard, "unknown_outcome ");
-  start(ForwardKind::kCommand, service::CommandKey::of("once"));
+  start(ForwardKind::kCommand, state::CommandKey::of("once"));
   fail(Code::kUnknownOutcome);
   leader = NodeId();
   holders = {};
@@ -469,7 +469,7 @@ TEST_F(ForwarderTest, what_nobody_took_is_not_done_behind_what_has_passed_it) {
 TEST_F(ForwarderTest, what_has_been_passed_is_not_repeated_if_its_outcome_is_unknown) {
   leader = NodeId();
   auto request = make(ForwardKind::kCommand, "a");
-  request->key = service::CommandKey::of("once");
+  request->key = state::CommandKey::of("once");
   forwarder.take_back(std::move(request), false);
   leader = calls.front().target == NodeId(2) ? NodeId(3) : NodeId(2);
   command("b");

@@ -151,17 +151,17 @@ std::vector<NodeId> Founding::awaited() const {
   return silent;
 }
 
-std::optional<service::meta::Bootstrap> Founding::first_map() const {
+std::optional<meta::Bootstrap> Founding::first_map() const {
   if (options_.initial.empty()) {
     return std::nullopt;
   }
-  service::meta::Bootstrap bootstrap;
+  meta::Bootstrap bootstrap;
   bootstrap.settings.cluster_id = storage_.identity().cluster_id;
   bootstrap.settings.identity = mix64(options_.seed) | 1;
   bootstrap.settings.replication = options_.replication_factor;
   bootstrap.groups = storage_.identity().groups;
   for (const Peer& peer : options_.initial) {
-    service::meta::NodeSpec spec;
+    meta::NodeSpec spec;
     spec.id = peer.id;
     spec.addresses = {peer.address, peer.http_address, peer.resp_address};
     bootstrap.nodes.push_back(std::move(spec));

@@ -77,7 +77,7 @@ class Founding {
   // The founders that this node still waits for.
   [[nodiscard]] std::vector<NodeId> awaited() const;
   // The first command for group 0, if this node was to found the cluster.
-  [[nodiscard]] std::optional<service::meta::Bootstrap> first_map() const;
+  [[nodiscard]] std::optional<meta::Bootstrap> first_map() const;
 
  private:
   // True if the first entries of the groups here are durable.

@@ -95,11 +95,11 @@ void Group::after_step() {
   }
 }
 
-void Group::query(WaitingRead read, service::ReadMode mode) {
-  if (read.body == service::kStopTrialQuery && read.keeper.none()) {
+void Group::query(WaitingRead read, state::ReadMode mode) {
+  if (read.body == state::kStopTrialQuery && read.keeper.none()) {
     const bool was_running = writes_.trial() != nullptr && writes_.trial()->stop_command();
     std::string answer;
-    service::encode_status(
+    state::encode_status(
         was_running ? Status() : Status(Code::kNotFound, "nothing is being tried"), answer);
     return read.done(Status(), answer, state_.origin());
   }
@@ -320,7 +320,7 @@ void Group::fetch_ahead(int step) {
   if (step == 0) {
     const auto* const begin = static_cast<const char*>(static_cast<const void*>(this));
     const auto* const end = static_cast<const char*>(static_cast<const void*>(&taker_));
-    return service::fetch_ahead(begin, static_cast<size_t>(end - begin));
+    return state::fetch_ahead(begin, static_cast<size_t>(end - begin));
   }
   if (step == 1) {
     return raft().prefetch();
@@ -329,12 +329,12 @@ void Group::fetch_ahead(int step) {
   const raft::Entry* const entry = raft().entry_at(applied().next());
   std::string_view payload;
   if (step == kFetchToApply) {
-    service::fetch_ahead(entry);
+    state::fetch_ahead(entry);
   } else if (entry != nullptr) {
     payload = entry->payload.view();
   }
   if (step == kFetchToApply + 1) {
-    service::fetch_ahead(payload.data(), std::min(payload.size(), kPayloadAheadBytes));
+    state::fetch_ahead(payload.data(), std::min(payload.size(), kPayloadAheadBytes));
   }
   fetch_hint_ =
       state_.is_occupied() ? 0 : machine().prefetch(step - kFetchToApply, payload, fetch_hint_);
@@ -404,7 +404,7 @@ bool Group::apply(Instant now) {
 // False if the entry halted the replica, or was applied only in part.
 bool Group::apply_entry(const raft::Entry& entry) {
   state_.begin_entry(entry);
-  service::AnswerSink* const proposers = writes_.begin_entry(entry);
+  state::AnswerSink* const proposers = writes_.begin_entry(entry);
   if (const Status status = state_.apply(entry, proposers); !status.ok()) {
     halt("entry " + std::to_string(entry.index.value()) + ": " + status.message());
   }

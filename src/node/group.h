@@ -114,7 +114,7 @@ class StateCheck {
 // The initial state of a replica: its recovered log, and the machine at the log's snapshot.
 struct ReplicaState {
   raft::Restored log;
-  std::unique_ptr<service::GroupMachine> machine;
+  std::unique_ptr<state::GroupMachine> machine;
   Stamp stamp;
 };
 
@@ -152,7 +152,7 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   void step(const raft::Acknowledgement& answer, NodeId from, Instant now);
   void on_persisted(const raft::PersistPoint& point, std::span<const raft::Message> after,
                     Instant now);
-  void query(WaitingRead read, service::ReadMode mode);
+  void query(WaitingRead read, state::ReadMode mode);
   // A linearizable query that renews the leases of the clients that it names. Before: leads().
   void heartbeat(WaitingRead beat);
   [[nodiscard]] Status propose_config(const raft::ConfigChange& change);
@@ -202,7 +202,7 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   [[nodiscard]] const GroupState& state() const { return state_; }
   [[nodiscard]] GroupId id() const { return log_.id(); }
   [[nodiscard]] const raft::Node& raft() const { return log_.raft(); }
-  [[nodiscard]] const service::GroupMachine& machine() const { return state_.machine(); }
+  [[nodiscard]] const state::GroupMachine& machine() const { return state_.machine(); }
   [[nodiscard]] bool leads() const { return log_.leads(); }
   [[nodiscard]] Index applied() const { return state_.applied(); }
   [[nodiscard]] GroupView view() const;

@@ -7,7 +7,7 @@
 
 namespace quorate::node {
 
-bool Slices::carry_out(service::LongWork& work) {
+bool Slices::carry_out(state::LongWork& work) {
   if (is_paused()) {
     ASSERT(&work == work_, "nothing else changes the machine meanwhile");
     if (!fiber_->resume()) {

@@ -59,7 +59,7 @@ class GroupTime {
 // Short commands run on the loop's stack, and the slice ends between two of them. A long command or
 // a trial runs on a fiber, and its breathe() returns to the loop when the slice is over. The next
 // slice continues it there. A group has at most one such piece of work at a time.
-class Slices final : public service::Pace, private service::Breath, private Fiber::Job {
+class Slices final : public state::Pace, private state::Breath, private Fiber::Job {
  public:
   static constexpr Duration kLength = Duration::millis(3);
 
@@ -71,7 +71,7 @@ class Slices final : public service::Pace, private service::Breath, private Fibe
   }
   bool may_go_on() override { return context_.clock.now() < end_; }
   // Work that has paused ends its last slice, so that readers have a turn before the next pause.
-  bool carry_out(service::LongWork& work) override;
+  bool carry_out(state::LongWork& work) override;
   // Ends the work that has paused, if there is any: breathe() returns false until then.
   void stop();
 
@@ -85,7 +85,7 @@ class Slices final : public service::Pace, private service::Breath, private Fibe
   Instant end_;
   uint32_t breaths_ = 0;  // in this slice
   bool is_stopping_ = false;
-  service::LongWork* work_ = nullptr;
+  state::LongWork* work_ = nullptr;
   std::unique_ptr<Fiber> fiber_;  // on which it runs
 };
 
@@ -97,7 +97,7 @@ class GroupState {
     Stamp stamp;
   };
 
-  GroupState(GroupId id, Context& context, std::unique_ptr<service::GroupMachine> machine,
+  GroupState(GroupId id, Context& context, std::unique_ptr<state::GroupMachine> machine,
              Position at)
       : id_(id), context_(context), machine_(std::move(machine)), slices_(context) {
     jump_to(at, context.clock.now());
@@ -112,7 +112,7 @@ class GroupState {
   }
   // Applies the entry for the rest of the slice. Unless that completes it, applied() goes back to
   // the entry before. Fails if this release cannot read it. `sink` may be null.
-  [[nodiscard]] Status apply(const raft::Entry& entry, service::AnswerSink* sink) {
+  [[nodiscard]] Status apply(const raft::Entry& entry, state::AnswerSink* sink) {
     Status status;
     if (entry.kind == raft::EntryKind::kNoop) {
       machine_->on_new_leader({stamp_, entry.index});
@@ -145,7 +145,7 @@ class GroupState {
   void set_halted() { is_halted_ = true; }
   void set_rebuilding(bool is_rebuilding) { is_rebuilding_ = is_rebuilding; }
   [[nodiscard]] Slices& slices() { return slices_; }
-  [[nodiscard]] service::GroupMachine& machine() { return *machine_; }
+  [[nodiscard]] state::GroupMachine& machine() { return *machine_; }
   // The time with which this replica stamps entries as the leader.
   [[nodiscard]] Stamp leader_time(Instant now) {
     context_.clock.settle();
@@ -153,13 +153,13 @@ class GroupState {
   }
 
   // ---- views ------------------------------------------------------------------------------------
-  [[nodiscard]] const service::GroupMachine& machine() const { return *machine_; }
+  [[nodiscard]] const state::GroupMachine& machine() const { return *machine_; }
   [[nodiscard]] Index applied() const { return applied_; }
   [[nodiscard]] Stamp stamp() const { return stamp_; }
   [[nodiscard]] Stamp time_at(Instant now) const {
     return std::max(stamp_, time_.at(context_.clock.wall_at(now), now));
   }
-  [[nodiscard]] service::Origin origin(Duration staleness = {}) const {
+  [[nodiscard]] state::Origin origin(Duration staleness = {}) const {
     return {id_, applied_, staleness, context_.options.id};
   }
   // A committed entry or a snapshot is of a newer release, or does not decode. The replica applies
@@ -174,7 +174,7 @@ class GroupState {
   [[nodiscard]] bool is_in_entry() const { return in_entry_ != 0; }
   [[nodiscard]] bool is_between_entries() const { return !is_in_entry() && !is_occupied(); }
   // The machine as it is, for the node's own statistics and estimates. Not for reads of clients.
-  [[nodiscard]] service::LocalRead look(service::ServiceId service, bool must_rest = true) const {
+  [[nodiscard]] state::LocalRead look(state::ServiceId service, bool must_rest = true) const {
     if (!is_whole() || (must_rest && is_occupied())) {
       return {};
     }
@@ -191,7 +191,7 @@ class GroupState {
   Stamp stamp_;  // newest applied; entries' stamps are raised to it
   GroupTime time_;
   Duration replay_time_;
-  std::unique_ptr<service::GroupMachine> machine_;
+  std::unique_ptr<state::GroupMachine> machine_;
   Slices slices_;
 };
 

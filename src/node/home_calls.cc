@@ -20,7 +20,7 @@ using coherence::HomeStore;
 
 void HomeCalls::take(HomeCall call) {
   const GroupId id = call.group;
-  const service::Origin origin{id, {}, {}, self_};
+  const state::Origin origin{id, {}, {}, self_};
   if (count_ >= limits::kPendingRequestsMax) {
     call.done(Status(Code::kResourceExhausted, "too many requests wait for this cache"), {},
               origin);
@@ -86,7 +86,7 @@ void HomeCalls::tell(GroupId id, Queue finished) {
   count_ -= finished.size();
   for (Waiting& waiting : finished) {
     // It may come back in with the next request.
-    waiting.call.done(waiting.status, waiting.answer, service::Origin{id, {}, {}, self_});
+    waiting.call.done(waiting.status, waiting.answer, state::Origin{id, {}, {}, self_});
   }
 }
 

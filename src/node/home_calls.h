@@ -42,16 +42,16 @@ struct HomeCall {
   bool changes = false;  // else the answer stands behind a coherence::Fill
   Instant deadline;
   NodeId keeper;  // of a read: the node that may keep the answer
-  service::Done done;
+  state::Done done;
 };
 
 class CachingPorts : public coherence::Leadership {
  public:
   virtual void send(NodeId peer, const coherence::Message& message) = 0;
   // A query that the group's leader answers, behind a coherence::Fill.
-  virtual void fetch(const service::Query& query, service::Done done) = 0;
+  virtual void fetch(const state::Query& query, state::Done done) = 0;
   // A change that the leader makes in its memory, not through the log.
-  virtual void change(const service::Query& request, service::Done done) = 0;
+  virtual void change(const state::Query& request, state::Done done) = 0;
   // Something that the group's proposals wait for may have happened.
   virtual void go_on(GroupId group) = 0;
   [[nodiscard]] virtual bool leads(GroupId group) const = 0;

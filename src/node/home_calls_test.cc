@@ -22,8 +22,8 @@ class Ports final : public CachingPorts {
  public:
   bool is_certain(GroupId) override { return certain; }
   void send(NodeId, const coherence::Message&) override {}
-  void fetch(const service::Query&, service::Done) override {}
-  void change(const service::Query&, service::Done) override {}
+  void fetch(const state::Query&, state::Done) override {}
+  void change(const state::Query&, state::Done) override {}
   void go_on(GroupId) override {}
   bool leads(GroupId) const override { return true; }
   bool knows_earlier_leaders(GroupId) override { return true; }
@@ -57,7 +57,7 @@ class HomeCallsTest : public ::testing::Test {
                   .done = {}};
     coherence::encode(request, call.body);
     call.done = [this, reads = !request.changes()](const Status& status, std::string_view answer,
-                                                   const service::Origin&) {
+                                                   const state::Origin&) {
       if (!status.ok()) {
         said += std::string(row_of(status.code()).name) + " ";
         return;

@@ -18,8 +18,8 @@ namespace quorate::node {
 
 class Listeners {
  public:
-  void add(service::AppliedListener& listener) { listeners_.push_back(&listener); }
-  void remove(service::AppliedListener& listener) { std::erase(listeners_, &listener); }
+  void add(state::AppliedListener& listener) { listeners_.push_back(&listener); }
+  void remove(state::AppliedListener& listener) { std::erase(listeners_, &listener); }
   // The observer is called after each turn in which the role, leader or configuration of a group
   // changed. Changes are kept until there is one.
   void set_observer(UniqueFunction<void(GroupId)> observer) { observer_ = std::move(observer); }
@@ -65,7 +65,7 @@ class Listeners {
   }
 
  private:
-  std::vector<service::AppliedListener*> listeners_;
+  std::vector<state::AppliedListener*> listeners_;
   std::vector<GroupId> applied_;
   std::vector<GroupId> reported_;  // swapped with it, so that no turn allocates
   UniqueFunction<void(GroupId)> observer_;

@@ -9,7 +9,7 @@ namespace quorate::node {
 namespace {
 
 TEST(listeners, an_occupied_group_is_reported_later_and_a_change_waits_for_an_observer) {
-  struct : service::AppliedListener {
+  struct : state::AppliedListener {
     void on_applied(GroupId id) override { seen += std::to_string(id.value()); }
     std::string seen;
   } listener;

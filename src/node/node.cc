@@ -340,16 +340,16 @@ void Node::on_resized() {
 
 // ---- reads in place -----------------------------------------------------------------------------
 
-service::LocalRead Node::look(GroupId id, service::ServiceId service) {
+state::LocalRead Node::look(GroupId id, state::ServiceId service) {
   Group* const here = group(id);
-  return here == nullptr || !failure().ok() ? service::LocalRead{} : here->state().look(service);
+  return here == nullptr || !failure().ok() ? state::LocalRead{} : here->state().look(service);
 }
 
-service::LocalRead Node::read_if_leader(GroupId id, service::ServiceId service) {
+state::LocalRead Node::read_if_leader(GroupId id, state::ServiceId service) {
   const Group* const here = group(id);
   return here != nullptr && here->leads()
-             ? read_here(id, service, {service::Consistency::kEventual, {}})
-             : service::LocalRead{};
+             ? read_here(id, service, {state::Consistency::kEventual, {}})
+             : state::LocalRead{};
 }
 
 GroupId Node::group_of_slot(uint16_t slot) const {

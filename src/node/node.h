@@ -42,7 +42,7 @@
 
 namespace quorate::node {
 
-class Node final : public service::Proposer,
+class Node final : public state::Proposer,
                    public env::NetHandler,
                    private Turns::Owner,
                    private Replicas::Host {
@@ -52,35 +52,35 @@ class Node final : public service::Proposer,
                                                           const Options& options);
   ~Node() override;
 
-  // ---- service::Proposer ------------------------------------------------------------------------
-  void propose(const service::Command& command, service::Done done) override {
+  // ---- state::Proposer ------------------------------------------------------------------------
+  void propose(const state::Command& command, state::Done done) override {
     requests_.propose(command, std::move(done));
   }
-  void query(const service::Query& query, service::Done done) override {
+  void query(const state::Query& query, state::Done done) override {
     requests_.query(query, std::move(done));
   }
-  void heartbeat(const service::Query& beat, service::Done done) override {
+  void heartbeat(const state::Query& beat, state::Done done) override {
     requests_.read(ForwardKind::kHeartbeat, beat, std::move(done));
   }
-  void add_listener(service::AppliedListener& listener) override { listeners_.add(listener); }
-  void remove_listener(service::AppliedListener& listener) override { listeners_.remove(listener); }
+  void add_listener(state::AppliedListener& listener) override { listeners_.add(listener); }
+  void remove_listener(state::AppliedListener& listener) override { listeners_.remove(listener); }
   void note_retry(std::string_view work, const Status& status) override {
     context_.retries.note(work, status);
   }
-  [[nodiscard]] service::LocalRead read_here(GroupId id, service::ServiceId service,
-                                             service::ReadMode mode) override {
+  [[nodiscard]] state::LocalRead read_here(GroupId id, state::ServiceId service,
+                                             state::ReadMode mode) override {
     return requests_.read_here(id, service, mode);
   }
-  [[nodiscard]] service::LocalRead read_if_leader(GroupId id, service::ServiceId service) override;
+  [[nodiscard]] state::LocalRead read_if_leader(GroupId id, state::ServiceId service) override;
   [[nodiscard]] Duration round_trip() const override { return peers_.distances().farthest(); }
-  [[nodiscard]] bool is_short_of_memory(service::ServiceId service) const override {
+  [[nodiscard]] bool is_short_of_memory(state::ServiceId service) const override {
     return short_of_memory_[static_cast<size_t>(service)];
   }
   [[nodiscard]] uint32_t groups() const override { return identity().groups; }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override;
 
   // The Apis of these services refuse commands that need more memory.
-  using ServiceSet = std::bitset<service::kServicesMax>;
+  using ServiceSet = std::bitset<state::kServicesMax>;
   void set_short_of_memory(ServiceSet services) { short_of_memory_ = services; }
 
   // ---- other nodes ------------------------------------------------------------------------------
@@ -115,7 +115,7 @@ class Node final : public service::Proposer,
   [[nodiscard]] const Group* group(GroupId id) const { return replicas_.find(id); }
   [[nodiscard]] std::vector<GroupId> group_ids() const { return replicas_.ids(); }
   // The machine in its present state, for the node's own statistics. Not for reads of clients.
-  [[nodiscard]] service::LocalRead look(GroupId id, service::ServiceId service);
+  [[nodiscard]] state::LocalRead look(GroupId id, state::ServiceId service);
 
  private:
   Node(const World& world, Options settings);

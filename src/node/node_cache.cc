@@ -17,8 +17,8 @@ namespace {
 // The command that marks a group may be lost when the leadership changes.
 constexpr Duration kMarkPatience = Duration::seconds(1);
 
-const coherence::State* marks_of(const service::GroupMachine& machine) {
-  return service::typed<coherence::State>(machine.service(coherence::State::kService));
+const coherence::State* marks_of(const state::GroupMachine& machine) {
+  return state::typed<coherence::State>(machine.service(coherence::State::kService));
 }
 
 class GroupGate final : public CacheGate {
@@ -102,9 +102,9 @@ bool GroupGate::may_pass(Lane lane, std::string_view payload, Instant now) {
 
 coherence::TouchedLines GroupGate::touched_by(std::string_view payload) const {
   coherence::TouchedLines touched;
-  service::BatchReader reader(payload);
-  for (service::BatchCommand command; reader.next(command);) {
-    const std::string_view body = service::without_stand_in(service::without_routing(command.body));
+  state::BatchReader reader(payload);
+  for (state::BatchCommand command; reader.next(command);) {
+    const std::string_view body = state::without_stand_in(state::without_routing(command.body));
     context_.options.cache.rules.add_touched(command.service, body, touched);
   }
   return touched;
@@ -165,20 +165,20 @@ void GroupGate::mark_log(Instant now) {
   }
   term_.marked_at = now;
   const std::string mark = coherence::State::encode_command({caching_.lease()});
-  service::Command command;
+  state::Command command;
   command.group = group_.id();
   command.service = coherence::State::kService;
   command.body = mark;
-  const auto ignore = [](const Status&, std::string_view, const service::Origin&) {};
+  const auto ignore = [](const Status&, std::string_view, const state::Origin&) {};
   group_.writes().add(command, ignore, now + kMarkPatience);
 }
 
 void GroupGate::write_fill(const WaitingRead& read, Stamp time, std::string& answer) {
   const Instant now = context_.clock.now();
   coherence::Fill fill;
-  const service::Hosted* const machine = group_.machine().service(read.service);
+  const state::Hosted* const machine = group_.machine().service(read.service);
   std::string_view query = read.body;
-  if (group_.machine().is_current(service::take_routing(query)) && caching_.may_keep(read.keeper) &&
+  if (group_.machine().is_current(state::take_routing(query)) && caching_.may_keep(read.keeper) &&
       machine != nullptr && group_.raft().lease_read(now).has_value()) {
     const std::optional<coherence::Keepable> keepable =
         context_.options.cache.rules.keepable(read.service, *machine, query, time);
@@ -233,7 +233,7 @@ void GroupGate::tick(Instant now) {
 // Every group of a node has its gate from NodeCache::make_gate().
 GroupGate& gate_of(Group& group) { return static_cast<GroupGate&>(group.cache_gate()); }
 
-Caching::Settings caching_settings(const Options& options, const service::Registry& registry,
+Caching::Settings caching_settings(const Options& options, const state::Registry& registry,
                                    uint64_t incarnation) {
   const bool is_on = options.raft.lease_reads && !options.cache.rules.empty() &&
                      registry.has(coherence::State::kService);
@@ -243,8 +243,8 @@ Caching::Settings caching_settings(const Options& options, const service::Regist
 
 }  // namespace
 
-NodeCache::NodeCache(Context& context, const Parts& parts, service::Proposer& proposer,
-                     const service::Registry& registry, uint64_t incarnation)
+NodeCache::NodeCache(Context& context, const Parts& parts, state::Proposer& proposer,
+                     const state::Registry& registry, uint64_t incarnation)
     : context_(context),
       parts_(parts),
       caching_(*this, proposer, caching_settings(context.options, registry, incarnation)) {}
@@ -272,13 +272,13 @@ void NodeCache::send(NodeId peer, const coherence::Message& message) {
   parts_.turns.schedule();
 }
 
-void NodeCache::fetch(const service::Query& query, service::Done done) {
+void NodeCache::fetch(const state::Query& query, state::Done done) {
   const bool is_at_home = query.service == coherence::State::kService;
   parts_.requests.read(is_at_home ? ForwardKind::kLook : ForwardKind::kFetch, query,
                        std::move(done));
 }
 
-void NodeCache::change(const service::Query& request, service::Done done) {
+void NodeCache::change(const state::Query& request, state::Done done) {
   parts_.requests.read(ForwardKind::kChange, request, std::move(done));
 }
 
@@ -304,9 +304,9 @@ bool NodeCache::may_be_kept(GroupId id) {
 }
 
 coherence::Place NodeCache::place_of(GroupId id, uint32_t region) const {
-  const service::Hosted* const machine =
+  const state::Hosted* const machine =
       parts_.replicas.find(id)->machine().service(coherence::State::kService);
-  return service::typed<coherence::State>(machine)->place_of(region);
+  return state::typed<coherence::State>(machine)->place_of(region);
 }
 
 }  // namespace quorate::node

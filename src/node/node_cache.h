@@ -88,8 +88,8 @@ class NodeCache final : private CachingPorts {
     const Status& failure;  // of the node's storage
   };
 
-  NodeCache(Context& context, const Parts& parts, service::Proposer& proposer,
-            const service::Registry& registry, uint64_t incarnation);
+  NodeCache(Context& context, const Parts& parts, state::Proposer& proposer,
+            const state::Registry& registry, uint64_t incarnation);
 
   // `group` may still be under construction.
   [[nodiscard]] std::unique_ptr<CacheGate> make_gate(Group& group);
@@ -98,8 +98,8 @@ class NodeCache final : private CachingPorts {
  private:
   bool is_certain(GroupId id) override;
   void send(NodeId peer, const coherence::Message& message) override;
-  void fetch(const service::Query& query, service::Done done) override;
-  void change(const service::Query& request, service::Done done) override;
+  void fetch(const state::Query& query, state::Done done) override;
+  void change(const state::Query& request, state::Done done) override;
   void go_on(GroupId id) override;
   bool leads(GroupId id) const override;
   bool knows_earlier_leaders(GroupId id) override;

@@ -88,7 +88,7 @@ TEST_F(OneNode, a_mark_that_outlived_its_replica_in_a_crash_goes_with_the_next_s
 }
 
 TEST_F(OneNode, a_replica_halts_at_an_entry_of_a_newer_release_and_goes_on_with_that_release) {
-  constexpr uint8_t kNewer = service::kFormatLevel + 1;
+  constexpr uint8_t kNewer = state::kFormatLevel + 1;
   use_release(kNewer);
   ASSERT_TRUE(start().ok());
   const GroupId id = node_->group_of_slot(slot_of("key"));
@@ -99,7 +99,7 @@ TEST_F(OneNode, a_replica_halts_at_an_entry_of_a_newer_release_and_goes_on_with_
   ASSERT_TRUE(put("key2", "after it").ok());
   stop();
 
-  use_release(service::kFormatLevel);
+  use_release(state::kFormatLevel);
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(5), [&] { return leads(other); }));
   run_for(Duration::seconds(2));
@@ -116,7 +116,7 @@ TEST_F(OneNode, a_replica_halts_at_an_entry_of_a_newer_release_and_goes_on_with_
 }
 
 // A version that has other records.
-class OtherRecords : public service::kv::State {
+class OtherRecords : public kv::State {
  public:
   static Status restore_piece(std::string_view) {
     return Status(Code::kCorrupted, "a record is unknown");
@@ -134,9 +134,9 @@ TEST_F(OneNode, a_start_with_the_records_of_another_version_names_it_and_leaves_
   run_for(Duration::seconds(1));
   stop();
 
-  registry_ = service::Registry();
-  registry_.add(service::ServiceId::kMeta, [] { return service::host<service::meta::State>(); });
-  registry_.add(service::ServiceId::kKv, [] { return service::host<OtherRecords>(); });
+  registry_ = state::Registry();
+  registry_.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
+  registry_.add(state::ServiceId::kKv, [] { return state::host<OtherRecords>(); });
   options_.program = "0.8";
   for (int tries = 0; tries < 2; ++tries) {
     const Status refused = start();
@@ -148,7 +148,7 @@ TEST_F(OneNode, a_start_with_the_records_of_another_version_names_it_and_leaves_
     stop();
   }
 
-  use_release(service::kFormatLevel);
+  use_release(state::kFormatLevel);
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(
       run_until(Duration::seconds(2), [this] { return leads(kGroup) && leads(GroupId(2)); }));
@@ -159,41 +159,41 @@ TEST_F(OneNode, a_command_that_the_release_of_a_member_does_not_know_is_refused_
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(
       run_until(Duration::seconds(2), [this] { return leads(kGroup) && leads(GroupId(2)); }));
-  const Status refused = put_at_level(service::kFormatLevel + 1, "key", "value");
+  const Status refused = put_at_level(state::kFormatLevel + 1, "key", "value");
   EXPECT_EQ(refused.code(), Code::kPreconditionFailed) << refused.to_string();
   EXPECT_TRUE(put("key", "value").ok());
 }
 
 // While it has one key, something is due that only the newer release can do.
-class Alarm : public service::kv::State {
+class Alarm : public kv::State {
  public:
   [[nodiscard]] Stamp next_due() const {
     return usage().keys == 1 ? Stamp::from_micros(1) : Stamp::never();
   }
-  [[nodiscard]] service::DueStep due_step(Stamp, const service::Heard&) const {
-    service::DueStep step;
-    service::kv::encode(service::kv::Put{.key = "alarm", .value = "rang"}, step.command);
+  [[nodiscard]] state::DueStep due_step(Stamp, const state::Heard&) const {
+    state::DueStep step;
+    kv::encode(kv::Put{.key = "alarm", .value = "rang"}, step.command);
     return step;
   }
-  static uint8_t level_of(std::string_view) { return service::kFormatLevel + 1; }
+  static uint8_t level_of(std::string_view) { return state::kFormatLevel + 1; }
 };
 
 TEST_F(OneNode, what_is_due_by_a_new_command_waits_until_every_member_knows_it) {
   const auto run_release = [this](uint8_t level) {
-    registry_ = service::Registry(level);
-    registry_.add(service::ServiceId::kMeta, [] { return service::host<service::meta::State>(); });
-    registry_.add(service::ServiceId::kKv, [] { return service::host<Alarm>(); });
+    registry_ = state::Registry(level);
+    registry_.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
+    registry_.add(state::ServiceId::kKv, [] { return state::host<Alarm>(); });
     ASSERT_TRUE(start().ok());
     ASSERT_TRUE(
         run_until(Duration::seconds(2), [this] { return leads(kGroup) && leads(GroupId(2)); }));
   };
-  run_release(service::kFormatLevel);
+  run_release(state::kFormatLevel);
   ASSERT_TRUE(put("{alarm}", "set").ok());  // in the group of "alarm"
   run_for(Duration::seconds(3));
   EXPECT_TRUE(node_->replicas().halted().empty());
   EXPECT_NE(get("alarm"), "rang");
   stop();
-  run_release(service::kFormatLevel + 1);
+  run_release(state::kFormatLevel + 1);
   run_for(Duration::seconds(3));
   EXPECT_EQ(get("alarm"), "rang");
 }
@@ -314,7 +314,7 @@ TEST_F(OneNode, requests_wait_until_the_number_of_groups_is_known_and_are_then_r
                              [&] { seen.push_back(std::to_string(node_->groups()) + " groups"); });
   kv_->get({.key = "key"}, {},
            [&](const auto& result, const auto&) { seen.push_back(result.status().to_string()); });
-  service::kv::Put put;
+  kv::Put put;
   put.key = "key";
   kv_->write(put, {},
              [&](const auto& result, const auto&) { seen.push_back(result.status().to_string()); });

@@ -14,7 +14,7 @@ namespace {
 // Four nodes, of which `asker_` has no replica of the group of `key_`.
 class NoticesTest : public ::testing::Test,
                     protected TestCluster,
-                    private service::AppliedListener {
+                    private state::AppliedListener {
  protected:
   NoticesTest() : TestCluster(17, 4) { writing_ = false; }
   ~NoticesTest() override { asker().node->remove_listener(*this); }
@@ -34,12 +34,12 @@ class NoticesTest : public ::testing::Test,
     world_.run_until(world_.now() + time);
     return std::exchange(notices_, 0);
   }
-  size_t notices_after_a_read(service::ReadMode mode) {
+  size_t notices_after_a_read(state::ReadMode mode) {
     asker().kv->get({.key = "key"}, {.mode = mode}, [](const auto&...) {});
     return notices_within(Duration::millis(100));
   }
   size_t notices_after_a_write() {
-    asker().kv->write(service::kv::Put{.key = "key", .value = "v"}, {}, [](const auto&...) {});
+    asker().kv->write(kv::Put{.key = "key", .value = "v"}, {}, [](const auto&...) {});
     return notices_within(Duration::millis(100));
   }
 
@@ -52,7 +52,7 @@ TEST_F(NoticesTest, one_notice_follows_the_next_entry_and_only_if_it_was_wanted)
   EXPECT_EQ(notices_after_a_read({}), 0u);
   EXPECT_EQ(notices_after_a_write(), 0u);
   for (const auto consistency :
-       {service::Consistency::kLinearizable, service::Consistency::kEventual}) {
+       {state::Consistency::kLinearizable, state::Consistency::kEventual}) {
     EXPECT_EQ(notices_after_a_read({consistency, {}, true}), 0u);
     EXPECT_EQ(notices_after_a_read({consistency, {}, true}), 0u);
     EXPECT_EQ(notices_after_a_write(), 1u);
@@ -61,7 +61,7 @@ TEST_F(NoticesTest, one_notice_follows_the_next_entry_and_only_if_it_was_wanted)
 }
 
 TEST_F(NoticesTest, the_end_of_the_node_that_owes_a_notice_counts_as_one) {
-  EXPECT_EQ(notices_after_a_read(service::kWithNotice), 0u);
+  EXPECT_EQ(notices_after_a_read(state::kWithNotice), 0u);
   stop(map(asker_)->groups[group_.value()].reported.leader);
   EXPECT_GE(notices_within(Duration::seconds(3)), 1u);
 }

@@ -38,7 +38,7 @@ class PoliteTimer final : public sim::Timer {
 class OneNode : public ::testing::Test {
  protected:
   OneNode() {
-    use_release(service::kFormatLevel);
+    use_release(state::kFormatLevel);
     options_.id = NodeId(1);
     options_.groups = 2;
     options_.initial.push_back({NodeId(1), sim::Network::address_of(NodeId(1)), "", ""});
@@ -49,9 +49,9 @@ class OneNode : public ::testing::Test {
 
   // The node has this format level from its next start on.
   void use_release(uint8_t level) {
-    registry_ = service::Registry(level);
-    registry_.add(service::ServiceId::kMeta, [] { return service::host<service::meta::State>(); });
-    registry_.add(service::ServiceId::kKv, [] { return service::host<service::kv::State>(); });
+    registry_ = state::Registry(level);
+    registry_.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
+    registry_.add(state::ServiceId::kKv, [] { return state::host<kv::State>(); });
   }
 
   Status start() {
@@ -64,7 +64,7 @@ class OneNode : public ::testing::Test {
         Node::open({*clock_, *timer_, *disk_, *net_, registry_}, options_);
     RETURN_IF_ERROR(opened);
     node_ = std::move(*opened);
-    kv_ = std::make_unique<service::kv::Api>(*node_);
+    kv_ = std::make_unique<kv::Api>(*node_);
     return Status::success();
   }
   void stop() {
@@ -114,7 +114,7 @@ class OneNode : public ::testing::Test {
 
   Status put(std::string_view key, std::string_view value) {
     std::optional<Status> answer;
-    service::kv::Put put;
+    kv::Put put;
     put.key = key;
     put.value = value;
     kv_->write(put, {}, [&](const auto& result, const auto&) { answer = result.status(); });
@@ -123,14 +123,14 @@ class OneNode : public ::testing::Test {
   }
   // Does the same as put(), by a command that needs this format level.
   Status put_at_level(uint8_t level, std::string_view key, std::string_view value) {
-    service::kv::Put put;
+    kv::Put put;
     put.key = key;
     put.value = value;
     std::string body;
-    service::kv::encode(put, body);
+    kv::encode(put, body);
     std::optional<Status> answer;
     node_->propose({.group = node_->group_of_slot(slot_of(key)),
-                    .service = service::ServiceId::kKv,
+                    .service = state::ServiceId::kKv,
                     .session = {},
                     .body = body,
                     .level = level},
@@ -173,14 +173,14 @@ class OneNode : public ::testing::Test {
   sim::ClockModel clock_model_{world_};
   sim::DiskImage image_{world_};
   sim::LifeId life_;
-  service::Registry registry_;
+  state::Registry registry_;
   Options options_;
   std::unique_ptr<sim::Clock> clock_;
   std::unique_ptr<PoliteTimer> timer_;
   std::unique_ptr<sim::Net> net_;
   std::unique_ptr<sim::Disk> disk_;
   std::unique_ptr<Node> node_;
-  std::unique_ptr<service::kv::Api> kv_;
+  std::unique_ptr<kv::Api> kv_;
 };
 
 }  // namespace quorate::node

@@ -29,10 +29,10 @@ struct Peer {
 // a search, an estimate may meet a command that has paused, and must only look up single records.
 struct Costs {
   using Test = bool (*)(std::string_view request);
-  using Estimate = uint64_t (*)(std::string_view request, const service::Hosted& machine,
+  using Estimate = uint64_t (*)(std::string_view request, const state::Hosted& machine,
                                 Stamp now);
 
-  service::ServiceId service;
+  state::ServiceId service;
   Test may_copy;
   Estimate copied_by;  // the present values that each replica has to copy for a command
   Test may_read_much;
@@ -82,7 +82,7 @@ struct Options {
   std::optional<Costs> costs;
   // A replica that has long been without a leader serves the linearizable reads of this service as
   // eventual ones.
-  std::optional<service::ServiceId> minority_reads;
+  std::optional<state::ServiceId> minority_reads;
   Duration tick = Duration::millis(5);
   uint64_t seed = 1;
   // Names the run of the machine's monotonic clock: the same until it reboots. 0: not known.

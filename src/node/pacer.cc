@@ -47,7 +47,7 @@ Pacer::~Pacer() {
   context_.timer.cancel(timer_);
 }
 
-bool Pacer::take(const service::Command& command, service::Done& done) {
+bool Pacer::take(const state::Command& command, state::Done& done) {
   const uint64_t work = work_of(command);
   const bool waits = is_heavy(work) || holds(kClients, command);
   if (!waits && !holds(kLog, command)) {
@@ -58,7 +58,7 @@ bool Pacer::take(const service::Command& command, service::Done& done) {
   return true;
 }
 
-bool Pacer::take(const service::Query& query, service::Done& done) {
+bool Pacer::take(const state::Query& query, state::Done& done) {
   const uint64_t work = work_of(query, done);
   if (!is_heavy(work)) {
     return false;
@@ -76,7 +76,7 @@ bool Pacer::take(Forwarded& command) {
   return true;
 }
 
-uint64_t Pacer::work_of(const service::Command& command) {
+uint64_t Pacer::work_of(const state::Command& command) {
   const std::optional<Costs>& costs = context_.options.costs;
   const uint64_t size = command.body.size();
   if (is_heavy(size) || !costs || command.service != costs->service ||
@@ -84,11 +84,11 @@ uint64_t Pacer::work_of(const service::Command& command) {
     return size;
   }
   // A replica that is busy with one heavy command must still recognize the next one.
-  const service::LocalRead here = host_.glance(command.group, command.service, false);
+  const state::LocalRead here = host_.glance(command.group, command.service, false);
   return size + (here.machine ? costs->copied_by(command.body, *here.machine, here.now) : 0);
 }
 
-uint64_t Pacer::work_of(const service::Query& query, service::Done& done) {
+uint64_t Pacer::work_of(const state::Query& query, state::Done& done) {
   const std::optional<Costs>& costs = context_.options.costs;
   if (!costs || query.service != costs->service || !costs->may_read_much(query.body)) {
     return 0;
@@ -99,7 +99,7 @@ uint64_t Pacer::work_of(const service::Query& query, service::Done& done) {
   if (is_search) {
     uint32_t& searches = searches_[query.group.value() % searches_.size()];
     done = [&searches, alive = alive_, wanted = std::move(done)](
-               const Status& status, std::string_view answer, const service::Origin& from) mutable {
+               const Status& status, std::string_view answer, const state::Origin& from) mutable {
       if (*alive) {
         --searches;
       }
@@ -109,21 +109,21 @@ uint64_t Pacer::work_of(const service::Query& query, service::Done& done) {
       return 0;
     }
   }
-  const service::LocalRead here = host_.glance(query.group, query.service, is_search);
+  const state::LocalRead here = host_.glance(query.group, query.service, is_search);
   return here.machine ? costs->read_by(query.body, *here.machine, here.now) : 0;
 }
 
 // The rules of the cache know the keys of a command. Without them, no command passes another one.
-TouchedKeys Pacer::touched_by(const service::Command& command) const {
+TouchedKeys Pacer::touched_by(const state::Command& command) const {
   return context_.options.cache.touched_by(command.service, command.body);
 }
 
-bool Pacer::holds(Queue queue, const service::Command& command) const {
+bool Pacer::holds(Queue queue, const state::Command& command) const {
   return !queues_[queue].is_idle() && queues_[queue].holds(command.group, touched_by(command));
 }
 
 // Only the size counts here, because that is what the logs of all replicas have to write.
-bool Pacer::must_enter(const service::Command& command) const {
+bool Pacer::must_enter(const state::Command& command) const {
   return (is_heavy(command.body.size()) && host_.leads(command.group)) || holds(kLog, command);
 }
 
@@ -135,7 +135,7 @@ void Pacer::enter(std::unique_ptr<Forwarded> command) {
 
 void Pacer::wait(Queue queue, std::unique_ptr<Forwarded> request, uint64_t work) {
   const Instant now = context_.clock.now();
-  const service::Command view = command_of(*request, now);
+  const state::Command view = command_of(*request, now);
   const Duration needed = std::min(view.timeout / 2, queue == kLog ? kTimeToCommit : kTimeToEnd);
   HeavyCommands::Command waiting{.group = view.group,
                                  .touched = queue == kReads ? TouchedKeys() : touched_by(view),
@@ -145,7 +145,7 @@ void Pacer::wait(Queue queue, std::unique_ptr<Forwarded> request, uint64_t work)
   waiting.go = [this, queue, held = std::move(request)](const Status& status,
                                                         uint64_t number) mutable {
     status.ok() ? release(queue, std::move(held), number)
-                : held->done(status, {}, service::Origin{held->group, {}, {}, {}});
+                : held->done(status, {}, state::Origin{held->group, {}, {}, {}});
   };
   queues_[queue].add(std::move(waiting));
   queues_[queue].advance(now);
@@ -156,7 +156,7 @@ void Pacer::release(Queue queue, std::unique_ptr<Forwarded> request, uint64_t nu
   // The outcome may come in the middle of an entry. So the next request goes by the timer.
   request->done = [this, alive = alive_, queue, number, done = std::move(request->done)](
                       const Status& status, std::string_view answer,
-                      const service::Origin& origin) mutable {
+                      const state::Origin& origin) mutable {
     if (*alive) {
       using Pause = HeavyCommands::Pause;
       queues_[queue].ended(number, context_.clock.now(),

@@ -115,7 +115,7 @@ class Pacer {
     [[nodiscard]] virtual bool leads(GroupId group) const = 0;
     // The replica of this node, which may lag. It has no machine if there is none, or if a command
     // has paused in it and `must_rest` is set.
-    [[nodiscard]] virtual service::LocalRead glance(GroupId group, service::ServiceId service,
+    [[nodiscard]] virtual state::LocalRead glance(GroupId group, state::ServiceId service,
                                                     bool must_rest) = 0;
     // It is the request's turn. Its `done` must get the outcome.
     virtual void pass(std::unique_ptr<Forwarded> request) = 0;
@@ -131,20 +131,20 @@ class Pacer {
 
   // These return false if the request need not wait; the caller then continues with it and with
   // `done`. Otherwise they take it, and pass it to the host in its turn, perhaps at once.
-  [[nodiscard]] bool take(const service::Command& command, service::Done& done);
-  [[nodiscard]] bool take(const service::Query& query, service::Done& done);
+  [[nodiscard]] bool take(const state::Command& command, state::Done& done);
+  [[nodiscard]] bool take(const state::Query& query, state::Done& done);
   // The same for a command that another node has forwarded.
   [[nodiscard]] bool take(Forwarded& command);
 
  private:
   enum Queue : uint8_t { kClients, kLog, kReads, kQueues };
 
-  [[nodiscard]] uint64_t work_of(const service::Command& command);
-  [[nodiscard]] uint64_t work_of(const service::Query& query, service::Done& done);
-  [[nodiscard]] TouchedKeys touched_by(const service::Command& command) const;
+  [[nodiscard]] uint64_t work_of(const state::Command& command);
+  [[nodiscard]] uint64_t work_of(const state::Query& query, state::Done& done);
+  [[nodiscard]] TouchedKeys touched_by(const state::Command& command) const;
   // True if a command in the queue may change the same keys.
-  [[nodiscard]] bool holds(Queue queue, const service::Command& command) const;
-  [[nodiscard]] bool must_enter(const service::Command& command) const;
+  [[nodiscard]] bool holds(Queue queue, const state::Command& command) const;
+  [[nodiscard]] bool must_enter(const state::Command& command) const;
   void enter(std::unique_ptr<Forwarded> command);
   void wait(Queue queue, std::unique_ptr<Forwarded> request, uint64_t work);
   void release(Queue queue, std::unique_ptr<Forwarded> request, uint64_t number);

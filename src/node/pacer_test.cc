@@ -16,7 +16,7 @@ class PacerTest : public OneNode {
  protected:
   PacerTest() {
     options_.groups = 1;
-    options_.cache.rules.add(service::ServiceId::kKv, service::cache::kv_rule());
+    options_.cache.rules.add(state::ServiceId::kKv, service::cache::kv_rule());
   }
 
   void lead() {
@@ -26,7 +26,7 @@ class PacerTest : public OneNode {
   }
   // A client of this node sets the key.
   void set(const std::string& key, const std::string& value) {
-    service::kv::Put put;
+    kv::Put put;
     put.key = key;
     put.value = value;
     kv_->write(put, {}, [](const auto& result, const auto&) {
@@ -36,13 +36,13 @@ class PacerTest : public OneNode {
   // A client of another node does, and that node forwards the command.
   void set_from(NodeId node, const std::string& key, const std::string& value,
                 Duration left = Duration::seconds(10)) {
-    service::kv::Put put;
+    kv::Put put;
     put.key = key;
     put.value = value;
     Forwarded request;
     request.group = kGroup;
-    request.service = service::ServiceId::kKv;
-    service::kv::encode(put, request.body);
+    request.service = state::ServiceId::kKv;
+    kv::encode(put, request.body);
     std::string frame;
     rpc::begin_frame(frame);
     const size_t place = rpc::begin_item(frame, rpc::ItemKind::kRequest, GroupId());
@@ -54,9 +54,9 @@ class PacerTest : public OneNode {
   }
   // The first letters of the values of these keys; "." where there is none.
   std::string values(const std::string& keys) {
-    const service::LocalRead here =
-        node_->read_here(kGroup, service::ServiceId::kKv, {service::Consistency::kEventual, {}});
-    const auto* const state = service::typed<service::kv::State>(here.machine);
+    const state::LocalRead here =
+        node_->read_here(kGroup, state::ServiceId::kKv, {state::Consistency::kEventual, {}});
+    const auto* const state = state::typed<kv::State>(here.machine);
     std::string all;
     for (const char key : keys) {
       const std::string_view value = state->get({}, std::string(1, key), here.now).value;

@@ -11,9 +11,9 @@
 namespace quorate::node {
 
 // The bytes of a command that sets the key.
-inline std::string put_of(std::string_view key, service::kv::Lifetime lifetime = {}) {
+inline std::string put_of(std::string_view key, kv::Lifetime lifetime = {}) {
   std::string body;
-  service::kv::encode(service::kv::Put{.key = key, .value = "v", .lifetime = lifetime}, body);
+  kv::encode(kv::Put{.key = key, .value = "v", .lifetime = lifetime}, body);
   return body;
 }
 
@@ -24,7 +24,7 @@ class OnePart : public OneNode {
     context_.now = machine_clock_.now();
   }
   GroupState new_state() {
-    return {kGroup, context_, std::make_unique<service::GroupMachine>(registry_, kGroup), {}};
+    return {kGroup, context_, std::make_unique<state::GroupMachine>(registry_, kGroup), {}};
   }
   raft::Entry next_entry(const GroupState& state, std::string payload) {
     return {state.applied().next(), Term(1), raft::EntryKind::kCommand, state.time_at(context_.now),
@@ -36,8 +36,8 @@ class OnePart : public OneNode {
     return state.apply(entry, nullptr);
   }
   static std::string batch_of(const std::string& put) {
-    service::BatchWriter batch;
-    batch.add({.service = service::ServiceId::kKv, .body = put});
+    state::BatchWriter batch;
+    batch.add({.service = state::ServiceId::kKv, .body = put});
     return batch.take();
   }
 
@@ -57,14 +57,14 @@ class OneLeader : public OneNode {
   }
   Group& group() { return *node_->group(kGroup); }
   // A callback that adds "+" to the outcomes for a success, and "-" for an error.
-  service::Done noted() {
-    return [this](const Status& status, std::string_view, const service::Origin&) {
+  state::Done noted() {
+    return [this](const Status& status, std::string_view, const state::Origin&) {
       outcomes_ += status.ok() ? "+" : "-";
     };
   }
-  void propose(GroupId id, service::Done done, Duration timeout = Duration::seconds(1)) {
+  void propose(GroupId id, state::Done done, Duration timeout = Duration::seconds(1)) {
     const std::string body = put_of("k");
-    node_->propose({id, service::ServiceId::kKv, {}, 0, body, timeout}, std::move(done));
+    node_->propose({id, state::ServiceId::kKv, {}, 0, body, timeout}, std::move(done));
   }
 
   std::string outcomes_;

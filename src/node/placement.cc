@@ -10,7 +10,6 @@
 namespace quorate::node {
 namespace {
 
-namespace meta = service::meta;
 
 // A command without an answer is repeated at the next look, if it is still needed.
 constexpr Duration kSayTimeout = Duration::seconds(2);
@@ -118,7 +117,7 @@ const meta::State* Placement::state() const {
     return nullptr;
   }
   const auto* state =
-      service::typed<meta::State>(group->machine().service(service::ServiceId::kMeta));
+      state::typed<meta::State>(group->machine().service(state::ServiceId::kMeta));
   return state == nullptr || state->map().settings.cluster_id == 0 ? nullptr : state;
 }
 
@@ -517,7 +516,7 @@ void Placement::propose(const meta::Command& command, Done done) {
   api_.apply(
       command,
       [alive = alive_, done = std::move(done)](meta::Answer answer,
-                                               const service::Origin&) mutable {
+                                               const state::Origin&) mutable {
         if (*alive) {
           done(std::move(answer));
         }

@@ -44,8 +44,8 @@ namespace quorate::node {
 
 struct PlacementOptions {
   // The addresses at which others reach this node. Empty: those in the map.
-  service::meta::Addresses self;
-  service::meta::Site site;
+  meta::Addresses self;
+  meta::Site site;
   Duration look_interval = Duration::millis(100);
   Duration hurry_interval = Duration::millis(10);
   // How long a node must be silent towards the leader of group 0 to count as dead, and how long it
@@ -66,7 +66,7 @@ struct PlacementOptions {
 
 class Placement {
  public:
-  using Done = UniqueFunction<void(service::meta::Answer)>;
+  using Done = UniqueFunction<void(meta::Answer)>;
 
   // Sets the node's observer and routes. A node without group 0 gets an empty replica of it and
   // waits until a member of the cluster adds it. `node` must outlive this.
@@ -76,13 +76,13 @@ class Placement {
   Placement& operator=(const Placement&) = delete;
 
   // The map in this node's copy of group 0; null while it has none. Valid until the next turn.
-  [[nodiscard]] const service::meta::Map* map() const;
+  [[nodiscard]] const meta::Map* map() const;
   // The whole state, with users and objects.
-  [[nodiscard]] const service::meta::State* state() const;
+  [[nodiscard]] const meta::State* state() const;
   // Sends a command to the meta group, wherever its leader is.
-  void propose(const service::meta::Command& command, Done done);
+  void propose(const meta::Command& command, Done done);
   // The reason why a group that this node leads is not as wanted, or that it is as wanted.
-  [[nodiscard]] service::meta::Reason reason(GroupId group) const;
+  [[nodiscard]] meta::Reason reason(GroupId group) const;
   // True if this node does not belong to the cluster any more, according to its own copy of the map
   // or to another node.
   [[nodiscard]] bool removed() const;
@@ -103,7 +103,7 @@ class Placement {
     Index last_seen;  // end of the log at an earlier look
     Instant seen_at;
     Instant balance_at;
-    service::meta::Reason reason = service::meta::Reason::kAsWanted;
+    meta::Reason reason = meta::Reason::kAsWanted;
   };
   struct Health {
     bool alive = false;
@@ -113,32 +113,32 @@ class Placement {
   void look();
   // Something has changed, and a next step may follow from it soon.
   void hurry();
-  void adopt(const service::meta::Map& map);
-  void adopt_peers(const service::meta::Map& map);
-  void keep_replicas(const service::meta::Map& map);
-  void destroy_due(const service::meta::Map& map);
+  void adopt(const meta::Map& map);
+  void adopt_peers(const meta::Map& map);
+  void keep_replicas(const meta::Map& map);
+  void destroy_due(const meta::Map& map);
   // Returns true if it transfers the group to balance the load.
-  bool attend(const service::meta::Group& wanted, bool may_balance);
-  void balance(const service::meta::Map& map);
-  [[nodiscard]] service::meta::LeaderView view_of(const service::meta::Group& wanted,
+  bool attend(const meta::Group& wanted, bool may_balance);
+  void balance(const meta::Map& map);
+  [[nodiscard]] meta::LeaderView view_of(const meta::Group& wanted,
                                                   const Group& group, const Led& led,
                                                   bool may_balance) const;
-  void take(const service::meta::Step& step, Group& group, Led& led);
-  void note_report(const service::meta::Group& wanted, const Group& group);
+  void take(const meta::Step& step, Group& group, Led& led);
+  void note_report(const meta::Group& wanted, const Group& group);
   void send_reports();
   void found_cluster();
-  void keep_self(const service::meta::Map& map);
+  void keep_self(const meta::Map& map);
   [[nodiscard]] bool is_needed() const;
-  void watch_nodes(const service::meta::Map& map);
-  void evict(const service::meta::Map& map);
-  void say(const service::meta::Command& command);
-  void note(const service::meta::Answer& answer);
+  void watch_nodes(const meta::Map& map);
+  void evict(const meta::Map& map);
+  void say(const meta::Command& command);
+  void note(const meta::Answer& answer);
   [[nodiscard]] std::vector<NodeId> routes(GroupId group) const;
   [[nodiscard]] bool leads(GroupId group) const;
   void arm();
 
   Node& node_;
-  service::meta::Api api_;
+  meta::Api api_;
   env::Clock& clock_;
   env::Timer& timer_;
   const PlacementOptions options_;
@@ -160,7 +160,7 @@ class Placement {
   std::map<NodeId, Health> health_;
   Instant next_balance_;
   Instant needed_at_;  // by the cluster, or by a group of it
-  std::vector<service::meta::GroupReport> reports_;
+  std::vector<meta::GroupReport> reports_;
   bool reporting_ = false;
   bool saying_ = false;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);

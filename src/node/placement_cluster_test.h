@@ -23,7 +23,6 @@
 
 namespace quorate::node {
 
-namespace meta = service::meta;
 
 constexpr uint32_t kGroups = 6;
 
@@ -37,7 +36,7 @@ struct Machine {
   std::unique_ptr<sim::Timer> timer;
   std::unique_ptr<sim::Net> net;
   std::unique_ptr<sim::Disk> disk;
-  std::unique_ptr<service::kv::Api> kv;
+  std::unique_ptr<kv::Api> kv;
   std::unique_ptr<Node> node;
   std::unique_ptr<Placement> placement;
 };
@@ -47,8 +46,8 @@ class TestCluster {
   explicit TestCluster(uint64_t seed = 17, uint32_t founders = 3, Duration quiet_after = Duration(),
                        uint32_t groups = kGroups)
       : founders_(founders), quiet_after_(quiet_after), groups_(groups), world_(seed) {
-    registry_.add(service::ServiceId::kMeta, [] { return service::host<meta::State>(); });
-    registry_.add(service::ServiceId::kKv, [] { return service::host<service::kv::State>(); });
+    registry_.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
+    registry_.add(state::ServiceId::kKv, [] { return state::host<kv::State>(); });
     for (uint32_t id = 1; id <= founders_; ++id) {
       start(NodeId(id));
     }
@@ -87,7 +86,7 @@ class TestCluster {
         {*machine->clock, *machine->timer, *machine->disk, *machine->net, registry_}, options);
     ASSERT_TRUE(opened.ok()) << opened.status().to_string();
     machine->node = std::move(*opened);
-    machine->kv = std::make_unique<service::kv::Api>(*machine->node);
+    machine->kv = std::make_unique<kv::Api>(*machine->node);
     PlacementOptions placement;
     placement.dead_after = Duration::seconds(2);
     placement.balance_after = Duration::seconds(1);
@@ -149,10 +148,10 @@ class TestCluster {
     }
     const NodeId at = running[world_.prng().below(running.size())];
     const std::string key = "key" + std::to_string(++written_);
-    service::kv::Put put;
+    kv::Put put;
     put.key = key;
     put.value = std::string_view("0123456789012345678901234567890123456789").substr(0, 32);
-    machines_.at(at)->kv->write(put, {}, [this, key](const auto& result, const service::Origin&) {
+    machines_.at(at)->kv->write(put, {}, [this, key](const auto& result, const state::Origin&) {
       if (result.ok()) {
         answered_.push_back(key);
       }
@@ -232,7 +231,7 @@ class TestCluster {
   uint32_t groups_;  // of the nodes that are started from now on
   sim::World world_;
   sim::Network network_{world_};
-  service::Registry registry_;
+  state::Registry registry_;
   std::map<NodeId, std::unique_ptr<Machine>> machines_;
   std::set<NodeId> removed_;
   raft::Options raft_;        // of nodes that start from now on

@@ -15,7 +15,7 @@ namespace quorate::node {
 namespace {
 
 // The most groups led elsewhere that a node applied in one turn.
-class Followed final : public service::AppliedListener {
+class Followed final : public state::AppliedListener {
  public:
   explicit Followed(Node& node) : node_(node) { node_.add_listener(*this); }
   ~Followed() override { node_.remove_listener(*this); }
@@ -220,7 +220,7 @@ TEST_F(PlacementTest, every_node_answers_follower_reads_soon_while_replicas_move
   Duration slowest;
   size_t asked = 0;
   size_t answered = 0;
-  const service::ReadMode mode = {.consistency = service::Consistency::kFollower, .bound = {}};
+  const state::ReadMode mode = {.consistency = state::Consistency::kFollower, .bound = {}};
   const auto ask = [&](Machine& machine) {
     const std::string key = "key" + std::to_string(1 + world_.prng().below(written_));
     const Instant begun = world_.now();

@@ -23,13 +23,13 @@ constexpr size_t kSpareCapacityMax = 65'536;
 
 }  // namespace
 
-void Proposals::add(const service::Command& command, service::Done&& done, Instant deadline,
+void Proposals::add(const state::Command& command, state::Done&& done, Instant deadline,
                     bool is_tried) {
-  const size_t bytes = service::BatchWriter::kHeaderBytesMax + command.body.size();
+  const size_t bytes = state::BatchWriter::kHeaderBytesMax + command.body.size();
   if (!open_.empty() && batch_.bytes() + bytes > limits::kRequestBytesMax) {
     full_.push_back(close_batch());
   }
-  const bool is_own = command.session == service::kOwnSession;
+  const bool is_own = command.session == state::kOwnSession;
   batch_.add({command.service, is_own ? SessionId() : command.session, command.sequence,
               command.key, command.body, command.level});
   if (open_.capacity() == 0 && !spare_.empty()) {
@@ -58,9 +58,9 @@ const Buffer& Proposals::next_batch() {
 template <class Leaves>
 Proposals::Batch Proposals::split(Batch& batch, const Leaves& leaves) {
   Batch parts[2];
-  service::BatchWriter writers[2];
-  service::BatchReader reader(batch.payload.view());
-  service::BatchCommand command;
+  state::BatchWriter writers[2];
+  state::BatchReader reader(batch.payload.view());
+  state::BatchCommand command;
   for (size_t ordinal = 0; reader.next(command); ++ordinal) {
     Pending& pending = batch.commands[ordinal];
     const size_t part = leaves(ordinal, pending) ? 1 : 0;
@@ -146,8 +146,8 @@ void Proposals::give_back_next(TakeBack take_back) {
 }
 
 void Proposals::give_back(Batch batch, TakeBack& take_back) {
-  service::BatchReader reader(batch.payload.view());
-  service::BatchCommand command;
+  state::BatchReader reader(batch.payload.view());
+  state::BatchCommand command;
   for (Pending& pending : batch.commands) {
     const bool is_there = reader.next(command);
     ASSERT(is_there && pending.done, "a batch holds what was added to it");
@@ -155,9 +155,9 @@ void Proposals::give_back(Batch batch, TakeBack& take_back) {
   }
 }
 
-void Proposals::give_back(service::BatchCommand command, Pending& pending, TakeBack& take_back) {
+void Proposals::give_back(state::BatchCommand command, Pending& pending, TakeBack& take_back) {
   --pending_;
-  command.session = pending.is_own ? service::kOwnSession : command.session;
+  command.session = pending.is_own ? state::kOwnSession : command.session;
   take_back(command, std::move(pending.done), pending.deadline);
 }
 
@@ -171,9 +171,9 @@ void Proposals::give_back_displaced(TakeBack take_back) {
 }
 
 void Proposals::give_back(Flight& flight, TakeBack& take_back) {
-  std::vector<service::BatchCommand> commands;
-  service::BatchReader reader(flight.payload.view());
-  for (service::BatchCommand command; reader.next(command);) {
+  std::vector<state::BatchCommand> commands;
+  state::BatchReader reader(flight.payload.view());
+  for (state::BatchCommand command; reader.next(command);) {
     commands.push_back(command);
   }
   ASSERT(commands.size() == flight.commands.size(), "a batch holds what was added to it");
@@ -219,9 +219,9 @@ bool Proposals::begin_apply(Index index, Term term) {
 }
 
 void Proposals::answer(size_t ordinal, const Status& status, std::string_view answer,
-                       const service::Origin& origin) {
+                       const state::Origin& origin) {
   ASSERT(ordinal < applying_.size());
-  service::Done done = std::move(applying_[ordinal].done);
+  state::Done done = std::move(applying_[ordinal].done);
   if (done) {
     --pending_;
     done(status, answer, origin);
@@ -234,7 +234,7 @@ void Proposals::finish() {
     if (pending.done) {
       --pending_;
       std::move(pending.done)(Status(Code::kInternal, "the batch could not be read"), {},
-                              service::Origin{group_, {}, {}, node_});
+                              state::Origin{group_, {}, {}, node_});
     }
   }
   applying_.clear();
@@ -282,7 +282,7 @@ void Proposals::sweep_batches(Instant now, bool is_trying) {
 }
 
 void Proposals::sweep(Flight& flight, Instant now, const Status& status) {
-  std::vector<service::Done> late;
+  std::vector<state::Done> late;
   flight.earliest = Instant::never();
   for (Pending& pending : flight.commands) {
     if (!pending.done) {
@@ -296,8 +296,8 @@ void Proposals::sweep(Flight& flight, Instant now, const Status& status) {
     }
   }
   pending_ -= late.size();
-  for (service::Done& done : late) {
-    done(status, {}, service::Origin{group_, {}, {}, node_});
+  for (state::Done& done : late) {
+    done(status, {}, state::Origin{group_, {}, {}, node_});
   }
 }
 
@@ -307,7 +307,7 @@ void Proposals::fail(std::vector<Pending>& commands, const Status& status) {
   for (Pending& pending : failed) {
     if (pending.done) {
       --pending_;
-      pending.done(status, {}, service::Origin{group_, {}, {}, node_});
+      pending.done(status, {}, state::Origin{group_, {}, {}, node_});
     }
   }
 }

@@ -38,7 +38,7 @@ class Proposals {
   explicit Proposals(GroupId group, NodeId node) : group_(group), node_(node) {}
 
   // ---- the open batch ---------------------------------------------------------------------------
-  void add(const service::Command& command, service::Done&& done, Instant deadline,
+  void add(const state::Command& command, state::Done&& done, Instant deadline,
            bool is_tried = false);
   [[nodiscard]] bool has_batch() const { return !full_.empty() || !open_.empty(); }
   // The size of the commands that wait to be taken.
@@ -67,7 +67,7 @@ class Proposals {
   // Takes the batches apart: their commands are in no log, and may be proposed elsewhere. The views
   // of a command are valid during the call.
   using TakeBack =
-      UniqueFunction<void(const service::BatchCommand&, service::Done, Instant deadline)>;
+      UniqueFunction<void(const state::BatchCommand&, state::Done, Instant deadline)>;
   void give_back(TakeBack take_back);
   // The same for the oldest batch alone. Before: next_batch() was called.
   void give_back_next(TakeBack take_back);
@@ -85,7 +85,7 @@ class Proposals {
   // A later command of the group leaves this node: commands in flight are not given back any more.
   void overtake();
   void answer(size_t ordinal, const Status& status, std::string_view answer,
-              const service::Origin&);
+              const state::Origin&);
   void finish();
   // True between begin_apply() and finish(): an entry that is applied in parts has answers to come.
   [[nodiscard]] bool is_applying() const { return !applying_.empty(); }
@@ -99,13 +99,13 @@ class Proposals {
 
  private:
   struct Pending {
-    Pending(service::Done&& done_in, Instant deadline_in, bool is_tried_in, bool is_own_in)
+    Pending(state::Done&& done_in, Instant deadline_in, bool is_tried_in, bool is_own_in)
         : done(std::move(done_in)),
           deadline(deadline_in),
           is_tried(is_tried_in),
           is_own(is_own_in) {}
 
-    service::Done done;
+    state::Done done;
     Instant deadline;
     bool is_tried;
     bool is_own;  // it came with kOwnSession
@@ -132,13 +132,13 @@ class Proposals {
   [[nodiscard]] static Batch split(Batch& batch, const Leaves& leaves);
   void give_back(Batch batch, TakeBack& take_back);
   void give_back(Flight& flight, TakeBack& take_back);
-  void give_back(service::BatchCommand command, Pending& pending, TakeBack& take_back);
+  void give_back(state::BatchCommand command, Pending& pending, TakeBack& take_back);
   void sweep_batches(Instant now, bool is_trying);
   void sweep(Flight& flight, Instant now, const Status& status);
 
   const GroupId group_;
   const NodeId node_;
-  service::BatchWriter batch_;
+  state::BatchWriter batch_;
   std::vector<Pending> open_;
   bool open_is_tried_ = false;
   std::vector<Batch> full_;     // before the open one, the oldest first

@@ -12,11 +12,11 @@ constexpr Instant at(int64_t millis) { return Instant() + Duration::millis(milli
 class ProposalsTest : public ::testing::Test {
  protected:
   void add(const std::string& name, int64_t deadline = 1000) {
-    service::Command command;
+    state::Command command;
     command.body = name;
     proposals.add(
         command,
-        [this, name](const Status& status, std::string_view answer, const service::Origin&) {
+        [this, name](const Status& status, std::string_view answer, const state::Origin&) {
           heard += name + "=" +
                    (status.ok() ? std::string(answer) : std::string(row_of(status.code()).name)) +
                    " ";
@@ -30,7 +30,7 @@ class ProposalsTest : public ::testing::Test {
   // Displaced commands in the order in which they are given back: the last first.
   std::string take_back() {
     std::string back;
-    proposals.give_back_displaced([&](const service::BatchCommand& command, service::Done done,
+    proposals.give_back_displaced([&](const state::BatchCommand& command, state::Done done,
                                       Instant deadline) {
       back += std::string(command.body) + "@" + std::to_string((deadline - at(0)).millis()) + " ";
       done(Status::success(), "elsewhere", {});
@@ -63,8 +63,8 @@ TEST_F(ProposalsTest, what_is_too_much_for_one_entry_goes_in_several_in_order) {
   for (uint64_t index = 5; proposals.has_batch(); ++index) {
     const Buffer payload = proposals.take_batch();
     EXPECT_LE(payload.size(), limits::kRequestBytesMax);
-    service::BatchReader reader(payload.view());
-    for (service::BatchCommand command; reader.next(command);) {
+    state::BatchReader reader(payload.view());
+    for (state::BatchCommand command; reader.next(command);) {
       order += command.body[0];
     }
     order += ' ';
@@ -80,7 +80,7 @@ TEST_F(ProposalsTest, batches_that_wait_are_given_back_and_swept_whole) {
   add("b" + great);
   add("c");
   std::string back;
-  proposals.give_back([&](const service::BatchCommand& command, service::Done done, Instant) {
+  proposals.give_back([&](const state::BatchCommand& command, state::Done done, Instant) {
     back += command.body[0];
     done(Status::success(), "", {});
   });
@@ -110,7 +110,7 @@ TEST_F(ProposalsTest, an_open_batch_is_given_back_command_by_command) {
   add("c", 200);
   std::string back;
   proposals.give_back(
-      [&](const service::BatchCommand& command, service::Done done, Instant deadline) {
+      [&](const state::BatchCommand& command, state::Done done, Instant deadline) {
         back += std::string(command.body) + "@" + std::to_string((deadline - at(0)).millis()) + " ";
         done(Status::success(), "elsewhere", {});
       });
@@ -262,10 +262,10 @@ TEST_F(ProposalsTest, a_refused_batch_fails_whole) {
 }
 
 TEST_F(ProposalsTest, a_callback_may_propose_again) {
-  service::Command command;
+  state::Command command;
   command.body = "x";
   proposals.add(
-      command, [this](const Status&, std::string_view, const service::Origin&) { add("again"); },
+      command, [this](const Status&, std::string_view, const state::Origin&) { add("again"); },
       at(1000));
   propose(5, 2);
   EXPECT_TRUE(apply(5, 2, 1));

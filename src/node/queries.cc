@@ -18,8 +18,8 @@ constexpr int kReadRoundsMax = 3;
 
 }  // namespace
 
-std::optional<Duration> Queries::staleness_for(service::ReadMode mode, Instant now) const {
-  using service::Consistency;
+std::optional<Duration> Queries::staleness_for(state::ReadMode mode, Instant now) const {
+  using state::Consistency;
   if (!state_.is_whole() || (state_.is_in_entry() && mode.consistency != Consistency::kEventual)) {
     return std::nullopt;
   }
@@ -40,7 +40,7 @@ std::optional<Duration> Queries::staleness_for(service::ReadMode mode, Instant n
   return staleness;
 }
 
-service::LocalRead Queries::read_here(service::ServiceId service, service::ReadMode mode) {
+state::LocalRead Queries::read_here(state::ServiceId service, state::ReadMode mode) {
   const Instant now = context_.clock.now();
   const std::optional<Duration> staleness = staleness_for(mode, now);
   if (!staleness.has_value() || (state_.is_occupied() && !MUTANT(reads_see_trials))) {
@@ -48,14 +48,14 @@ service::LocalRead Queries::read_here(service::ServiceId service, service::ReadM
   }
   ++context_.counters.reads_local;
   // A round begins before the bound is reached, so that steady readers never wait for one.
-  if (mode.consistency == service::Consistency::kBounded && *staleness > mode.bound / 2 &&
+  if (mode.consistency == state::Consistency::kBounded && *staleness > mode.bound / 2 &&
       reads_.renew_freshness(mode.bound, now)) {
     turn_.mark_dirty();
   }
   return {state_.machine().service(service), state_.time_at(now), state_.origin(*staleness)};
 }
 
-void Queries::add(WaitingRead read, service::ReadMode mode) {
+void Queries::add(WaitingRead read, state::ReadMode mode) {
   const bool is_here = read_here(read.service, mode).machine != nullptr;
   if (is_here && context_.reads_took < kServeTime) {
     Context& context = context_;  // the callback may end this group

@@ -40,10 +40,10 @@ class Queries {
         state_(parts.state),
         gate_(parts.gate) {}
 
-  // See service::Proposer.
-  [[nodiscard]] service::LocalRead read_here(service::ServiceId service, service::ReadMode mode);
+  // See state::Proposer.
+  [[nodiscard]] state::LocalRead read_here(state::ServiceId service, state::ReadMode mode);
   // Serves the read now or in a later turn.
-  void add(WaitingRead read, service::ReadMode mode);
+  void add(WaitingRead read, state::ReadMode mode);
   // Serves it after the next round, even under a lease.
   void add_to_round(WaitingRead read);
 
@@ -62,7 +62,7 @@ class Queries {
 
  private:
   // The staleness of a read of this replica; nothing if the mode needs a read point first.
-  [[nodiscard]] std::optional<Duration> staleness_for(service::ReadMode mode, Instant now) const;
+  [[nodiscard]] std::optional<Duration> staleness_for(state::ReadMode mode, Instant now) const;
   void serve(WaitingRead& read);
 
   Context& context_;

@@ -10,11 +10,11 @@ namespace {
 
 TEST_F(OneLeader, an_eventual_read_is_served_at_once_and_a_read_by_round_in_a_turn) {
   const auto read = [this] {
-    return WaitingRead{service::ServiceId::kKv, service::encode_ready_query({}), noted(),
+    return WaitingRead{state::ServiceId::kKv, state::encode_ready_query({}), noted(),
                        clock_->now(), Instant::never()};
   };
   group().queries().add_to_round(read());
-  group().queries().add(read(), {service::Consistency::kEventual, {}});
+  group().queries().add(read(), {state::Consistency::kEventual, {}});
   EXPECT_EQ(outcomes_, "+");
   group().wake(clock_->now());
   run_for(Duration::millis(100));

@@ -19,9 +19,9 @@
 namespace quorate::node {
 
 struct WaitingRead {
-  service::ServiceId service = {};
+  state::ServiceId service = {};
   std::string body;
-  service::Done done;
+  state::Done done;
   Instant begun;
   Instant deadline;
   NodeId keeper = {};  // of a fetch: the node that may keep the answer

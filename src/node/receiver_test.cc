@@ -22,16 +22,16 @@ class Receiver : public OneNode {
   static constexpr uint64_t kEntries = 5'000;
 
   Receiver() : machine_(registry_, kGroup) {
-    const std::string body = service::encode(service::ExpireSessions{});
+    const std::string body = state::encode(state::ExpireSessions{});
     for (uint64_t i = 1; i <= kEntries; ++i) {
-      service::BatchWriter batch;
-      batch.add({.service = service::ServiceId::kNode, .session = SessionId(i), .body = body});
+      state::BatchWriter batch;
+      batch.add({.service = state::ServiceId::kNode, .session = SessionId(i), .body = body});
       EXPECT_TRUE(machine_.apply(batch.take(), {Stamp::from_micros(1), Index(i)}, nullptr).ok());
     }
   }
 
   // The pieces depend on the pace at which an image was written.
-  std::string image(service::GroupMachine& machine, size_t piece) {
+  std::string image(state::GroupMachine& machine, size_t piece) {
     std::string bytes;
     Writer(bytes).stamp(Stamp::from_micros(1));
     const auto source = machine.freeze();
@@ -66,7 +66,7 @@ class Receiver : public OneNode {
     return names;
   }
 
-  service::GroupMachine machine_;
+  state::GroupMachine machine_;
 };
 
 TEST_F(Receiver, a_snapshot_begun_by_one_leader_and_ended_by_the_next_is_sent_again) {
@@ -89,7 +89,7 @@ TEST_F(Receiver, a_snapshot_begun_by_one_leader_and_ended_by_the_next_is_sent_ag
 }
 
 TEST_F(Receiver, listeners_are_notified_when_a_replica_is_removed_or_replaced_by_a_snapshot) {
-  struct Counter final : service::AppliedListener {
+  struct Counter final : state::AppliedListener {
     void on_applied(GroupId group) override { calls += group == kGroup ? 1 : 0; }
     size_t calls = 0;
   } counter;
@@ -166,27 +166,27 @@ TEST_F(Receiver, of_the_snapshots_that_it_was_sent_the_newest_stays) {
 }
 
 TEST_F(Receiver, a_snapshot_of_a_newer_release_halts_the_replica_until_that_release_runs) {
-  constexpr uint8_t kNewer = service::kFormatLevel + 1;
+  constexpr uint8_t kNewer = state::kFormatLevel + 1;
   use_release(kNewer);
-  service::GroupMachine newer(registry_, kGroup);
-  service::BatchWriter batch;
-  const std::string body = service::encode(service::ExpireSessions{});
-  batch.add({.service = service::ServiceId::kNode, .body = body, .level = kNewer});
+  state::GroupMachine newer(registry_, kGroup);
+  state::BatchWriter batch;
+  const std::string body = state::encode(state::ExpireSessions{});
+  batch.add({.service = state::ServiceId::kNode, .body = body, .level = kNewer});
   ASSERT_TRUE(newer.apply(batch.take(), {Stamp::from_micros(1), Index(1)}, nullptr).ok());
-  use_release(service::kFormatLevel);
+  use_release(state::kFormatLevel);
   replace(kGroup);
   const std::string bytes = image(newer, 1'000);
   send(kGroup, bytes, 0, bytes.size(), 1);
   run_for(Duration::millis(50));
   const std::string why = "snapshot 1: it needs format level " + std::to_string(kNewer) +
-                          ", and this release knows level " + std::to_string(service::kFormatLevel);
+                          ", and this release knows level " + std::to_string(state::kFormatLevel);
   ASSERT_TRUE(node_->replicas().halted().contains(kGroup));
   EXPECT_EQ(node_->replicas().halted().at(kGroup), why);
   EXPECT_EQ(node_->counters().snapshots_installed, 0u);
   EXPECT_EQ(node_->group(kGroup)->raft().last_index(), Index(1)) << "it goes on to store the log";
   stop();
 
-  use_release(service::kFormatLevel);
+  use_release(state::kFormatLevel);
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(node_->replicas().halted().contains(kGroup));
   EXPECT_EQ(node_->replicas().halted().at(kGroup), why);
@@ -204,25 +204,25 @@ TEST_F(Receiver, placement_shows_no_half_of_the_cluster_state) {
   options_.snapshot_step_bytes = 100;
   replace(kMeta);
   Placement placement(*node_, *clock_, *timer_, {});
-  service::GroupMachine machine(registry_, kMeta);
-  service::meta::Principal last;
-  std::vector<service::meta::Command> commands = {*node_->founding().first_map()};
+  state::GroupMachine machine(registry_, kMeta);
+  meta::Principal last;
+  std::vector<meta::Command> commands = {*node_->founding().first_map()};
   for (int i = 0; i < 20; ++i) {
     last.name = "user" + std::to_string(10 + i);
     last.hash = "a hash";
-    commands.emplace_back(service::meta::PutPrincipal{last});
+    commands.emplace_back(meta::PutPrincipal{last});
   }
   for (size_t i = 0; i < commands.size(); ++i) {
-    service::BatchWriter batch;
-    const std::string body = service::meta::encode_command(commands[i]);
-    batch.add({.service = service::ServiceId::kMeta, .body = body});
+    state::BatchWriter batch;
+    const std::string body = meta::encode_command(commands[i]);
+    batch.add({.service = state::ServiceId::kMeta, .body = body});
     ASSERT_TRUE(machine.apply(batch.take(), {Stamp::from_micros(1), Index(i + 1)}, nullptr).ok());
   }
   const std::string bytes = image(machine, 1'000);
   send(kMeta, bytes, 0, bytes.size(), commands.size());
   const Instant end = world_.now() + Duration::millis(50);
   while (world_.now() < end && world_.step()) {
-    const service::meta::State* const state = placement.state();
+    const meta::State* const state = placement.state();
     ASSERT_TRUE(state == nullptr || state->principal(last.kind, last.name).has_value());
   }
   EXPECT_NE(placement.state(), nullptr);

@@ -168,7 +168,7 @@ class Loader {
  private:
   [[nodiscard]] Status load_group(const wal::RecoveredGroup& log,
                                   const wal::SnapshotInfo* snapshot);
-  [[nodiscard]] Status restore_machine(GroupId id, service::GroupMachine& machine, Stamp& stamp);
+  [[nodiscard]] Status restore_machine(GroupId id, state::GroupMachine& machine, Stamp& stamp);
 
   env::Disk& disk_;
   const Options& options_;
@@ -282,7 +282,7 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
     restored.configs = configs_of(log, restored.snapshot.index);
     restored.holes = holes_of(log, restored.snapshot.index);
   }
-  std::unique_ptr<service::GroupMachine> machine = replicas_.new_machine(log.group);
+  std::unique_ptr<state::GroupMachine> machine = replicas_.new_machine(log.group);
   Stamp stamp;
   const Index index = restored.snapshot.index;
   const Status known = index.none() ? Status() : restore_machine(log.group, *machine, stamp);
@@ -299,7 +299,7 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
   return Status::success();
 }
 
-Status Loader::restore_machine(GroupId id, service::GroupMachine& machine, Stamp& stamp) {
+Status Loader::restore_machine(GroupId id, state::GroupMachine& machine, Stamp& stamp) {
   constexpr size_t kPieceBytes = 1024 * 1024;
   constexpr size_t kStampBytes = 8;
   Result<std::unique_ptr<wal::SnapshotReader>> reader = storage_.snapshots().newest(id);

@@ -16,7 +16,7 @@ constexpr uint32_t kAttemptsAtOnce = 3;
 }  // namespace
 
 void Repeater::start(std::unique_ptr<Forwarded> request) {
-  if (free_.empty() && slots_.size() == service::SlotUse::kSlotsMax) {
+  if (free_.empty() && slots_.size() == state::SlotUse::kSlotsMax) {
     return request->done(Status(Code::kResourceExhausted, "too many commands wait for a leader"),
                          {}, {request->group, {}, {}, self_.node});
   }
@@ -39,7 +39,7 @@ void Repeater::send(uint32_t number) {
   Slot& slot = slots_[number];
   Forwarded& request = *slot.request;
   ++request.attempts;
-  request.sequence = service::SlotUse{number, slot.generation, request.in_doubt}.sequence();
+  request.sequence = state::SlotUse{number, slot.generation, request.in_doubt}.sequence();
   const NodeId leader = routes_.leader_of(request.group);
   const uint64_t attempt = slot.attempt = ++attempts_;
   auto counts = [this, alive = alive_, number, attempt] {
@@ -48,7 +48,7 @@ void Repeater::send(uint32_t number) {
   if (leader == self_.node) {
     slot.target = leader;
     request.done = [this, number, counts](const Status& status, std::string_view answer,
-                                          const service::Origin& origin) {
+                                          const state::Origin& origin) {
       if (counts()) {
         on_answer(number, {status, {}, origin, answer});
       }
@@ -114,8 +114,8 @@ void Repeater::doubt(uint32_t number, bool is_target_lost) {
   slot.generation += MUTANT(repeats_are_new_commands) ? 1 : 0;
   slot.leaders_lost += is_target_lost ? 1 : 0;
   if (slot.leaders_lost > 1 && registry_.has(request.service) &&
-      registry_.empty(request.service).effort_of(service::without_routing(request.body)) ==
-          service::Effort::kTried) {
+      registry_.empty(request.service).effort_of(state::without_routing(request.body)) ==
+          state::Effort::kTried) {
     return refuse(number, Status(Code::kUnknownOutcome, "two leaders were lost while it ran"));
   }
   ++counters_.repeated;
@@ -154,13 +154,13 @@ void Repeater::refuse_waiting(const Status& status) {
 void Repeater::refuse(uint32_t number, const Status& status) {
   const Forwarded& request = *slots_[number].request;
   const Status outcome =
-      request.in_doubt ? service::recoded(status, Code::kUnknownOutcome) : status;
+      request.in_doubt ? state::recoded(status, Code::kUnknownOutcome) : status;
   end(number, {outcome, {}, {request.group, {}, {}, self_.node}, {}});
 }
 
 void Repeater::end(uint32_t number, const ForwardAnswer& answer) {
   Slot& slot = slots_[number];
-  service::Done done = std::move(slot.done);
+  state::Done done = std::move(slot.done);
   slot.request.reset();
   slot.attempt = 0;
   free_.push_back(number);

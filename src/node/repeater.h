@@ -36,7 +36,7 @@ class Repeater {
   };
 
   // The references must outlive it.
-  Repeater(ForwardRoutes& routes, const service::Registry& registry, Counters& counters, Self self)
+  Repeater(ForwardRoutes& routes, const state::Registry& registry, Counters& counters, Self self)
       : routes_(routes),
         registry_(registry),
         counters_(counters),
@@ -58,7 +58,7 @@ class Repeater {
  private:
   struct Slot {
     std::unique_ptr<Forwarded> request;  // null: the slot is free
-    service::Done done;
+    state::Done done;
     uint64_t generation = 0;
     uint64_t attempt = 0;  // whose answer counts; zero: it waits to be sent
     NodeId target;
@@ -74,7 +74,7 @@ class Repeater {
   void end(uint32_t number, const ForwardAnswer& answer);
 
   ForwardRoutes& routes_;
-  const service::Registry& registry_;
+  const state::Registry& registry_;
   Counters& counters_;
   const Self self_;
   Targets targets_;

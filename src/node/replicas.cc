@@ -137,7 +137,7 @@ bool Replicas::join() {
 void Replicas::found(bool is_late) {
   // The meta machine's bootstrap command computes the same from the same input, so that the
   // replicas are where the map wants them.
-  service::meta::PlacementRules rules;
+  meta::PlacementRules rules;
   rules.seed = parts_.storage.identity().cluster_id;
   rules.replication = context_.options.replication_factor;
   for (const Peer& peer : context_.options.initial) {
@@ -146,11 +146,11 @@ void Replicas::found(bool is_late) {
   std::sort(rules.nodes.begin(), rules.nodes.end(),
             [](const auto& a, const auto& b) { return a.node < b.node; });
   const std::vector<NodeId> meta_voters =
-      service::meta::place_meta(rules, service::meta::Settings().meta_voters_max, {});
+      meta::place_meta(rules, meta::Settings().meta_voters_max, {});
   found_group(GroupId(0), meta_voters, meta_voters.front());
-  const service::meta::Placement placement =
-      service::meta::place(rules, service::meta::Placement(parts_.storage.identity().groups));
-  const std::vector<NodeId> leaders = service::meta::spread_leaders(rules, placement, {});
+  const meta::Placement placement =
+      meta::place(rules, meta::Placement(parts_.storage.identity().groups));
+  const std::vector<NodeId> leaders = meta::spread_leaders(rules, placement, {});
   for (uint32_t g = 1; g <= parts_.storage.identity().groups; ++g) {
     found_group(GroupId(g), placement[g - 1], leaders[g - 1]);
   }

@@ -42,7 +42,7 @@ class Replicas final : public Founding::Site, public Group::Owner {
   };
   struct Parts {
     Host& host;
-    const service::Registry& registry;
+    const state::Registry& registry;
     Storage& storage;
     Founding& founding;
     const Peers& peers;
@@ -70,8 +70,8 @@ class Replicas final : public Founding::Site, public Group::Owner {
   // The cluster has the groups from 0 to `last`.
   void make_room(size_t last) { slots_.resize(std::max(slots_.size(), last + 1)); }
   Group& add(GroupId id, ReplicaState state);
-  [[nodiscard]] std::unique_ptr<service::GroupMachine> new_machine(GroupId id) const {
-    return std::make_unique<service::GroupMachine>(parts_.registry, id);
+  [[nodiscard]] std::unique_ptr<state::GroupMachine> new_machine(GroupId id) const {
+    return std::make_unique<state::GroupMachine>(parts_.registry, id);
   }
   // The removal of the replica is durable, so its mark as a suspect may go.
   void note_gone(GroupId id) { gone_.emplace_back(id, slots_[id.value()].birth); }

@@ -22,7 +22,7 @@ Requests::Requests(const World& world, Context& context, const Parts& parts, uin
       forwarder_(*this, context.options.id),
       repeater_(*this, world.registry, context.counters,
                 {context.options.id,
-                 service::session_of_node(mix64(incarnation) + mix64(context.options.id.value()))}),
+                 state::session_of_node(mix64(incarnation) + mix64(context.options.id.value()))}),
       pacer_(context, *this),
       notices_(parts.listeners, [this](NodeId peer, GroupId id) { send_notice(peer, id); }) {
   calls_.set_handler([this](NodeId from, std::string_view request, rpc::Calls::Answer answer) {
@@ -30,7 +30,7 @@ Requests::Requests(const World& world, Context& context, const Parts& parts, uin
   });
 }
 
-void Requests::propose(const service::Command& command, service::Done&& done) {
+void Requests::propose(const state::Command& command, state::Done&& done) {
   if (pacer_.take(command, done)) {
     return;
   }
@@ -40,7 +40,7 @@ void Requests::propose(const service::Command& command, service::Done&& done) {
   forward(to_forward(command, now() + command.timeout, std::move(done)));
 }
 
-void Requests::query(const service::Query& query, service::Done done) {
+void Requests::query(const state::Query& query, state::Done done) {
   if (query.mode.wants_notice) {
     notices_.expect(query.group);
   }
@@ -54,7 +54,7 @@ void Requests::pass(std::unique_ptr<Forwarded> request) {
   if (request->kind != ForwardKind::kCommand) {
     return forwarder_.start(std::move(request));
   }
-  const service::Command command = command_of(*request, context_.now);
+  const state::Command command = command_of(*request, context_.now);
   if (Group* const here = taker_of(command); here != nullptr) {
     return here->writes().add(command, std::move(request->done), request->deadline);
   }
@@ -63,17 +63,17 @@ void Requests::pass(std::unique_ptr<Forwarded> request) {
 
 // A command must not overtake those that wait in the forwarder. Commands with kOwnSession keep no
 // order.
-Group* Requests::taker_of(const service::Command& command) const {
+Group* Requests::taker_of(const state::Command& command) const {
   Group* const here = replicas_.find(command.group);
   const bool takes =
       here != nullptr && here->leads() && failure_.ok() &&
-      (command.session == service::kOwnSession || !forwarder_.has_line(command.group));
+      (command.session == state::kOwnSession || !forwarder_.has_line(command.group));
   return takes ? here : nullptr;
 }
 
 void Requests::forward(std::unique_ptr<Forwarded> command) {
   context_.counters.forwarded += command->asked_by.none() ? 1 : 0;
-  command->session == service::kOwnSession ? repeater_.start(std::move(command))
+  command->session == state::kOwnSession ? repeater_.start(std::move(command))
                                            : forwarder_.start(std::move(command));
 }
 
@@ -81,13 +81,13 @@ Term Requests::term_led(GroupId id) const { return replicas_.term_led(id); }
 
 bool Requests::leads(GroupId id) const { return !term_led(id).none(); }
 
-void Requests::read(ForwardKind kind, const service::Query& query, service::Done done) {
+void Requests::read(ForwardKind kind, const state::Query& query, state::Done done) {
   forwarder_.start(to_forward(kind, query, now() + query.timeout, std::move(done)));
 }
 
-void Requests::take_back(GroupId id, const service::BatchCommand& command, service::Done done,
+void Requests::take_back(GroupId id, const state::BatchCommand& command, state::Done done,
                          TakenBack how) {
-  const bool is_own = command.session == service::kOwnSession;
+  const bool is_own = command.session == state::kOwnSession;
   // Only the node that owns the session may repeat such a command (repeater.h).
   if (!is_own && !command.session.none()) {
     done(Status(Code::kNotLeader, "this node does not lead the group any more"), {},
@@ -113,31 +113,31 @@ void Requests::hand_on(GroupId id, WaitingRead waiting) {
   read(ForwardKind::kQuery, {id, waiting.service, {}, waiting.body, left}, std::move(waiting.done));
 }
 
-service::LocalRead Requests::read_here(GroupId id, service::ServiceId service,
-                                       service::ReadMode mode) {
+state::LocalRead Requests::read_here(GroupId id, state::ServiceId service,
+                                       state::ReadMode mode) {
   Group* const here = replicas_.find(id);
   return here == nullptr || !failure_.ok()
-             ? service::LocalRead{}
+             ? state::LocalRead{}
              : here->queries().read_here(service, mode_of(id, service, mode));
 }
 
-service::LocalRead Requests::glance(GroupId id, service::ServiceId service, bool must_rest) {
+state::LocalRead Requests::glance(GroupId id, state::ServiceId service, bool must_rest) {
   Group* const here = replicas_.find(id);
-  return here == nullptr ? service::LocalRead{} : here->state().look(service, must_rest);
+  return here == nullptr ? state::LocalRead{} : here->state().look(service, must_rest);
 }
 
 // A replica that never had a leader in this process may not have replayed its log.
-service::ReadMode Requests::mode_of(GroupId id, service::ServiceId service,
-                                    service::ReadMode asked) const {
+state::ReadMode Requests::mode_of(GroupId id, state::ServiceId service,
+                                    state::ReadMode asked) const {
   constexpr Duration kElectionsTake = Duration::seconds(2);
   if (context_.options.minority_reads != service ||
-      asked.consistency != service::Consistency::kLinearizable) {
+      asked.consistency != state::Consistency::kLinearizable) {
     return asked;
   }
   const auto since = replicas_.leaderless().find(id);
   const bool is_cut_off = since != replicas_.leaderless().end() && since->second != Instant() &&
                           context_.now - since->second >= kElectionsTake + round_trip() * 8;
-  return is_cut_off ? service::ReadMode{service::Consistency::kEventual, {}} : asked;
+  return is_cut_off ? state::ReadMode{state::Consistency::kEventual, {}} : asked;
 }
 
 bool Requests::serve_here(Forwarded& request) {
@@ -164,7 +164,7 @@ bool Requests::serve_here(Forwarded& request) {
   }
   // Another replica's linearizable answer needs the leader either way: let the leader answer.
   const bool is_beat = request.kind == ForwardKind::kHeartbeat;
-  if ((is_beat || request.mode.consistency == service::Consistency::kLinearizable) &&
+  if ((is_beat || request.mode.consistency == state::Consistency::kLinearizable) &&
       !here->leads()) {
     return false;
   }
@@ -297,7 +297,7 @@ void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer a
   auto reply = std::make_shared<rpc::Calls::Answer>(std::move(answer));
   const GroupId id = request.group;
   request.done = [reply](const Status& status, std::string_view bytes_out,
-                         const service::Origin& origin) {
+                         const state::Origin& origin) {
     (*reply)(encode_answer({status, {}, origin, bytes_out}));
   };
   if (request.kind == ForwardKind::kCommand && pacer_.take(request)) {
@@ -305,7 +305,7 @@ void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer a
   }
   // A request travels one hop. Its sender tries the leader that is named here.
   if (!serve_here(request)) {
-    const service::Origin origin{id, {}, {}, context_.options.id};
+    const state::Origin origin{id, {}, {}, context_.options.id};
     (*reply)(encode_answer({Status(Code::kNotLeader, "this node does not lead the group"),
                             leader_of(id),
                             origin,

@@ -40,7 +40,7 @@ namespace quorate::node {
 //
 // The promise is made before the query is served, so no entry falls between the two. It lives in
 // memory, and is lost with its node. So a link that breaks counts as a notice for all groups.
-class Notices final : private service::AppliedListener {
+class Notices final : private state::AppliedListener {
  public:
   using Send = UniqueFunction<void(NodeId peer, GroupId group)>;
 
@@ -104,13 +104,13 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
 
   Requests(const World& world, Context& context, const Parts& parts, uint64_t incarnation);
 
-  // ---- from the clients of this node; see service::Proposer -------------------------------------
-  void propose(const service::Command& command, service::Done&& done);
-  void query(const service::Query& query, service::Done done);
+  // ---- from the clients of this node; see state::Proposer -------------------------------------
+  void propose(const state::Command& command, state::Done&& done);
+  void query(const state::Query& query, state::Done done);
   // A read that is not paced.
-  void read(ForwardKind kind, const service::Query& query, service::Done done);
-  [[nodiscard]] service::LocalRead read_here(GroupId id, service::ServiceId service,
-                                             service::ReadMode mode);
+  void read(ForwardKind kind, const state::Query& query, state::Done done);
+  [[nodiscard]] state::LocalRead read_here(GroupId id, state::ServiceId service,
+                                             state::ReadMode mode);
 
   // ---- from its groups --------------------------------------------------------------------------
   // The term in which this node leads the group; none if it does not.
@@ -121,7 +121,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
     Instant deadline;
     bool first = false;
   };
-  void take_back(GroupId id, const service::BatchCommand& command, service::Done done,
+  void take_back(GroupId id, const state::BatchCommand& command, state::Done done,
                  TakenBack how);
   // Forwards a read to the leader, because this replica cannot get a read point, for example
   // because it was removed.
@@ -178,18 +178,18 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
 
   // Pacer::Host
   [[nodiscard]] bool leads(GroupId id) const override;
-  [[nodiscard]] service::LocalRead glance(GroupId id, service::ServiceId service,
+  [[nodiscard]] state::LocalRead glance(GroupId id, state::ServiceId service,
                                           bool must_rest) override;
   void pass(std::unique_ptr<Forwarded> request) override;
 
   // The group of the command if it may be proposed here and now; else null.
-  [[nodiscard]] Group* taker_of(const service::Command& command) const;
+  [[nodiscard]] Group* taker_of(const state::Command& command) const;
   void on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer);
   void forward(std::unique_ptr<Forwarded> command);
   void send_notice(NodeId peer, GroupId id);
   // The mode in which the replica here serves a read: see Options::minority_reads.
-  [[nodiscard]] service::ReadMode mode_of(GroupId id, service::ServiceId service,
-                                          service::ReadMode asked) const;
+  [[nodiscard]] state::ReadMode mode_of(GroupId id, state::ServiceId service,
+                                          state::ReadMode asked) const;
 
   Context& context_;
   Replicas& replicas_;

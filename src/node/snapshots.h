@@ -73,7 +73,7 @@ class SnapshotTaker : private SnapshotJob {
   Instant hole_seen_ = Instant::never();  // an applied entry is lost since then
   SnapshotSender& sender_;
   raft::SnapshotMeta meta_;
-  std::unique_ptr<service::SnapshotSource> source_;
+  std::unique_ptr<state::SnapshotSource> source_;
   std::unique_ptr<wal::SnapshotWriter> writer_;
   std::string chunk_;
   uint64_t run_ = 0;  // what still comes for one that was given up is not for the next

@@ -11,7 +11,7 @@ const std::string kDirectory = "spill";
 
 }  // namespace
 
-class SpillFiles::Area final : public service::SpillArea {
+class SpillFiles::Area final : public state::SpillArea {
  public:
   Area(SpillFiles& files, uint64_t number) : files_(files), number_(number) {}
   ~Area() override { clear(); }
@@ -100,7 +100,7 @@ SpillFiles::SpillFiles(env::Disk& disk, uint64_t memory_bytes_max)
   }
 }
 
-std::unique_ptr<service::SpillArea> SpillFiles::open_area() {
+std::unique_ptr<state::SpillArea> SpillFiles::open_area() {
   return std::make_unique<Area>(*this, ++areas_);
 }
 

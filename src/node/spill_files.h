@@ -17,7 +17,7 @@
 
 namespace quorate::node {
 
-class SpillFiles final : public service::SpillDisk {
+class SpillFiles final : public state::SpillDisk {
  public:
   // The memory that all machines together may use for data that could be in files.
   static constexpr uint64_t kMemoryBytesMax = 64 * 1024 * 1024;
@@ -30,14 +30,14 @@ class SpillFiles final : public service::SpillDisk {
   // The process ends. The files stay, and the next one removes them, as after a crash.
   void end() { has_ended_ = true; }
 
-  [[nodiscard]] std::unique_ptr<service::SpillArea> open_area() override;
-  [[nodiscard]] service::SpillBudget& budget() override { return budget_; }
+  [[nodiscard]] std::unique_ptr<state::SpillArea> open_area() override;
+  [[nodiscard]] state::SpillBudget& budget() override { return budget_; }
 
  private:
   class Area;
 
   env::Disk& disk_;
-  service::SpillBudget budget_;
+  state::SpillBudget budget_;
   Status damage_;
   uint64_t areas_ = 0;
   bool has_ended_ = false;

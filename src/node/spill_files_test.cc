@@ -17,8 +17,8 @@
 namespace quorate::node {
 namespace {
 
-using service::Spill;
-using service::Spilled;
+using state::Spill;
+using state::Spilled;
 
 class SpillFilesTest : public ::testing::Test {
  protected:

@@ -8,23 +8,23 @@
 namespace quorate::node {
 namespace {
 
-uint32_t service_bit(service::ServiceId service) { return 1u << static_cast<uint32_t>(service); }
+uint32_t service_bit(state::ServiceId service) { return 1u << static_cast<uint32_t>(service); }
 
 }  // namespace
 
-void Trial::run(service::Breath* breath) {
+void Trial::run(state::Breath* breath) {
   pauses_ = breath;
   begun_ = clock_.now();
   const Extent tried = extent();
-  service::BatchReader reader(subject_.batch.view());
-  service::BatchCommand command;
+  state::BatchReader reader(subject_.batch.view());
+  state::BatchCommand command;
   bool goes_on = true;
   for (size_t ordinal = 0; goes_on && reader.next(command); ++ordinal) {
     if (ordinal >= tried.commands || (tried.services & service_bit(command.service)) == 0) {
       goes_on = add(command);
       continue;
     }
-    if (machine_.effort_of(command.service, command.body) == service::Effort::kTried) {
+    if (machine_.effort_of(command.service, command.body) == state::Effort::kTried) {
       goes_on = take_tried(command);
     } else if (goes_on = add(command); goes_on) {
       (void)try_out(command);
@@ -42,17 +42,17 @@ void Trial::run(service::Breath* breath) {
 
 Trial::Extent Trial::extent() const {
   Extent extent;
-  service::BatchReader reader(subject_.batch.view());
-  service::BatchCommand command;
+  state::BatchReader reader(subject_.batch.view());
+  state::BatchCommand command;
   for (size_t count = 1; reader.next(command); ++count) {
-    if (machine_.effort_of(command.service, command.body) == service::Effort::kTried) {
+    if (machine_.effort_of(command.service, command.body) == state::Effort::kTried) {
       extent = {count, extent.services | service_bit(command.service)};
     }
   }
   return extent;
 }
 
-bool Trial::take_tried(service::BatchCommand command) {
+bool Trial::take_tried(state::BatchCommand command) {
   const Instant now = clock_.now();
   const bool is_first = answers_.empty() && writer_.empty();
   if (!is_first && (now - begun_ >= kLongEnough ||
@@ -60,7 +60,7 @@ bool Trial::take_tried(service::BatchCommand command) {
     return false;
   }
   command_ends_ = now + Duration::millis(limits::kTrialMillisMax);
-  service::Tried tried = try_out(command);
+  state::Tried tried = try_out(command);
   command_ends_ = Instant::never();
   counters_.trials_stopped += std::exchange(is_stopped_, false) ? 1 : 0;
   if (writer_.empty() && !tried.changes) {
@@ -72,22 +72,22 @@ bool Trial::take_tried(service::BatchCommand command) {
   return add(command);
 }
 
-bool Trial::add(const service::BatchCommand& command) {
-  const size_t bytes = 1 + service::BatchWriter::kHeaderBytesMax + command.body.size();
+bool Trial::add(const state::BatchCommand& command) {
+  const size_t bytes = 1 + state::BatchWriter::kHeaderBytesMax + command.body.size();
   const bool fits = writer_.bytes() + bytes <= limits::kEntryBytesMax;
   if (fits) {
     writer_.add(command);
   } else if (writer_.empty()) {
     const Status refusal(Code::kTooLarge, "its changes do not fit into one entry of the log");
-    service::encode_status(refusal, answers_.emplace_back());
+    state::encode_status(refusal, answers_.emplace_back());
   }
   return fits;
 }
 
-service::Tried Trial::try_out(const service::BatchCommand& command) {
-  service::Moment moment = subject_.moment;
+state::Tried Trial::try_out(const state::BatchCommand& command) {
+  state::Moment moment = subject_.moment;
   moment.breath = this;
-  service::Tried tried;
+  state::Tried tried;
   machine_.try_out(command, moment, tried);
   return tried;
 }

@@ -28,30 +28,30 @@
 
 namespace quorate::node {
 
-class Trial final : public service::LongWork, private service::Breath {
+class Trial final : public state::LongWork, private state::Breath {
  public:
   // After this time no further tried command begins.
   static constexpr Duration kLongEnough = Duration::millis(100);
 
   struct Subject {
     Buffer batch;
-    service::Moment moment;
+    state::Moment moment;
     Term term;
   };
 
   // The references must outlive it.
-  Trial(Subject subject, service::GroupMachine& machine, const env::Clock& clock,
+  Trial(Subject subject, state::GroupMachine& machine, const env::Clock& clock,
         Counters& counters)
       : subject_(std::move(subject)), machine_(machine), clock_(clock), counters_(counters) {}
 
   // Before: `breath` is not null.
-  void run(service::Breath* breath) override;
+  void run(state::Breath* breath) override;
   // Stops the tried command that is running, as its time limit would. False if there is none.
   [[nodiscard]] bool stop_command();
   // The trial ends as soon as it can, and its results must not be used.
   void cancel() { is_cancelled_ = true; }
 
-  [[nodiscard]] const service::Moment& moment() const { return subject_.moment; }
+  [[nodiscard]] const state::Moment& moment() const { return subject_.moment; }
   [[nodiscard]] Term term() const { return subject_.term; }
   [[nodiscard]] bool is_cancelled() const { return is_cancelled_; }
   [[nodiscard]] bool is_over() const { return is_over_; }
@@ -70,16 +70,16 @@ class Trial final : public service::LongWork, private service::Breath {
 
   [[nodiscard]] Extent extent() const;
   // These return false if the entry ends: with this command, or before it.
-  [[nodiscard]] bool take_tried(service::BatchCommand command);
-  [[nodiscard]] bool add(const service::BatchCommand& command);
-  [[nodiscard]] service::Tried try_out(const service::BatchCommand& command);
+  [[nodiscard]] bool take_tried(state::BatchCommand command);
+  [[nodiscard]] bool add(const state::BatchCommand& command);
+  [[nodiscard]] state::Tried try_out(const state::BatchCommand& command);
   bool breathe() override;
 
   const Subject subject_;
-  service::GroupMachine& machine_;
+  state::GroupMachine& machine_;
   const env::Clock& clock_;
   Counters& counters_;
-  service::Breath* pauses_ = nullptr;
+  state::Breath* pauses_ = nullptr;
   Instant begun_;
   Instant command_ends_ = Instant::never();  // never: no tried command is running
   bool is_stopped_ = false;                  // that command
@@ -88,7 +88,7 @@ class Trial final : public service::LongWork, private service::Breath {
 
   std::vector<std::string> answers_;
   size_t answer_bytes_ = 0;
-  service::BatchWriter writer_;
+  state::BatchWriter writer_;
   Buffer entry_;
   size_t entry_commands_ = 0;
 };

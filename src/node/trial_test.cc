@@ -14,7 +14,7 @@
 namespace quorate::node {
 namespace {
 
-constexpr service::ServiceId kTally = service::ServiceId::kKv;
+constexpr state::ServiceId kTally = state::ServiceId::kKv;
 constexpr GroupId kTallyGroup(1);
 
 // Shared by all replicas, and set by the tests.
@@ -30,40 +30,40 @@ struct TallyControl {
 //   peek      is tried, breathes, and changes nothing
 //   =A,B,T    a replacement: makes B of A, at the stamp T
 // Each answers the number afterwards.
-class Tally final : public service::Hosted {
+class Tally final : public state::Hosted {
  public:
-  bool apply(std::string_view command, const service::Moment& moment,
+  bool apply(std::string_view command, const state::Moment& moment,
              std::string* answer) override {
-    EXPECT_NE(effort_of(command), service::Effort::kTried) << "it is in the log";
+    EXPECT_NE(effort_of(command), state::Effort::kTried) << "it is in the log";
     const std::string said = answer_of(run(command, moment));
     if (answer != nullptr) {
       *answer += said;
     }
     return true;
   }
-  service::Effort effort_of(std::string_view command) const override {
-    return command == "double" || command == "huge" || command == "peek" ? service::Effort::kTried
-           : command == "long"                                           ? service::Effort::kLong
-                                                                         : service::Effort::kShort;
+  state::Effort effort_of(std::string_view command) const override {
+    return command == "double" || command == "huge" || command == "peek" ? state::Effort::kTried
+           : command == "long"                                           ? state::Effort::kLong
+                                                                         : state::Effort::kShort;
   }
   void begin_trial() override { before_trial_ = value_; }
-  void try_out(std::string_view command, const service::Moment& moment,
-               service::Tried& tried) override {
+  void try_out(std::string_view command, const state::Moment& moment,
+               state::Tried& tried) override {
     const uint64_t before = value_;
     const Status status = run(command, moment);
-    if (effort_of(command) == service::Effort::kTried) {
+    if (effort_of(command) == state::Effort::kTried) {
       ++tally_control.tries;
       tried = {replacement(before, moment) + (command == "huge" ? std::string(9 << 20, ' ') : ""),
                answer_of(status), value_ != before};
     }
   }
-  void end_trial(service::Breath*) override { value_ = before_trial_; }
+  void end_trial(state::Breath*) override { value_ = before_trial_; }
   void query(std::string_view, Stamp, std::string& answer) const override {
     answer += answer_of({});
   }
   Stamp next_due() const override { return Stamp::never(); }
   std::string due_command(Stamp) const override { return {}; }
-  std::unique_ptr<service::SnapshotSource> freeze() override {
+  std::unique_ptr<state::SnapshotSource> freeze() override {
     return std::make_unique<Image>(value_);
   }
   void restore_begin() override { value_ = 0; }
@@ -77,7 +77,7 @@ class Tally final : public service::Hosted {
   size_t memory_bytes() const override { return 0; }
 
  private:
-  struct Image final : service::SnapshotSource {
+  struct Image final : state::SnapshotSource {
     explicit Image(uint64_t value_in) : value(value_in) {}
     bool next(size_t, std::string& out) override {
       out.append(value, '1');
@@ -86,7 +86,7 @@ class Tally final : public service::Hosted {
     uint64_t value;
   };
 
-  Status run(std::string_view command, const service::Moment& moment) {
+  Status run(std::string_view command, const state::Moment& moment) {
     const uint64_t before = value_;
     if (command.starts_with('=')) {
       value_ = std::stoull(std::string(command.substr(command.find(',') + 1, 20)));
@@ -108,13 +108,13 @@ class Tally final : public service::Hosted {
                                                      : 2 * before;
     return {};
   }
-  std::string replacement(uint64_t before, const service::Moment& moment) const {
+  std::string replacement(uint64_t before, const state::Moment& moment) const {
     return "=" + std::to_string(before) + "," + std::to_string(value_) + "," +
            std::to_string(moment.at.micros());
   }
   std::string answer_of(const Status& status) const {
     std::string answer;
-    service::encode_status(status, answer);
+    state::encode_status(status, answer);
     return answer + std::to_string(value_);
   }
 
@@ -125,7 +125,7 @@ class Tally final : public service::Hosted {
 constexpr sim::SimulatedService kTallyService[] = {
     {.is_used = [](const sim::Plan&) { return true; },
      .add =
-         [](const sim::Plan&, service::SpillDisk&, service::Registry& registry) {
+         [](const sim::Plan&, state::SpillDisk&, state::Registry& registry) {
            registry.add(kTally, [] { return std::make_unique<Tally>(); });
          }}};
 
@@ -153,20 +153,20 @@ class Tallies : public ::testing::Test {
   Group& group(NodeId id) { return *node(id).group(kTallyGroup); }
   Index last_index() { return group(leader()).raft().last_index(); }
 
-  service::Done hear() {
+  state::Done hear() {
     return [&heard = heard_.emplace_back()](const Status& status, std::string_view answer,
-                                            const service::Origin&) {
+                                            const state::Origin&) {
       Reader reader(answer);
-      const Status said = status.ok() ? service::decode_status(reader) : status;
+      const Status said = status.ok() ? state::decode_status(reader) : status;
       heard = said.ok() && reader.left() != 0 ? reader.rest() : row_of(said.code()).name;
     };
   }
-  Heard propose(NodeId at, std::string_view body, service::CommandKey key = {},
+  Heard propose(NodeId at, std::string_view body, state::CommandKey key = {},
                 Duration timeout = Duration::seconds(20)) {
-    node(at).propose({kTallyGroup, kTally, service::kOwnSession, 0, body, timeout, key}, hear());
+    node(at).propose({kTallyGroup, kTally, state::kOwnSession, 0, body, timeout, key}, hear());
     return heard_.back();
   }
-  Heard query(NodeId at, std::string_view body = "?", service::Consistency consistency = {}) {
+  Heard query(NodeId at, std::string_view body = "?", state::Consistency consistency = {}) {
     node(at).query({kTallyGroup, kTally, {consistency, {}}, body}, hear());
     return heard_.back();
   }
@@ -217,11 +217,11 @@ class TalliesWithShortLogs : public Tallies {
 TEST_F(Tallies, nobody_reads_during_a_long_command_and_its_leader_stays) {
   const NodeId first = leader();
   Heard slow = hold(first, "long");
-  Heard eventual = query(first, "?", service::Consistency::kEventual);
+  Heard eventual = query(first, "?", state::Consistency::kEventual);
   Heard linearizable = query(first);
   run_for(Duration::millis(700));
   EXPECT_EQ(
-      node(first).read_here(kTallyGroup, kTally, {service::Consistency::kEventual, {}}).machine,
+      node(first).read_here(kTallyGroup, kTally, {state::Consistency::kEventual, {}}).machine,
       nullptr);
   EXPECT_EQ(node(first).look(kTallyGroup, kTally).machine, nullptr);
   EXPECT_FALSE(group(first).state_mark().has_value());
@@ -256,7 +256,7 @@ TEST_F(TalliesWithShortLogs, a_snapshot_ends_the_long_command_of_the_replica_tha
   all_.resume(late);
   run_until([&] { return group(late).applied() == last_index(); });
   EXPECT_EQ(tally_control.stops, 1);
-  EXPECT_EQ(await(query(late, "?", service::Consistency::kEventual)), "302");
+  EXPECT_EQ(await(query(late, "?", state::Consistency::kEventual)), "302");
 }
 
 // ---- trials -------------------------------------------------------------------------------------
@@ -269,7 +269,7 @@ TEST_F(Tallies, a_tried_command_sees_those_before_it_and_runs_only_at_the_leader
   EXPECT_EQ(await(heard_.back()), "11");
   EXPECT_EQ(heard_, (std::deque<std::string>{"1", "2", "4", "4", "5", "10", "11"}));
   EXPECT_EQ(last_index(), before.next());
-  EXPECT_EQ(await(query(follower(), "?", service::Consistency::kFollower)), "11");
+  EXPECT_EQ(await(query(follower(), "?", state::Consistency::kFollower)), "11");
   EXPECT_EQ(tally_control.tries, 3);
 }
 
@@ -303,10 +303,10 @@ TEST_F(TalliesWithoutLeases, a_leader_that_is_cut_off_does_not_answer_from_its_t
 }
 
 TEST_F(Tallies, a_client_stops_the_command_that_is_tried_and_not_the_next_one) {
-  EXPECT_EQ(await(query(follower(), service::kStopTrialQuery)), "not_found");
+  EXPECT_EQ(await(query(follower(), state::kStopTrialQuery)), "not_found");
   Heard endless = hold(leader(), "double");
   Heard next = propose(leader(), "double");
-  EXPECT_EQ(query(leader(), service::kStopTrialQuery), "ok");
+  EXPECT_EQ(query(leader(), state::kStopTrialQuery), "ok");
   tally_control.is_held = false;
   EXPECT_EQ(await(endless), "invalid_argument");
   EXPECT_EQ(await(next), "2");
@@ -335,7 +335,7 @@ TEST_F(Tallies, large_replacements_get_entries_of_their_own) {
 }
 
 TEST_F(Tallies, a_repeat_by_key_is_recognised_and_not_tried_again) {
-  const auto key = service::CommandKey::of("once");
+  const auto key = state::CommandKey::of("once");
   EXPECT_EQ(await(propose(leader(), "double", key)), "2");
   EXPECT_EQ(await(propose(follower(), "double", key)), "2");
   EXPECT_EQ(await(propose(leader(), "peek", key)), "invalid_argument");

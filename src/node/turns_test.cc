@@ -10,7 +10,7 @@ namespace {
 
 TEST_F(OneLeader, a_callback_may_destroy_a_group_that_has_work_in_the_same_turn) {
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(GroupId(2)); }));
-  propose(kGroup, [this](const Status&, std::string_view, const service::Origin&) {
+  propose(kGroup, [this](const Status&, std::string_view, const state::Origin&) {
     node_->replicas().destroy(GroupId(2));
   });
   propose(GroupId(2), noted());

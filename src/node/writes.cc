@@ -10,7 +10,7 @@
 
 namespace quorate::node {
 
-void Writes::add(const service::Command& command, service::Done&& done, Instant deadline) {
+void Writes::add(const state::Command& command, state::Done&& done, Instant deadline) {
   if (proposals_.pending() >= limits::kPendingRequestsMax) {
     done(Status(Code::kResourceExhausted, "too many commands wait for this group"), {},
          state_.origin());
@@ -25,8 +25,8 @@ void Writes::add(const service::Command& command, service::Done&& done, Instant 
          {}, state_.origin());
     return;
   }
-  const service::Effort effort = state_.machine().effort_of(command.service, command.body);
-  proposals_.add(command, std::move(done), deadline, effort == service::Effort::kTried);
+  const state::Effort effort = state_.machine().effort_of(command.service, command.body);
+  proposals_.add(command, std::move(done), deadline, effort == state::Effort::kTried);
   ++context_.counters.proposals;
   turn_.mark_dirty();
 }
@@ -44,7 +44,7 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
   }
   if (!log_.leads()) {
     proposals_.give_back(
-        [this](const service::BatchCommand& command, service::Done done, Instant deadline) {
+        [this](const state::BatchCommand& command, state::Done done, Instant deadline) {
           requests_.take_back(log_.id(), command, std::move(done), {deadline, false});
         });
     return;
@@ -61,7 +61,7 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
 
 bool Writes::propose_next(const Expiry& expiry, Instant now) {
   if (may_begin_trial(expiry)) {
-    const service::Moment moment{state_.leader_time(now), log_.raft().last_index().next()};
+    const state::Moment moment{state_.leader_time(now), log_.raft().last_index().next()};
     trial_ =
         std::make_unique<Trial>(Trial::Subject{proposals_.next_batch(), moment, log_.raft().term()},
                                 state_.machine(), context_.clock, context_.counters);
@@ -145,12 +145,12 @@ void Writes::sweep(Instant now) {
 
 // ---- applying -----------------------------------------------------------------------------------
 
-service::AnswerSink* Writes::begin_entry(const raft::Entry& entry) {
+state::AnswerSink* Writes::begin_entry(const raft::Entry& entry) {
   const bool is_ours = state_.is_between_entries() ? proposals_.begin_apply(entry.index, entry.term)
                                                    : proposals_.is_applying();
   if (proposals_.has_displaced()) {
     proposals_.give_back_displaced(
-        [this](const service::BatchCommand& command, service::Done done, Instant deadline) {
+        [this](const state::BatchCommand& command, state::Done done, Instant deadline) {
           ++context_.counters.displaced;
           requests_.take_back(log_.id(), command, std::move(done), {deadline, true});
         });
@@ -217,7 +217,7 @@ void Writes::answer_tried() {
   auto answer = answers.begin();
   const bool has_lease = log_.raft().lease_read(context_.clock.now()).has_value();
   proposals_.give_back_next(
-      [&](const service::BatchCommand& command, service::Done done, Instant deadline) {
+      [&](const state::BatchCommand& command, state::Done done, Instant deadline) {
         if (has_lease || MUTANT(trials_answer_without_a_lease)) {
           done(Status(), *answer++, state_.origin());
         } else {
@@ -228,14 +228,14 @@ void Writes::answer_tried() {
 
 // The answer is valid if a quorum confirms that this replica still leads. A query for nothing waits
 // for that. It may be handed on to another leader, and so may outlive this replica.
-void Writes::answer_after_round(const service::BatchCommand& command, std::string answer,
-                                service::Done done, Instant deadline) {
+void Writes::answer_after_round(const state::BatchCommand& command, std::string answer,
+                                state::Done done, Instant deadline) {
   WaitingRead read{
-      command.service, service::encode_ready_query({}), {}, context_.clock.now(), deadline};
+      command.service, state::encode_ready_query({}), {}, context_.clock.now(), deadline};
   read.done = [&requests = requests_, term = log_.raft().term(), from = state_.origin(), deadline,
                again = command, body = std::string(command.body), answer = std::move(answer),
                done = std::move(done)](const Status& status, std::string_view,
-                                       const service::Origin&) mutable {
+                                       const state::Origin&) mutable {
     if (!status.ok()) {
       done(status, {}, from);
     } else if (requests.term_led(from.group) == term) {

@@ -24,7 +24,7 @@ namespace quorate::node {
 class Peers;
 class Requests;
 
-class Writes final : private service::AnswerSink {
+class Writes final : private state::AnswerSink {
  public:
   // The other parts of its group.
   struct Parts {
@@ -48,7 +48,7 @@ class Writes final : private service::AnswerSink {
 
   // ---- proposing --------------------------------------------------------------------------------
   // The command joins the open batch.
-  void add(const service::Command& command, service::Done&& done, Instant deadline);
+  void add(const state::Command& command, state::Done&& done, Instant deadline);
   // Proposes the batches that need not wait.
   void propose_batches(const Expiry& expiry, Instant now);
   // Proposes a command for what is due, if there is anything.
@@ -59,7 +59,7 @@ class Writes final : private service::AnswerSink {
   // ---- applying ---------------------------------------------------------------------------------
   // Called before each part of an entry. Returns the sink for its answers if it was proposed here;
   // then end_entry() must follow its last part.
-  [[nodiscard]] service::AnswerSink* begin_entry(const raft::Entry& entry);
+  [[nodiscard]] state::AnswerSink* begin_entry(const raft::Entry& entry);
   void end_entry();
   // The group leaves the node's round (turns.h) when its entry is applied, or never will be.
   [[nodiscard]] bool is_round_over() const { return round_ != 0 && state_.applied() >= round_end_; }
@@ -83,8 +83,8 @@ class Writes final : private service::AnswerSink {
   // Lets the trial run for a slice, and drops it if nothing is left of it to propose.
   void advance_trial();
   void answer_tried();
-  void answer_after_round(const service::BatchCommand& command, std::string answer,
-                          service::Done done, Instant deadline);
+  void answer_after_round(const state::BatchCommand& command, std::string answer,
+                          state::Done done, Instant deadline);
   void drop_trial();
 
   Context& context_;

@@ -248,7 +248,7 @@ Status parse_error(std::string_view text) {
 
 int64_t Call::integer(size_t at, std::string_view error) const {
   int64_t value = 0;
-  require(service::parse_whole((*this)[at], value), error);
+  require(state::parse_whole((*this)[at], value), error);
   return value;
 }
 

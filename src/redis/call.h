@@ -26,9 +26,9 @@
 #include "redis/store.h"
 #include "redis/wire/reply.h"
 
-namespace quorate::service {
+namespace quorate::state {
 class Breath;
-}
+}  // namespace quorate::state
 
 namespace quorate::redis {
 
@@ -99,7 +99,7 @@ struct Session {
   Stamp now = {};
   Db db = 0;
   uint64_t seed = 0;                  // of the chance of reads
-  service::Breath* breath = nullptr;  // may be null
+  state::Breath* breath = nullptr;  // may be null
   uint64_t steps_max = UINT64_MAX;
   uint64_t memory_bytes_max = UINT64_MAX;
   bool may_block = false;  // false in transactions and scripts

@@ -148,7 +148,7 @@ bool Rows::put(std::string_view name, std::string_view value) const {
     owner_->prefix_ = rows_prefix(owner_->id_);
   }
   const std::string key = key_of(name);
-  const service::Table::Place place = table().locate(key);
+  const state::Table::Place place = table().locate(key);
   if (owner_ != nullptr) {
     owner_->bytes_ += value.size();
     owner_->bytes_ += place.found() ? -table().record(place).size()
@@ -161,7 +161,7 @@ bool Rows::put(std::string_view name, std::string_view value) const {
 
 bool Rows::erase(std::string_view name) const {
   const std::string key = key_of(name);
-  const service::Table::Place place = table().locate(key);
+  const state::Table::Place place = table().locate(key);
   if (!place.found()) {
     return false;
   }
@@ -186,7 +186,7 @@ uint64_t Rows::size() const {
 
 Rows::Cursor Rows::first() const {
   std::string prefix = key_of({});
-  const service::Table::Cursor at = table().at_or_after(prefix);
+  const state::Table::Cursor at = table().at_or_after(prefix);
   return {*call_, std::move(prefix), at};
 }
 
@@ -205,7 +205,7 @@ Rows::Cursor Rows::at_rank(uint64_t rank) const {
   return {*call_, key_of({}), table().at_rank(place)};
 }
 
-Rows::Cursor::Cursor(Call& call, std::string prefix, service::Table::Cursor at)
+Rows::Cursor::Cursor(Call& call, std::string prefix, state::Table::Cursor at)
     : call_(&call), at_(at), key_(std::move(prefix)), prefix_(key_.size()) {
   take();
   call.breathe(steps_to_seek(key_.size()));

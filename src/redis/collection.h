@@ -52,11 +52,11 @@ class Rows {
 
    private:
     friend class Rows;
-    Cursor(Call& call, std::string prefix, service::Table::Cursor at);
+    Cursor(Call& call, std::string prefix, state::Table::Cursor at);
     void take();
 
     Call* call_;
-    service::Table::Cursor at_;
+    state::Table::Cursor at_;
     uint64_t revision_ = 0;  // at_ is only valid while this is the store's
     std::string key_;
     size_t prefix_;
@@ -75,7 +75,7 @@ class Rows {
   Rows(Call& call, Collection& owner, std::string_view tag)
       : call_(&call), owner_(&owner), tag_(tag) {}
   [[nodiscard]] std::string key_of(std::string_view name) const;
-  [[nodiscard]] const service::Table& table() const { return call_->session.view.table(); }
+  [[nodiscard]] const state::Table& table() const { return call_->session.view.table(); }
 
   Call* call_;
   Collection* owner_ = nullptr;

@@ -133,7 +133,7 @@ void Command::add_keys(Arguments arguments, KeyUses& uses) const {
 
 void add_counted_keys(Arguments arguments, size_t at, uint8_t rights, KeyUses& uses) {
   int64_t count = 0;
-  if (at < arguments.size() && service::parse_whole(arguments[at], count) && count > 0 &&
+  if (at < arguments.size() && state::parse_whole(arguments[at], count) && count > 0 &&
       static_cast<uint64_t>(count) < arguments.size() - at) {
     for (const std::string_view key : arguments.subspan(at + 1, static_cast<size_t>(count))) {
       uses.push_back({key, rights});

@@ -40,7 +40,7 @@ class Pattern {
  private:
   Call* call_;
   size_t bytes_;
-  std::optional<service::Glob> glob_;  // none: everything matches
+  std::optional<Glob> glob_;  // none: everything matches
 };
 
 // The cursor of a scan at this position of the arguments.

@@ -46,10 +46,10 @@ uint64_t count_receivers(const View& view, std::string_view channel, Work&& work
   each_subscription(view, Subscription::kPattern, nullptr,
                     [&](std::string_view pattern, uint64_t count) {
                       work(2 + pattern.size() / 32);
-                      if (channel.starts_with(service::literal_prefix(pattern))) {
+                      if (channel.starts_with(literal_prefix(pattern))) {
                         work(Pattern::steps_to_compile(pattern.size()) +
                              Pattern::steps_to_match(pattern.size(), channel.size()));
-                        sum += service::matches(pattern, channel) ? count : 0;
+                        sum += matches(pattern, channel) ? count : 0;
                       }
                     });
   return sum;

@@ -20,7 +20,6 @@ class Rig {
  public:
   // Returns the reply in RESP.
   std::string run(const std::vector<std::string>& given) {
-    namespace kv = service::kv;
     const std::vector<std::string_view> words(given.begin(), given.end());
     std::string error;
     const Command* const row = find_command(words, error);
@@ -37,9 +36,9 @@ class Rig {
                                    .holder = holder}),
                body);
     const uint64_t digest = leader.digest();
-    const service::Moment moment{.at = now, .index = ++index_, .breath = breath};
-    if (leader.effort_of(body) == service::Effort::kTried) {
-      service::Tried tried;
+    const state::Moment moment{.at = now, .index = ++index_, .breath = breath};
+    if (leader.effort_of(body) == state::Effort::kTried) {
+      state::Tried tried;
       leader.begin_trial();
       leader.try_out(body, moment, tried);
       leader.end_trial(nullptr);
@@ -83,19 +82,19 @@ class Rig {
     return text;
   }
 
-  service::HostedMachine<service::kv::State> leader{
-      service::kv::State::Options{.make_interpreter = make_lua}};
+  state::HostedMachine<kv::State> leader{
+      kv::State::Options{.make_interpreter = make_lua}};
   Stamp now = Stamp::from_millis(1'700'000'000'000);
   Db db = 0;
   bool is_resp3 = false;
   bool checks_invariants = true;  // which visits every row
   Access access;
   std::string holder;
-  service::Breath* breath = nullptr;  // of trials
-  service::kv::Ran last;
+  state::Breath* breath = nullptr;  // of trials
+  kv::Ran last;
 
  private:
-  service::HostedMachine<service::kv::State> replica_;
+  state::HostedMachine<kv::State> replica_;
   Index index_;
   std::string answer_;
 };

@@ -83,7 +83,7 @@ class View {
   virtual ~View() = default;
   // Without `with_value`, the value of a string may be missing.
   [[nodiscard]] virtual Key find(Address at, bool with_value) const = 0;
-  [[nodiscard]] virtual const service::Table& table() const = 0;
+  [[nodiscard]] virtual const state::Table& table() const = 0;
   // The table has an entry for each key of a database, perhaps an expired one: this, and its name.
   [[nodiscard]] virtual std::string keys_prefix(Db db) const = 0;
   [[nodiscard]] virtual uint32_t keyspace() const = 0;
@@ -106,9 +106,9 @@ class Store : public View {
   // Before: the key is found, and the time is in the future.
   virtual void expire(Address at, Stamp expires) = 0;
   // The place is one of table(), since its last change.
-  virtual void put_row(const service::Table::Place& place, std::string_view value) = 0;
+  virtual void put_row(const state::Table::Place& place, std::string_view value) = 0;
   // Before: the row exists.
-  virtual void erase_row(const service::Table::Place& place) = 0;
+  virtual void erase_row(const state::Table::Place& place) = 0;
   // Hands a message to the subscribers of all nodes.
   virtual void emit(std::string_view channel, std::string_view message, bool is_sharded) = 0;
   // Keeps an encoded command that the group runs unless the client has received its response.

@@ -98,7 +98,7 @@ class KvOptionParser {
         option.kind == Ttl::Kind::kRelative ? limits::kTtlMillisMax : kExpiryMillisMax;
     options_.ttl.kind = option.kind;
     int64_t number = 0;
-    if (!service::parse_whole(operand, number)) {
+    if (!state::parse_whole(operand, number)) {
       number_error_ = kNotAnInteger;
     } else if (number <= 0 || number > millis_max / option.unit_millis) {
       number_error_ = "ERR invalid expire time in '" + lower_case(arguments_[0]) + "' command";

@@ -9,7 +9,7 @@
 #include "resp/help.h"
 #include "resp/info.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
 void run_time(Client& client, Arguments, Reply& reply) {
@@ -172,4 +172,4 @@ constexpr Row kAdministrationCommands[] = {
 
 std::span<const Row> server_rows() { return kAdministrationCommands; }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -8,10 +8,9 @@
 #include "resp/client.h"
 #include "state/slots.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
-namespace kv = service::kv;
 
 // A client that fails with its node has at most this long to make a popped element safe.
 constexpr Duration kReleaseAfter = Duration::seconds(1);
@@ -112,7 +111,7 @@ void Blocked::on_answer(const Status& status, const kv::Ran& ran) {
     blockers_.send_release(route_.group, {holder_}, true);
     return end(Status(Code::kUnavailable, "the client has left"), {});
   }
-  const std::shared_ptr<Connection> connection = connection_;  // owns the client
+  const std::shared_ptr<listener::Connection> connection = connection_;  // owns the client
   end(status, ran.replies);
   if (ran.is_holding) {
     blockers_.hold(client_, route_.group, holder_);
@@ -189,7 +188,7 @@ void Blocked::end(const Status& status, std::string_view reply) {
     blockers_.groups_.erase(route_.group);
     context.feed.leave(route_.group, blockers_);
   }
-  const std::shared_ptr<Connection> connection = std::move(connection_);
+  const std::shared_ptr<listener::Connection> connection = std::move(connection_);
   client_.end_blocking();
   client_.finish(ticket_, status, true, [&](Reply& out) { out.out().append(reply); });
   for (const std::shared_ptr<Blocked>& heir : heirs) {
@@ -256,7 +255,7 @@ void Blockers::on_gap(GroupId group) {
 // ---- holds --------------------------------------------------------------------------------------
 
 bool Blockers::Hold::has_arrived() const {
-  const std::shared_ptr<Connection> open = connection.lock();
+  const std::shared_ptr<listener::Connection> open = connection.lock();
   return open != nullptr && open->has_delivered(end);
 }
 
@@ -266,7 +265,7 @@ bool Blockers::Hold::goes_back(Instant now) const {
 
 // Before: the response is in the output.
 void Blockers::hold(Client& client, GroupId group, std::string holder) {
-  Connection& connection = client.connection();
+  listener::Connection& connection = client.connection();
   client.last_pop_end = connection.output_end();
   holds_[{client.id(), client.pop_series, group}] = {std::move(holder), connection.weak_from_this(),
                                                      client.last_pop_end,
@@ -316,9 +315,9 @@ void Blockers::send_release(GroupId group, const std::vector<std::string>& holde
     const auto begin = at;
     at += std::min<ptrdiff_t>(holders.end() - at, limits::kExpireItemsMax);
     context_.kv.settle(group, kv::Release{{begin, at}, gives_back},
-                       {.session = service::kOwnSession},
-                       [](const Result<kv::Settled>&, const service::Origin&) {});
+                       {.session = state::kOwnSession},
+                       [](const Result<kv::Settled>&, const state::Origin&) {});
   }
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

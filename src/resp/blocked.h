@@ -21,7 +21,7 @@
 #include "resp/protocol/connection.h"
 #include "resp/pubsub/feed.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 class Blocked;
 class Client;
@@ -45,7 +45,7 @@ class Blockers final : private Feed::Listener {
 
  private:
   friend class Blocked;
-  using Subject = std::tuple<service::kv::KeyspaceId, std::string>;
+  using Subject = std::tuple<kv::KeyspaceId, std::string>;
   using Line = std::list<Blocked*>;
   using Lines = std::map<Subject, Line, std::less<>>;
   struct Followed {
@@ -54,7 +54,7 @@ class Blockers final : private Feed::Listener {
   };
   struct Hold {
     std::string holder;
-    std::weak_ptr<Connection> connection;
+    std::weak_ptr<listener::Connection> connection;
     uint64_t end = 0;  // of the response in the output of the connection
     Instant due;
 
@@ -62,8 +62,8 @@ class Blockers final : private Feed::Listener {
     [[nodiscard]] bool goes_back(Instant now) const;
   };
 
-  void on_change(GroupId group, service::kv::KeyspaceId keyspace,
-                 const service::kv::Change& change) override;
+  void on_change(GroupId group, kv::KeyspaceId keyspace,
+                 const kv::Change& change) override;
   void on_gap(GroupId group) override;
   void hold(Client& client, GroupId group, std::string holder);
   void release_due();
@@ -95,8 +95,8 @@ class Blocked : public std::enable_shared_from_this<Blocked> {
   friend class Blockers;
   void attempt(bool as_write);
   void send(bool as_write);
-  void on_answer(const Status& status, const service::kv::Ran& ran);
-  void wait(const service::kv::Ran& ran);
+  void on_answer(const Status& status, const kv::Ran& ran);
+  void wait(const kv::Ran& ran);
   void end(const Status& status, std::string_view reply);
 
   Client& client_;
@@ -108,7 +108,7 @@ class Blocked : public std::enable_shared_from_this<Blocked> {
   std::string words_;       // encoded
   std::string holder_;      // of the last attempt
   std::vector<std::pair<Blockers::Lines::iterator, Blockers::Line::iterator>> places_;
-  std::shared_ptr<Connection> connection_;  // is kept alive until the end
+  std::shared_ptr<listener::Connection> connection_;  // is kept alive until the end
   std::string at_timeout_;                  // the reply
   std::string error_;
   env::TimerId timer_ = {};
@@ -118,4 +118,4 @@ class Blocked : public std::enable_shared_from_this<Blocked> {
   bool has_left_ = false;
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

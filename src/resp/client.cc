@@ -8,7 +8,7 @@
 #include "base/text.h"
 #include "state/sessions.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
 // A node may let a larger write wait for those of other clients (node/pacer.h).
@@ -67,7 +67,7 @@ const CallerRef& nobody() {
 
 }  // namespace
 
-Client::Client(Context& context, Connection& connection)
+Client::Client(Context& context, listener::Connection& connection)
     : context_(context), connection_(connection), id_(context.chance()) {
   set_caller(nullptr);
 }
@@ -178,12 +178,12 @@ Session::Taken Client::once(Arguments arguments) {
   if (!error.empty()) {
     return refuse(error);
   }
-  once_ = service::scoped_key(
+  once_ = state::scoped_key(
       {caller() == nullptr ? std::string_view() : caller()->name(), entry->name}, id);
   if (has_age) {
     // The command may wait here until its timeout, and so be that much older when it is applied.
     const auto since = static_cast<int64_t>(std::min(age, kOnceAgeMillisMax));
-    once_ = service::repeated(once_, Duration::millis(since) + service::Command().timeout);
+    once_ = state::repeated(once_, Duration::millis(since) + state::Command().timeout);
   }
   const Taken taken = take_command(command);
   once_ = {};
@@ -193,7 +193,7 @@ Session::Taken Client::once(Arguments arguments) {
 // FENCE lock token [DOMAIN n] command: a command on keys, alone or after ONCE, or an EXEC.
 Session::Taken Client::fence(Arguments arguments) {
   std::string error;
-  service::Fence fence{{}, arguments[1], {}};
+  verb::Fence fence{{}, arguments[1], {}};
   Arguments command = arguments.subspan(3);
   uint64_t token = 0;
   uint32_t domain = 0;
@@ -203,11 +203,11 @@ Session::Taken Client::fence(Arguments arguments) {
     command = command.subspan(2);
   }
   fence.token = Token(token);
-  fence.domain = service::DomainId(domain);
+  fence.domain = verb::DomainId(domain);
   const Table::Entry* const entry = find(command, error);
   if (!is_read) {
     error = kNotAnInteger;
-  } else if (const Status status = service::check(fence); !status.ok()) {
+  } else if (const Status status = verb::check(fence); !status.ok()) {
     error = "ERR " + status.message();
   } else if (entry != nullptr && !may_be_fenced(*entry, multi_ != nullptr)) {
     error = multi_ != nullptr ? "ERR inside a MULTI, FENCE stands before EXEC"
@@ -229,11 +229,11 @@ Session::Taken Client::read_at_level(Arguments arguments) {
   const auto* const level =
       std::find_if(std::begin(kLevels), std::end(kLevels),
                    [&](std::string_view each) { return is_word(arguments[1], each); });
-  service::ReadMode mode{static_cast<service::Consistency>(level - std::begin(kLevels)), {}};
+  state::ReadMode mode{static_cast<state::Consistency>(level - std::begin(kLevels)), {}};
   Arguments command = arguments.subspan(2);
   int64_t millis = 0;
   bool is_read = level != std::end(kLevels);
-  if (is_read && mode.consistency == service::Consistency::kBounded) {
+  if (is_read && mode.consistency == state::Consistency::kBounded) {
     is_read = command.size() > 1 && read_whole(command[0], millis) && millis >= 0 &&
               millis <= static_cast<int64_t>(limits::kTtlMillisMax);
     mode.bound = Duration::millis(is_read ? millis : 0);
@@ -309,7 +309,7 @@ void Client::audit(std::string_view action, std::string_view outcome) const {
   }
 }
 
-void Client::admit(const Credentials& credentials, UniqueFunction<void(const Status&)> done) {
+void Client::admit(const listener::Credentials& credentials, UniqueFunction<void(const Status&)> done) {
   ASSERT(context_.gate != nullptr);
   context_.gate->admit(credentials, connection_.peer(),
                        [this, connection = connection_.shared_from_this(), credentials,
@@ -383,10 +383,10 @@ void Client::use(const std::string& keyspace, UniqueFunction<void(const Status&)
   const auto connection = connection_.shared_from_this();
   context_.keyspaces.resolve(keyspace,
                              [this, connection, keyspace, done = std::move(done)](
-                                 const Status& status, service::kv::KeyspaceId found) mutable {
+                                 const Status& status, kv::KeyspaceId found) mutable {
                                if (status.ok()) {
-                                 keyspace_ = service::kv::home_of(found);
-                                 db_ = service::kv::db_of(found);
+                                 keyspace_ = kv::home_of(found);
+                                 db_ = kv::db_of(found);
                                  keyspace_name_ = keyspace_.none() ? "" : keyspace;
                                  is_dropped_ = false;
                                  keyspace_found_at_ = context_.clock.now();
@@ -416,7 +416,7 @@ void Client::find_keyspace_again() {
   keyspace_found_at_ = now;
   context_.keyspaces.resolve(
       keyspace_name_, [this, name = keyspace_name_, connection = connection_.shared_from_this()](
-                          const Status& status, service::kv::KeyspaceId found) {
+                          const Status& status, kv::KeyspaceId found) {
         if (name == keyspace_name_) {  // else another one came into use meanwhile
           keyspace_ = status.ok() ? found : keyspace_;
           is_dropped_ = status.code() == Code::kNotFound;
@@ -446,7 +446,7 @@ std::optional<Ticket> Client::begin_read(size_t expected) {
 }
 
 // A large write may wait for those of other clients, so the next commands wait for it.
-std::optional<Ticket> Client::begin_write(service::kv::KeyspaceId keyspace, Arguments keys,
+std::optional<Ticket> Client::begin_write(kv::KeyspaceId keyspace, Arguments keys,
                                           size_t bytes) {
   const bool is_large = bytes > kPacedBytes;
   if (connection_.in_flight() == 0) {
@@ -565,4 +565,4 @@ void Client::reset() {
   connection_.mute(false);
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -31,13 +31,13 @@
 #include "resp/context.h"
 #include "resp/lane.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 class Client final : public Session {
  public:
   using Answered = UniqueFunction<void(const Status&, std::string_view reply)>;
 
-  Client(Context& context, Connection& connection);
+  Client(Context& context, listener::Connection& connection);
 
   [[nodiscard]] Taken take_command(Arguments arguments) override;
   [[nodiscard]] bool send_gathered() override;
@@ -45,7 +45,7 @@ class Client final : public Session {
 
   // ---- for the rows ---------------------------------------------------------------------------
   [[nodiscard]] Context& context() { return context_; }
-  [[nodiscard]] Connection& connection() { return connection_; }
+  [[nodiscard]] listener::Connection& connection() { return connection_; }
 
   [[nodiscard]] Taken once(Arguments arguments);
   [[nodiscard]] Taken fence(Arguments arguments);
@@ -61,7 +61,7 @@ class Client final : public Session {
   void end_wait() { give_up_ = nullptr; }
   [[nodiscard]] bool is_waiting() const { return give_up_ || is_blocked(); }
   // Logs the client in; if the credentials are invalid, nothing changes.
-  void admit(const Credentials& credentials, UniqueFunction<void(const Status&)> done);
+  void admit(const listener::Credentials& credentials, UniqueFunction<void(const Status&)> done);
   [[nodiscard]] const Caller* caller() const { return caller_.get(); }
   // For the audit log: the present command was refused for lack of rights.
   void note_refusal() const { audit(last_command(), "403"); }
@@ -74,12 +74,12 @@ class Client final : public Session {
   [[nodiscard]] bool is_nobody() const;
   // From now on all commands on keys use this keyspace, if it exists.
   void use(const std::string& keyspace, UniqueFunction<void(const Status&)> done);
-  [[nodiscard]] service::kv::KeyspaceId keyspace() const { return keyspace_; }
+  [[nodiscard]] kv::KeyspaceId keyspace() const { return keyspace_; }
   void select(Arguments arguments, Reply& reply);
   [[nodiscard]] redis::Db db() const { return db_; }
   // The keyspace of the selected database.
-  [[nodiscard]] service::kv::KeyspaceId database() const {
-    return service::kv::keyspace_of(keyspace_, db_);
+  [[nodiscard]] kv::KeyspaceId database() const {
+    return kv::keyspace_of(keyspace_, db_);
   }
   // True if the user has these rights for the key, and so for all keys that begin with it.
   [[nodiscard]] bool may(uint8_t rights, std::string_view key) const;
@@ -125,15 +125,15 @@ class Client final : public Session {
   // Returns the place of the answer, or nothing if earlier commands have to end first.
   [[nodiscard]] std::optional<Ticket> begin_read(size_t expected = kUnknownBytes);
   // The same for a write of these keys, whose values have so many bytes.
-  [[nodiscard]] std::optional<Ticket> begin_write(service::kv::KeyspaceId keyspace, Arguments keys,
+  [[nodiscard]] std::optional<Ticket> begin_write(kv::KeyspaceId keyspace, Arguments keys,
                                                   size_t bytes = 0);
   // Returns the place for a command that waits for all others, and that the next ones wait for.
   [[nodiscard]] std::optional<Ticket> begin_alone();
   // The options of the present command, valid until it is taken.
-  [[nodiscard]] service::kv::WriteOptions write_options() const {
+  [[nodiscard]] kv::WriteOptions write_options() const {
     return {.key = once_, .fence = fence_, .caller = caller()};
   }
-  [[nodiscard]] service::kv::ReadOptions read_options() const {  // likewise
+  [[nodiscard]] kv::ReadOptions read_options() const {  // likewise
     return {.mode = mode_, .caller = caller()};
   }
   // Answers with the error in a command.
@@ -164,9 +164,9 @@ class Client final : public Session {
     bool is_in_machine;
   };
   struct Multi {
-    explicit Multi(ByteShare taken) : share(std::move(taken)) {}
+    explicit Multi(listener::ByteShare taken) : share(std::move(taken)) {}
 
-    ByteShare share;
+    listener::ByteShare share;
     std::deque<std::string> bytes;
     std::vector<Queued> commands;
     size_t size = 0;
@@ -181,9 +181,9 @@ class Client final : public Session {
     Revision since;     // of the group, when the key was absent
   };
   struct Watches {
-    explicit Watches(ByteShare taken) : share(std::move(taken)) {}
+    explicit Watches(listener::ByteShare taken) : share(std::move(taken)) {}
 
-    ByteShare share;
+    listener::ByteShare share;
     std::vector<Watched> keys;
     size_t size = 0;
   };
@@ -227,10 +227,10 @@ class Client final : public Session {
   // transaction.cc
   void add_watches(std::span<const Watched> keys, Reply& reply);
   [[nodiscard]] std::string plan_exec(Exec& exec, Batch& batch, Route& route);
-  void write_exec(const Exec& exec, const service::kv::Ran& ran);
+  void write_exec(const Exec& exec, const kv::Ran& ran);
 
   Context& context_;
-  Connection& connection_;
+  listener::Connection& connection_;
   const uint64_t id_;  // random
   uint64_t pops_ = 0;
   bool is_gone_ = false;                  // so its commands must not wait
@@ -244,17 +244,17 @@ class Client final : public Session {
   std::vector<std::unique_ptr<Lane>> lanes_;
   std::shared_ptr<Blocked> blocked_;
   std::set<uint16_t> forwarded_;  // slots with a write on its way to another node
-  service::CommandKey once_;      // of the current command; none unless ONCE stands before it
-  service::Fence fence_;          // likewise, of FENCE
-  service::ReadMode mode_;        // likewise, of READ
+  state::CommandKey once_;      // of the current command; none unless ONCE stands before it
+  verb::Fence fence_;          // likewise, of FENCE
+  state::ReadMode mode_;        // likewise, of READ
   CallerRef caller_;
-  Credentials credentials_;  // that were admitted
+  listener::Credentials credentials_;  // that were admitted
   Instant admitted_at_;
   bool is_being_admitted_ = false;
   std::vector<UniqueFunction<void()>> once_admitted_;
   uint64_t logins_ = 0;        // and resets
   std::string keyspace_name_;  // empty: the default one
-  service::kv::KeyspaceId keyspace_;
+  kv::KeyspaceId keyspace_;
   redis::Db db_ = 0;
   bool is_dropped_ = false;  // the keyspace
   Instant keyspace_found_at_;
@@ -263,4 +263,4 @@ class Client final : public Session {
   UniqueFunction<void()> give_up_;    // of the command that waits; it holds the connection
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -4,7 +4,7 @@
 
 #include "resp/command.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 struct Context;
 
@@ -17,4 +17,4 @@ void run_client_info(Client& client, Arguments arguments, Reply& reply);
 void run_client_kill(Client& client, Arguments arguments, Reply& reply);
 void run_client_unblock(Client& client, Arguments arguments, Reply& reply);
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

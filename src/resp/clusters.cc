@@ -9,7 +9,7 @@
 #include "resp/place.h"
 #include "resp/walk.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 std::string node_name(uint64_t cluster, NodeId node) {
   char text[41];
@@ -20,7 +20,6 @@ std::string node_name(uint64_t cluster, NodeId node) {
 
 namespace {
 
-namespace kv = service::kv;
 
 // The map of the client's keyspace: each slot belongs to the leader of the group that holds its
 // keys.
@@ -324,4 +323,4 @@ constexpr Row kClusterCommands[] = {
 
 std::span<const Row> cluster_rows() { return kClusterCommands; }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

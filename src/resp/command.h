@@ -22,7 +22,7 @@
 #include "kv/answers.h"
 #include "kv/commands.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 class Client;
 
@@ -112,4 +112,4 @@ void write_failure(const Status& status, Reply& reply);
 // fence has a code of its own.
 void write_refusal(const Status& status, Reply& reply);
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -8,7 +8,7 @@
 #include "resp/client.h"
 #include "resp/help.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
 struct FlagName {
@@ -248,7 +248,7 @@ void run_command_list(Client& client, Arguments arguments, Reply& reply) {
   std::vector<std::string_view> names;
   const auto add = [&](const Table::Entry& entry) {
     const std::vector<std::string> categories = categories_of(*entry.row);
-    if (by_pattern ? service::matches(wanted, entry.name)
+    if (by_pattern ? matches(wanted, entry.name)
         : by_category
             ? std::find(categories.begin(), categories.end(), "@" + wanted) != categories.end()
             : !by_module) {
@@ -346,4 +346,4 @@ void run_help(Client& client, Arguments arguments, Reply& reply) {
   }
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -5,7 +5,7 @@
 
 #include "resp/command.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 void run_command(Client& client, Arguments arguments, Reply& reply);
 void run_command_count(Client& client, Arguments arguments, Reply& reply);
@@ -15,4 +15,4 @@ void run_command_list(Client& client, Arguments arguments, Reply& reply);
 void run_command_getkeys(Client& client, Arguments arguments, Reply& reply);
 void run_command_getkeysandflags(Client& client, Arguments arguments, Reply& reply);
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -9,7 +9,7 @@
 #include "resp/help.h"
 #include "resp/place.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
 // ---- small ones ---------------------------------------------------------------------------------
@@ -148,7 +148,7 @@ void write_hello(Client& client, Reply& reply) {
 
 // Before: the client was admitted, if that is necessary.
 void greet(Client& client, const Hello& hello, Ticket ticket) {
-  Connection& connection = client.connection();
+  listener::Connection& connection = client.connection();
   if (hello.name) {
     client.name = *hello.name;
   }
@@ -240,7 +240,7 @@ void run_client_no_touch(Client& client, Arguments arguments, Reply& reply) {
 
 // ON is answered; OFF and SKIP are not, by their meaning.
 void run_client_reply(Client& client, Arguments arguments, Reply& reply) {
-  Connection& connection = client.connection();
+  listener::Connection& connection = client.connection();
   if (is_word(arguments[2], "on")) {
     connection.mute(false);
     Reply answer = connection.reply();
@@ -321,4 +321,4 @@ constexpr Row kConnectionCommands[] = {
 
 std::span<const Row> connection_rows() { return kConnectionCommands; }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -27,14 +27,14 @@
 #include "kv/watches.h"
 #include "verb/any_api.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 struct Context {
   // All must outlive it.
   struct Parts {
-    service::kv::Api& kv;
-    service::kv::Keyspaces& keyspaces;
-    std::span<const service::AnyApi> services;  // all whose verbs are declared
+    kv::Api& kv;
+    kv::Keyspaces& keyspaces;
+    std::span<const verb::AnyApi> services;  // all whose verbs are declared
     const env::Clock& clock;
     env::Timer& timer;
     Topology& topology;
@@ -56,19 +56,19 @@ struct Context {
     return timer.start(when, lifetime.guard(std::move(callback)));
   }
   // With one partition, the keyspace looks like a single Redis, otherwise like a Redis Cluster.
-  [[nodiscard]] bool is_cluster(service::kv::KeyspaceId keyspace) const {
+  [[nodiscard]] bool is_cluster(kv::KeyspaceId keyspace) const {
     return kv.groups_of(keyspace, {}).size() > 1;
   }
   [[nodiscard]] uint64_t chance() { return mix64(++random); }
   // The typed Api of a machine, for commands that are special to its service.
   template <class M>
-  [[nodiscard]] service::ApiOf<M>& of() const {
-    return service::api_of<M>(services);
+  [[nodiscard]] verb::ApiOf<M>& of() const {
+    return verb::api_of<M>(services);
   }
 
-  service::kv::Api& kv;
-  service::kv::Keyspaces& keyspaces;
-  std::span<const service::AnyApi> services;
+  kv::Api& kv;
+  kv::Keyspaces& keyspaces;
+  std::span<const verb::AnyApi> services;
   const env::Clock& clock;
   env::Timer& timer;
   Topology& topology;
@@ -83,9 +83,9 @@ struct Context {
   std::map<std::string_view, int64_t> ignored_settings;  // as CONFIG SET has changed them
   Cursors cursors;
   Blockers blockers{*this};
-  service::kv::Watches key_watches{kv};
-  WaitTimer watch_timer{key_watches.loop(), clock, timer, WaitTimer::Pace::kYielding};
-  Gate* gate = nullptr;            // null: access is not controlled
+  kv::Watches key_watches{kv};
+  listener::WaitTimer watch_timer{key_watches.loop(), clock, timer, listener::WaitTimer::Pace::kYielding};
+  listener::Gate* gate = nullptr;            // null: access is not controlled
   std::string version = "0";       // of this program
   std::string host = "127.0.0.1";  // where it listens
   uint64_t process = 0;
@@ -104,4 +104,4 @@ struct Context {
   uint64_t reads_here = 0;  // served from this node's copy without a question to anyone
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

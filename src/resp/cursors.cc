@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "resp/cursors.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 uint64_t Cursors::remember(std::string key) {
   if (places_.size() == most_) {
@@ -23,4 +23,4 @@ std::optional<std::string> Cursors::find(uint64_t number) {
   return found->second->key;
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -15,7 +15,7 @@
 
 #include "base/limits.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 class Cursors {
  public:
@@ -39,4 +39,4 @@ class Cursors {
   std::unordered_map<uint64_t, std::list<Place>::iterator> by_number_;
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -7,10 +7,9 @@
 #include "redis/messages.h"
 #include "resp/client.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
-namespace kv = service::kv;
 
 // There is always room for a reply of this size.
 constexpr size_t kSmallReplyBytes = 16 * 1024;
@@ -31,7 +30,7 @@ size_t size_of_words(Arguments arguments) {
 
 bool Client::may(uint8_t rights, std::string_view key) const {
   return caller_ == nullptr ||
-         caller_->may(rights, {static_cast<uint8_t>(service::ServiceId::kKv), keyspace_.value()},
+         caller_->may(rights, {static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()},
                       key);
 }
 
@@ -50,7 +49,7 @@ std::string Client::fault_of(const redis::Command& command, Arguments arguments)
   }
   // The lane decides about a SET and a script, since they may also make room.
   if (redis::may_grow(command) && (command.flags & redis::kTried) == 0 &&
-      context_.kv.proposer().is_short_of_memory(service::ServiceId::kKv) &&
+      context_.kv.proposer().is_short_of_memory(state::ServiceId::kKv) &&
       !is_word(arguments[0], "set")) {
     return error_text(Status(Reason::kShortOfMemory));
   }
@@ -128,8 +127,8 @@ Session::Taken Client::run_on_keys(Table::Entry& entry, Arguments arguments) {
     return Taken::kYes;
   }
   // A SET alone may make room while memory is short, and so must not fail with its neighbours.
-  const bool is_short = context_.kv.proposer().is_short_of_memory(service::ServiceId::kKv);
-  if (!is_plain || mode_.consistency != service::Consistency::kLinearizable) {
+  const bool is_short = context_.kv.proposer().is_short_of_memory(state::ServiceId::kKv);
+  if (!is_plain || mode_.consistency != state::Consistency::kLinearizable) {
     return run_alone(entry, arguments, route);
   }
   if (!lane.has_room(route.slot, command, size_of_words(arguments)) ||
@@ -146,9 +145,9 @@ bool Client::read_here(Table::Entry& entry, Arguments arguments, GroupId group) 
   if (entry.command->group == "scripting") {
     return false;
   }
-  const service::LocalRead here =
-      context_.kv.proposer().read_here(group, service::ServiceId::kKv, mode_);
-  const kv::State* const state = service::typed<kv::State>(here.machine);
+  const state::LocalRead here =
+      context_.kv.proposer().read_here(group, state::ServiceId::kKv, mode_);
+  const kv::State* const state = state::typed<kv::State>(here.machine);
   if (state == nullptr) {
     return false;
   }
@@ -199,7 +198,7 @@ Session::Taken Client::run_alone(Table::Entry& entry, Arguments arguments, Route
   } else if ((command.flags & kEveryGroup) != 0) {
     run_everywhere(arguments, write_reply);
   } else if ((command.flags & kBlocking) != 0 && is_plain &&
-             mode_.consistency == service::Consistency::kLinearizable) {
+             mode_.consistency == state::Consistency::kLinearizable) {
     blocked_ = std::make_shared<Blocked>(*this, command, arguments, route, ticket);
     const std::shared_ptr<Blocked> blocked = blocked_;
     blocked->begin();
@@ -288,12 +287,12 @@ void Client::stop_trials(Ticket ticket) {
   for (const GroupId group : groups) {
     context_.kv.proposer().query(
         {.group = group,
-         .service = service::ServiceId::kKv,
+         .service = state::ServiceId::kKv,
          .mode = {},
-         .body = service::kStopTrialQuery},
+         .body = state::kStopTrialQuery},
         [left, ticket, connection = connection_.shared_from_this()](
-            const Status& status, std::string_view answer, const service::Origin&) {
-          const bool has_stopped = status.ok() && service::code_of(answer) == Code::kOk;
+            const Status& status, std::string_view answer, const state::Origin&) {
+          const bool has_stopped = status.ok() && state::code_of(answer) == Code::kOk;
           if (--*left == 0 || has_stopped) {
             connection->finish(ticket, [&](Reply& reply) {
               has_stopped ? reply.ok() : reply.error("NOTBUSY No scripts in execution right now.");
@@ -303,4 +302,4 @@ void Client::stop_trials(Ticket ticket) {
   }
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

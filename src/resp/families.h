@@ -9,7 +9,7 @@
 #include "base/ids.h"
 #include "resp/command.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 [[nodiscard]] std::span<const Row> walk_rows();
 [[nodiscard]] std::span<const Row> connection_rows();
@@ -19,4 +19,4 @@ namespace quorate::edge::resp {
 // The name of a node in CLUSTER NODES: 40 hexadecimal digits.
 [[nodiscard]] std::string node_name(uint64_t cluster, NodeId node);
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

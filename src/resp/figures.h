@@ -8,7 +8,7 @@
 
 #include "base/time.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 struct ProcessFigures {
   uint64_t resident_bytes = 0;
@@ -57,4 +57,4 @@ class PerSecond {
   uint64_t last_ = 0;
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -6,7 +6,7 @@
 #include "resp/client.h"
 #include "resp/client_list.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 Frontend::Frontend(const Parts& parts, Options options)
     : table_(parts.commands, parts.metrics),
@@ -26,12 +26,12 @@ Frontend::Frontend(const Parts& parts, Options options)
   // some clients have no others.
   context_.cursors.begin_at((mix64(wall ^ options.process) >> 12) + 1);
   server_.set_sessions(
-      [this](Connection& connection) { return std::make_unique<Client>(context_, connection); });
+      [this](listener::Connection& connection) { return std::make_unique<Client>(context_, connection); });
 }
 
 // A client uses the context when its connection is closed.
 Frontend::~Frontend() {
-  for (const std::shared_ptr<Connection>& connection : server_.all()) {
+  for (const std::shared_ptr<listener::Connection>& connection : server_.all()) {
     connection->close();
   }
 }
@@ -43,9 +43,9 @@ void Frontend::drain(UniqueFunction<void()> done) {
 
 std::string Frontend::list_clients() { return clients_for_peer(context_); }
 
-Result<uint16_t> Frontend::listen(const ListenOptions& options) {
+Result<uint16_t> Frontend::listen(const listener::ListenOptions& options) {
   context_.host = options.address;
   return server_.listen(options);
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

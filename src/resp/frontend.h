@@ -10,7 +10,7 @@
 #include "resp/protocol/server.h"
 #include "resp/context.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 class Frontend {
  public:
@@ -19,16 +19,16 @@ class Frontend {
     boost::asio::io_context& loop;
     const env::Clock& clock;
     env::Timer& timer;
-    service::kv::Api& kv;
-    service::kv::Keyspaces& keyspaces;
-    std::span<const service::AnyApi> services;  // all whose verbs are declared
+    kv::Api& kv;
+    kv::Keyspaces& keyspaces;
+    std::span<const verb::AnyApi> services;  // all whose verbs are declared
     Topology& topology;
     Table::Families commands;  // all_edges.h has them
     Metrics* metrics;
   };
   struct Options {
     ServerOptions server;
-    Gate* gate = nullptr;  // null: access is not controlled
+    listener::Gate* gate = nullptr;  // null: access is not controlled
     std::string version;
     uint64_t process = 0;
     std::function<ProcessFigures()> process_figures = {};  // empty: INFO does not show them
@@ -40,7 +40,7 @@ class Frontend {
   Frontend(const Frontend&) = delete;
   Frontend& operator=(const Frontend&) = delete;
 
-  [[nodiscard]] Result<uint16_t> listen(const ListenOptions& options);
+  [[nodiscard]] Result<uint16_t> listen(const listener::ListenOptions& options);
   void drain(UniqueFunction<void()> done);
   // The lines of CLIENT LIST for another node.
   [[nodiscard]] std::string list_clients();
@@ -57,4 +57,4 @@ class Frontend {
   Context context_;
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -6,7 +6,7 @@
 
 #include "resp/command.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 // The version of Redis whose commands and replies these are; clients decide by it what they may
 // use.
@@ -15,4 +15,4 @@ inline constexpr std::string_view kRedisVersion = "7.0.15";
 // HELP of any command that has subcommands: a line for each.
 void run_help(Client& client, Arguments arguments, Reply& reply);
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

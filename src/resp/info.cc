@@ -10,10 +10,9 @@
 #include "resp/help.h"
 #include "resp/place.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
-namespace kv = service::kv;
 
 // Appends "name:value" lines under headings.
 class Page {
@@ -61,7 +60,7 @@ void add_clients(const Facts& facts, Page& page) {
   page.line("connected_clients", facts.context.server.connections());
   page.line("maxclients", facts.context.server.connections_max());
   uint64_t blocked = 0;
-  for (const std::shared_ptr<Connection>& each : facts.context.server.all()) {
+  for (const std::shared_ptr<listener::Connection>& each : facts.context.server.all()) {
     blocked += static_cast<Client*>(each->session())->is_blocked() ? 1 : 0;
   }
   page.line("blocked_clients", blocked);
@@ -324,4 +323,4 @@ void start_info(Client& client, Arguments arguments, Ticket ticket) {
   info->arrive();
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -4,11 +4,11 @@
 
 #include "resp/command.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 // Needs the number of keys, which all groups have to be asked for.
 void start_info(Client& client, Arguments arguments, Ticket ticket);
 // LATENCY HISTOGRAM [command ...]
 void run_latency_histogram(Client& client, Arguments arguments, Reply& reply);
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -6,7 +6,7 @@
 
 #include "resp/command.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 // Commands on one key, on many keys, and on keyspaces.
 [[nodiscard]] std::span<const Row> kv_rows();
@@ -16,4 +16,4 @@ namespace quorate::edge::resp {
 [[nodiscard]] std::span<const Row> kv_txn_rows();
 [[nodiscard]] std::span<const Row> kv_watch_rows();
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -10,10 +10,9 @@
 #include "resp/kv_families.h"
 #include "resp/kv_words.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
-namespace kv = service::kv;
 using Taken = Session::Taken;
 
 // A command, and the keys that it names.
@@ -90,7 +89,7 @@ Taken send_get(Client& client, const KeyedCommand& command) {
   client.context().kv.get(
       {client.database(), command.keys.front(), options.with_value}, client.read_options(),
       [place = place_of(client, *ticket), with_value = options.with_value](
-          const Result<kv::Found>& found, const service::Origin& origin) {
+          const Result<kv::Found>& found, const state::Origin& origin) {
         place.finish([&](Reply& reply) {
           if (!found.ok() && found.status().reason() != Reason::kNoSuchKey) {
             return write_refusal(found.status(), reply);
@@ -109,7 +108,7 @@ Taken send_get_many(Client& client, const KeyedCommand& command) {
     return Taken::kLater;
   }
   client.track_reads(command.row, command.uses);
-  const auto write = [](const kv::Items& found, const service::Origin& origin, Reply& reply) {
+  const auto write = [](const kv::Items& found, const state::Origin& origin, Reply& reply) {
     reply.array(found.items.size());
     for (const kv::Item& item : found.items) {
       redis::write_kv_get_reply(item.as_redis_key(), true, staleness_millis(origin), reply);
@@ -123,7 +122,7 @@ Taken send_get_many(Client& client, const KeyedCommand& command) {
 // ---- batches, which the Api splits by group -----------------------------------------------------
 
 template <class Verb>
-using SendBatch = void (kv::Api::*)(const Verb&, const kv::WriteOptions&, service::DoneOf<Verb>);
+using SendBatch = void (kv::Api::*)(const Verb&, const kv::WriteOptions&, verb::DoneOf<Verb>);
 
 template <class Verb>
 Taken send_batch(Client& client, const KeyedCommand& command, const Verb& batch,
@@ -227,4 +226,4 @@ std::span<const Row> kv_rows() {
   return kRows;
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

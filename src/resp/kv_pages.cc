@@ -4,10 +4,9 @@
 #include "resp/kv_families.h"
 #include "resp/kv_words.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
-namespace kv = service::kv;
 using Taken = Session::Taken;
 
 constexpr uint64_t kCountDefault = 100;
@@ -46,7 +45,7 @@ Taken scan(Client& client, Arguments arguments) {
   client.context().kv.scan(
       query, client.read_options(),
       finish_with(client, *ticket,
-                  [bare = words.is_bare](const kv::Page& page, const service::Origin& origin,
+                  [bare = words.is_bare](const kv::Page& page, const state::Origin& origin,
                                          Reply& reply) {
                     write_item_page(
                         page.resume, page.items, !bare, [](const kv::Item& item) { return item; },
@@ -83,7 +82,7 @@ Taken find(Client& client, Arguments arguments) {
        .limit = words.count == 0 ? kCountDefault : words.count},
       client.read_options(),
       finish_with(client, *ticket,
-                  [bare = words.is_bare](const kv::Hits& hits, const service::Origin& origin,
+                  [bare = words.is_bare](const kv::Hits& hits, const state::Origin& origin,
                                          Reply& reply) {
                     const auto item_of = [](const kv::Hit& hit) {
                       kv::Item item = hit.item;
@@ -173,4 +172,4 @@ constexpr Row kKvPageCommands[] = {
 
 std::span<const Row> kv_page_rows() { return kKvPageCommands; }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

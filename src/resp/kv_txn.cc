@@ -5,10 +5,9 @@
 #include "resp/kv_words.h"
 #include "resp/txn_words.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
-namespace kv = service::kv;
 using Taken = Session::Taken;
 
 // ---- KV.TXN -------------------------------------------------------------------------------------
@@ -70,7 +69,7 @@ Taken limit(Client& client, Arguments arguments) {
   }
   command.period = Duration::millis(static_cast<int64_t>(millis));
   command.cost = words.cost;
-  if (const Status status = service::check(command); error.empty() && !status.ok()) {
+  if (const Status status = verb::check(command); error.empty() && !status.ok()) {
     error = error_text(status);
   }
   if (!error.empty()) {
@@ -97,4 +96,4 @@ constexpr Row kKvTxnCommands[] = {
 
 std::span<const Row> kv_txn_rows() { return kKvTxnCommands; }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

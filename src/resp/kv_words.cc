@@ -3,7 +3,7 @@
 
 #include "base/text.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 namespace {
 
@@ -80,8 +80,8 @@ std::string KvWords::read(Arguments arguments, size_t at, uint32_t known) {
   return error;
 }
 
-int64_t staleness_millis(const service::Origin& origin) {
+int64_t staleness_millis(const state::Origin& origin) {
   return origin.staleness < Duration::nanos(INT64_MAX) ? origin.staleness.millis() : -1;
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

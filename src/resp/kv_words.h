@@ -13,7 +13,7 @@
 #include "resp/command.h"
 #include "resp/place.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 struct KvWords {
   // The options that a command supports; any other one is a syntax error.
@@ -32,7 +32,7 @@ struct KvWords {
   uint64_t cost = 1;
   std::optional<std::string_view> after = {};
   std::optional<std::string_view> prefix = {};
-  service::kv::ValueRange range = {};
+  kv::ValueRange range = {};
 
   // Reads the options from `at` on in a whole command. Returns the text of an error, or nothing.
   [[nodiscard]] std::string read(Arguments arguments, size_t at, uint32_t known);
@@ -45,7 +45,7 @@ struct KvWords {
 };
 
 // The maximum staleness of a read in milliseconds; -1 if it is unknown.
-[[nodiscard]] int64_t staleness_millis(const service::Origin& origin);
+[[nodiscard]] int64_t staleness_millis(const state::Origin& origin);
 // Writes the cursor of the next page (empty after the last one) and the items. The caller adds the
 // staleness.
 template <class Items, class ItemOf>
@@ -55,7 +55,7 @@ void write_item_page(std::string_view resume, const Items& items, bool with_valu
   reply.bulk(resume);
   reply.array(items.size());
   for (const auto& each : items) {
-    const service::kv::Item item = item_of(each);
+    const kv::Item item = item_of(each);
     redis::write_kv_item(item.key, item.as_redis_key(), with_values, 0, reply);
   }
 }
@@ -64,7 +64,7 @@ void write_item_page(std::string_view resume, const Items& items, bool with_valu
 template <class Write>
 auto finish_with(Client& client, Ticket ticket, Write write_reply) {
   return [place = place_of(client, ticket), write_reply](const auto& answer,
-                                                         const service::Origin& origin) {
+                                                         const state::Origin& origin) {
     place.finish([&](Reply& reply) {
       if (!answer.ok()) {
         write_refusal(answer.status(), reply);
@@ -77,4 +77,4 @@ auto finish_with(Client& client, Ticket ticket, Write write_reply) {
   };
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -7,10 +7,9 @@
 #include "resp/client.h"
 #include "state/slots.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
-namespace kv = service::kv;
 
 // The limits of a pipeline's Run, unless it has only one command.
 constexpr size_t kRunCommandsMax = 1'000;
@@ -81,7 +80,7 @@ void Lane::start(Batch batch) {
 
 void Lane::send() {
   Context& context = client_.context();
-  Connection& connection = client_.connection();
+  listener::Connection& connection = client_.connection();
   if (!sent_.tickets.empty() && !connection.is_closed() &&
       connection.is_congested(sent_.tickets.front())) {
     return connection.notify_on_progress([this] { send_later({}); });
@@ -91,7 +90,7 @@ void Lane::send() {
     retries_ = 0;
   }
   kv::WriteOptions options = sent_.options;
-  options.session = options.key.none() ? service::kOwnSession : SessionId();
+  options.session = options.key.none() ? state::kOwnSession : SessionId();
   options.caller = client_.caller();
   if (send_as_put(options)) {
     return;
@@ -107,11 +106,11 @@ void Lane::send() {
   // Only the trial shows whether a script adds data. One that releases a lock, or drains a queue,
   // must still run.
   run.must_not_grow = run.is_tried && options.key.none() &&
-                      context.kv.proposer().is_short_of_memory(service::ServiceId::kKv);
+                      context.kv.proposer().is_short_of_memory(state::ServiceId::kKv);
   run.commands = sent_.commands;
   run.access = context.kv.access_of(options.caller, run.keyspace, sent_.slot, run.is_tried);
   auto done = [this, held = connection.shared_from_this()](const Result<kv::Ran>& ran,
-                                                           const service::Origin&) {
+                                                           const state::Origin&) {
     ran.ok() ? on_answer(ran.status(), *ran) : on_answer(ran.status(), {});
   };
   writes ? context.kv.run(group_, run, options, std::move(done))
@@ -131,7 +130,7 @@ bool Lane::send_as_put(const kv::WriteOptions& options) {
   }
   client_.context().kv.write_to(group_, put, {.session = options.session},
                                 [this, held = client_.connection().shared_from_this()](
-                                    const Result<kv::Written>& written, const service::Origin&) {
+                                    const Result<kv::Written>& written, const state::Origin&) {
                                   if (!written.ok()) {
                                     return on_failure(written.status());
                                   }
@@ -229,4 +228,4 @@ void Lane::end(const Status& status, const kv::Ran& ran) {
   }
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -18,13 +18,13 @@
 #include "redis/command.h"
 #include "kv/api.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 class Client;
 
 // The commands of one Run.
 struct Batch {
-  using Done = UniqueFunction<void(const Status&, const service::kv::Ran&)>;
+  using Done = UniqueFunction<void(const Status&, const kv::Ran&)>;
 
   void add(const redis::Command& command, Arguments arguments);
 
@@ -36,9 +36,9 @@ struct Batch {
   std::vector<Ticket> tickets = {};
   // ... and others have a callback, which keeps alive what `run` and `options` have views of.
   Done done = {};
-  service::kv::Run run = {};  // its kind, conditions and holder
-  service::kv::WriteOptions options = {};
-  service::ReadMode mode = {};
+  kv::Run run = {};  // its kind, conditions and holder
+  kv::WriteOptions options = {};
+  state::ReadMode mode = {};
 };
 
 class Lane {
@@ -57,12 +57,12 @@ class Lane {
 
  private:
   void send();
-  [[nodiscard]] bool send_as_put(const service::kv::WriteOptions& options);
+  [[nodiscard]] bool send_as_put(const kv::WriteOptions& options);
   void send_later(Duration pause);
-  void on_answer(const Status& status, const service::kv::Ran& ran);
+  void on_answer(const Status& status, const kv::Ran& ran);
   void on_failure(const Status& status);
-  void deliver(const service::kv::Ran& ran);
-  void end(const Status& status, const service::kv::Ran& ran);
+  void deliver(const kv::Ran& ran);
+  void end(const Status& status, const kv::Ran& ran);
 
   Client& client_;
   const GroupId group_;
@@ -77,4 +77,4 @@ class Lane {
 // True if the cluster gave no answer to a Run, whether or not it was carried out.
 [[nodiscard]] bool is_unanswered(const Status& status);
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -8,10 +8,10 @@
 
 #include "resp/client.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 struct Place {
-  std::shared_ptr<Connection> connection;
+  std::shared_ptr<listener::Connection> connection;
   Ticket ticket;
 
   template <class Write>
@@ -31,4 +31,4 @@ struct Place {
   return {client.connection().shared_from_this(), ticket};
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

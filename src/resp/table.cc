@@ -6,7 +6,7 @@
 
 #include "verb/call.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
 constexpr size_t kNameBytesMax = 32;
@@ -126,4 +126,4 @@ void Table::forget_counts() {
   }
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -11,7 +11,7 @@
 #include "base/metrics.h"
 #include "resp/command.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 class Table {
  public:
@@ -60,4 +60,4 @@ class Table {
   std::unordered_map<std::string_view, Entry*> by_name_;
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -10,7 +10,7 @@
 #include "base/function.h"
 #include "base/ids.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 struct NodeView {
   NodeId id;
@@ -61,4 +61,4 @@ class Topology {
   }
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -7,15 +7,14 @@
 #include "base/limits.h"
 #include "resp/client.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
-namespace kv = service::kv;
 
 namespace {
 
 // Writes the answer at the first place; the others stay empty.
 template <class Write>
-void reply_once_for_all(Connection& connection, std::span<const Ticket> places, Write&& write) {
+void reply_once_for_all(listener::Connection& connection, std::span<const Ticket> places, Write&& write) {
   connection.finish(places.front(), std::forward<Write>(write));
   for (const Ticket place : places.subspan(1)) {
     connection.finish(place, [](Reply&) {});
@@ -196,7 +195,7 @@ void Client::watch(Arguments keys, Ticket ticket) {
   many.keys.assign(keys.begin(), keys.end());
   auto take = [this, ticket, group = route.group, connection = connection_.shared_from_this(),
                names = std::vector<std::string>(keys.begin(), keys.end())](
-                  const Result<kv::Items>& items, const service::Origin&) {
+                  const Result<kv::Items>& items, const state::Origin&) {
     std::vector<Watched> found;
     for (size_t at = 0; items.ok() && at < names.size(); ++at) {
       found.push_back({db_, names[at], items->items[at].modified, items->items[at].ends(), {}});
@@ -207,7 +206,7 @@ void Client::watch(Arguments keys, Ticket ticket) {
     // An absent key has no revision of its own, so it gets that of its group.
     context_.kv.stats_of(group, {}, {},
                          [this, ticket, connection, found](const Result<kv::Usage>& usage,
-                                                           const service::Origin&) mutable {
+                                                           const state::Origin&) mutable {
                            finish(ticket, usage.status(), true, [&](Reply& reply) {
                              std::ranges::for_each(
                                  found, [&](Watched& it) { it.since = usage->revision; });
@@ -289,4 +288,4 @@ constexpr Row kTransactionCommands[] = {
 
 std::span<const Row> transaction_rows() { return kTransactionCommands; }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

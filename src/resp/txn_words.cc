@@ -3,10 +3,9 @@
 
 #include "base/text.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
-namespace kv = service::kv;
 
 bool parse_what(std::string_view word, kv::Compare::What& what) {
   using What = kv::Compare::What;
@@ -118,4 +117,4 @@ void TxnWords::write(const kv::Ran& ran, Reply& reply) {
   reply.out().append(ran.replies);
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -8,7 +8,7 @@
 
 #include "resp/command.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 class TxnWords {
  public:
@@ -28,18 +28,18 @@ class TxnWords {
   // The commands of both branches, and a GET for each compare, for their rights and their group.
   [[nodiscard]] const std::vector<Step>& steps() const { return steps_; }
   // Its views are valid as long as this object.
-  [[nodiscard]] service::kv::Run run() const;
-  static void write(const service::kv::Ran& ran, Reply& reply);
+  [[nodiscard]] kv::Run run() const;
+  static void write(const kv::Ran& ran, Reply& reply);
 
  private:
   [[nodiscard]] std::string read_command(Arguments words, size_t& at);
 
   std::vector<std::string> words_;
   std::vector<Step> steps_;
-  std::vector<service::kv::Compare> compares_;
+  std::vector<kv::Compare> compares_;
   std::string then_;
   std::string otherwise_;
   bool is_tried_ = false;
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -15,13 +15,13 @@
 #include "verb/schema.h"
 #include "verb/service_info.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
-using service::FieldInfo;
-using service::VerbInfo;
+using verb::FieldInfo;
+using verb::VerbInfo;
 
 struct VerbCommand {
-  service::ServiceId service;
+  state::ServiceId service;
   std::string_view family;  // "queue"
   const VerbInfo* verb;
   std::vector<FieldInfo> fields;
@@ -32,7 +32,7 @@ struct VerbCommand {
 namespace {
 
 constexpr std::string_view kSinceRedis = "7.0.15";
-constexpr service::Rule kWaitRule = {.text = "Milliseconds to wait if there is nothing."};
+constexpr verb::Rule kWaitRule = {.text = "Milliseconds to wait if there is nothing."};
 
 std::string summary_of(const VerbInfo& verb, const std::vector<FieldInfo>& fields) {
   std::string options;
@@ -44,13 +44,13 @@ std::string summary_of(const VerbInfo& verb, const std::vector<FieldInfo>& field
   return std::string(verb.verb.text) + (options.empty() ? "" : options + ".");
 }
 
-VerbCommand make_command(const service::ServiceInfo& service, const VerbInfo& verb) {
-  std::vector<FieldInfo> fields = service::fields_of(verb);
+VerbCommand make_command(const verb::ServiceInfo& service, const VerbInfo& verb) {
+  std::vector<FieldInfo> fields = verb::fields_of(verb);
   if (verb.may_wait) {
-    fields.push_back({.name = "wait", .type = service::FieldType::kDuration, .rule = &kWaitRule});
+    fields.push_back({.name = "wait", .type = verb::FieldType::kDuration, .rule = &kWaitRule});
   }
   std::string summary = summary_of(verb, fields);
-  std::string name = std::string(service.name.one).append(".").append(service::word_of(verb.verb));
+  std::string name = std::string(service.name.one).append(".").append(verb::word_of(verb.verb));
   return {service.id,        service.name.one, &verb,
           std::move(fields), std::move(name),  std::move(summary)};
 }
@@ -59,8 +59,8 @@ const VerbCommand& command_of(Client& client, std::string_view name) {
   return *client.context().table.find(name)->row->verb;
 }
 
-const service::AnyApi& api_of(Client& client, const VerbCommand& command) {
-  const std::span<const service::AnyApi> services = client.context().services;
+const verb::AnyApi& api_of(Client& client, const VerbCommand& command) {
+  const std::span<const verb::AnyApi> services = client.context().services;
   const auto found = std::find_if(services.begin(), services.end(), [&](const auto& api) {
     return api.service() == command.service;
   });
@@ -68,7 +68,7 @@ const service::AnyApi& api_of(Client& client, const VerbCommand& command) {
   return *found;
 }
 
-void answer(const Place& place, const VerbInfo& verb, const Result<service::Printable>& answer) {
+void answer(const Place& place, const VerbInfo& verb, const Result<verb::Printable>& answer) {
   if (answer.ok()) {
     place.finish([&](Reply& reply) {
       verb.verb.page.empty() ? ReplySink::write(*answer, verb.verb.reply, reply)
@@ -101,7 +101,7 @@ Session::Taken flow_verb(Client& client, Arguments arguments) {
   api_of(client, command)
       .call(*command.verb, source, call_options(client),
             [place = place_of(client, *ticket), &verb = *command.verb](
-                const Result<service::Printable>& said, const service::Origin&) {
+                const Result<verb::Printable>& said, const state::Origin&) {
               answer(place, verb, said);
             });
   return Session::Taken::kYes;
@@ -110,11 +110,11 @@ Session::Taken flow_verb(Client& client, Arguments arguments) {
 void start_verb(Client& client, Arguments arguments, Ticket ticket) {
   const VerbCommand& command = command_of(client, arguments[0]);
   const VerbInfo& verb = *command.verb;
-  const service::AnyApi& api = api_of(client, command);
+  const verb::AnyApi& api = api_of(client, command);
   const Place place = place_of(client, ticket);
   audit_verb(client, command, arguments);
   WordsSource source(arguments.subspan(1), command.fields);
-  service::CallOptions options = call_options(client);
+  verb::CallOptions options = call_options(client);
   if (verb.may_wait) {
     const Duration wait = source.duration({.name = "wait", .rule = kWaitRule}).value_or(Duration());
     options.until = wait == Duration() ? Instant() : client.context().clock.now() + wait;
@@ -122,7 +122,7 @@ void start_verb(Client& client, Arguments arguments, Ticket ticket) {
   const auto ended = std::make_shared<bool>(false);
   const uint64_t call = api.call(
       verb, source, options,
-      [place, ended, &verb](const Result<service::Printable>& said, const service::Origin&) {
+      [place, ended, &verb](const Result<verb::Printable>& said, const state::Origin&) {
         *ended = true;
         if (verb.may_wait) {
           place.client().end_wait();
@@ -142,10 +142,10 @@ Row row_of(const VerbCommand& command) {
                                       [](const FieldInfo& field) { return field.is_required; });
   const bool is_open =
       std::any_of(command.fields.begin(), command.fields.end(), [](const FieldInfo& field) {
-        return !field.is_required || field.type == service::FieldType::kList;
+        return !field.is_required || field.type == verb::FieldType::kList;
       });
   const int words = static_cast<int>(required) + 1;
-  const int key = service::resource_of(command.fields) == nullptr ? 0 : 1;
+  const int key = verb::resource_of(command.fields) == nullptr ? 0 : 1;
   const VerbInfo& verb = *command.verb;
   uint32_t flags = kNoScript | kNoMulti | (verb.is_query ? kReadOnly : kWrite);
   if ((verb.may_wait || verb.administers()) && verb.can_be_fenced) {
@@ -175,14 +175,14 @@ Row row_of(const VerbCommand& command) {
 // A verb with a list of structs needs a row of its own, unless the list has a Rule::word.
 bool has_words(const VerbCommand& command) {
   return std::none_of(command.fields.begin(), command.fields.end(), [](const FieldInfo& field) {
-    return field.type == service::FieldType::kList && !field.items.empty() &&
+    return field.type == verb::FieldType::kList && !field.items.empty() &&
            !field.items.front().name.empty() && field.rule->word.empty();
   });
 }
 
 }  // namespace
 
-std::vector<Row> verb_rows(std::span<const service::ServiceInfo> services,
+std::vector<Row> verb_rows(std::span<const verb::ServiceInfo> services,
                            Table::Families exceptions) {
   static std::deque<VerbCommand> kept;
   std::unordered_set<std::string_view> names;
@@ -192,9 +192,9 @@ std::vector<Row> verb_rows(std::span<const service::ServiceInfo> services,
     }
   }
   std::vector<Row> rows;
-  for (const service::ServiceInfo& service : services) {
+  for (const verb::ServiceInfo& service : services) {
     for (const VerbInfo& verb : service.verbs()) {
-      if (!service::has_word(verb.verb)) {
+      if (!verb::has_word(verb.verb)) {
         continue;
       }
       VerbCommand command = make_command(service, verb);
@@ -206,8 +206,8 @@ std::vector<Row> verb_rows(std::span<const service::ServiceInfo> services,
   return rows;
 }
 
-service::CallOptions call_options(const Client& client) {
-  const service::kv::WriteOptions options = client.write_options();
+verb::CallOptions call_options(const Client& client) {
+  const kv::WriteOptions options = client.write_options();
   return {.caller = options.caller, .key = options.key, .fence = options.fence};
 }
 
@@ -215,4 +215,4 @@ std::optional<Ticket> begin_write_of(Client& client, std::string_view name) {
   return client.begin_write({}, {&name, 1});
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

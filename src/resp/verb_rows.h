@@ -14,16 +14,16 @@
 #include "verb/schema.h"
 #include "verb/service_info.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 // Leaves out those whose names are among the exceptions. The rows refer to memory that is never
 // freed, so call this once.
-[[nodiscard]] std::vector<Row> verb_rows(std::span<const service::ServiceInfo> services,
+[[nodiscard]] std::vector<Row> verb_rows(std::span<const verb::ServiceInfo> services,
                                          Table::Families exceptions);
 
 // The options of the present command, from ONCE and FENCE.
-[[nodiscard]] service::CallOptions call_options(const Client& client);
+[[nodiscard]] verb::CallOptions call_options(const Client& client);
 // Nothing while what is under way has to end first. A name lives, and waits, like a key.
 [[nodiscard]] std::optional<Ticket> begin_write_of(Client& client, std::string_view name);
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

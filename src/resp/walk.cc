@@ -3,9 +3,8 @@
 
 #include <algorithm>
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
-namespace kv = service::kv;
 
 namespace {
 
@@ -55,9 +54,9 @@ void Walk::ask() {
                                 .chance = plan_.chance}),
              body_);
   kv_.proposer().query(
-      {.group = plan_.groups[at_], .service = service::ServiceId::kKv, .mode = {}, .body = body_},
+      {.group = plan_.groups[at_], .service = state::ServiceId::kKv, .mode = {}, .body = body_},
       [self = shared_from_this()](const Status& status, std::string_view answer,
-                                  const service::Origin&) {
+                                  const state::Origin&) {
         self->on_answer(kv::result_of<kv::Page>(status, answer));
       });
 }
@@ -82,4 +81,4 @@ void Walk::on_answer(const Result<kv::Page>& answer) {
   }
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -11,12 +11,12 @@
 #include "base/function.h"
 #include "kv/api.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 class Walk : public std::enable_shared_from_this<Walk> {
  public:
   struct Plan {
-    service::kv::KeyspaceId keyspace = {};
+    kv::KeyspaceId keyspace = {};
     std::vector<GroupId> groups;  // not empty
     std::string after;            // in the first group: behind this key
     std::string prefix;           // only keys that begin so
@@ -26,21 +26,21 @@ class Walk : public std::enable_shared_from_this<Walk> {
     const Caller* caller = nullptr;  // asked before start() returns; null: may do everything
   };
   // Returning false ends the walk. The page's views are valid during the call.
-  using OnPage = UniqueFunction<bool(GroupId, const service::kv::Page&)>;
+  using OnPage = UniqueFunction<bool(GroupId, const kv::Page&)>;
   using OnEnd = UniqueFunction<void(const Status&)>;
 
   // Always calls on_end, perhaps within this call.
-  static void start(service::kv::Api& kv, Plan plan, OnPage on_page, OnEnd on_end);
+  static void start(kv::Api& kv, Plan plan, OnPage on_page, OnEnd on_end);
 
   // Walks through the plan's range in every group.
-  Walk(service::kv::Api& kv, Plan plan, OnPage on_page, OnEnd on_end);
+  Walk(kv::Api& kv, Plan plan, OnPage on_page, OnEnd on_end);
 
  private:
   void go_on();
   void ask();
-  void on_answer(const Result<service::kv::Page>& answer);
+  void on_answer(const Result<kv::Page>& answer);
 
-  service::kv::Api& kv_;
+  kv::Api& kv_;
   const Plan plan_;
   OnPage on_page_;
   OnEnd on_end_;
@@ -52,4 +52,4 @@ class Walk : public std::enable_shared_from_this<Walk> {
   bool again_ = false;
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -11,10 +11,9 @@
 #include "resp/place.h"
 #include "resp/walk.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
-namespace kv = service::kv;
 
 // ---- SCAN ---------------------------------------------------------------------------------------
 
@@ -84,7 +83,7 @@ struct Scanning {
   // long, it has fewer, however many the client asks for.
   bool on_page(GroupId group, const kv::Page& page) {
     looked_at += page.items.size();
-    const service::Glob glob(words.pattern);
+    const Glob glob(words.pattern);
     for (const kv::Item& item : page.items) {
       if (is_wanted(item) && glob.matches(item.key)) {
         keys.emplace_back(item.key);
@@ -144,7 +143,7 @@ void start_scan(Client& client, Arguments arguments, Ticket ticket) {
   Walk::Plan plan = plan_of(client);
   scanning->keyspace = plan.keyspace;
   scanning->last = plan.groups.back();
-  plan.prefix = service::literal_prefix(scanning->words.pattern);
+  plan.prefix = literal_prefix(scanning->words.pattern);
   plan.page_items = std::min<uint64_t>(scanning->words.count, limits::kScanItemsMax);
   auto go_on = [&context, scanning, cursor, plan = std::move(plan)](std::string_view at) mutable {
     if (cursor != 0 && !go_on_at(at, plan)) {
@@ -174,11 +173,11 @@ void start_keys(Client& client, Arguments arguments, Ticket ticket) {
   auto listing = std::make_shared<Listing>();
   listing->pattern = arguments[1];
   Walk::Plan plan = plan_of(client);
-  plan.prefix = service::literal_prefix(listing->pattern);
+  plan.prefix = literal_prefix(listing->pattern);
   Walk::start(
       client.context().kv, std::move(plan),
       [listing](GroupId, const kv::Page& page) {
-        const service::Glob glob(listing->pattern);
+        const Glob glob(listing->pattern);
         for (const kv::Item& item : page.items) {
           if (glob.matches(item.key)) {
             listing->keys.emplace_back(item.key);
@@ -212,7 +211,7 @@ void start_keys(Client& client, Arguments arguments, Ticket ticket) {
 void start_dbsize(Client& client, Arguments, Ticket ticket) {
   client.context().kv.stats(
       {.keyspace = client.database()}, {.caller = client.caller()},
-      [place = place_of(client, ticket)](const Result<kv::Usage>& usage, const service::Origin&) {
+      [place = place_of(client, ticket)](const Result<kv::Usage>& usage, const state::Origin&) {
         place.finish([&](Reply& reply) {
           usage.ok() ? reply.integer(static_cast<int64_t>(usage->keys))
                      : write_failure(usage.status(), reply);
@@ -253,7 +252,7 @@ void flush(const Place& place, redis::Db db, redis::Db end, const Caller* caller
   place.client().context().kv.delete_range(
       {.keyspace = kv::keyspace_of(place.client().keyspace(), db), .is_flush = true},
       {.caller = caller},
-      [place, db, end](const Result<kv::Removed>& removed, const service::Origin&) {
+      [place, db, end](const Result<kv::Removed>& removed, const state::Origin&) {
         const auto next = static_cast<redis::Db>(db + (removed.ok() && removed->more ? 0 : 1));
         if (removed.ok() && next < end) {
           flush(place, next, end, nullptr);  // who began may go on
@@ -296,4 +295,4 @@ constexpr Row kWalkCommands[] = {
 
 std::span<const Row> walk_rows() { return kWalkCommands; }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

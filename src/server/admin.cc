@@ -18,8 +18,6 @@
 
 namespace quorate::server {
 
-namespace http = edge::http;
-namespace meta = service::meta;
 
 namespace {
 

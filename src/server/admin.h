@@ -23,7 +23,7 @@
 
 namespace quorate::server {
 
-class NodeAdmin final : public edge::http::Admin {
+class NodeAdmin final : public http::Admin {
  public:
   // The parts that it reads; all must outlive it.
   struct Parts {
@@ -40,7 +40,7 @@ class NodeAdmin final : public edge::http::Admin {
   };
   explicit NodeAdmin(const Parts& parts);
 
-  [[nodiscard]] edge::http::ClusterStatus status() override;
+  [[nodiscard]] http::ClusterStatus status() override;
   [[nodiscard]] bool ready(std::string& why) override;
   [[nodiscard]] const Metrics& metrics() override;
   [[nodiscard]] bool all_ready(std::string& why) override;
@@ -60,7 +60,7 @@ class NodeAdmin final : public edge::http::Admin {
   // clients while it transfers its leaderships.
   void begin_stop() { stopping_ = true; }
 
-  void add_node(const edge::http::NodeRequest& request, Done done) override;
+  void add_node(const http::NodeRequest& request, Done done) override;
   void remove_node(NodeId node, bool force, Done done) override;
   void replace_node(NodeId source, NodeId target, Done done) override;
   void transfer_leadership(GroupId group, NodeId target, Done done) override;
@@ -71,19 +71,19 @@ class NodeAdmin final : public edge::http::Admin {
  private:
   // Like ready(), but without the reasons that lie in this process alone.
   [[nodiscard]] bool serves(std::string& why);
-  [[nodiscard]] bool is_level(const service::meta::Map& known, std::string& why);
-  void judge_nodes(edge::http::ClusterStatus& status);
+  [[nodiscard]] bool is_level(const meta::Map& known, std::string& why);
+  void judge_nodes(http::ClusterStatus& status);
   // Why the peer is not ready, by what it has said after `since`; empty if it is.
   [[nodiscard]] std::string unready(NodeId peer, Instant since) const;
-  void add_warnings(const service::meta::Map& known, edge::http::ClusterStatus& status) const;
+  void add_warnings(const meta::Map& known, http::ClusterStatus& status) const;
   [[nodiscard]] bool is_lease_short() const;
   // Null while this node has no copy of the meta group, or that is not bootstrapped yet.
-  [[nodiscard]] const service::meta::Map* map() const { return parts_.placement.map(); }
+  [[nodiscard]] const meta::Map* map() const { return parts_.placement.map(); }
   [[nodiscard]] NodeId leader_of(GroupId group) const;
-  [[nodiscard]] bool is_member(const service::meta::Map& known, GroupId group) const;
-  void list_nodes(edge::http::ClusterStatus& status) const;
-  void list_groups(edge::http::ClusterStatus& status) const;
-  void command(const service::meta::Command& command, Done done);
+  [[nodiscard]] bool is_member(const meta::Map& known, GroupId group) const;
+  void list_nodes(http::ClusterStatus& status) const;
+  void list_groups(http::ClusterStatus& status) const;
+  void command(const meta::Command& command, Done done);
   void collect();
   void collect_damage();
   void collect_room();

@@ -20,7 +20,7 @@
 #include "service/task/api/http.h"
 #include "service/task/api/resp.h"
 
-namespace quorate::edge {
+namespace quorate::server {
 namespace {
 
 struct SpecialService {
@@ -39,7 +39,7 @@ constexpr SpecialService kSpecial[] = {
 }  // namespace
 
 void bind_services(const http::ServiceParts& parts, http::Router& router) {
-  for (const service::AnyApi& service : parts.services) {
+  for (const verb::AnyApi& service : parts.services) {
     http::bind_verbs(service, parts.clock, router);
   }
   for (const SpecialService& service : kSpecial) {
@@ -70,4 +70,4 @@ resp::Table::Families all_commands() {
   return kFamilies;
 }
 
-}  // namespace quorate::edge
+}  // namespace quorate::server

@@ -6,7 +6,7 @@
 #include "http/special_routes.h"
 #include "resp/table.h"
 
-namespace quorate::edge {
+namespace quorate::server {
 
 // Adds the HTTP routes of all services with declared verbs.
 void bind_services(const http::ServiceParts& parts, http::Router& router);
@@ -14,4 +14,4 @@ void bind_services(const http::ServiceParts& parts, http::Router& router);
 // All commands of Redis clients.
 [[nodiscard]] resp::Table::Families all_commands();
 
-}  // namespace quorate::edge
+}  // namespace quorate::server

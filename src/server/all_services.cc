@@ -12,7 +12,7 @@
 #include "service/stream/api/describe.h"
 #include "service/task/api/describe.h"
 
-namespace quorate::service {
+namespace quorate::server {
 
 std::span<const ServiceInfo> all_services() {
   // In the order in which help, documentation and console show them.
@@ -38,4 +38,4 @@ void add_all(Registry& registry, SpillDisk* disk) {
   }
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::server

@@ -8,7 +8,7 @@
 #include "state/registry.h"
 #include "verb/service_info.h"
 
-namespace quorate::service {
+namespace quorate::server {
 
 [[nodiscard]] std::span<const ServiceInfo> all_services();
 // Before: it is in the list.
@@ -17,4 +17,4 @@ namespace quorate::service {
 // Adds a factory for the machine of each of them, and for that of the meta group.
 void add_all(Registry& registry, SpillDisk* disk = nullptr);
 
-}  // namespace quorate::service
+}  // namespace quorate::server

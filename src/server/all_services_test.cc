@@ -9,7 +9,7 @@
 
 #include "meta/types.h"
 
-namespace quorate::service {
+namespace quorate::server {
 namespace {
 
 TEST(services, each_has_a_number_and_names_of_its_own) {
@@ -47,4 +47,4 @@ TEST(services, each_has_a_machine_whose_live_data_begins_at_zero) {
 }
 
 }  // namespace
-}  // namespace quorate::service
+}  // namespace quorate::server

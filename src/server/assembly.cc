@@ -76,7 +76,7 @@ std::string advertised(const std::optional<Address>& told, const Address& listen
 
 // The certificate that the listeners show to clients, and the authority whose certificates they
 // require.
-edge::TlsFiles client_tls(const Config& config) {
+listener::TlsFiles client_tls(const Config& config) {
   const bool required = config.tls_clients == "required";
   return {config.tls_certificate, config.tls_key, required ? config.tls_authority : ""};
 }
@@ -123,7 +123,7 @@ node::Options node_options(const Config& config) {
   options.raft.lease = config.lease;
   options.raft.lease_reads = config.lease_reads;
   if (config.minority_reads) {
-    options.minority_reads = service::ServiceId::kKv;
+    options.minority_reads = state::ServiceId::kKv;
   }
   options.raft.quiet_after = config.quiet_after;
   options.wal.sync = sync_policy(config.sync);
@@ -131,7 +131,7 @@ node::Options node_options(const Config& config) {
   options.wal.segment_bytes = config.segment_bytes;
   options.snapshot_log_bytes = config.snapshot_log_bytes;
   options.snapshot_machine_percent = config.snapshot_state_percent;
-  options.cache.rules.add(service::ServiceId::kKv, service::cache::kv_rule());
+  options.cache.rules.add(state::ServiceId::kKv, service::cache::kv_rule());
   options.costs = kv_costs();
   return options;
 }
@@ -145,7 +145,7 @@ Result<std::unique_ptr<Assembly>> Assembly::open(const Config& config, const Log
   RETURN_IF_ERROR(assembly->open_node());
   RETURN_IF_ERROR(assembly->open_access());
   if (config.tls()) {
-    Result<std::shared_ptr<edge::Tls>> tls = edge::Tls::load(client_tls(config));
+    Result<std::shared_ptr<listener::Tls>> tls = listener::Tls::load(client_tls(config));
     RETURN_IF_ERROR(tls);
     assembly->tls_ = std::move(*tls);
   }
@@ -185,8 +185,8 @@ Status Assembly::open_net() {
 }
 
 bool Assembly::is_in_other_zone(NodeId peer) const {
-  const service::meta::Map* const map = placement_ == nullptr ? nullptr : placement_->map();
-  const service::meta::Node* const node = map == nullptr ? nullptr : map->node(peer);
+  const meta::Map* const map = placement_ == nullptr ? nullptr : placement_->map();
+  const meta::Node* const node = map == nullptr ? nullptr : map->node(peer);
   return node != nullptr && node->site.zone != config_.zone;
 }
 
@@ -202,7 +202,7 @@ Status Assembly::open_node() {
   RETURN_IF_ERROR(open_net());
 
   spill_ = std::make_unique<node::SpillFiles>(*disk_);
-  service::add_all(registry_, spill_.get());
+  server::add_all(registry_, spill_.get());
   node::Options options = node_options(config_);
   options.seed = mix64(static_cast<uint64_t>(clock_.wall().micros()) ^ config_.node);
   options.boot = boot_number();
@@ -225,11 +225,11 @@ Status Assembly::open_node() {
   placement.site = {config_.zone, config_.host};
   placement.evict_after = config_.cluster_replace_after;
   placement_ = std::make_unique<node::Placement>(*node_, clock_, *loop_, placement);
-  kv_ = std::make_unique<service::kv::Api>(*node_);
+  kv_ = std::make_unique<kv::Api>(*node_);
   key_groups_ = std::make_unique<KeyGroups>(*node_, *kv_);
   memory_ = std::make_unique<MemoryWatch>(MemoryWatch::Parts{*node_, metrics_, log_},
                                           memory_limit(config_), options_.owns_heap);
-  keyspaces_ = std::make_unique<service::kv::Keyspaces>(*kv_, *node_);
+  keyspaces_ = std::make_unique<kv::Keyspaces>(*kv_, *node_);
   services_ = std::make_unique<Services>(*node_, node_->clock(), *loop_);
   admin_ = std::make_unique<NodeAdmin>(NodeAdmin::Parts{config_, clock_, *loop_, *disk_, *net_,
                                                         *packing_, *node_, *placement_, *services_,
@@ -296,15 +296,15 @@ UniqueFunction<void(UniqueFunction<void()>)> Assembly::at_end_of_turn() {
 }
 
 Status Assembly::open_http() {
-  edge::http::bind_kv({*kv_, *keyspaces_, node_->clock(), *loop_}, router_);
-  edge::http::bind_keyspaces(*keyspaces_, *kv_, router_);
-  edge::bind_services({services_->apis(), node_->clock(), *loop_}, router_);
-  edge::http::bind_cluster(*admin_, router_);
-  edge::http::bind_access(*access_, router_);
+  http::bind_kv({*kv_, *keyspaces_, node_->clock(), *loop_}, router_);
+  http::bind_keyspaces(*keyspaces_, *kv_, router_);
+  server::bind_services({services_->apis(), node_->clock(), *loop_}, router_);
+  http::bind_cluster(*admin_, router_);
+  http::bind_access(*access_, router_);
   console_->bind(router_);
-  edge::http::bind_page(router_, config_.http_page);
-  edge::http::bind_docs(router_, kVersion);
-  edge::http::ServerOptions options;
+  http::bind_page(router_, config_.http_page);
+  http::bind_docs(router_, kVersion);
+  http::ServerOptions options;
   options.connections_max = config_.http_connections_max;
   if (config_.http_idle_timeout > Duration()) {
     options.idle_timeout = config_.http_idle_timeout;
@@ -317,9 +317,9 @@ Status Assembly::open_http() {
     options.hosts.emplace(host_names(config_));
   }
   http_ =
-      std::make_unique<edge::http::Server>(loop_->context(), clock_, router_, options, &metrics_);
+      std::make_unique<http::Server>(loop_->context(), clock_, router_, options, &metrics_);
   http_->set_end_of_turn(at_end_of_turn());
-  edge::ListenOptions listen;
+  listener::ListenOptions listen;
   listen.address = config_.http_listen.host;
   listen.port = config_.http_listen.port;
   listen.tls = tls_;
@@ -338,9 +338,9 @@ std::string Assembly::resp_address() const {
 }
 
 Status Assembly::open_resp() {
-  edge::resp::Frontend::Options options;
+  resp::Frontend::Options options;
   // A command that names a client of another process must not find one here.
-  options.server.id_base = config_.processes > 1 ? edge::resp::kIdsPerNode * config_.node : 0;
+  options.server.id_base = config_.processes > 1 ? resp::kIdsPerNode * config_.node : 0;
   options.server.connections_max = config_.resp_connections_max;
   options.server.idle_timeout = config_.resp_idle_timeout;
   options.server.at_end_of_turn = at_end_of_turn();
@@ -348,7 +348,7 @@ Status Assembly::open_resp() {
   options.process = static_cast<uint64_t>(getpid());
   options.process_figures = [this] {
     const os::ProcessUsage usage = os::process_usage();
-    return edge::resp::ProcessFigures{usage.resident_bytes, usage.user, usage.system,
+    return resp::ProcessFigures{usage.resident_bytes, usage.user, usage.system,
                                       memory_->bytes_max()};
   };
   options.on_subscribers_dropped = [this](size_t count, std::string_view why) {
@@ -357,13 +357,13 @@ Status Assembly::open_resp() {
   options.gate = gate_.get();
   resp_topology_ =
       std::make_unique<RespTopology>(*node_, *placement_, resp_address(), siblings_of(config_));
-  resp_ = std::make_unique<edge::resp::Frontend>(
-      edge::resp::Frontend::Parts{loop_->context(), node_->clock(), *loop_, *kv_, *keyspaces_,
-                                  services_->apis(), *resp_topology_, edge::all_commands(),
+  resp_ = std::make_unique<resp::Frontend>(
+      resp::Frontend::Parts{loop_->context(), node_->clock(), *loop_, *kv_, *keyspaces_,
+                                  services_->apis(), *resp_topology_, server::all_commands(),
                                   &metrics_},
       std::move(options));
   console_->set_redis([this](std::string_view question) { return answer_for(*resp_, question); });
-  edge::ListenOptions listen;
+  listener::ListenOptions listen;
   listen.address = config_.resp_listen->host;
   listen.port = config_.resp_listen->port;
   listen.tls = tls_;

@@ -86,8 +86,8 @@ class Assembly {
     return node_->failure().ok() ? spill_->damage() : node_->failure();
   }
   [[nodiscard]] Metrics& metrics() { return metrics_; }
-  [[nodiscard]] service::kv::Api& kv() { return *kv_; }
-  [[nodiscard]] service::kv::Keyspaces& keyspaces() { return *keyspaces_; }
+  [[nodiscard]] kv::Api& kv() { return *kv_; }
+  [[nodiscard]] kv::Keyspaces& keyspaces() { return *keyspaces_; }
   [[nodiscard]] Services& services() { return *services_; }
   // hit() on any thread, if the options have a shared cache.
   [[nodiscard]] coherence::Front& cache_memory() { return node_->cache(); }
@@ -130,7 +130,7 @@ class Assembly {
   std::unique_ptr<os::Net> net_;
   std::unique_ptr<rpc::PackingNet> packing_;  // how the node reaches net_
   std::unique_ptr<node::SpillFiles> spill_;
-  service::Registry registry_;
+  state::Registry registry_;
   std::unique_ptr<node::Node> node_;
   std::unique_ptr<MemoryWatch> memory_;
   std::unique_ptr<node::Placement> placement_;
@@ -142,15 +142,15 @@ class Assembly {
   std::unique_ptr<Audit> audit_;  // this and the gate: where access is controlled
   std::unique_ptr<NodeGate> gate_;
   std::unique_ptr<NodeAccess> access_;
-  std::unique_ptr<service::kv::Api> kv_;
+  std::unique_ptr<kv::Api> kv_;
   std::unique_ptr<KeyGroups> key_groups_;  // tells kv_ where the keys are
-  std::unique_ptr<service::kv::Keyspaces> keyspaces_;
-  std::shared_ptr<edge::Tls> tls_;  // for clients; null: in the clear
-  edge::http::Router router_;
-  std::unique_ptr<edge::http::Server> http_;
+  std::unique_ptr<kv::Keyspaces> keyspaces_;
+  std::shared_ptr<listener::Tls> tls_;  // for clients; null: in the clear
+  http::Router router_;
+  std::unique_ptr<http::Server> http_;
   uint16_t http_port_ = 0;
   std::unique_ptr<RespTopology> resp_topology_;
-  std::unique_ptr<edge::resp::Frontend> resp_;
+  std::unique_ptr<resp::Frontend> resp_;
   uint16_t resp_port_ = 0;
   Chronicle chronicle_{log_};
   bool ready_ = false;       // as told last

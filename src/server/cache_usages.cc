@@ -15,7 +15,7 @@ using service::cache::Usage;
 
 constexpr Duration kUsagePatience = Duration::seconds(1);
 
-Usage usage_here(const node::Node& node, service::kv::KeyspaceId region) {
+Usage usage_here(const node::Node& node, kv::KeyspaceId region) {
   Usage usage = service::cache::usage_of(node.cache(), region);
   usage.node = node.id().value();
   return usage;
@@ -26,16 +26,16 @@ Usage usage_here(const node::Node& node, service::kv::KeyspaceId region) {
 std::string answer_usage(const node::Node& node, std::string_view question) {
   Reader reader(question);
   (void)reader.u8();  // its kind
-  const auto region = reader.id<service::kv::KeyspaceId>();
+  const auto region = reader.id<kv::KeyspaceId>();
   std::string answer;
   if (reader.done()) {
-    service::write_value(usage_here(node, region), answer);
+    verb::write_value(usage_here(node, region), answer);
   }
   return answer;
 }
 
 void gather_usages(node::Node& node, const std::vector<NodeId>& peers,
-                   service::kv::KeyspaceId region, service::cache::Caches::Usages done) {
+                   kv::KeyspaceId region, service::cache::Caches::Usages done) {
   struct Gathered {
     std::vector<Usage> usages;
     size_t left;
@@ -58,7 +58,7 @@ void gather_usages(node::Node& node, const std::vector<NodeId>& peers,
     node.requests().ask(peer, question, kUsagePatience,
                         [all, finish_one](const Status& status, std::string_view answer) {
                           Usage usage;
-                          if (status.ok() && service::read_value(answer, usage)) {
+                          if (status.ok() && verb::read_value(answer, usage)) {
                             all->usages.push_back(usage);
                           }
                           finish_one();

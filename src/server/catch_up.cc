@@ -20,7 +20,7 @@ size_t CatchUp::behind(Instant now) {
     const auto& [id, doubt] = each;
     const node::Group* const here = std::as_const(node_).group(id);
     return here == nullptr || here->leads() ||
-           service::meta::contains(here->raft().config().learners, node_.id()) ||
+           meta::contains(here->raft().config().learners, node_.id()) ||
            (doubt.target.has_value() && here->applied() >= *doubt.target);
   });
   size_t count = 0;
@@ -34,15 +34,15 @@ size_t CatchUp::behind(Instant now) {
 }
 
 void CatchUp::ask(GroupId group) {
-  const std::string nothing = service::encode_ready_query({});
+  const std::string nothing = state::encode_ready_query({});
   node_.query(
       {.group = group,
-       .service = group.none() ? service::ServiceId::kMeta : service::all_services().front().id,
+       .service = group.none() ? state::ServiceId::kMeta : service::all_services().front().id,
        .mode = {},
        .body = nothing,
        .timeout = Duration::seconds(2)},
       [this, group, alive = alive_](const Status& status, std::string_view,
-                                    const service::Origin& origin) {
+                                    const state::Origin& origin) {
         if (*alive && doubts_.contains(group)) {
           Doubt& doubt = doubts_.at(group);
           doubt.is_asked = status.ok();

@@ -9,7 +9,7 @@
 
 namespace quorate::server {
 
-void Chronicle::look(const edge::http::ClusterStatus& status) {
+void Chronicle::look(const http::ClusterStatus& status) {
   if (!status.identity.empty()) {  // until then, the node only knows its configuration
     look_at_peers(status);
     look_at_leaders(status);
@@ -17,9 +17,9 @@ void Chronicle::look(const edge::http::ClusterStatus& status) {
   }
 }
 
-void Chronicle::look_at_peers(const edge::http::ClusterStatus& status) {
+void Chronicle::look_at_peers(const http::ClusterStatus& status) {
   const bool is_first = peers_.empty();
-  for (const edge::http::NodeStatus& node : status.nodes) {
+  for (const http::NodeStatus& node : status.nodes) {
     Peer& peer = peers_.try_emplace(node.id, Peer{is_first ? node.state : "", true}).first->second;
     if (std::exchange(peer.state, node.state) != node.state) {
       log_.info("member",
@@ -43,9 +43,9 @@ void Chronicle::look_at_peers(const edge::http::ClusterStatus& status) {
   }
 }
 
-void Chronicle::look_at_leaders(const edge::http::ClusterStatus& status) {
+void Chronicle::look_at_leaders(const http::ClusterStatus& status) {
   std::map<std::pair<NodeId, NodeId>, std::vector<GroupId>> moved;  // from, to
-  for (const edge::http::GroupStatus& group : status.groups) {
+  for (const http::GroupStatus& group : status.groups) {
     if (group.leader.none()) {
       continue;
     }
@@ -62,7 +62,7 @@ void Chronicle::look_at_leaders(const edge::http::ClusterStatus& status) {
 }
 
 // While replicas move, the warnings change with each look. Only those that stay are logged.
-void Chronicle::look_at_warnings(const edge::http::ClusterStatus& status) {
+void Chronicle::look_at_warnings(const http::ClusterStatus& status) {
   constexpr int kLooksAlike = 5;
   std::map<std::string, int> seen;
   for (const std::string& warning : status.warnings) {

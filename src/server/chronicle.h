@@ -24,7 +24,7 @@ class Chronicle {
   // `log` must outlive it.
   explicit Chronicle(const Log& log) : log_(log) {}
 
-  void look(const edge::http::ClusterStatus& status);
+  void look(const http::ClusterStatus& status);
   void look(const node::Counters& counters, const node::Retries& retries, Instant now);
 
  private:
@@ -37,9 +37,9 @@ class Chronicle {
     Instant again = {};
   };
 
-  void look_at_peers(const edge::http::ClusterStatus& status);
-  void look_at_leaders(const edge::http::ClusterStatus& status);
-  void look_at_warnings(const edge::http::ClusterStatus& status);
+  void look_at_peers(const http::ClusterStatus& status);
+  void look_at_leaders(const http::ClusterStatus& status);
+  void look_at_warnings(const http::ClusterStatus& status);
 
   const Log& log_;
   std::map<NodeId, Peer> peers_;

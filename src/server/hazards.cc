@@ -9,7 +9,7 @@
 
 namespace quorate::server {
 
-using service::meta::Site;
+using meta::Site;
 
 std::string Hazard::sentence() const {
   return "If " + (host.empty() ? "zone " + zone : "host " + host) + " fails, " +
@@ -17,10 +17,10 @@ std::string Hazard::sentence() const {
          " will have no majority.";
 }
 
-std::vector<Hazard> find_hazards(const edge::http::ClusterStatus& status) {
+std::vector<Hazard> find_hazards(const http::ClusterStatus& status) {
   std::map<Site, std::set<NodeId>> domains;
   size_t members = 0;
-  for (const edge::http::NodeStatus& node : status.nodes) {
+  for (const http::NodeStatus& node : status.nodes) {
     if (node.state != "removed") {
       ++members;
       domains[{node.zone, ""}].insert(node.id);
@@ -31,7 +31,7 @@ std::vector<Hazard> find_hazards(const edge::http::ClusterStatus& status) {
   std::vector<Hazard> hazards;
   for (const auto& [site, nodes] : domains) {
     Hazard hazard{site.zone, site.host, {}};
-    for (const edge::http::GroupStatus& group : status.groups) {
+    for (const http::GroupStatus& group : status.groups) {
       const auto inside = static_cast<size_t>(std::ranges::count_if(
           group.voters, [&within = nodes](NodeId voter) { return within.contains(voter); }));
       if (group.voters.size() >= 3 && 2 * inside >= group.voters.size()) {

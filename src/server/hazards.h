@@ -21,7 +21,7 @@ struct Hazard {
   [[nodiscard]] std::string sentence() const;
 };
 
-[[nodiscard]] std::vector<Hazard> find_hazards(const edge::http::ClusterStatus& status);
+[[nodiscard]] std::vector<Hazard> find_hazards(const http::ClusterStatus& status);
 // "1,4,7", or "1,2,3,4,5,6,7,8 and 90 more".
 [[nodiscard]] std::string list_of_groups(const std::vector<GroupId>& groups);
 

@@ -13,7 +13,7 @@ namespace quorate::server {
 class KeyGroups {
  public:
   // Both must outlive it.
-  KeyGroups(node::Node& node, service::kv::Api& kv) : node_(node), kv_(kv) {
+  KeyGroups(node::Node& node, kv::Api& kv) : node_(node), kv_(kv) {
     define();
     node_.listeners().on_size(this, [this] { define(); });
   }
@@ -31,7 +31,7 @@ class KeyGroups {
   }
 
   node::Node& node_;
-  service::kv::Api& kv_;
+  kv::Api& kv_;
 };
 
 }  // namespace quorate::server

@@ -17,12 +17,11 @@
 namespace quorate::server {
 namespace {
 
-namespace kv = service::kv;
 
 template <class Verb, class Verbs = kv::Command>
 bool is(std::string_view bytes) {
-  constexpr size_t kPosition = service::position_of<Verb, Verbs>() + service::kFirstTag<Verbs>;
-  return (static_cast<uint8_t>(bytes.front()) & service::verb_tag::kPositionMask) == kPosition;
+  constexpr size_t kPosition = verb::position_of<Verb, Verbs>() + verb::kFirstTag<Verbs>;
+  return (static_cast<uint8_t>(bytes.front()) & verb::verb_tag::kPositionMask) == kPosition;
 }
 
 uint64_t string_bytes(const kv::Item& item) { return item.is_collection() ? 0 : item.value_bytes; }
@@ -65,7 +64,7 @@ bool may_copy_strings(const redis::Command& command, redis::Arguments words) {
 uint64_t copied_of(uint64_t size, const redis::Command& command, redis::Arguments words) {
   const auto position = [words](size_t at) -> uint64_t {
     int64_t number = 0;  // a negative one counts from the end
-    return service::parse_whole(words[at], number) && number >= 0 ? number : UINT64_MAX;
+    return state::parse_whole(words[at], number) && number >= 0 ? number : UINT64_MAX;
   };
   if (command.name == "getrange" || command.name == "substr") {
     const uint64_t end = std::min(size, position(3));
@@ -153,7 +152,7 @@ class Read {
  private:
   template <class Query>
   static uint64_t most(const Query& query) {
-    return service::bounded(query.bytes_max, limits::kScanBytesMax);
+    return verb::bounded(query.bytes_max, limits::kScanBytesMax);
   }
   template <class Query>
   [[nodiscard]] kv::Answer without_values(Query query) const {
@@ -174,8 +173,8 @@ bool may_copy(std::string_view command) {
   return !command.empty() && (is<kv::Fenced>(command) || is<kv::Run>(command));
 }
 
-uint64_t copied_by(std::string_view command, const service::Hosted& machine, Stamp now) {
-  const kv::State* const state = service::typed<kv::State>(&machine);
+uint64_t copied_by(std::string_view command, const state::Hosted& machine, Stamp now) {
+  const kv::State* const state = state::typed<kv::State>(&machine);
   const Result<kv::Command> decoded = kv::decode_command(command);
   if (state == nullptr || !decoded.ok()) {
     return 0;
@@ -197,8 +196,8 @@ bool may_read_much(std::string_view query) {
           is<kv::Dump, kv::Query>(query) || is<kv::Trail, kv::Query>(query));
 }
 
-uint64_t read_by(std::string_view query, const service::Hosted& machine, Stamp now) {
-  const kv::State* const state = service::typed<kv::State>(&machine);
+uint64_t read_by(std::string_view query, const state::Hosted& machine, Stamp now) {
+  const kv::State* const state = state::typed<kv::State>(&machine);
   const Result<kv::Query> decoded = kv::decode_query(query);
   return state == nullptr || !decoded.ok() ? 0 : std::visit(Read(*state, now), *decoded);
 }
@@ -206,7 +205,7 @@ uint64_t read_by(std::string_view query, const service::Hosted& machine, Stamp n
 }  // namespace
 
 node::Costs kv_costs() {
-  return {service::ServiceId::kKv, may_copy, copied_by, may_read_much, is_search, read_by};
+  return {state::ServiceId::kKv, may_copy, copied_by, may_read_much, is_search, read_by};
 }
 
 }  // namespace quorate::server

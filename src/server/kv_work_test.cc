@@ -16,7 +16,6 @@
 namespace quorate::server {
 namespace {
 
-namespace kv = service::kv;
 
 class Time final : public env::Clock, public env::Timer {
  public:
@@ -44,25 +43,25 @@ class Time final : public env::Clock, public env::Timer {
 
 // A node with a pacer and one group, which another node leads. That applies the commands when
 // answer() is called.
-class SlowNode final : public service::Proposer, private node::Pacer::Host {
+class SlowNode final : public state::Proposer, private node::Pacer::Host {
  public:
   explicit SlowNode(Time& time) : context_(time, time, options_) {
     options_.costs = kv_costs();
-    options_.cache.rules.add(service::ServiceId::kKv, service::cache::kv_rule());
+    options_.cache.rules.add(state::ServiceId::kKv, service::cache::kv_rule());
   }
 
-  void propose(const service::Command& command, service::Done done) override {
+  void propose(const state::Command& command, state::Done done) override {
     if (!pacer_.take(command, done)) {
       waiting.emplace_back(command.body, std::move(done));
     }
   }
-  void query(const service::Query& query, service::Done done) override {
+  void query(const state::Query& query, state::Done done) override {
     if (!pacer_.take(query, done)) {
       reading.emplace_back(query.body, std::move(done));
     }
   }
-  service::LocalRead read_here(GroupId group, service::ServiceId service,
-                               service::ReadMode) override {
+  state::LocalRead read_here(GroupId group, state::ServiceId service,
+                               state::ReadMode) override {
     return glance(group, service, true);
   }
   [[nodiscard]] uint32_t groups() const override { return 1; }
@@ -84,16 +83,16 @@ class SlowNode final : public service::Proposer, private node::Pacer::Host {
     }
   }
 
-  std::vector<std::pair<std::string, service::Done>> waiting;
-  std::vector<std::pair<std::string, service::Done>> reading;
-  std::unique_ptr<service::Hosted> machine = service::host<kv::State>();
+  std::vector<std::pair<std::string, state::Done>> waiting;
+  std::vector<std::pair<std::string, state::Done>> reading;
+  std::unique_ptr<state::Hosted> machine = state::host<kv::State>();
   Index index;
   bool is_occupied = false;
   Duration shortest_timeout = Duration::seconds(60);
 
  private:
   [[nodiscard]] bool leads(GroupId) const override { return false; }
-  service::LocalRead glance(GroupId, service::ServiceId, bool must_rest) override {
+  state::LocalRead glance(GroupId, state::ServiceId, bool must_rest) override {
     return {must_rest && is_occupied ? nullptr : machine.get(), Stamp::from_millis(1'000), {}};
   }
   void pass(std::unique_ptr<node::Forwarded> request) override {
@@ -141,7 +140,7 @@ TEST_F(Paced, small_commands_that_copy_a_large_value_wait_for_each_other) {
     time_.advance(Duration::millis(50));
   }
   EXPECT_EQ(done_, 6);
-  const kv::State* const state = service::typed<kv::State>(node_.machine.get());
+  const kv::State* const state = state::typed<kv::State>(node_.machine.get());
   EXPECT_TRUE(state->get({}, "big", {}).value.ends_with("x12"));
 }
 
@@ -217,7 +216,7 @@ TEST_F(Paced, a_later_write_to_the_key_does_not_pass) {
     time_.advance(Duration::millis(50));
   }
   EXPECT_EQ(done_, 4);
-  EXPECT_EQ(service::typed<kv::State>(node_.machine.get())->get({}, "b", {}).value, "last");
+  EXPECT_EQ(state::typed<kv::State>(node_.machine.get())->get({}, "b", {}).value, "last");
 }
 
 TEST_F(Paced, a_command_that_could_not_end_in_time_is_refused_before_it_is_sent) {

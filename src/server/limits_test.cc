@@ -14,12 +14,12 @@
 #include "server/resp_rig_test.h"
 #include "verb/schema.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
 namespace json = boost::json;
-using service::FieldInfo;
-using service::FieldType;
+using verb::FieldInfo;
+using verb::FieldType;
 
 // The tests of each protocol cover larger values.
 constexpr uint64_t kTriedBytesMax = 1024 * 1024;
@@ -45,8 +45,8 @@ std::string plain(const json::value& value) {
 
 // One verb, with the examples of its required fields and one field of a given size.
 struct Trial {
-  const service::ServiceInfo& service;
-  const service::VerbInfo& verb;
+  const verb::ServiceInfo& service;
+  const verb::VerbInfo& verb;
   const std::vector<FieldInfo>& fields;
   const FieldInfo& tried;
   uint64_t size;
@@ -61,7 +61,7 @@ struct Trial {
 
 // These return the error, or an empty text.
 std::string ask_by_http(Rig& rig, const Trial& trial) {
-  const service::HttpRoute route = service::http_route_of(trial.service.name, trial.verb);
+  const verb::HttpRoute route = verb::http_route_of(trial.service.name, trial.verb);
   std::string path = route.pattern;
   std::string query;
   json::object body;
@@ -89,7 +89,7 @@ std::string ask_by_http(Rig& rig, const Trial& trial) {
 
 std::string ask_by_words(Rig& rig, const Trial& trial) {
   std::vector<std::string> words = {std::string(trial.service.name.one) + "." +
-                                    std::string(service::word_of(trial.verb.verb))};
+                                    std::string(verb::word_of(trial.verb.verb))};
   for (const bool required : {true, false}) {
     for (const FieldInfo& field : trial.fields) {
       const std::optional<json::value> value = trial.value_of(field);
@@ -127,13 +127,13 @@ TEST(limits, each_declared_field_is_taken_at_its_limit_and_refused_beyond_it) {
   Rig rig;
   size_t by_http = 0;
   size_t by_words = 0;
-  for (const service::ServiceInfo& service : service::all_services()) {
-    for (const service::VerbInfo& verb : service.verbs()) {
-      const std::vector<FieldInfo> fields = service::fields_of(verb);
-      const service::HttpRoute route = service::http_route_of(service.name, verb);
+  for (const verb::ServiceInfo& service : service::all_services()) {
+    for (const verb::VerbInfo& verb : service.verbs()) {
+      const std::vector<FieldInfo> fields = verb::fields_of(verb);
+      const verb::HttpRoute route = verb::http_route_of(service.name, verb);
       // A command with code of its own has other words than its verb.
       const Table::Entry* const entry = rig.face.context().table.find(
-          std::string(service.name.one) + "." + std::string(service::word_of(verb.verb)));
+          std::string(service.name.one) + "." + std::string(verb::word_of(verb.verb)));
       const bool has_words = entry != nullptr && entry->row->verb != nullptr;
       for (const FieldInfo& field : fields) {
         if (!has_limit(field)) {
@@ -196,4 +196,4 @@ TEST(limits, no_command_or_route_stops_the_node_with_a_long_word_at_any_place) {
 }
 
 }  // namespace
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -35,7 +35,7 @@ class MemoryWatch {
   [[nodiscard]] uint64_t bytes_max() const { return bytes_max_; }
 
  private:
-  using ByService = std::array<uint64_t, service::kServicesMax>;
+  using ByService = std::array<uint64_t, state::kServicesMax>;
 
   void refuse_growth(uint64_t bytes, const ByService& of);
   void return_freed(uint64_t bytes);

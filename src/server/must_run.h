@@ -12,18 +12,18 @@ namespace quorate::server {
 
 // Sets NodeStatus::must_run, from `ready` and the voters of the groups. It holds for one host at a
 // time.
-inline void find_must_run(edge::http::ClusterStatus& status) {
+inline void find_must_run(http::ClusterStatus& status) {
   std::map<NodeId, bool> is_ready;
   std::map<NodeId, NodeId> host_of;  // by its first node
   std::map<std::pair<std::string, std::string>, NodeId> hosts;
-  for (const edge::http::NodeStatus& node : status.nodes) {
+  for (const http::NodeStatus& node : status.nodes) {
     is_ready[node.id] = node.ready;
     host_of[node.id] = node.host.empty()
                            ? node.id
                            : hosts.try_emplace({node.zone, node.host}, node.id).first->second;
   }
   std::map<NodeId, size_t> needed_by;  // so many groups
-  for (const edge::http::GroupStatus& group : status.groups) {
+  for (const http::GroupStatus& group : status.groups) {
     std::map<NodeId, size_t> ready_on;
     size_t ready = 0;
     for (const NodeId voter : group.voters) {
@@ -34,7 +34,7 @@ inline void find_must_run(edge::http::ClusterStatus& status) {
       needed_by[host] += 2 * (ready - there) <= group.voters.size() ? 1 : 0;
     }
   }
-  for (edge::http::NodeStatus& node : status.nodes) {
+  for (http::NodeStatus& node : status.nodes) {
     const size_t groups = needed_by[host_of[node.id]];
     if (status.identity.empty()) {
       node.must_run = "the groups of the cluster are not known here";

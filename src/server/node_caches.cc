@@ -12,7 +12,7 @@ NodeCaches::NodeCaches(service::cache::Caches& caches, node::Node& node,
     : caches_(caches), redis_(world), key_groups_(node, caches.keys()) {
   caches_.set_front(node.cache());
   caches_.set_backing(service::cache::BackingKind::kRedis, redis_);
-  caches_.set_gather([&node, peers = std::move(peers)](service::kv::KeyspaceId region,
+  caches_.set_gather([&node, peers = std::move(peers)](kv::KeyspaceId region,
                                                        service::cache::Caches::Usages done) {
     gather_usages(node, peers(), region, std::move(done));
   });

@@ -12,7 +12,7 @@
 namespace quorate::server {
 namespace {
 
-using edge::http::ClusterStatus;
+using http::ClusterStatus;
 
 // All nodes vote in the only group, which node 1 leads.
 ClusterStatus status_with(std::initializer_list<bool> ready) {
@@ -31,7 +31,7 @@ std::string who_may_stop(std::initializer_list<bool> ready) {
   ClusterStatus status = status_with(ready);
   find_must_run(status);
   std::string nodes;
-  for (const edge::http::NodeStatus& node : status.nodes) {
+  for (const http::NodeStatus& node : status.nodes) {
     nodes += node.must_run.empty() ? std::to_string(node.id.value()) : "";
   }
   return nodes;
@@ -48,7 +48,7 @@ TEST(must_run, a_node_may_stop_if_a_majority_is_ready_without_it) {
 
 TEST(chronicle, logs_each_change_once_and_repeated_failures_now_and_then) {
   const Stamp wall;
-  const edge::StampClock clock(wall);
+  const listener::StampClock clock(wall);
   std::string lines;
   const Log log(clock, LogLevel::kInfo,
                 [&lines](std::string_view line) { lines += line.substr(line.find(' ') + 1); });

@@ -36,7 +36,7 @@ bool exists(const std::string& path) {
 Status check_ports(const Config& machine) {
   for (const Address& address :
        {machine.http_listen, machine.resp_listen.value_or(machine.http_listen)}) {
-    RETURN_IF_ERROR(edge::check_free({.address = address.host, .port = address.port, .tls = {}}));
+    RETURN_IF_ERROR(listener::check_free({.address = address.host, .port = address.port, .tls = {}}));
   }
   return Status::success();
 }

@@ -15,7 +15,7 @@
 #include "server/resp_rig_test.h"
 #include "testing/transcript.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
 using testing::Line;
@@ -41,9 +41,9 @@ std::string shown(std::string_view bytes) {
 }
 
 // Knows ann, by the password "secret", for what begins with "ann:"; and the token "root".
-class TestGate final : public Gate {
+class TestGate final : public listener::Gate {
  public:
-  void admit(const Credentials& credentials, std::string_view, Admitted done) override {
+  void admit(const listener::Credentials& credentials, std::string_view, Admitted done) override {
     if (waits_) {
       waiting_.emplace_back(credentials, std::move(done));
     } else {
@@ -61,12 +61,12 @@ class TestGate final : public Gate {
   bool knows_ann = true;
 
  private:
-  void answer(const Credentials& credentials, Admitted& done) const {
+  void answer(const listener::Credentials& credentials, Admitted& done) const {
     if (credentials.user.empty() && credentials.secret == "root") {
       done(std::make_shared<const Caller>(
           "root", std::vector<Caller::Grant>{{Caller::kEveryService, true, 0, "", rights::kAll}}));
     } else if (knows_ann && credentials.user == "ann" && credentials.secret == "secret") {
-      const auto kv = static_cast<uint8_t>(service::ServiceId::kKv);
+      const auto kv = static_cast<uint8_t>(state::ServiceId::kKv);
       done(std::make_shared<const Caller>(
           "ann", std::vector<Caller::Grant>{
                      {kv, false, Caller::kDefaultScope, "ann:", rights::kRead | rights::kWrite}}));
@@ -76,7 +76,7 @@ class TestGate final : public Gate {
   }
 
   bool waits_ = false;
-  std::vector<std::pair<Credentials, Admitted>> waiting_;
+  std::vector<std::pair<listener::Credentials, Admitted>> waiting_;
 };
 
 class RespScript final : public testing::Script {
@@ -100,7 +100,7 @@ class RespScript final : public testing::Script {
     } else if (line.verb == "keyspace" || line.verb == "drop") {
       return change_keyspace(line);
     } else if (line.verb == "tend") {
-      service::kv::tend(rig_.groups);
+      kv::tend(rig_.groups);
     } else if (line.verb == "tick") {
       groups.notify();
       rig_.timer.fire();
@@ -136,7 +136,7 @@ class RespScript final : public testing::Script {
  private:
   std::string change_keyspace(const Line& line) {
     std::string said = "(nothing)";
-    const auto tell = [&said](const Status& status, const service::kv::Keyspace& keyspace) {
+    const auto tell = [&said](const Status& status, const kv::Keyspace& keyspace) {
       said = status.ok() ? "keyspace " + std::to_string(keyspace.id.value()) : status.to_string();
     };
     if (line.verb == "drop") {
@@ -187,7 +187,7 @@ TEST(resp, a_part_of_a_scan_has_a_limit_of_bytes_however_many_keys_are_asked_for
   Rig rig;
   constexpr size_t kKeys = 3 * limits::kScanBytesMax / 4'000;
   for (size_t key = 0; key < kKeys; ++key) {
-    rig.kv.write(service::kv::Put{.key = "{t}" + std::to_string(key) + std::string(4'000, 'k')}, {},
+    rig.kv.write(kv::Put{.key = "{t}" + std::to_string(key) + std::string(4'000, 'k')}, {},
                  [](const auto& result, const auto&) { EXPECT_TRUE(result.ok()); });
   }
   std::string cursor = "0";
@@ -240,8 +240,8 @@ TEST(resp, no_command_stops_the_node_with_a_word_that_is_longer_than_any_name) {
 
 TEST(resp, watched_keys_count_in_the_budget_for_input) {
   Rig rig;
-  ByteShare others = rig.face.server().input_share();
-  ASSERT_TRUE(others.hold(ByteBudget::kBytesMax + ByteBudget::kFreeBytes));
+  listener::ByteShare others = rig.face.server().input_share();
+  ASSERT_TRUE(others.hold(listener::ByteBudget::kBytesMax + listener::ByteBudget::kFreeBytes));
   const std::string key = "{t}" + std::string(4'000, 'k');
   for (int i = 0; i < 8; ++i) {
     EXPECT_EQ(rig.ask("WATCH " + key + std::to_string(i)), "+OK\r\n");
@@ -271,4 +271,4 @@ TEST(resp, a_wait_that_is_given_up_while_its_region_is_looked_up_is_answered_onc
 }
 
 }  // namespace
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -28,31 +28,31 @@
 #include "service/task/state.h"
 #include "state/listeners_test.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 // Applies what is proposed at once, or when the test says so.
-class TwoGroups final : public service::NotifyingProposer, public Topology {
+class TwoGroups final : public state::NotifyingProposer, public Topology {
  public:
   explicit TwoGroups(const TestClock& clock)
-      : clock_(clock), machines_(registry(), service::kv::kTestGroups) {
-    service::kv::found(machines_, clock.wall());
+      : clock_(clock), machines_(registry(), kv::kTestGroups) {
+    kv::found(machines_, clock.wall());
   }
 
-  void propose(const service::Command& command, service::Done done) override {
+  void propose(const state::Command& command, state::Done done) override {
     ++proposals;
     held_.push_back({command, std::string(command.body), {}, std::move(done)});
     run();
   }
-  void query(const service::Query& query, service::Done done) override {
+  void query(const state::Query& query, state::Done done) override {
     ++queries;
     held_.push_back({{}, std::string(query.body), query, std::move(done)});
     run();
   }
-  service::LocalRead read_here(GroupId group, service::ServiceId service,
-                               service::ReadMode mode) override {
+  state::LocalRead read_here(GroupId group, state::ServiceId service,
+                               state::ReadMode mode) override {
     const bool is_copy_enough =
-        mode.consistency == service::Consistency::kEventual ||
-        (mode.consistency == service::Consistency::kBounded && mode.bound >= kStaleness);
+        mode.consistency == state::Consistency::kEventual ||
+        (mode.consistency == state::Consistency::kBounded && mode.bound >= kStaleness);
     if (!led && !is_copy_enough) {
       return {};
     }
@@ -60,9 +60,9 @@ class TwoGroups final : public service::NotifyingProposer, public Topology {
             clock_.wall(),
             {group, machines_.index(), led ? Duration() : kStaleness, NodeId(1)}};
   }
-  [[nodiscard]] uint32_t groups() const override { return service::kv::kTestGroups; }
+  [[nodiscard]] uint32_t groups() const override { return kv::kTestGroups; }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override {
-    return service::kv::test_group_of_slot(slot);
+    return kv::test_group_of_slot(slot);
   }
 
   [[nodiscard]] ClusterView view() override {
@@ -104,10 +104,10 @@ class TwoGroups final : public service::NotifyingProposer, public Topology {
 
  private:
   struct Held {
-    service::Command command;
+    state::Command command;
     std::string body;
-    std::optional<service::Query> query;
-    service::Done done;
+    std::optional<state::Query> query;
+    state::Done done;
   };
 
   void run() {
@@ -116,7 +116,7 @@ class TwoGroups final : public service::NotifyingProposer, public Topology {
     }
   }
   void serve(Held& held) {
-    service::Machines::Said said{weather, {}};
+    state::Machines::Said said{weather, {}};
     const GroupId group = held.query ? held.query->group : held.command.group;
     if (weather.ok() && held.query) {
       held.query->body = held.body;
@@ -127,14 +127,14 @@ class TwoGroups final : public service::NotifyingProposer, public Topology {
     }
     held.done(said.status, said.answer, {group, machines_.index(), {}, NodeId(1)});
   }
-  static service::Registry registry() {
-    service::Registry registry;
-    service::add_all(registry, nullptr);
+  static state::Registry registry() {
+    state::Registry registry;
+    server::add_all(registry, nullptr);
     return registry;
   }
 
   const TestClock& clock_;
-  service::Machines machines_;
+  state::Machines machines_;
   std::deque<Held> held_;
 };
 
@@ -169,15 +169,15 @@ struct Rig {
   boost::asio::io_context loop;
   TestClock clock;
   TwoGroups groups{clock};
-  HandTimer timer;
-  service::kv::Api kv{groups};
-  service::kv::Keyspaces keyspaces{kv, groups};
+  listener::HandTimer timer;
+  kv::Api kv{groups};
+  kv::Keyspaces keyspaces{kv, groups};
   service::lock::Api locks{groups};
-  service::Api<service::queue::State> queues{groups};
-  service::Api<service::task::State> tasks{groups};
+  verb::Api<service::queue::State> queues{groups};
+  verb::Api<service::task::State> tasks{groups};
   service::cache::Caches caches{groups};
-  const std::array<service::AnyApi, 5> services = {service::AnyApi(locks), service::AnyApi(queues),
-                                                   service::AnyApi(tasks), service::AnyApi(caches),
+  const std::array<verb::AnyApi, 5> services = {verb::AnyApi(locks), verb::AnyApi(queues),
+                                                   verb::AnyApi(tasks), verb::AnyApi(caches),
                                                    service::describe_stream().make_api(groups)};
   Metrics metrics;
   Frontend face{
@@ -189,4 +189,4 @@ struct Rig {
   std::map<std::string, std::unique_ptr<TestPeer>> peers;
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

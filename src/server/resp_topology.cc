@@ -12,8 +12,6 @@
 
 namespace quorate::server {
 
-namespace resp = edge::resp;
-namespace meta = service::meta;
 
 namespace {
 

@@ -13,7 +13,7 @@
 
 namespace quorate::server {
 
-class RespTopology final : public edge::resp::Topology {
+class RespTopology final : public resp::Topology {
  public:
   // Both must outlive it. `self`: where Redis clients find this node.
   RespTopology(node::Node& node, node::Placement& placement, std::string self,
@@ -23,13 +23,13 @@ class RespTopology final : public edge::resp::Topology {
         self_(std::move(self)),
         siblings_(std::move(siblings)) {}
 
-  [[nodiscard]] edge::resp::ClusterView view() override;
+  [[nodiscard]] resp::ClusterView view() override;
   [[nodiscard]] bool leads(GroupId group) override;
   void ask_for_clients(NodeId node, UniqueFunction<void(std::string_view lines)> done) override;
   void ask_for_cursor(uint64_t cursor, UniqueFunction<void(std::string_view)> done) override;
 
  private:
-  [[nodiscard]] edge::resp::SlotsView slots_of(const service::meta::Group& group) const;
+  [[nodiscard]] resp::SlotsView slots_of(const meta::Group& group) const;
 
   node::Node& node_;
   node::Placement& placement_;
@@ -38,6 +38,6 @@ class RespTopology final : public edge::resp::Topology {
 };
 
 // Answers the questions that the RespTopology of another node asks.
-[[nodiscard]] std::string answer_for(edge::resp::Frontend& face, std::string_view question);
+[[nodiscard]] std::string answer_for(resp::Frontend& face, std::string_view question);
 
 }  // namespace quorate::server

@@ -18,7 +18,7 @@
 #include "testing/tree.h"
 #include "verb/permit.h"
 
-namespace quorate::service {
+namespace quorate::server {
 namespace {
 
 // Gives each text the name of its field, and each list one item.
@@ -91,11 +91,11 @@ TEST(rights, each_verb_needs_what_the_table_says) {
       "# Some options need more, such as those that return an old value.\n";
   add_rights("kv", static_cast<const kv::Request*>(nullptr), table);
   add_rights<kv::State>("kv", table);
-  add_rights<lock::State>("lock", table);
-  add_rights<queue::State>("queue", table);
-  add_rights<cache::Verbs>("cache", table);
-  add_rights<task::State>("task", table);
-  add_rights<stream::State>("stream", table);
+  add_rights<service::lock::State>("lock", table);
+  add_rights<service::queue::State>("queue", table);
+  add_rights<service::cache::Verbs>("cache", table);
+  add_rights<service::task::State>("task", table);
+  add_rights<service::stream::State>("stream", table);
   const std::string path = testing::in_tree(QUORATE_TESTDATA "/rights.table");
   if (std::getenv("QUORATE_REWRITE") != nullptr) {
     std::ofstream(path) << table;
@@ -105,4 +105,4 @@ TEST(rights, each_verb_needs_what_the_table_says) {
 }
 
 }  // namespace
-}  // namespace quorate::service
+}  // namespace quorate::server

@@ -14,9 +14,9 @@ namespace quorate::server {
 namespace {
 
 // Adds up the metrics among the numbers that machines report.
-class Sums final : public service::QuietSink {
+class Sums final : public verb::QuietSink {
  public:
-  void number(const service::Field& field, uint64_t value) override {
+  void number(const verb::Field& field, uint64_t value) override {
     if (!field.rule.metric.empty()) {
       sums_[field.rule.metric] = {&field.rule, sums_[field.rule.metric].second + value};
     }
@@ -34,7 +34,7 @@ class Sums final : public service::QuietSink {
   }
 
  private:
-  std::map<std::string_view, std::pair<const service::Rule*, uint64_t>> sums_;
+  std::map<std::string_view, std::pair<const verb::Rule*, uint64_t>> sums_;
 };
 
 void collect_long_work(const node::Counters& node, Metrics& metrics) {
@@ -53,10 +53,10 @@ void collect_long_work(const node::Counters& node, Metrics& metrics) {
 }
 
 // The machines of a service in the groups that the node leads.
-std::vector<service::LocalRead> led_machines(node::Node& node, service::ServiceId service) {
-  std::vector<service::LocalRead> machines;
+std::vector<state::LocalRead> led_machines(node::Node& node, state::ServiceId service) {
+  std::vector<state::LocalRead> machines;
   for (const GroupId id : node.group_ids()) {
-    const service::LocalRead here = node.look(id, service);
+    const state::LocalRead here = node.look(id, service);
     if (here.machine != nullptr && std::as_const(node).group(id)->leads()) {
       machines.push_back(here);
     }
@@ -67,14 +67,14 @@ std::vector<service::LocalRead> led_machines(node::Node& node, service::ServiceI
 }  // namespace
 
 Services::Services(node::Node& node, const env::Clock& clock, env::Timer& timer) : node_(node) {
-  for (const service::ServiceInfo& service : service::all_services()) {
+  for (const verb::ServiceInfo& service : service::all_services()) {
     if (service.make_api == nullptr) {
       continue;
     }
     apis_.push_back(service.make_api(node));
-    timers_.push_back(std::make_unique<edge::WaitTimer>(apis_.back().calls(), clock, timer));
-    if (std::unique_ptr<service::Companion> companion = service.make_companion(node)) {
-      timers_.push_back(std::make_unique<edge::WaitTimer>(*companion, clock, timer));
+    timers_.push_back(std::make_unique<listener::WaitTimer>(apis_.back().calls(), clock, timer));
+    if (std::unique_ptr<verb::Companion> companion = service.make_companion(node)) {
+      timers_.push_back(std::make_unique<listener::WaitTimer>(*companion, clock, timer));
       companions_.emplace(service.id, std::move(companion));
     }
   }
@@ -82,12 +82,12 @@ Services::Services(node::Node& node, const env::Clock& clock, env::Timer& timer)
 
 void Services::collect(Metrics& metrics) {
   collect_long_work(node_.counters(), metrics);
-  for (const service::AnyApi& api : apis_) {
-    const service::ServiceInfo& service = service::info_of(api.service());
+  for (const verb::AnyApi& api : apis_) {
+    const verb::ServiceInfo& service = service::info_of(api.service());
     Sums sums;
     // This makes every metric exist, with the value zero.
     service.report(*service.make(nullptr), Stamp(), sums);
-    for (const service::LocalRead& here : led_machines(node_, service.id)) {
+    for (const state::LocalRead& here : led_machines(node_, service.id)) {
       service.report(*here.machine, here.now, sums);
     }
     if (const auto companion = companions_.find(service.id); companion != companions_.end()) {
@@ -101,9 +101,9 @@ void Services::collect(Metrics& metrics) {
 }
 
 void Services::collect_objects(Metrics& metrics) {
-  for (const service::ServiceInfo& service : service::all_services()) {
+  for (const verb::ServiceInfo& service : service::all_services()) {
     service.report_objects({.machines = led_machines(node_, service.id),
-                            .catalogue = node_.look(GroupId(), service::ServiceId::kMeta)},
+                            .catalogue = node_.look(GroupId(), state::ServiceId::kMeta)},
                            metrics);
   }
 }

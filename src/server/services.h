@@ -23,11 +23,11 @@ class Services {
   // All must outlive it.
   Services(node::Node& node, const env::Clock& clock, env::Timer& timer);
 
-  [[nodiscard]] std::span<const service::AnyApi> apis() const { return apis_; }
+  [[nodiscard]] std::span<const verb::AnyApi> apis() const { return apis_; }
   // The typed Api of a machine, for what is special about its service.
   template <class M>
-  [[nodiscard]] service::ApiOf<M>& of() const {
-    return service::api_of<M>(apis_);
+  [[nodiscard]] verb::ApiOf<M>& of() const {
+    return verb::api_of<M>(apis_);
   }
   // Exports the metrics of the groups that this node leads, so that the sum over all nodes is that
   // of the cluster.
@@ -37,9 +37,9 @@ class Services {
 
  private:
   node::Node& node_;
-  std::vector<service::AnyApi> apis_;
-  std::map<service::ServiceId, std::unique_ptr<service::Companion>> companions_;
-  std::vector<std::unique_ptr<edge::WaitTimer>> timers_;  // of all these
+  std::vector<verb::AnyApi> apis_;
+  std::map<state::ServiceId, std::unique_ptr<verb::Companion>> companions_;
+  std::vector<std::unique_ptr<listener::WaitTimer>> timers_;  // of all these
 };
 
 }  // namespace quorate::server

@@ -10,7 +10,7 @@
 #include "base/hash.h"
 #include "base/mutant.h"
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 constexpr uint8_t kFirstLevel = 1;  // a zeroed page is no payload
@@ -153,4 +153,4 @@ std::string_view without_stand_in(std::string_view body) {
   return is_stand_in(body) ? body.substr(kStandInBytes) : body;
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::state

@@ -20,7 +20,7 @@
 #include "base/ids.h"
 #include "state/machine.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 // Identifies one request for all time, so that its retry is recognised without a session. It is
 // made from the client's own text (HTTP's Idempotency-Key) and its scope: user, method, path.
@@ -109,4 +109,4 @@ class BatchReader {
 // Returns the replacement, or the body itself if it is no stand-in.
 [[nodiscard]] std::string_view without_stand_in(std::string_view body);
 
-}  // namespace quorate::service
+}  // namespace quorate::state

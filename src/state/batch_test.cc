@@ -8,7 +8,7 @@
 #include "base/prng.h"
 #include "testing/seed.h"
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 TEST(batch, what_is_written_is_read_back) {
@@ -53,4 +53,4 @@ TEST(batch, any_bytes_are_read_without_harm) {
 }
 
 }  // namespace
-}  // namespace quorate::service
+}  // namespace quorate::state

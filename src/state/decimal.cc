@@ -5,7 +5,7 @@
 #include <charconv>
 #include <cstdint>
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 using Wide = unsigned __int128;
@@ -196,4 +196,4 @@ Result<int64_t> add_whole(std::string_view text, int64_t delta, std::string_view
   return sum;
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::state

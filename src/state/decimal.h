@@ -11,8 +11,9 @@
 #include <string_view>
 
 #include "base/status.h"
+#include "state/namespaces.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 class Decimal {
  public:
@@ -42,4 +43,4 @@ inline constexpr std::string_view kNotWhole = "value is not an integer or out of
 [[nodiscard]] Result<int64_t> add_whole(std::string_view text, int64_t delta,
                                         std::string_view error = kNotWhole);
 
-}  // namespace quorate::service
+}  // namespace quorate::state

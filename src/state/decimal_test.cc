@@ -6,7 +6,7 @@
 #include "base/prng.h"
 #include "testing/seed.h"
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 std::string sum(std::string_view left, std::string_view right) {
@@ -98,4 +98,4 @@ TEST(decimal, what_is_written_is_read_again_and_any_bytes_do_no_harm) {
 }
 
 }  // namespace
-}  // namespace quorate::service
+}  // namespace quorate::state

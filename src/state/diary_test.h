@@ -17,7 +17,7 @@
 #include "state/registry.h"
 #include "state/table.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 // Appends each command to a log and answers "<how many>:<command>". "long" has a long answer.
 class Diary {
@@ -171,4 +171,4 @@ inline bool contains(const std::string& text, std::string_view part) {
   return text.find(part) != std::string::npos;
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::state

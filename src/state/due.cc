@@ -5,7 +5,7 @@
 
 #include "base/assert.h"
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 constexpr uint64_t kSign = uint64_t{1} << 63;
@@ -69,4 +69,4 @@ bool Due::contains(Stamp at, std::string_view item) const {
   return cursor.valid() && entries_.key(cursor.ref()) == key;
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::state

@@ -17,7 +17,7 @@
 #include "state/entries.h"
 #include "state/ordered_index.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 class Due {
  public:
@@ -71,4 +71,4 @@ class Due {
   Stamp next_ = Stamp::never();  // asked for at every turn of the loop
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

@@ -11,7 +11,7 @@
 #include "base/assert.h"
 #include "state/slab.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 using Ref = Slab::Ref;
 
@@ -101,4 +101,4 @@ class Entries {
   Slab slab_;
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

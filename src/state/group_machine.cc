@@ -13,7 +13,7 @@
 #include "base/prng.h"
 #include "state/batch.h"
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 constexpr std::string_view kMagic = "QGM1";
@@ -592,4 +592,4 @@ size_t GroupMachine::memory_bytes() const {
   return bytes;
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::state

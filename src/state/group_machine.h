@@ -29,7 +29,7 @@
 #include "state/routing.h"
 #include "state/sessions.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 // Receives the answers of one entry, in the order of its commands. `status` is not ok if the gate
 // refused; otherwise `answer` has the bytes of the service's answer, valid during the call only.
@@ -186,4 +186,4 @@ class GroupMachine {
   Restore restore_;
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

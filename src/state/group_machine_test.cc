@@ -14,7 +14,7 @@
 #include "state/diary_test.h"
 #include "testing/seed.h"
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 // The mutation table runs this binary once per deliberate bug.
@@ -248,4 +248,4 @@ TEST(group_machine, a_damaged_image_is_refused_and_leaves_nothing) {
 }
 
 }  // namespace
-}  // namespace quorate::service
+}  // namespace quorate::state

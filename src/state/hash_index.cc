@@ -5,7 +5,7 @@
 
 #include "base/assert.h"
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 constexpr uint64_t kLows = 0x0101010101010101;
@@ -255,4 +255,4 @@ void HashIndex::check_invariants() const {
   ASSERT(found == size_);
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::state

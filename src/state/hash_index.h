@@ -22,7 +22,7 @@
 #include "base/hash.h"
 #include "state/entries.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 class HashIndex {
  public:
@@ -120,4 +120,4 @@ class HashIndex {
   size_t size_ = 0;
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

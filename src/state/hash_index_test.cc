@@ -3,7 +3,7 @@
 
 #include <gtest/gtest.h>
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 // A hash whose tag is `tag`.
@@ -40,4 +40,4 @@ TEST(HashIndex, only_slots_of_the_same_tag_are_looked_at) {
 }
 
 }  // namespace
-}  // namespace quorate::service
+}  // namespace quorate::state

@@ -10,7 +10,9 @@
 #include <string_view>
 #include <vector>
 
-namespace quorate::service {
+#include "state/namespaces.h"
+
+namespace quorate::state {
 
 class Journal {
  public:
@@ -73,4 +75,4 @@ class Journal {
   uint64_t bytes_ = 0;
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

@@ -5,7 +5,7 @@
 
 #include "base/mutant.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 void Leases::begin(Instant now) {
   heard_.clear();
@@ -48,4 +48,4 @@ Duration Leases::silence_of(ServiceId service, std::string_view subject, Instant
   return now - (found == heard_.end() ? since : std::max(since, found->second));
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::state

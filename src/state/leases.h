@@ -19,7 +19,7 @@
 #include "base/time.h"
 #include "state/machine.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 class Leases {
  public:
@@ -57,4 +57,4 @@ class Leases {
   Instant listened_at_;
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

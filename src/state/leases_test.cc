@@ -5,7 +5,7 @@
 
 #include <string>
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 constexpr ServiceId kLock = ServiceId::kLock;
@@ -70,4 +70,4 @@ TEST_F(LeasesTest, those_that_are_gone_take_no_room) {
 }
 
 }  // namespace
-}  // namespace quorate::service
+}  // namespace quorate::state

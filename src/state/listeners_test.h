@@ -6,7 +6,7 @@
 
 #include "state/proposer.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 class NotifyingProposer : public Proposer {
  public:
@@ -25,4 +25,4 @@ class NotifyingProposer : public Proposer {
   std::vector<AppliedListener*> listeners_;
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

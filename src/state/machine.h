@@ -22,8 +22,9 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "base/time.h"
+#include "state/namespaces.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 // The numbers are in the log.
 enum class ServiceId : uint8_t {
@@ -190,4 +191,4 @@ class Hosted {
   [[nodiscard]] virtual size_t memory_bytes() const = 0;
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

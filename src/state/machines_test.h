@@ -13,7 +13,7 @@
 #include "state/proposer.h"
 #include "state/registry.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 class Machines final : private AnswerSink {
  public:
@@ -56,4 +56,4 @@ class Machines final : private AnswerSink {
   Said said_;
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

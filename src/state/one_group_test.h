@@ -15,7 +15,7 @@
 #include "state/proposer.h"
 #include "state/registry.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 class OneGroup final : public Proposer, public AnswerSink {
  public:
@@ -25,7 +25,7 @@ class OneGroup final : public Proposer, public AnswerSink {
     machine_ = std::make_unique<GroupMachine>(registry, GroupId(1));
   }
 
-  void propose(const service::Command& command, Done done) override {
+  void propose(const state::Command& command, Done done) override {
     if (!weather.ok()) {
       done(weather, {}, {});
       return;
@@ -53,14 +53,14 @@ class OneGroup final : public Proposer, public AnswerSink {
     }
     done(status_, answer_, origin);
   }
-  void query(const service::Query& query, Done done) override {
+  void query(const state::Query& query, Done done) override {
     ++queries;
     owes_notice = owes_notice || query.mode.wants_notice;
     std::string answer;
     ASSERT_TRUE(machine_->query(query.service, query.body, now, answer).ok());
     done(weather, weather.ok() ? answer : "", {query.group, index, {}, NodeId(1)});
   }
-  void heartbeat(const service::Query& beat, Done done) override {
+  void heartbeat(const state::Query& beat, Done done) override {
     ++heartbeats;
     heartbeat_timeout = beat.timeout;
     if (holds_heartbeats) {
@@ -124,4 +124,4 @@ class OneGroup final : public Proposer, public AnswerSink {
   std::string answer_;
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

@@ -8,7 +8,7 @@
 
 #include "base/assert.h"
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 uint64_t word_at(std::string_view key, size_t at) {
@@ -547,4 +547,4 @@ void OrderedIndex::check_invariants() const {
   ASSERT(walked == size_, "the leaves are chained in order");
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::state

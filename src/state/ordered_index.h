@@ -26,7 +26,7 @@
 
 #include "state/entries.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 class OrderedIndex {
   static constexpr size_t kSlots = 64;
@@ -168,4 +168,4 @@ class OrderedIndex {
   size_t inner_count_ = 0;
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

@@ -15,7 +15,7 @@
 #include "state/batch.h"
 #include "state/machine.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 // The origin and the staleness of an answer; every answer has one.
 struct Origin {
@@ -112,4 +112,4 @@ class Proposer {
   [[nodiscard]] virtual GroupId group_of_slot(uint16_t slot) const = 0;
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <array>
 
-namespace quorate::service {
+namespace quorate::state {
 
 // In the place of code ok: the words of refusals that stand in the answer come first.
 static constexpr uint8_t kOkWithWords = 0x40;
@@ -150,4 +150,4 @@ const Hosted& Registry::empty(ServiceId id) const {
   return *(*kinds_)[static_cast<size_t>(id)].empty;
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::state

@@ -23,7 +23,7 @@
 #include "base/status.h"
 #include "state/machine.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 // The requirements for a service's machine. Commands and queries are decoded as views of the given
 // bytes. An Answer may contain views into the machine, valid until its next change, and must be
@@ -304,4 +304,4 @@ class Registry {
   std::shared_ptr<Kinds> kinds_ = std::make_shared<Kinds>();
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

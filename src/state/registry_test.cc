@@ -4,7 +4,7 @@
 
 #include <gtest/gtest.h>
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 TEST(encoded_status, an_answer_that_is_kept_loses_its_words_and_keeps_its_reason) {
@@ -38,4 +38,4 @@ TEST(encoded_status, each_status_has_one_form_and_other_bytes_are_refused) {
 }
 
 }  // namespace
-}  // namespace quorate::service
+}  // namespace quorate::state

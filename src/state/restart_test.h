@@ -13,7 +13,7 @@
 #include "state/machine.h"
 #include "state/registry.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 // Returns the result for a transcript.
 inline std::string restart(std::unique_ptr<Hosted>& machine, std::unique_ptr<Hosted> fresh) {
@@ -60,4 +60,4 @@ void expect_cut_images_to_be_refused(State& state) {
   }
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::state

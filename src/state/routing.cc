@@ -3,7 +3,7 @@
 
 #include "base/codec.h"
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 // No verb has this tag: it would be the 63rd of its service.
@@ -40,4 +40,4 @@ Status recoded(const Status& failure, Code code, std::string_view prefix) {
                 is_misrouted(failure) ? failure.reason() : Reason::kNone);
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::state

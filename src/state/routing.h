@@ -15,7 +15,7 @@
 #include "base/status.h"
 #include "state/machine.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 struct Routing {
   ServiceId owner = ServiceId::kNode;  // whose machine has the epoch; kNode: nothing is checked
@@ -44,4 +44,4 @@ void begin_routed(const Routing& routing, std::string& out);
 // The failure with another code. It stays misrouted if it was; other reasons belong to their code.
 [[nodiscard]] Status recoded(const Status& failure, Code code, std::string_view prefix = {});
 
-}  // namespace quorate::service
+}  // namespace quorate::state

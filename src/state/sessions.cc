@@ -9,7 +9,7 @@
 #include "base/mutant.h"
 #include "state/registry.h"
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 constexpr char kSessionTag = 's';
@@ -467,4 +467,4 @@ bool SlotAnswers::find(SessionId session, const SlotUse& use, std::string& answe
   return true;
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::state

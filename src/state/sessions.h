@@ -51,7 +51,7 @@
 #include "state/slots.h"
 #include "state/table.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 // The key of a request that its client has named. Users choose names independently of each other,
 // often from what they work on, such as an order number. So a name only counts within its scope:
@@ -184,4 +184,4 @@ class Sessions : private Table::RestoreObserver {
   Stamp leader_since_;  // Stamp(): it has had commands since
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

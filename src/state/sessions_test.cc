@@ -11,7 +11,7 @@
 #include "state/diary_test.h"
 #include "testing/seed.h"
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 TEST(sessions, a_retry_gets_the_first_answer_and_is_not_applied_again) {
@@ -213,4 +213,4 @@ TEST(keys, what_was_refused_for_now_is_done_when_it_comes_again) {
 }
 
 }  // namespace
-}  // namespace quorate::service
+}  // namespace quorate::state

@@ -7,7 +7,7 @@
 
 #include "base/assert.h"
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 constexpr size_t kFineBytesMax = 1024;  // classes in steps of 8 up to here
@@ -222,4 +222,4 @@ void Slab::check_invariants() const {
   ASSERT(count == chunk_count_);
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::state

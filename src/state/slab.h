@@ -15,7 +15,9 @@
 #include <cstdint>
 #include <vector>
 
-namespace quorate::service {
+#include "state/namespaces.h"
+
+namespace quorate::state {
 
 // Prefetches memory that will be used soon.
 inline void fetch_ahead(const void* at) {
@@ -139,4 +141,4 @@ class Slab {
   size_t chunk_count_ = 0;
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

@@ -12,8 +12,9 @@
 #include <cstdint>
 
 #include "base/ids.h"
+#include "state/namespaces.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 // This session asks the node to repeat the command until it is applied exactly once.
 // Such commands keep no order among each other. It is in no log.
@@ -42,4 +43,4 @@ struct SlotUse {
   }
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

@@ -7,7 +7,7 @@
 #include "base/assert.h"
 #include "base/crc.h"
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 // The bytes that may be on their way into files at once, for all machines of a node. Beyond it the
@@ -383,4 +383,4 @@ void Spill::check_invariants() const {
   ASSERT(in_memory == in_memory_.size() && files == files_);
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::state

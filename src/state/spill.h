@@ -29,7 +29,7 @@
 
 #include "state/spill_disk.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 // The position of an item in a spill, and its CRC32C.
 struct Spilled {
@@ -152,4 +152,4 @@ class Spill {
   mutable std::deque<std::string> read_;  // what views are of
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

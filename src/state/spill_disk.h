@@ -14,8 +14,9 @@
 #include <string_view>
 
 #include "base/function.h"
+#include "state/namespaces.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 // The memory that all machines of a node use for data that could be in files.
 struct SpillBudget {
@@ -57,4 +58,4 @@ class SpillDisk {
   [[nodiscard]] virtual SpillBudget& budget() = 0;
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

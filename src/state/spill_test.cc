@@ -14,7 +14,7 @@
 #include "state/string_disk_test.h"
 #include "testing/seed.h"
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 std::string text_of(uint64_t number, size_t size) {
@@ -253,4 +253,4 @@ TEST(spill, any_order_of_puts_and_removals_leaves_what_it_should) {
 }
 
 }  // namespace
-}  // namespace quorate::service
+}  // namespace quorate::state

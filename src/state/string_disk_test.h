@@ -16,7 +16,7 @@
 #include "base/function.h"
 #include "state/spill_disk.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 class StringDisk final : public SpillDisk {
  public:
@@ -103,4 +103,4 @@ class StringDisk final : public SpillDisk {
   std::vector<std::pair<uint64_t, UniqueFunction<void()>>> under_way_;  // by address
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

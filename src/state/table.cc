@@ -10,7 +10,7 @@
 #include "base/mutant.h"
 #include "base/prng.h"
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 constexpr char kAbsent = 0;
@@ -377,4 +377,4 @@ void Table::check_invariants() const {
   ASSERT(digest == digest_ && bytes == bytes_);
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::state

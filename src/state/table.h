@@ -34,7 +34,7 @@
 #include "state/machine.h"
 #include "state/ordered_index.h"
 
-namespace quorate::service {
+namespace quorate::state {
 
 class Table {
  public:
@@ -216,4 +216,4 @@ class Table {
   Restore restore_;
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::state

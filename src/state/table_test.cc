@@ -13,7 +13,7 @@
 #include "state/due.h"
 #include "testing/seed.h"
 
-namespace quorate::service {
+namespace quorate::state {
 namespace {
 
 using Model = std::map<std::string, std::string>;
@@ -483,4 +483,4 @@ TEST(due, comes_in_the_order_of_stamps_and_then_of_items) {
 }
 
 }  // namespace
-}  // namespace quorate::service
+}  // namespace quorate::state

@@ -17,7 +17,7 @@
 #include "verb/api.h"
 #include "verb/form.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 using PrintableDone = UniqueFunction<void(const Result<Printable>&, const Origin&)>;
 
@@ -172,4 +172,4 @@ template <class M>
   return found->template typed<M>();
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -2,7 +2,7 @@
 // Api: the typed interface to one service of a cluster, for protocols, workers and embedded nodes.
 // One class template serves every service whose verbs are declared (rules.h).
 //
-//   service::Api<queue::State> queues(proposer);
+//   verb::Api<queue::State> queues(proposer);
 //   queues.call(queue::Extend{.queue = "jobs", .receipts = receipts}, {.caller = caller},
 //               [](const Result<queue::Settled>& answer, const Origin& origin) { ... });
 //
@@ -34,7 +34,7 @@
 #include "verb/permit.h"
 #include "verb/waiters.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 // AnyCalls: the part of an Api that does not depend on its verbs. Its owner polls it, for the
 // clients that wait.
@@ -516,4 +516,4 @@ struct ApiChoice<M> {
 template <class M>
 using ApiOf = typename ApiChoice<M>::Type;
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -42,7 +42,7 @@
 #include "verb/rules.h"
 #include "verb/to_bytes.h"  // IWYU pragma: export
 
-namespace quorate::service {
+namespace quorate::verb {
 
 class FromBytes {
  public:
@@ -325,4 +325,4 @@ template <class Answer>
   return answer;
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

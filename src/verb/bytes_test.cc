@@ -9,7 +9,7 @@
 #include "verb/machine_verbs.h"
 #include "verb/records_test.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 namespace {
 
 struct Done {
@@ -192,4 +192,4 @@ TEST(verb_check, a_refusal_names_the_field_and_what_it_may_be) {
 }
 
 }  // namespace
-}  // namespace quorate::service
+}  // namespace quorate::verb

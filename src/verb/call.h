@@ -30,7 +30,7 @@
 #include "state/proposer.h"
 #include "verb/fence.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 struct CallOptions {
   Duration timeout = Duration::seconds(10);
@@ -95,4 +95,4 @@ struct SpreadOf<M, Api> : M::template Spread<Api> {
   using Base::Base;
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

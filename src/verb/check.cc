@@ -3,7 +3,7 @@
 
 #include <array>
 
-namespace quorate::service {
+namespace quorate::verb {
 namespace {
 
 struct Unit {
@@ -93,4 +93,4 @@ void Explain::refuse(const Fault& fault) {
   }
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

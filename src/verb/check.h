@@ -19,7 +19,7 @@
 #include "base/limits.h"
 #include "verb/rules.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 // The unit in which min and max of a rule count.
 enum class Measure : uint8_t { kNumber, kBytes, kItems, kMillis };
@@ -192,4 +192,4 @@ class Checked {
   const V* verb_;
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

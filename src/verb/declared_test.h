@@ -16,7 +16,7 @@
 #include "state/machine.h"
 #include "verb/bytes.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 // ---- a field that fields() forgets would be lost without a word ---------------------------------
 
@@ -178,4 +178,4 @@ void expect_answers_to_come_back(const std::vector<Answer>& answers) {
   }
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -8,7 +8,7 @@
 
 #include "verb/service_info.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 template <class M>
 [[nodiscard]] typename M::Stats::Answer stats_of(const Hosted& machine, Stamp now) {
@@ -54,4 +54,4 @@ template <class M>
   return info;
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

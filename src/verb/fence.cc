@@ -6,7 +6,7 @@
 #include "base/assert.h"
 #include "base/mutant.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 namespace {
 
 // A mark that is used all the time moves only so often in the order of ends.
@@ -65,4 +65,4 @@ Result<FenceMark> pass(const Fence& fence, const FenceMark& before, Stamp at) {
   return FenceMark{fence.token, is_kept ? std::max(before.end, end) : end};
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

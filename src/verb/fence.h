@@ -29,7 +29,7 @@
 #include "base/time.h"
 #include "verb/rules.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 // A set of locks that live together in one group.
 using DomainId = Strong<struct DomainTag, uint32_t>;
@@ -77,4 +77,4 @@ struct FenceMark {
 // tokens, if a larger one came before. `before` has the token zero if there is no mark yet.
 [[nodiscard]] Result<FenceMark> pass(const Fence& fence, const FenceMark& before, Stamp at);
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

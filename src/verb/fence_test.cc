@@ -9,7 +9,7 @@
 #include "verb/bytes.h"
 #include "verb/check.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 namespace {
 
 constexpr Stamp kNow = Stamp::from_millis(1'000'000);
@@ -92,4 +92,4 @@ TEST(fence, the_same_name_in_two_domains_has_two_marks) {
 }
 
 }  // namespace
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -7,8 +7,9 @@
 
 #include "base/codec.h"
 #include "base/time.h"
+#include "state/namespaces.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 template <class Enum>
 void write_enum(Writer& writer, Enum value) {
@@ -44,4 +45,4 @@ inline Duration read_duration(Reader& reader) {
   return Duration::micros(static_cast<int64_t>(micros > kMicrosMax ? reader.fail() : micros));
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

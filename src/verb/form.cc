@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "verb/form.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 void FieldInput::check_number(const Field& field, uint64_t given, uint64_t stored) {
   if (stored != given) {
@@ -26,4 +26,4 @@ std::optional<size_t> FieldInput::choose(const Field& field, std::string_view wo
   return std::nullopt;
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

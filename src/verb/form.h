@@ -21,7 +21,7 @@
 #include "verb/check.h"
 #include "verb/rules.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 struct Field {
   std::string_view name;  // empty: an item of a list
@@ -321,4 +321,4 @@ class Printable {
   void (*print_)(const void* answer, FieldSink& sink);
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -16,7 +16,7 @@
 #include "base/limits.h"
 #include "state/proposer.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 inline constexpr size_t kGatheredBytesMax = 2 * limits::kRequestBytesMax;
 
@@ -94,4 +94,4 @@ inline void gather(Proposer& proposer, const Query& query, const Gather& all, si
                  });
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

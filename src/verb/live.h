@@ -10,8 +10,9 @@
 #include <vector>
 
 #include "base/time.h"
+#include "state/namespaces.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 struct LiveView {
   // By name. The sum over all groups is that of the cluster.
@@ -36,4 +37,4 @@ struct IncidentText {
   Duration pause = {};  // at least this long between two reports of a group
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -24,7 +24,7 @@
 #include "testing/transcript.h"
 #include "verb/bytes.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 inline Duration duration_of(const testing::Line& line, std::string_view option,
                             Duration otherwise = {}) {
@@ -108,4 +108,4 @@ class MachineScript : public testing::Script, public Heard {
   std::string answer_;
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

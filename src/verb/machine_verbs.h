@@ -9,7 +9,7 @@
 #include "verb/bytes.h"
 #include "verb/check.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 // Fails with kCorrupted if the bytes are no verb, and with another code if it is over the limits.
 template <class Verbs>
@@ -42,4 +42,4 @@ class MachineVerbs {
   static void encode_answer(const Answer& answer, std::string& out) { write_answer(answer, out); }
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

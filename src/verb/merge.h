@@ -11,7 +11,7 @@
 
 #include "verb/rules.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 // The items of all pages in the order of `before`, at most `most`.
 template <class Page, class Item, class Before>
@@ -45,4 +45,4 @@ void add_up(const Counts& counts, Counts& sum) {
   Counts::fields(sum, add);
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

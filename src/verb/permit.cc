@@ -3,7 +3,7 @@
 
 #include "base/text.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 Status not_permitted(const Caller& caller, std::string_view verb, std::string_view name) {
   std::string text = caller.name() + " may not " + std::string(verb);
@@ -23,4 +23,4 @@ Status permit_fence(const Caller* caller, const Fence& fence) {
              : Status(Code::kPermissionDenied, caller->name() + " may not fence by this lock");
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

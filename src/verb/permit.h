@@ -14,7 +14,7 @@
 #include "verb/fence.h"
 #include "verb/rules.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 // Calls visit(scope, name) for each name that a field marked as a resource holds.
 template <class Visit>
@@ -205,4 +205,4 @@ template <class... V>
 // A fence keeps others out, so it takes the right to write to its lock. Ok if there is no fence.
 [[nodiscard]] Status permit_fence(const Caller* caller, const Fence& fence);
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -6,8 +6,9 @@
 
 #include "base/function.h"
 #include "base/time.h"
+#include "state/namespaces.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 class FieldSink;
 
@@ -29,4 +30,4 @@ class Companion : public Polled {
   virtual void report(FieldSink& sink) const = 0;
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -6,7 +6,7 @@
 
 #include "verb/form.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 class QuietSink : public FieldSink {
  public:
@@ -24,4 +24,4 @@ class QuietSink : public FieldSink {
   [[nodiscard]] bool omits() const override { return false; }
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

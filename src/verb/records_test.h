@@ -16,7 +16,7 @@
 
 #include "verb/declared_test.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 // Sets each field to a value that no other one has, as far as its type has so many.
 class SetFields {
@@ -106,4 +106,4 @@ void expect_image(const std::vector<typename State::Command>& commands, std::str
   back.check_invariants();
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

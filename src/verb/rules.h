@@ -45,8 +45,9 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "base/time.h"
+#include "state/namespaces.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 enum class Resource : uint8_t {
   kNone,
@@ -216,4 +217,4 @@ inline constexpr bool kIsAlternative = false;
 template <class T, class... Others>
 inline constexpr bool kIsAlternative<T, std::variant<Others...>> = (std::same_as<T, Others> || ...);
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -5,7 +5,7 @@
 
 #include "base/assert.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 namespace {
 
 class Recorder final : public FieldSource {
@@ -115,4 +115,4 @@ std::string example_of(const FieldInfo& field) {
   return "[{" + item + "}]";
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

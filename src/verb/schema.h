@@ -10,7 +10,7 @@
 #include "verb/any_api.h"
 #include "verb/rules.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 enum class FieldType : uint8_t { kText, kNumber, kDuration, kFlag, kList, kPairs };
 
@@ -65,4 +65,4 @@ struct HttpRoute {
 // Its value in JSON, as an example.
 [[nodiscard]] std::string example_of(const FieldInfo& field);
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

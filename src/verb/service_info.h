@@ -20,7 +20,7 @@ namespace quorate::coherence {
 class Front;
 }  // namespace quorate::coherence
 
-namespace quorate::service {
+namespace quorate::verb {
 
 // The machines of a service in the groups that a node leads.
 struct Led {
@@ -62,4 +62,4 @@ struct ServiceInfo {
   IncidentText incident_text = {};
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -13,7 +13,7 @@
 #include "state/registry.h"
 #include "verb/rules.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 namespace verb_tag {
 inline constexpr unsigned kPositionBits = 6;
@@ -188,4 +188,4 @@ class RecordToBytes {
   size_t left_ = 0;
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

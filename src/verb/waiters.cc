@@ -7,7 +7,7 @@
 #include "base/assert.h"
 #include "state/registry.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 namespace {
 
 // The least time between two questions to a leader, so that a busy group is not asked for each
@@ -481,4 +481,4 @@ void Waiters::ask_leader(GroupId id) {
                   });
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -30,7 +30,7 @@
 #include "state/proposer.h"
 #include "verb/polled.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 class Waiters final : public Polled, private AppliedListener {
  public:
@@ -159,4 +159,4 @@ class Waiters final : public Polled, private AppliedListener {
   Instant now_ = {};      // of the last poll
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -5,7 +5,7 @@
 
 #include "base/limits.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 namespace {
 
 constexpr Duration kWatchCheckInterval = Duration::seconds(1);
@@ -252,4 +252,4 @@ const LocalRead& WatchLoop::replica_of(GroupId group) {
   return found->second;
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

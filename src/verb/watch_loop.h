@@ -34,7 +34,7 @@
 #include "state/proposer.h"
 #include "verb/polled.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 // WatchClient: the protocol's side of a watch. The service adds the functions for its events.
 class WatchClient {
@@ -160,4 +160,4 @@ class WatchLoop final : public Polled, private AppliedListener {
   Instant heartbeat_at_ = Instant::never();
 };
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

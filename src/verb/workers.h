@@ -24,7 +24,7 @@
 #include "verb/bytes.h"
 #include "verb/rules.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 
 inline constexpr std::string_view kDefaultPool = "default";
 inline constexpr uint8_t kToWork = rights::kRead | rights::kWrite;
@@ -112,4 +112,4 @@ template <class Command, class RunDue, class LeaseOf>
   return {{}, next == Stamp::never() ? pause : std::min(pause, next - now)};
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -27,15 +27,15 @@ class AnyVerb {
   template <class Variant>
   [[nodiscard]] Variant make() {
     Variant verb;
-    fill(verb, service::kAnyValue);
+    fill(verb, verb::kAnyValue);
     return verb;
   }
 
   template <class T>
-  void operator()(std::string_view, T& value, const service::Rule& rule = service::kAnyValue) {
+  void operator()(std::string_view, T& value, const verb::Rule& rule = verb::kAnyValue) {
     // The default is the most likely choice, so that one byte gives a field a plain value.
     const size_t position = input_.position();
-    if (input_.byte() == 0 && service::Fits::fits(value, rule) && !std::is_class_v<T>) {
+    if (input_.byte() == 0 && verb::Fits::fits(value, rule) && !std::is_class_v<T>) {
       return;
     }
     input_.go_back(position);
@@ -46,18 +46,18 @@ class AnyVerb {
   static constexpr size_t kLongListMax = 4'096;
 
   template <class T>
-  void fill(T& value, const service::Rule& rule) {
+  void fill(T& value, const verb::Rule& rule) {
     fields_left_ -= fields_left_ == 0 ? 0 : 1;
     if constexpr (std::same_as<T, std::string_view> || std::same_as<T, std::string>) {
       value = text(rule);
     } else if constexpr (std::same_as<T, bool>) {
       value = input_.flag();
     } else if constexpr (std::is_enum_v<T>) {
-      constexpr size_t kNames = service::kNamesOf<T>.size();
+      constexpr size_t kNames = verb::kNamesOf<T>.size();
       value = static_cast<T>(input_.below(kNames == 0 ? 8 : kNames));
     } else if constexpr (std::integral<T>) {
       value = static_cast<T>(number(rule));
-    } else if constexpr (service::kIsId<T>) {
+    } else if constexpr (verb::kIsId<T>) {
       value = T(static_cast<decltype(value.value())>(number(rule)));
     } else if constexpr (std::same_as<T, Duration>) {
       value = Duration::millis(
@@ -67,11 +67,11 @@ class AnyVerb {
       value = choice == 0xff ? Stamp::never()
               : choice == 0  ? Stamp()
                              : now_ + Duration::millis(100 * (choice - 16));
-    } else if constexpr (service::kIsOptional<T>) {
+    } else if constexpr (verb::kIsOptional<T>) {
       input_.flag() ? fill(value.emplace(), rule) : value.reset();
-    } else if constexpr (service::kIsList<T>) {
+    } else if constexpr (verb::kIsList<T>) {
       fill_list(value, rule);
-    } else if constexpr (service::kIsVariant<T>) {
+    } else if constexpr (verb::kIsVariant<T>) {
       choose(value, input_.below(std::variant_size_v<T>),
              std::make_index_sequence<std::variant_size_v<T>>());
     } else {
@@ -81,14 +81,14 @@ class AnyVerb {
 
   template <class Variant, size_t... kAt>
   void choose(Variant& value, size_t chosen, std::index_sequence<kAt...>) {
-    ((chosen == kAt ? fill(value.template emplace<kAt>(), service::kAnyValue) : void()), ...);
+    ((chosen == kAt ? fill(value.template emplace<kAt>(), verb::kAnyValue) : void()), ...);
   }
 
   template <class List>
-  void fill_list(List& value, const service::Rule& rule) {
+  void fill_list(List& value, const verb::Rule& rule) {
     using Items = std::vector<std::remove_const_t<typename List::value_type>>;
     const auto items = std::make_shared<Items>();
-    const service::Rule& each = rule.each == nullptr ? service::kAnyValue : *rule.each;
+    const verb::Rule& each = rule.each == nullptr ? verb::kAnyValue : *rule.each;
     const uint8_t choice = input_.byte();
     const bool is_long = choice >= 0xf8;
     const size_t count = is_long ? std::min<uint64_t>(rule.max, kLongListMax >> (0xff - choice))
@@ -113,11 +113,11 @@ class AnyVerb {
 
   // In a long list, a value counts up with the items if the byte after it is odd.
   [[nodiscard]] bool counts() { return offset_ != kNoList && input_.flag(); }
-  [[nodiscard]] uint64_t number(const service::Rule& rule) {
+  [[nodiscard]] uint64_t number(const verb::Rule& rule) {
     const uint64_t chosen = input_.number(rule);
     return counts() ? chosen + offset_ : chosen;
   }
-  [[nodiscard]] const std::string& text(const service::Rule& rule) {
+  [[nodiscard]] const std::string& text(const verb::Rule& rule) {
     std::string& chosen = texts_.emplace_back(input_.text(rule));
     fields_left_ -= std::min(fields_left_, chosen.size() / 64);
     return counts() ? chosen.append(std::to_string(offset_)) : chosen;

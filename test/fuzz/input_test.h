@@ -39,7 +39,7 @@ class Input {
   [[nodiscard]] std::string_view rest() { return bytes_.substr(std::exchange(at_, bytes_.size())); }
 
   // Mostly a small number within the rule, and sometimes one at or beyond a limit.
-  [[nodiscard]] uint64_t number(const service::Rule& rule = service::kAnyValue) {
+  [[nodiscard]] uint64_t number(const verb::Rule& rule = verb::kAnyValue) {
     const uint8_t choice = byte();
     if (choice < 0xe0) {
       return std::min(rule.min + choice, rule.max);
@@ -52,7 +52,7 @@ class Input {
   }
 
   // Mostly one of a few names, so that commands meet each other's objects.
-  [[nodiscard]] std::string text(const service::Rule& rule = service::kAnyValue) {
+  [[nodiscard]] std::string text(const verb::Rule& rule = verb::kAnyValue) {
     static constexpr std::string_view kTexts[] = {"a",
                                                   "b",
                                                   "c",

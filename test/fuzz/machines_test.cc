@@ -20,13 +20,13 @@
 namespace quorate::fuzz {
 namespace {
 
-using service::GroupMachine;
-using service::ServiceId;
+using state::GroupMachine;
+using state::ServiceId;
 
-const service::Registry& all_machines() {
-  static const service::Registry kRegistry = [] {
-    service::Registry registry;
-    service::add_all(registry, nullptr);
+const state::Registry& all_machines() {
+  static const state::Registry kRegistry = [] {
+    state::Registry registry;
+    server::add_all(registry, nullptr);
     return registry;
   }();
   return kRegistry;
@@ -47,15 +47,15 @@ Status restore(GroupMachine& machine, std::string_view image, size_t piece) {
   return machine.restore_end();
 }
 
-class Replicas final : private service::AnswerSink {
+class Replicas final : private state::AnswerSink {
  public:
   explicit Replicas(ServiceId service)
       : service_(service), group_(service == ServiceId::kMeta ? 0 : 1) {}
 
   [[nodiscard]] Stamp now() const { return now_; }
 
-  void apply(std::string_view body, service::CommandKey key = {}) {
-    service::BatchWriter batch;
+  void apply(std::string_view body, state::CommandKey key = {}) {
+    state::BatchWriter batch;
     batch.add({.service = service_, .key = key, .body = body});
     apply(batch);
   }
@@ -67,7 +67,7 @@ class Replicas final : private service::AnswerSink {
   void pass(Duration time) {
     now_ = now_ + time;
     for (int round = 0; round < 20 && first_.next_due() <= now_; ++round) {
-      service::BatchWriter batch;
+      state::BatchWriter batch;
       first_.add_due_commands(now_, batch);
       if (batch.empty()) {
         break;
@@ -100,12 +100,12 @@ class Replicas final : private service::AnswerSink {
   }
 
  private:
-  void apply(service::BatchWriter& batch) {
+  void apply(state::BatchWriter& batch) {
     const std::string payload = batch.take();
-    const service::Moment moment{now_, ++index_};
+    const state::Moment moment{now_, ++index_};
     answers_.clear();
     ASSERT(first_.apply(payload, moment, this).ok());
-    ASSERT(first_.work_max() <= service::kCommandWorkMax, "every command keeps to the budget");
+    ASSERT(first_.work_max() <= state::kCommandWorkMax, "every command keeps to the budget");
     if (second_ != nullptr) {
       const std::string answers = std::exchange(answers_, {});
       ASSERT(second_->apply(payload, moment, this).ok());
@@ -137,7 +137,7 @@ template <class Variant>
 std::string any_bytes(Input& input, Stamp now) {
   AnyVerb any(input, now);
   std::string bytes;
-  (void)service::write_verb<Variant>(any.make<Variant>(), bytes);
+  (void)verb::write_verb<Variant>(any.make<Variant>(), bytes);
   return bytes;
 }
 
@@ -162,24 +162,24 @@ template <class State>
 constexpr Speaker speaker_of(ServiceId service) {
   return {service, any_command<State>, any_bytes<typename State::Query>};
 }
-constexpr Speaker kSpeakers[] = {speaker_of<service::kv::State>(ServiceId::kKv),
+constexpr Speaker kSpeakers[] = {speaker_of<kv::State>(ServiceId::kKv),
                                  speaker_of<service::lock::State>(ServiceId::kLock),
                                  speaker_of<service::queue::State>(ServiceId::kQueue),
                                  speaker_of<service::task::State>(ServiceId::kTask),
                                  speaker_of<service::stream::State>(ServiceId::kStream),
-                                 speaker_of<service::meta::State>(ServiceId::kMeta),
+                                 speaker_of<meta::State>(ServiceId::kMeta),
                                  {ServiceId::kCache, any_place, any_place}};
 
 void drive(const Speaker& speaker, Input& input, Replicas& replicas) {
   constexpr Duration kPauses[] = {Duration::millis(1), Duration::millis(100), Duration::seconds(2),
                                   Duration::seconds(61), Duration::seconds(40 * 86'400)};
   if (speaker.service == ServiceId::kMeta && !input.flag()) {
-    replicas.apply(service::kv::founding_command(3));
+    replicas.apply(kv::founding_command(3));
   }
   for (int steps = 0; steps < 64 && !input.empty(); ++steps) {
     const size_t step = input.below(16);
     if (step < 11) {
-      const auto key = step == 10 ? service::CommandKey::of(input.text()) : service::CommandKey();
+      const auto key = step == 10 ? state::CommandKey::of(input.text()) : state::CommandKey();
       if (const std::string body = speaker.command(input, replicas.now()); !body.empty()) {
         replicas.apply(body, key);
       }

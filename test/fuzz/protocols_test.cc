@@ -21,8 +21,6 @@
 namespace quorate::fuzz {
 namespace {
 
-namespace http = edge::http;
-namespace resp = edge::resp;
 
 // ---- the Redis protocol -------------------------------------------------------------------------
 

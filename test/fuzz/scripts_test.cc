@@ -22,7 +22,7 @@ constexpr std::string_view kLuaExamples[] = {
     "end}",
 };
 
-struct FewBreaths : service::Breath {
+struct FewBreaths : state::Breath {
   bool breathe() override { return --left > 0; }
   int left = 0;
 };

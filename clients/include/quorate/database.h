@@ -37,7 +37,7 @@
 
 namespace quorate {
 
-namespace service::kv {
+namespace kv {
 class Api;
 }
 namespace service::lock {
@@ -168,7 +168,7 @@ class Database {
 
   // The fast path: runs the action on the node's thread, where you can call the typed api directly,
   // without a post, a copy or a wake-up per operation (kv/api.h).
-  void run_on_loop(UniqueFunction<void(service::kv::Api&)> action);
+  void run_on_loop(UniqueFunction<void(kv::Api&)> action);
   // The same for locks (service/lock/api.h). quorate/locks.h uses it.
   void run_with_locks(UniqueFunction<void(service::lock::Api&)> action);
 

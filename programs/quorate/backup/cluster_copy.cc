@@ -166,8 +166,8 @@ Status ClusterCopy::finish() {
   Result<std::vector<json::object>> keyspaces = keyspaces_of(session_);
   RETURN_IF_ERROR(keyspaces);
   for (redis::Db db = 1; db < redis::kDatabases; ++db) {  // for their indexes
-    keyspaces->push_back({{"name", service::kv::name_of_database(db)},
-                          {"id", service::kv::keyspace_of({}, db).value()},
+    keyspaces->push_back({{"name", kv::name_of_database(db)},
+                          {"id", kv::keyspace_of({}, db).value()},
                           {"database", db}});
   }
   std::vector<Block> blocks;

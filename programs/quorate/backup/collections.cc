@@ -16,7 +16,7 @@ namespace quorate::cli {
 namespace {
 
 // Each element has at least one row, unless it is in the head.
-bool has_all_rows(const service::Table& rows, std::string_view stored) {
+bool has_all_rows(const state::Table& rows, std::string_view stored) {
   redis::Head head;
   if (!redis::parse_head(stored, head)) {
     return false;
@@ -44,7 +44,7 @@ class Collections::Image final : public redis::View, public Peer {
       (void)redis::execute(session, std::vector<std::string_view>(command.begin(), command.end()),
                            reply);
       std::string_view rest = bytes;
-      if (!edge::take_reply(rest, replies.emplace_back())) {
+      if (!kv::take_reply(rest, replies.emplace_back())) {
         return Status(Code::kInternal, command.front() + " cannot read a backup");
       }
     }
@@ -58,7 +58,7 @@ class Collections::Image final : public redis::View, public Peer {
     }
     return {true, found->second.type, found->second.head, found->second.expires};
   }
-  [[nodiscard]] const service::Table& table() const override { return rows_; }
+  [[nodiscard]] const state::Table& table() const override { return rows_; }
   [[nodiscard]] std::string keys_prefix(redis::Db) const override { return "none"; }
   [[nodiscard]] uint32_t keyspace() const override { return static_cast<uint32_t>(keyspace_); }
   [[nodiscard]] uint64_t revision() const override { return 0; }
@@ -67,7 +67,7 @@ class Collections::Image final : public redis::View, public Peer {
   const Stamp now = Stamp::from_millis(static_cast<int64_t>(now_millis()));
 
  private:
-  const service::Table& rows_;
+  const state::Table& rows_;
   const std::map<std::string, Stored, std::less<>>& heads_;
   const uint64_t keyspace_;
 };
@@ -75,12 +75,12 @@ class Collections::Image final : public redis::View, public Peer {
 void Collections::take(uint64_t group, uint64_t keyspace, const boost::json::object& entry) {
   Group& into = groups_[group];
   if (is_row(entry)) {
-    const std::string row = get_bytes(entry, "row").substr(0, service::Table::kKeyBytesMax);
+    const std::string row = get_bytes(entry, "row").substr(0, state::Table::kKeyBytesMax);
     entry.contains("gone") ? (void)into.rows.erase(row)
                            : into.rows.put(row, get_bytes(entry, "value"));
     return;
   }
-  const std::optional<redis::Type> type = edge::type_named(get_bytes(entry, "key_type"));
+  const std::optional<redis::Type> type = kv::type_named(get_bytes(entry, "key_type"));
   if (!type.has_value()) {
     into.heads[keyspace].erase(get_bytes(entry, "key"));
     return;

@@ -51,7 +51,7 @@ class Collections {
     Stamp expires;
   };
   struct Group {
-    service::Table rows;
+    state::Table rows;
     std::map<uint64_t, std::map<std::string, Stored, std::less<>>> heads;  // by keyspace and key
   };
   class Image;

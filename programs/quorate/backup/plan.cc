@@ -147,10 +147,10 @@ void Plan::name_keyspace(const json::object& keyspace, bool exists) {
 // They always exist, but only those that were used are worth a step of the restore.
 void Plan::name_databases() {
   for (redis::Db db = 1; db < redis::kDatabases; ++db) {
-    const uint64_t id = service::kv::keyspace_of({}, db).value();
+    const uint64_t id = kv::keyspace_of({}, db).value();
     const auto index = indexes_.lower_bound({id, ""});
     if (base_.places.contains(id) || (index != indexes_.end() && index->first.first == id)) {
-      name_keyspace({{"name", service::kv::name_of_database(db)}, {"id", id}, {"database", db}},
+      name_keyspace({{"name", kv::name_of_database(db)}, {"id", id}, {"database", db}},
                     true);
     }
   }

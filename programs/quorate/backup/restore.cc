@@ -89,7 +89,7 @@ Status check_fresh(Session& session, const std::optional<std::string>& keyspace)
   uint64_t keys = 0;
   for (uint32_t db = 0; db < redis::kDatabases; ++db) {
     const Result<json::object> stats =
-        ask(session, {.target = "/v1/kv:stats?keyspace=" + service::kv::name_of_database(db)});
+        ask(session, {.target = "/v1/kv:stats?keyspace=" + kv::name_of_database(db)});
     RETURN_IF_ERROR(stats);
     keys += get_number(*stats, "keys");
   }

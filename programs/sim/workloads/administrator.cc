@@ -52,7 +52,7 @@ void Administrator::send(const Verb& verb) {
     return attempt_later();
   }
   const auto on_result = [this, attempt = attempt_](const Result<typename Verb::Answer>& answer,
-                                                    const service::Origin&) {
+                                                    const state::Origin&) {
     if (attempt == attempt_) {
       on_answer(answer);
     }

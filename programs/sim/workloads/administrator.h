@@ -30,7 +30,7 @@ class AdministratorDoor final : public Door {
   [[nodiscard]] bool needs_polls() const override { return false; }
   void poll(Instant) override {}
 
-  service::Api<service::queue::State> queues;
+  verb::Api<service::queue::State> queues;
 };
 
 class Administrator final : public Workload {

@@ -13,7 +13,7 @@
 namespace quorate::sim {
 namespace {
 
-using KvRun = service::kv::Run;
+using KvRun = kv::Run;
 
 enum class Shape : uint8_t { kList, kHash, kSet };
 constexpr uint32_t kShapes = 3;
@@ -130,7 +130,7 @@ Commands::Request Commands::change(uint32_t key, Operation& operation) {
     }
     Request request = run_of(key, {{"EVAL", kAddingScript, "1", name}}, {.is_tried = true});
     if (prng_.chance(1, 5)) {
-      request.key = service::CommandKey::of("script " + std::to_string(++numbers_));
+      request.key = state::CommandKey::of("script " + std::to_string(++numbers_));
     }
     return request;
   }
@@ -157,7 +157,7 @@ Commands::Request Commands::reading(uint32_t key) const {
   const Words reads[kShapes] = {{"LLEN", name}, {"HGET", name, "n"}, {"SMEMBERS", name}};
   const std::string commands = encoded({reads[key % kShapes]});
   Request request{group_of(key), {}, true};
-  service::kv::encode(service::kv::Query(KvRun{.commands = commands}), request.body);
+  kv::encode(kv::Query(KvRun{.commands = commands}), request.body);
   return request;
 }
 
@@ -209,8 +209,8 @@ void Commands::after_event(NodeId id) {
   world_.count("redis_read_in_pause");
   const Request request = reading(key);
   node.query(
-      {request.group, service::ServiceId::kKv, {service::Consistency::kEventual, {}}, request.body},
-      [this, key](const Status& status, std::string_view answer, const service::Origin&) {
+      {request.group, state::ServiceId::kKv, {state::Consistency::kEventual, {}}, request.body},
+      [this, key](const Status& status, std::string_view answer, const state::Origin&) {
         if (const Outcome outcome = outcome_of(status, answer); outcome.is_done) {
           (void)value_in(key, outcome.last);
         }
@@ -292,7 +292,7 @@ void Commands::release(uint32_t client, const std::string& holder, int64_t job, 
     jobs_taken_.insert(job);
   }
   Request request{group_of(0), {}};
-  service::kv::encode(service::kv::Command(service::kv::Release{{holder}, has_left}), request.body);
+  kv::encode(kv::Command(kv::Release{{holder}, has_left}), request.body);
   send(request, [this, client, job, has_left, popped](const Outcome& outcome) {
     if (outcome.is_done && !has_left && world_.now() - popped < kHeldForCertain) {
       jobs_released_.insert(job);
@@ -317,7 +317,7 @@ Commands::Request Commands::run_of(uint32_t key, const std::vector<Words>& comma
   run.commands = bytes;
   run.seed = static_cast<uint64_t>(world_.now().nanos());
   Request request{group_of(key), {}};
-  service::kv::encode(service::kv::Command(run), request.body);
+  kv::encode(kv::Command(run), request.body);
   return request;
 }
 
@@ -337,23 +337,23 @@ void Commands::send(const Request& request, Then then) {
   world_.after(kRunTimeout * 2, [end] { end({.is_unknown = true}); });
   world_.after(cluster_.life(id), Duration(), [this, id, request, end] {
     const auto done = [this, id, end](const Status& status, std::string_view answer,
-                                      const service::Origin&) {
+                                      const state::Origin&) {
       const Outcome outcome =
           cluster_.speaks(id) ? outcome_of(status, answer) : Outcome{.is_unknown = true};
       world_.after(Duration(), [end, outcome] { end(outcome); });
     };
-    constexpr service::ServiceId kKv = service::ServiceId::kKv;
+    constexpr state::ServiceId kKv = state::ServiceId::kKv;
     node::Node& node = *cluster_.node(id);
     request.is_query ? node.query({request.group, kKv, {}, request.body, kRunTimeout}, done)
-                     : node.propose({request.group, kKv, service::kOwnSession, 0, request.body,
+                     : node.propose({request.group, kKv, state::kOwnSession, 0, request.body,
                                      kRunTimeout, request.key},
                                     done);
   });
 }
 
 Commands::Outcome Commands::outcome_of(const Status& status, std::string_view answer) {
-  const service::kv::Answer said = status.ok() ? service::kv::decode_answer(answer) : status;
-  if (const auto* const ran = std::get_if<service::kv::Ran>(&said);
+  const kv::Answer said = status.ok() ? kv::decode_answer(answer) : status;
+  if (const auto* const ran = std::get_if<kv::Ran>(&said);
       ran != nullptr && !ran->sizes.empty()) {
     world_.count("redis_run");
     return {true, false, std::string(ran->replies.substr(ran->replies.size() - ran->sizes.back()))};

@@ -44,7 +44,7 @@ class Commands final : public Workload {
     GroupId group;
     std::string body;
     bool is_query = false;
-    service::CommandKey key = {};
+    state::CommandKey key = {};
   };
   struct Outcome {
     bool is_done = false;
@@ -67,7 +67,7 @@ class Commands final : public Workload {
 
   [[nodiscard]] GroupId group_of(uint32_t key) const;
   [[nodiscard]] Request run_of(uint32_t key, const std::vector<Words>& commands,
-                               service::kv::Run run = {}) const;
+                               kv::Run run = {}) const;
   // Calls `then` once, even if the node's process ends.
   void send(const Request& request, Then then);
   [[nodiscard]] Outcome outcome_of(const Status& status, std::string_view answer);

@@ -10,7 +10,6 @@
 namespace quorate::sim {
 namespace {
 
-namespace kv = service::kv;
 
 constexpr kv::KeyspaceId kSpace{7};
 constexpr GroupId kHome{1};
@@ -26,7 +25,7 @@ constexpr const char* kBadge = "badge";
 
 std::string ordered_of(std::string_view value, std::string_view field) {
   std::string ordered;
-  (void)service::append_ordered(service::find_field(value, field), ordered);
+  (void)kv::append_ordered(kv::find_field(value, field), ordered);
   return ordered;
 }
 
@@ -95,11 +94,11 @@ void Documents::begin(Client& client) {
   }
 }
 
-service::ReadMode Documents::any_mode() {
-  service::ReadMode mode;
+state::ReadMode Documents::any_mode() {
+  state::ReadMode mode;
   switch (prng_.below(4)) {
-    case 0: mode.consistency = service::Consistency::kFollower; break;
-    case 1: mode.consistency = service::Consistency::kEventual; break;
+    case 0: mode.consistency = state::Consistency::kFollower; break;
+    case 1: mode.consistency = state::Consistency::kEventual; break;
     default: break;
   }
   return mode;
@@ -113,7 +112,7 @@ void Documents::write(Client& client, LockDoor& via) {
   if (prng_.chance(1, 5)) {
     via.kv().write(
         kv::Delete{.keyspace = kSpace, .key = key}, {.timeout = kTimeout},
-        [this, &client, step, key](const Result<kv::Removed>& removed, const service::Origin&) {
+        [this, &client, step, key](const Result<kv::Removed>& removed, const state::Origin&) {
           if (removed.ok() && removed->count == 1) {
             note_written(removed->revision, {key, ""});
           }
@@ -129,7 +128,7 @@ void Documents::write(Client& client, LockDoor& via) {
   value += '}';
   via.kv().write(kv::Put{.keyspace = kSpace, .key = key, .value = value}, {.timeout = kTimeout},
                  [this, &client, step, document = Document(key, value)](
-                     const Result<kv::Written>& written, const service::Origin&) {
+                     const Result<kv::Written>& written, const state::Origin&) {
                    if (written.ok()) {
                      note_written(written->revision, document);
                    } else if (written.status().code() == Code::kAlreadyExists) {
@@ -153,7 +152,7 @@ void Documents::note_written(Revision revision, const Document& document) {
 
 void Documents::declare(Client& client, LockDoor& via) {
   const uint64_t step = client.step;
-  auto done = [this, &client, step](const Result<kv::Settled>& settled, const service::Origin&) {
+  auto done = [this, &client, step](const Result<kv::Settled>& settled, const state::Origin&) {
     needs_badges_ = needs_badges_ && !settled.ok();
     if (settled.ok() && settled->steps != 0) {
       world_.count("index_declared");
@@ -179,7 +178,7 @@ void Documents::look_at_building() {
     return;
   }
   via->kv().indexes({.keyspace = kSpace}, {.timeout = kTimeout},
-                    [this](const Result<kv::IndexList>& list, const service::Origin&) {
+                    [this](const Result<kv::IndexList>& list, const state::Origin&) {
                       if (!list.ok()) {
                         return;
                       }
@@ -194,10 +193,10 @@ void Documents::look_at_building() {
 // ---- what an index gives -----------------------------------------------------------------------
 
 void Documents::compare(Client& client, LockDoor& via) {
-  const service::ReadMode mode = any_mode();
+  const state::ReadMode mode = any_mode();
   auto comparison = std::make_shared<Comparison>();
   comparison->index = prng_.chance(1, 2) ? kOwner : kBadge;
-  comparison->least = mode.consistency == service::Consistency::kEventual ? Revision() : newest_;
+  comparison->least = mode.consistency == state::Consistency::kEventual ? Revision() : newest_;
   const uint64_t step = client.step;
   const auto end = [this, &client, step](Comparison& both) {
     if (--both.answers_left == 0) {
@@ -208,12 +207,12 @@ void Documents::compare(Client& client, LockDoor& via) {
   // Both are requested in one turn, so that they mostly see the same revision.
   via.kv().find({.keyspace = kSpace, .index = comparison->index},
                 {.mode = mode, .timeout = kTimeout},
-                [this, comparison, end](const Result<kv::Hits>& hits, const service::Origin&) {
+                [this, comparison, end](const Result<kv::Hits>& hits, const state::Origin&) {
                   take_hits(*comparison, hits.status(), hits.ok() ? *hits : kv::Hits());
                   end(*comparison);
                 });
   via.kv().scan({.keyspace = kSpace}, {.mode = mode, .timeout = kTimeout},
-                [this, comparison, end](const Result<kv::Page>& page, const service::Origin&) {
+                [this, comparison, end](const Result<kv::Page>& page, const state::Origin&) {
                   take_page(*comparison, page.status(), page.ok() ? *page : kv::Page());
                   end(*comparison);
                 });
@@ -283,12 +282,12 @@ void Documents::check_unique(const Comparison& comparison) {
 // ---- the watch ---------------------------------------------------------------------------------
 
 void Documents::watch(Client& client, LockDoor& via) {
-  const service::ReadMode mode = any_mode();
+  const state::ReadMode mode = any_mode();
   const uint64_t step = client.step;
   via.kv().changes(
       kHome, {.keyspace = kSpace, .after = watched_, .limit = kChangesPerPage},
       {.mode = mode, .timeout = kTimeout},
-      [this, &client, step, mode](const Result<kv::ChangeList>& list, const service::Origin&) {
+      [this, &client, step, mode](const Result<kv::ChangeList>& list, const state::Origin&) {
         if (client.step == step) {
           on_changes(mode, list.status(), list.ok() ? *list : kv::ChangeList());
           rest(client);
@@ -296,14 +295,14 @@ void Documents::watch(Client& client, LockDoor& via) {
       });
 }
 
-void Documents::on_changes(const service::ReadMode& mode, const Status& status,
+void Documents::on_changes(const state::ReadMode& mode, const Status& status,
                            const kv::ChangeList& list) {
   if (status.code() == Code::kPreconditionFailed) {
     world_.count("watch_compacted");
     watch_is_lost_ = true;
   }
   if (status.code() == Code::kInvalidArgument &&
-      mode.consistency != service::Consistency::kEventual) {
+      mode.consistency != state::Consistency::kEventual) {
     complain("revision " + std::to_string(watched_.value()) + " was seen, and is gone");
   }
   if (!status.ok()) {
@@ -341,7 +340,7 @@ void Documents::look_for_lost(Revision from, Revision through) {
 void Documents::start_watch_anew(Client& client, LockDoor& via) {
   const uint64_t step = client.step;
   via.kv().stats_of(kHome, {.keyspace = kSpace}, {.timeout = kTimeout},
-                    [this, &client, step](const Result<kv::Usage>& usage, const service::Origin&) {
+                    [this, &client, step](const Result<kv::Usage>& usage, const state::Origin&) {
                       if (client.step != step) {
                         return;
                       }

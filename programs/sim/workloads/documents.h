@@ -60,18 +60,18 @@ class Documents final : public Workload {
   void declare(Client& client, LockDoor& via);
   void look_at_building();
   void compare(Client& client, LockDoor& via);
-  void take_hits(Comparison& comparison, const Status& status, const service::kv::Hits& hits);
-  void take_page(Comparison& comparison, const Status& status, const service::kv::Page& page);
+  void take_hits(Comparison& comparison, const Status& status, const kv::Hits& hits);
+  void take_page(Comparison& comparison, const Status& status, const kv::Page& page);
   void end_comparison(const Comparison& comparison);
   void check_unique(const Comparison& comparison);
   void watch(Client& client, LockDoor& via);
-  void on_changes(const service::ReadMode& mode, const Status& status,
-                  const service::kv::ChangeList& list);
+  void on_changes(const state::ReadMode& mode, const Status& status,
+                  const kv::ChangeList& list);
   void look_for_lost(Revision from, Revision through);
   void start_watch_anew(Client& client, LockDoor& via);
   void note_written(Revision revision, const Document& document);
   void next(Client& client, uint64_t step);
-  [[nodiscard]] service::ReadMode any_mode();
+  [[nodiscard]] state::ReadMode any_mode();
   [[nodiscard]] LockDoor* any_lock_door();
 
   std::vector<Client> clients_;

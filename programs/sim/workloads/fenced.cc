@@ -8,7 +8,6 @@
 
 namespace quorate::sim {
 
-namespace kv = service::kv;
 
 void Fenced::write(LockDoor& via, const LockKey& lock, Token token) {
   Resource& resource = resources_[lock];
@@ -17,8 +16,8 @@ void Fenced::write(LockDoor& via, const LockKey& lock, Token token) {
   const std::string value = std::to_string(token.value());
   via.kv().write(kv::Put{.key = key, .value = value},
                  {.timeout = Duration::seconds(1),
-                  .fence = {service::DomainId(lock.first), lock.second, token}},
-                 [this, lock, token](const Result<kv::Written>& written, const service::Origin&) {
+                  .fence = {verb::DomainId(lock.first), lock.second, token}},
+                 [this, lock, token](const Result<kv::Written>& written, const state::Origin&) {
                    if (written.ok()) {
                      on_written(lock, token, written->revision);
                    } else if (written.status().code() == Code::kPreconditionFailed) {

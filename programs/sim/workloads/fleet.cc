@@ -102,7 +102,7 @@ void Fleet::send(uint64_t number) {
   }
   via->api().call(
       part, {.timeout = kFleetTimeout},
-      [this, number, end](const Result<task::Submitted>& answer, const service::Origin&) {
+      [this, number, end](const Result<task::Submitted>& answer, const state::Origin&) {
         Run& sent = runs_.at(number);
         if (answer.ok() && end > sent.sent) {
           world_.count(answer->known > 0 ? "task_known" : "task_submitted");
@@ -122,7 +122,7 @@ void Fleet::cancel(uint64_t number) {
   NodeId node;
   if (TaskDoor* const via = any_door<TaskDoor>(node)) {
     via->api().call(task::Cancel{.run = run.name, .pool = run.pool}, {.timeout = kFleetTimeout},
-                    [this](const Result<task::Cancelled>& answer, const service::Origin&) {
+                    [this](const Result<task::Cancelled>& answer, const state::Origin&) {
                       world_.count(answer.ok() ? "task_run_cancelled" : "task_run_not_cancelled");
                     });
   }
@@ -142,9 +142,9 @@ void Fleet::follow(uint64_t number) {
     return;
   }
   const auto heard = std::make_shared<bool>(false);
-  const service::ReadMode mode = {.consistency = prng_.chance(1, 2)
-                                                     ? service::Consistency::kEventual
-                                                     : service::Consistency::kLinearizable,
+  const state::ReadMode mode = {.consistency = prng_.chance(1, 2)
+                                                     ? state::Consistency::kEventual
+                                                     : state::Consistency::kLinearizable,
                                   .bound = {}};
   via->api().call(
       task::Events{.run = run.name,
@@ -153,7 +153,7 @@ void Fleet::follow(uint64_t number) {
                    .only_ends = true,
                    .limit = 1 + prng_.below(4)},
       {.timeout = kFleetTimeout, .mode = mode, .until = world_.now() + Duration::millis(500)},
-      [this, number, heard](const Result<task::EventPage>& page, const service::Origin&) {
+      [this, number, heard](const Result<task::EventPage>& page, const state::Origin&) {
         if (std::exchange(*heard, true)) {
           return;
         }
@@ -198,7 +198,7 @@ void Fleet::audit(uint64_t number, uint64_t after) {
   }
   via->api().call(
       task::Audit{run.name, run.pool, after, 3}, {.timeout = kFleetTimeout},
-      [this, number, after](const Result<task::ProofPage>& page, const service::Origin&) {
+      [this, number, after](const Result<task::ProofPage>& page, const state::Origin&) {
         if (!page.ok()) {
           world_.after(kAgain, [this, number, after] { audit(number, after); });
           return;
@@ -224,7 +224,7 @@ void Fleet::check_proof(Run& run, const task::Proof& proof,
     complain(name + " has no verdict");
   }
   world_.count("task_" +
-               std::string(service::kNamesOf<task::Verdict>[static_cast<size_t>(proof.verdict)]));
+               std::string(verb::kNamesOf<task::Verdict>[static_cast<size_t>(proof.verdict)]));
   if (proof.superseded != 0) {
     world_.count("task_superseded");
   }

@@ -74,7 +74,7 @@ void Jobs::submit() {
   via->api().call(
       stream::Submit{.job = job.name, .script = script, .pool = job.pool, .failures_max = 1'000},
       {.timeout = kJobTimeout},
-      [this, number](const Result<stream::Submitted>& submitted, const service::Origin&) {
+      [this, number](const Result<stream::Submitted>& submitted, const state::Origin&) {
         if (submitted.ok()) {
           jobs_.at(number).is_submitted = true;
           world_.count("stream_submitted");
@@ -96,7 +96,7 @@ void Jobs::cancel() {
         prng_.chance(1, 3)) {
       job.may_have_ended = true;
       via->api().call(stream::Cancel{job.name, job.pool}, {.timeout = kJobTimeout},
-                      [this](const Result<stream::Ended>& ended, const service::Origin&) {
+                      [this](const Result<stream::Ended>& ended, const state::Origin&) {
                         world_.count(ended.ok() ? "stream_cancelled" : "stream_not_cancelled");
                       });
       return;
@@ -140,7 +140,7 @@ void Jobs::disturb(Worker& worker) {
   NodeId node;
   if (StreamDoor* const via = any_door<StreamDoor>(node); choice == 1 && via != nullptr) {
     via->api().call(stream::Leave{worker.name, worker.pool}, {.timeout = kJobTimeout},
-                    [this](const Result<stream::Left>& left, const service::Origin&) {
+                    [this](const Result<stream::Left>& left, const state::Origin&) {
                       world_.count(left.ok() ? "stream_left" : "stream_left_unheard");
                     });
   }
@@ -160,7 +160,7 @@ void Jobs::take(Worker& worker) {
       stream::Take{worker.name, worker.pool, worker.slots, worker.lease},
       {.timeout = kJobTimeout, .until = world_.now() + Duration::millis(prng_.between(0, 1'000))},
       [this, &worker, heard, life = worker.life](const Result<stream::Taken>& taken,
-                                                 const service::Origin&) {
+                                                 const state::Origin&) {
         if (!world_.alive(life) || std::exchange(*heard, true)) {
           return;
         }
@@ -210,7 +210,7 @@ void Jobs::beat(Worker& worker) {
   const Beat beat{.sent = world_.now(), .heard = worker.heard};
   via->api().call(stream::Beat{worker.name, worker.pool}, {.timeout = kRepeat},
                   [this, &worker, life = worker.life, beat](const Result<stream::Beaten>& beaten,
-                                                            const service::Origin&) {
+                                                            const state::Origin&) {
                     if (world_.alive(life) && !world_.paused(life)) {
                       on_beat(worker, beat, beaten);
                     }
@@ -258,7 +258,7 @@ void Jobs::return_job(Worker& worker, std::string_view job, Token token) {
   if (StreamDoor* const via = any_door<StreamDoor>(node)) {
     via->api().call(stream::End{worker.name, worker.pool, job, token, Outcome::kReturned, {}},
                     {.timeout = kJobTimeout},
-                    [this](const Result<stream::Ended>& ended, const service::Origin&) {
+                    [this](const Result<stream::Ended>& ended, const state::Origin&) {
                       world_.count(ended.ok() ? "stream_returned" : "stream_not_returned");
                     });
   }
@@ -313,7 +313,7 @@ void Jobs::complete(Worker& worker, Token token, uint64_t number) {
                        .state = state},
       {.timeout = kJobTimeout},
       [=, this, &worker, life = worker.life](const Result<stream::Completed>& completed,
-                                             const service::Origin& origin) {
+                                             const state::Origin& origin) {
         if (completed.ok()) {
           world_.count("stream_completed");
           note(of, {origin.index, token, number});
@@ -357,10 +357,10 @@ void Jobs::end(Worker& worker, Token token, Outcome outcome) {
       stream::End{worker.name, worker.pool, job.name, token, outcome, "no reason"},
       {.timeout = kJobTimeout},
       [=, this, &worker, life = worker.life](const Result<stream::Ended>& answer,
-                                             const service::Origin& origin) {
+                                             const state::Origin& origin) {
         if (answer.ok()) {
           world_.count("stream_" +
-                       std::string(service::kNamesOf<Outcome>[static_cast<size_t>(outcome)]));
+                       std::string(verb::kNamesOf<Outcome>[static_cast<size_t>(outcome)]));
           note(ended.job, {origin.index, token, ended.complete, is_last});
         }
         const bool is_over = answer.ok() || answer.status().code() == Code::kLeaseLost;
@@ -404,8 +404,8 @@ void Jobs::note_state(uint64_t number, uint64_t checkpoint, std::string_view sta
 
 std::string Jobs::active() {
   for (uint32_t group = 1; group <= cluster_.plan().groups; ++group) {
-    const service::LocalRead here = newest(GroupId(group), service::ServiceId::kStream);
-    const auto* const state = service::typed<stream::State>(here.machine);
+    const state::LocalRead here = newest(GroupId(group), state::ServiceId::kStream);
+    const auto* const state = state::typed<stream::State>(here.machine);
     if (state == nullptr) {
       continue;
     }
@@ -414,7 +414,7 @@ std::string Jobs::active() {
       if (stream::is_active(job.course.state)) {
         const auto number = static_cast<size_t>(job.course.state);
         return std::string(job.name) + " is " +
-               std::string(service::kNamesOf<stream::JobState>[number]);
+               std::string(verb::kNamesOf<stream::JobState>[number]);
       }
     }
   }

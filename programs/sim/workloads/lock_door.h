@@ -15,7 +15,7 @@ class LockDoor final : public Door {
   explicit LockDoor(node::Node& node) : api_(node), detector_(node), kv_(node) {}
 
   [[nodiscard]] service::lock::Api& api() { return api_; }
-  [[nodiscard]] service::kv::Api& kv() { return kv_; }
+  [[nodiscard]] kv::Api& kv() { return kv_; }
   [[nodiscard]] const service::lock::Detector& detector() const { return detector_; }
   void poll(Instant now) override {
     poll_if_due(api_, now);
@@ -25,7 +25,7 @@ class LockDoor final : public Door {
  private:
   service::lock::Api api_;
   service::lock::Detector detector_;
-  service::kv::Api kv_;
+  kv::Api kv_;
 };
 
 }  // namespace quorate::sim

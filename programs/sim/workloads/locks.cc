@@ -89,7 +89,7 @@ void Locks::beat(Client& client, uint64_t session) {
     }
     via->api().call(lock::Renew{{lock::DomainId(domain), client.owner}}, {},
                     [this, &client, session, domain = domain, sent = world_.now()](
-                        const Result<lock::Owned>& answer, const service::Origin&) {
+                        const Result<lock::Owned>& answer, const state::Origin&) {
                       if (client.session == session) {
                         on_beat(client, domain, sent, answer.status());
                       }
@@ -200,7 +200,7 @@ void Locks::part_with_one(Client& client) {
   client.parted.insert(held.key);
   via->api().call(
       lock::Release{who, held.key.second, 0, held.token}, {.timeout = Duration::seconds(1)},
-      [this, &client, step](const Result<lock::Released>& answer, const service::Origin&) {
+      [this, &client, step](const Result<lock::Released>& answer, const state::Origin&) {
         if (client.step == step && answer.ok()) {
           world_.count("lock_parted_with");
           go_on(client);
@@ -291,9 +291,9 @@ void Locks::ask(Client& client, Duration wait) {
   client.asked.wait = wait;
   world_.count("lock_asked");
   note(client, client.is_upgrade ? "upgrades" : "asks for");
-  const service::CallOptions options = {.timeout = Duration::seconds(1)};
+  const verb::CallOptions options = {.timeout = Duration::seconds(1)};
   const auto on_end = [this, &client, step](const Result<lock::Acquired>& answer,
-                                            const service::Origin& origin) {
+                                            const state::Origin& origin) {
     if (client.step == step) {
       on_answer(client, answer, origin);
     }
@@ -320,7 +320,7 @@ void Locks::ask(Client& client, Duration wait) {
 }
 
 void Locks::on_answer(Client& client, const Result<lock::Acquired>& answer,
-                      const service::Origin& origin) {
+                      const state::Origin& origin) {
   if (answer.ok()) {
     granted(client, answer->token);
     return;
@@ -403,7 +403,7 @@ void Locks::check_fair(const Client& client, Token token) {
 
 void Locks::give_back(Client& client) {
   if (LockDoor* const via = door(client)) {
-    const auto heard_by_nobody = [](const auto&, const service::Origin&) {};
+    const auto heard_by_nobody = [](const auto&, const state::Origin&) {};
     // Some locks are released by name, and late: a client that lost its lock must not release the
     // hold of the next owner.
     for (const Held& held : client.held) {

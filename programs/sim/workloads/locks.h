@@ -104,7 +104,7 @@ class Locks final : public Workload {
   void choose(Client& client);
   void ask(Client& client, Duration wait);
   void on_answer(Client& client, const Result<service::lock::Acquired>& answer,
-                 const service::Origin& origin);
+                 const state::Origin& origin);
   void granted(Client& client, Token token);
   void give_back(Client& client);
   void abandon(Client& client);
@@ -117,8 +117,8 @@ class Locks final : public Workload {
   [[nodiscard]] std::vector<Waits> waits_by_domain();
   // According to the replica that has applied most; null if there is none.
   [[nodiscard]] const service::lock::State* state_of(GroupId group);
-  void judge_deadlock(const Client& client, const Status& status, const service::Origin& origin);
-  void check_refused(const Client& client, const Status& status, const service::Origin& origin);
+  void judge_deadlock(const Client& client, const Status& status, const state::Origin& origin);
+  void check_refused(const Client& client, const Status& status, const state::Origin& origin);
   void check_belief(const Client& client, const Held& held);
   [[nodiscard]] bool is_given_first(const Client& client, Token token);
   void check_fair(const Client& client, Token token);

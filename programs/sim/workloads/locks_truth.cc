@@ -50,7 +50,7 @@ GroupId Locks::group_of(uint32_t domain) const {
 }
 
 const lock::State* Locks::state_of(GroupId group) {
-  return service::typed<lock::State>(newest(group, service::ServiceId::kLock).machine);
+  return state::typed<lock::State>(newest(group, state::ServiceId::kLock).machine);
 }
 
 // A deadlock begins when an owner begins to wait, so it is only checked then.
@@ -141,7 +141,7 @@ void Locks::look_at_circles(const std::set<std::string>& owners) {
 }
 
 void Locks::judge_deadlock(const Client& client, const Status& status,
-                           const service::Origin& origin) {
+                           const state::Origin& origin) {
   const bool waited = client.queued != Instant::never();
   world_.count(waited ? "lock_deadlock_between_domains" : "lock_deadlock_in_domain");
   if (ever_stuck_.contains(client.owner)) {
@@ -157,10 +157,10 @@ void Locks::judge_deadlock(const Client& client, const Status& status,
 // A wait is refused when it begins, and a refusal changes nothing. So as long as no other entry has
 // been applied since, the cause of the refusal is still in the state.
 void Locks::check_refused(const Client& client, const Status& status,
-                          const service::Origin& origin) {
+                          const state::Origin& origin) {
   const GroupId group = group_of(client.asked.who.domain.value());
-  const service::LocalRead here = newest(group, service::ServiceId::kLock);
-  const auto* const state = service::typed<lock::State>(here.machine);
+  const state::LocalRead here = newest(group, state::ServiceId::kLock);
+  const auto* const state = state::typed<lock::State>(here.machine);
   if (state == nullptr || here.origin.index != origin.index) {
     return;
   }

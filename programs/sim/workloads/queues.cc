@@ -71,7 +71,7 @@ void Queues::send(uint64_t number, NodeId node) {
   sent.priority = prng_.below(3);
   sent.delay = prng_.chance(1, 5) ? Duration::millis(prng_.between(1, 400)) : Duration();
   via->api().call(queue::Produce{kNames[message.queue], {sent}}, {.timeout = Duration::seconds(1)},
-                  [this, number](const Result<queue::Produced>& produced, const service::Origin&) {
+                  [this, number](const Result<queue::Produced>& produced, const state::Origin&) {
                     if (!produced.ok()) {
                       return;
                     }
@@ -95,7 +95,7 @@ void Queues::consume(uint32_t client) {
   // Once all other consumers have stopped, fences would only cause refusals.
   const bool is_fenced = !stopped_ && at != kSpread && prng_.chance(1, 4);
   const Token token = is_fenced ? ++last_token_ : Token();
-  service::Fence fence;
+  verb::Fence fence;
   if (!token.none()) {
     fence = {{}, kLock, token};
   }
@@ -108,7 +108,7 @@ void Queues::consume(uint32_t client) {
       {.timeout = Duration::seconds(1),
        .fence = fence,
        .until = world_.now() + Duration::millis(prng_.between(0, stopped_ ? 50 : 1'000))},
-      [=, this](const Result<queue::Delivered>& delivered, const service::Origin& origin) {
+      [=, this](const Result<queue::Delivered>& delivered, const state::Origin& origin) {
         if (!std::exchange(*heard, true)) {
           take(client, at, token, delivered, origin);
         }
@@ -129,7 +129,7 @@ void Queues::consume(uint32_t client) {
 }
 
 void Queues::take(uint32_t client, size_t at, Token token,
-                  const Result<queue::Delivered>& delivered, const service::Origin& origin) {
+                  const Result<queue::Delivered>& delivered, const state::Origin& origin) {
   if (delivered.ok() && !delivered->messages.empty()) {
     if (!token.none()) {
       fences_[at].used[origin.index] = std::max(fences_[at].used[origin.index], token);
@@ -198,7 +198,7 @@ void Queues::settle(const Taken& taken) {
     return;
   }
   const std::string_view name = kNames[messages_.at(taken.message).queue];
-  const auto unheard = [](const Result<queue::Settled>&, const service::Origin&) {};
+  const auto unheard = [](const Result<queue::Settled>&, const state::Origin&) {};
   if (choice == 1) {
     const Duration delay = prng_.chance(1, 2) ? Duration::millis(100) : Duration();
     via->api().call(queue::Nack{name, {taken.receipt}, delay, false}, {}, unheard);
@@ -216,14 +216,14 @@ void Queues::acknowledge(const Taken& taken) {
   }
   Message& message = messages_.at(taken.message);
   message.is_settling = true;
-  service::Fence fence;
+  verb::Fence fence;
   if (!taken.token.none()) {
     fence = {{}, kLock, taken.token};
   }
   via->api().call(
       queue::Ack{kNames[message.queue], {taken.receipt}},
       {.timeout = Duration::seconds(1), .fence = fence},
-      [this, taken](const Result<queue::Settled>& settled, const service::Origin& origin) {
+      [this, taken](const Result<queue::Settled>& settled, const state::Origin& origin) {
         if (settled.ok()) {
           on_acknowledged(taken, origin.index);
         } else {
@@ -258,18 +258,18 @@ void Queues::redrive() {
   world_.after(Duration::seconds(1), [this] { redrive(); });
   NodeId node;
   if (QueueDoor* const via = any_door<QueueDoor>(node)) {
-    const auto unheard = [](const Result<queue::Configured>&, const service::Origin&) {};
+    const auto unheard = [](const Result<queue::Configured>&, const state::Origin&) {};
     via->api().call(queue::Configure{.queue = kNames[kStrict], .deliveries_max = kDeliveriesMax},
                     {}, unheard);
     via->api().call(queue::Configure{.queue = kNames[0], .deliveries_max = 0}, {}, unheard);
     via->api().call(
         queue::Configure{.queue = kNames[kSpread], .deliveries_max = 0, .partitions = kPartitions},
-        {}, [this](const Result<queue::Configured>& done, const service::Origin&) {
+        {}, [this](const Result<queue::Configured>& done, const state::Origin&) {
           has_partitions_ = has_partitions_ || done.ok();
           world_.count(done.ok() ? "queue_spread" : "queue_not_spread");
         });
     via->api().call(queue::Redrive{kNames[kStrict], {}}, {},
-                    [this](const Result<queue::Moved>& moved, const service::Origin&) {
+                    [this](const Result<queue::Moved>& moved, const state::Origin&) {
                       if (moved.ok() && moved->count != 0) {
                         world_.count("queue_redriven");
                       }
@@ -280,8 +280,8 @@ void Queues::redrive() {
 uint64_t Queues::left_in(std::string_view name) {
   uint64_t left = 0;
   for (uint32_t group = 1; group <= cluster_.plan().groups; ++group) {
-    const service::LocalRead here = newest(GroupId(group), service::ServiceId::kQueue);
-    if (const auto* const state = service::typed<queue::State>(here.machine)) {
+    const state::LocalRead here = newest(GroupId(group), state::ServiceId::kQueue);
+    if (const auto* const state = state::typed<queue::State>(here.machine)) {
       const queue::Answer answer = state->query(queue::Info{name}, here.now);
       if (const auto* const details = std::get_if<queue::QueueDetails>(&answer)) {
         const queue::Counts& counts = details->counts;

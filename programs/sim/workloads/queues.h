@@ -66,7 +66,7 @@ class Queues final : public Workload {
   void send(uint64_t number, NodeId node);
   void consume(uint32_t client);
   void take(uint32_t client, size_t queue, Token token,
-            const Result<service::queue::Delivered>& delivered, const service::Origin& origin);
+            const Result<service::queue::Delivered>& delivered, const state::Origin& origin);
   void check_delivery(Message& message, const service::queue::MessageView& view, Index at);
   void check_order(const Message& message);
   void settle(const Taken& taken);

@@ -9,7 +9,7 @@
 namespace quorate::sim {
 namespace {
 
-constexpr service::ServiceId kService = kRegisters;
+constexpr state::ServiceId kService = kRegisters;
 // The node's own timeout comes first; this one is for nodes that died or are suspended.
 constexpr int64_t kPatiencePerMille = 1250;
 constexpr Duration kGiveUpAfter = Duration::seconds(8);
@@ -87,14 +87,14 @@ void Registers::choose_read(Client& client) {
   }
   const uint64_t draw = prng_.below(10);
   if (draw < 5) {
-    client.mode.consistency = service::Consistency::kLinearizable;
+    client.mode.consistency = state::Consistency::kLinearizable;
   } else if (draw < 8) {
-    client.mode.consistency = service::Consistency::kFollower;
+    client.mode.consistency = state::Consistency::kFollower;
   } else if (draw < 9) {
-    client.mode.consistency = service::Consistency::kBounded;
+    client.mode.consistency = state::Consistency::kBounded;
     client.mode.bound = kBounds[prng_.below(std::size(kBounds))];
   } else {
-    client.mode.consistency = service::Consistency::kEventual;
+    client.mode.consistency = state::Consistency::kEventual;
   }
 }
 
@@ -182,12 +182,12 @@ void Registers::retry(Client& client) {
 void Registers::send(Client& client, node::Node& node) {
   const Asked asked{client.attempt, client.node};
   const auto done = [this, &client, asked](const Status& status, std::string_view answer,
-                                           const service::Origin& origin) {
+                                           const state::Origin& origin) {
     on_answer(client, asked, status, answer, origin);
   };
   const GroupId group = group_of(client.key);
   if (client.op.kind == OpKind::kRead) {
-    service::Query query;
+    state::Query query;
     query.group = group;
     query.service = kService;
     query.mode = client.mode;
@@ -200,13 +200,13 @@ void Registers::send(Client& client, node::Node& node) {
     }
     return;
   }
-  service::Command command;
+  state::Command command;
   command.group = group;
   command.service = kService;
   if (client.dedup == Dedup::kSlot) {
-    command.session = service::kOwnSession;
+    command.session = state::kOwnSession;
   } else if (client.dedup == Dedup::kKey) {
-    command.key = service::CommandKey::of(std::to_string(client.number) + "/" +
+    command.key = state::CommandKey::of(std::to_string(client.number) + "/" +
                                           std::to_string(client.operation));
   }
   command.body = client.body;
@@ -218,7 +218,7 @@ void Registers::send(Client& client, node::Node& node) {
 }
 
 void Registers::on_answer(Client& client, const Asked& asked, const Status& status,
-                          std::string_view answer, const service::Origin& origin) {
+                          std::string_view answer, const state::Origin& origin) {
   if (client.attempt != asked.attempt || !cluster_.speaks(asked.node)) {
     return;
   }
@@ -251,7 +251,7 @@ void Registers::on_failure(Client& client, const Status& status) {
 }
 
 void Registers::on_value(Client& client, NodeId asked, std::string_view bytes,
-                         const service::Origin& origin) {
+                         const state::Origin& origin) {
   const Result<RegisterAnswer> answer = decode_register_answer(bytes);
   if (!answer.ok()) {
     complain("c" + std::to_string(client.number) +
@@ -265,12 +265,12 @@ void Registers::on_value(Client& client, NodeId asked, std::string_view bytes,
     client.op.end = world_.now();
     world_.trace(asked, "key " + std::to_string(client.key) + " " + show(client.op));
   }
-  if (client.mode.consistency == service::Consistency::kEventual) {
+  if (client.mode.consistency == state::Consistency::kEventual) {
     check_eventual(client, asked, origin);
     rest(client);
     return;
   }
-  if (client.mode.consistency == service::Consistency::kBounded) {
+  if (client.mode.consistency == state::Consistency::kBounded) {
     const int64_t bound = client.mode.bound.nanos() / 1000 * (1000 + kBoundSlackPerMille);
     client.op.start = Instant::from_nanos(std::max<int64_t>(0, client.op.start.nanos() - bound));
     world_.count("bounded_read");
@@ -294,7 +294,7 @@ void Registers::conclude(Client& client, bool known) {
   rest(client);
 }
 
-void Registers::check_eventual(const Client& client, NodeId asked, const service::Origin& origin) {
+void Registers::check_eventual(const Client& client, NodeId asked, const state::Origin& origin) {
   world_.count("eventual_read");
   if (!is_counter(client.key) && client.op.result != kAbsent) {
     const auto it = written_.find(client.op.result);

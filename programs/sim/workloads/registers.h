@@ -54,7 +54,7 @@ class Registers final : public Workload {
     uint64_t attempt = 0;    // grows: nor those to earlier attempts
     Operation op;
     uint32_t key = 0;
-    service::ReadMode mode;
+    state::ReadMode mode;
     bool is_cached = false;  // reads through the node's memory
     Dedup dedup = Dedup::kNone;
     bool final_read = false;
@@ -80,12 +80,12 @@ class Registers final : public Workload {
   void send(Client& client, node::Node& node);
   void retry(Client& client);
   void on_answer(Client& client, const Asked& asked, const Status& status, std::string_view answer,
-                 const service::Origin& origin);
+                 const state::Origin& origin);
   void on_failure(Client& client, const Status& status);
   void on_value(Client& client, NodeId asked, std::string_view answer,
-                const service::Origin& origin);
+                const state::Origin& origin);
   void conclude(Client& client, bool known);
-  void check_eventual(const Client& client, NodeId asked, const service::Origin& origin);
+  void check_eventual(const Client& client, NodeId asked, const state::Origin& origin);
 
   std::vector<Client> clients_;
   std::vector<std::vector<Operation>> histories_;  // by register

@@ -20,23 +20,23 @@ namespace quorate::sim {
 namespace {
 
 template <class M>
-void add_machine(const Plan&, service::SpillDisk&, service::Registry& registry) {
-  registry.add(M::kService, [] { return service::host<M>(); });
+void add_machine(const Plan&, state::SpillDisk&, state::Registry& registry) {
+  registry.add(M::kService, [] { return state::host<M>(); });
 }
 
-void add_queues(const Plan&, service::SpillDisk& disk, service::Registry& registry) {
+void add_queues(const Plan&, state::SpillDisk& disk, state::Registry& registry) {
   // Small blocks, and no memory for them: most bodies go through files.
   const service::queue::State::Options options = {.disk = &disk, .spill_block_bytes = 4096};
-  registry.add(service::ServiceId::kQueue,
-               [options] { return service::host<service::queue::State>(options); });
+  registry.add(state::ServiceId::kQueue,
+               [options] { return state::host<service::queue::State>(options); });
 }
 
-void add_keys(const Plan& plan, service::SpillDisk&, service::Registry& registry) {
-  service::kv::State::Options options;
+void add_keys(const Plan& plan, state::SpillDisk&, state::Registry& registry) {
+  kv::State::Options options;
   options.tend_items = plan.tend_items;
   options.make_interpreter = redis::make_lua;
-  registry.add(service::ServiceId::kKv,
-               [options] { return service::host<service::kv::State>(options); });
+  registry.add(state::ServiceId::kKv,
+               [options] { return state::host<kv::State>(options); });
 }
 
 template <class D>
@@ -47,9 +47,9 @@ std::unique_ptr<Door> open_door(node::Node& node) {
 constexpr SimulatedService kSimulated[] = {
     {.is_used = [](const Plan& plan) { return plan.cached_percent + plan.write_back_clients != 0; },
      .add =
-         [](const Plan&, service::SpillDisk&, service::Registry& registry) {
-           registry.add(service::ServiceId::kCache,
-                        [] { return service::host<coherence::State>(); });
+         [](const Plan&, state::SpillDisk&, state::Registry& registry) {
+           registry.add(state::ServiceId::kCache,
+                        [] { return state::host<coherence::State>(); });
          }},
     {.is_used = [](const Plan& plan) { return plan.lock_clients + plan.document_clients != 0; },
      .add = add_machine<service::lock::State>,
@@ -76,14 +76,14 @@ constexpr SimulatedService kSimulated[] = {
      .open = open_door<StoreDoor>},
     {.is_used = [](const Plan& plan) { return plan.write_back_clients != 0; },
      .add =
-         [](const Plan&, service::SpillDisk&, service::Registry& registry) {
-           registry.add(service::ServiceId::kMeta,
-                        [] { return service::host<service::meta::State>(); });
+         [](const Plan&, state::SpillDisk&, state::Registry& registry) {
+           registry.add(state::ServiceId::kMeta,
+                        [] { return state::host<meta::State>(); });
          },
      .open = open_door<VerbDoor<service::cache::Verbs>>,
      .cached =
          [](coherence::Rules& rules) {
-           rules.add(service::ServiceId::kKv, service::cache::kv_rule());
+           rules.add(state::ServiceId::kKv, service::cache::kv_rule());
          }},
 };
 

@@ -9,7 +9,6 @@
 namespace quorate::sim {
 namespace {
 
-namespace kv = service::kv;
 
 constexpr uint64_t kWatchers = 4;
 constexpr uint64_t kStoreKeys = 16;
@@ -141,7 +140,7 @@ bool Store::hears(Client& client, uint64_t operation, NodeId node, const Status&
 
 void Store::prepare(Client& client, kv::Api& api, uint64_t step) {
   const auto done = [this, &client, step, operation = client.operation, node = client.node](
-                        const Result<kv::Settled>& settled, const service::Origin&) {
+                        const Result<kv::Settled>& settled, const state::Origin&) {
     if (hears(client, operation, node, settled.status())) {
       prepared(client, step, settled.status());
     }
@@ -226,7 +225,7 @@ void Store::put(Client& client, kv::Api& api) {
           .keyspace = keyspace_of(client.group), .key = key, .value = text, .lifetime = lifetime},
       {.timeout = cluster_.plan().attempt},
       [this, &client, operation = client.operation, node = client.node, key, text, value, lasts](
-          const Result<kv::Written>& written, const service::Origin&) {
+          const Result<kv::Written>& written, const state::Origin&) {
         if (!hears(client, operation, node, written.status())) {
           return;
         }
@@ -259,7 +258,7 @@ void Store::put_many(Client& client, kv::Api& api) {
   command.items.push_back({.key = last, .value = text});
   api.put_many(command, {.timeout = cluster_.plan().attempt},
                [this, &client, operation = client.operation, node = client.node, last, text](
-                   const Result<kv::Stored>& stored, const service::Origin&) {
+                   const Result<kv::Stored>& stored, const state::Origin&) {
                  if (hears(client, operation, node, stored.status()) && stored.ok()) {
                    judge_.of(client.group).told.push_back({stored->revision.value(), last, text});
                  }
@@ -279,7 +278,7 @@ void Store::put_pair(Client& client, kv::Api& api, bool first) {
   }
   api.txn(txn, {.timeout = cluster_.plan().attempt},
           [this, &client, operation = client.operation, node = client.node, text = texts[1], first](
-              const Result<kv::TxnDone>& done, const service::Origin&) {
+              const Result<kv::TxnDone>& done, const state::Origin&) {
             if (!hears(client, operation, node, done.status()) || !done.ok()) {
               return;
             }
@@ -297,7 +296,7 @@ void Store::remove(Client& client, kv::Api& api) {
   api.write(kv::Delete{.keyspace = keyspace_of(client.group), .key = key},
             {.timeout = cluster_.plan().attempt},
             [this, &client, operation = client.operation, node = client.node](
-                const Result<kv::Removed>& removed, const service::Origin&) {
+                const Result<kv::Removed>& removed, const state::Origin&) {
               (void)hears(client, operation, node, removed.status());
             });
 }
@@ -306,7 +305,7 @@ void Store::remove(Client& client, kv::Api& api) {
 void Store::turn_index(Client& client, kv::Api& api) {
   const kv::WriteOptions options{.timeout = cluster_.plan().attempt};
   const auto done = [this, &client, operation = client.operation, node = client.node](
-                        const Result<kv::Settled>& settled, const service::Origin&) {
+                        const Result<kv::Settled>& settled, const state::Origin&) {
     (void)hears(client, operation, node, settled.status());
   };
   if (prng_.chance(1, 2)) {
@@ -331,7 +330,7 @@ void Store::take_token(Client& client, kv::Api& api) {
                           .period = Duration::seconds(3600 * 24 * 365)},
             {.timeout = cluster_.plan().attempt},
             [this, &client, operation = client.operation, node = client.node,
-             number = bucket.number](const Result<kv::Rated>& rated, const service::Origin&) {
+             number = bucket.number](const Result<kv::Rated>& rated, const state::Origin&) {
               if (!hears(client, operation, node, rated.status()) || !rated.ok()) {
                 return;
               }
@@ -354,12 +353,12 @@ void Store::take_token(Client& client, kv::Api& api) {
 void Store::get(Client& client, kv::Api& api) {
   const std::string key = "k" + std::to_string(prng_.below(kStoreKeys));
   const auto mode =
-      prng_.chance(1, 2) ? service::Consistency::kLinearizable : service::Consistency::kFollower;
+      prng_.chance(1, 2) ? state::Consistency::kLinearizable : state::Consistency::kFollower;
   api.get({keyspace_of(client.group), key},
           {.mode = {.consistency = mode, .bound = {}}, .timeout = cluster_.plan().attempt},
           [this, &client, operation = client.operation, node = client.node, key,
            asked = clock_of(client.node),
-           when = world_.now()](const Result<kv::Found>& found, const service::Origin&) {
+           when = world_.now()](const Result<kv::Found>& found, const state::Origin&) {
             if (hears(client, operation, node, found.status()) &&
                 (found.ok() || found.status().code() == Code::kNotFound)) {
               const kv::Item item = found.ok() ? found->item : kv::Item();
@@ -389,7 +388,7 @@ void Store::look(GroupId group, const std::string& key) {
   door->api().get(
       {keyspace_of(group), key}, {.timeout = cluster_.plan().attempt},
       [this, group, node, key, floor = judge_.known(group), asked = clock_of(node),
-       when = world_.now()](const Result<kv::Found>& found, const service::Origin&) {
+       when = world_.now()](const Result<kv::Found>& found, const state::Origin&) {
         if (cluster_.speaks(node) && found.ok()) {
           judge_.of(group).got.push_back({floor, asked, when, found->item.modified.value(), key,
                                           std::string(found->item.value)});
@@ -408,11 +407,11 @@ void Store::find(Client& client, kv::Api& api) {
     search.wanted = prng_.below(search.by_owner ? kStoreOwners : kNumbers);
     const std::string number = std::to_string(*search.wanted);
     const std::string scalar = search.by_owner ? "\"o" + number + "\"" : number;
-    (void)service::append_ordered(service::parse_scalar(scalar), begin);
+    (void)kv::append_ordered(kv::parse_scalar(scalar), begin);
     end = kv::prefix_end(begin);
   }
   const auto mode =
-      prng_.chance(1, 2) ? service::Consistency::kLinearizable : service::Consistency::kFollower;
+      prng_.chance(1, 2) ? state::Consistency::kLinearizable : state::Consistency::kFollower;
   kv::Find query{.keyspace = keyspace_of(client.group),
                  .index = is_late           ? "late"
                           : search.by_owner ? "owners"
@@ -422,7 +421,7 @@ void Store::find(Client& client, kv::Api& api) {
                  .backwards = prng_.chance(1, 4)};
   api.find(query, {.mode = {.consistency = mode, .bound = {}}, .timeout = cluster_.plan().attempt},
            [this, &client, operation = client.operation, node = client.node, search, is_late](
-               const Result<kv::Hits>& hits, const service::Origin&) mutable {
+               const Result<kv::Hits>& hits, const state::Origin&) mutable {
              if (!hears(client, operation, node, hits.status())) {
                return;
              }
@@ -503,10 +502,10 @@ void Store::after_event(NodeId id) {
         std::exchange(applied_[{id, group}], replica->applied()) == replica->applied()) {
       continue;
     }
-    const service::LocalRead here =
-        node->read_here(group, service::ServiceId::kKv,
-                        {.consistency = service::Consistency::kEventual, .bound = {}});
-    if (const kv::State* const state = service::typed<kv::State>(here.machine)) {
+    const state::LocalRead here =
+        node->read_here(group, state::ServiceId::kKv,
+                        {.consistency = state::Consistency::kEventual, .bound = {}});
+    if (const kv::State* const state = state::typed<kv::State>(here.machine)) {
       judge_.learn(group, *state, world_.now());
     }
   }

@@ -63,18 +63,18 @@ class Store final : public Workload {
   void rest(Client& client);
   void begin(Client& client);
   // Steps that a keyspace needs before its first key, each until it is done.
-  void prepare(Client& client, service::kv::Api& api, uint64_t step);
-  void act(Client& client, service::kv::Api& api);
-  void put(Client& client, service::kv::Api& api);
-  void put_many(Client& client, service::kv::Api& api);
-  void put_pair(Client& client, service::kv::Api& api, bool first);
-  void remove(Client& client, service::kv::Api& api);
-  void get(Client& client, service::kv::Api& api);
+  void prepare(Client& client, kv::Api& api, uint64_t step);
+  void act(Client& client, kv::Api& api);
+  void put(Client& client, kv::Api& api);
+  void put_many(Client& client, kv::Api& api);
+  void put_pair(Client& client, kv::Api& api, bool first);
+  void remove(Client& client, kv::Api& api);
+  void get(Client& client, kv::Api& api);
   [[nodiscard]] Stamp clock_of(NodeId node);
   void look(GroupId group, const std::string& key);
-  void find(Client& client, service::kv::Api& api);
-  void take_token(Client& client, service::kv::Api& api);
-  void turn_index(Client& client, service::kv::Api& api);
+  void find(Client& client, kv::Api& api);
+  void take_token(Client& client, kv::Api& api);
+  void turn_index(Client& client, kv::Api& api);
   [[nodiscard]] std::string make(StoreValue value);
   [[nodiscard]] StoreValue any_value();
   // True for the answer that the client still waits for; it rests then.

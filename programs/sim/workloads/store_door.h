@@ -13,17 +13,17 @@ class StoreDoor final : public Door {
  public:
   explicit StoreDoor(node::Node& node) : api_(node), watches_(api_) {
     for (uint32_t number = 1; number <= node.groups(); ++number) {
-      api_.define(service::kv::KeyspaceId(number), {GroupId(number)});
+      api_.define(kv::KeyspaceId(number), {GroupId(number)});
     }
   }
 
-  [[nodiscard]] service::kv::Api& api() { return api_; }
-  [[nodiscard]] service::kv::Watches& watches() { return watches_; }
+  [[nodiscard]] kv::Api& api() { return api_; }
+  [[nodiscard]] kv::Watches& watches() { return watches_; }
   void poll(Instant now) override { poll_if_due(watches_.loop(), now); }
 
  private:
-  service::kv::Api api_;
-  service::kv::Watches watches_;
+  kv::Api api_;
+  kv::Watches watches_;
 };
 
 }  // namespace quorate::sim

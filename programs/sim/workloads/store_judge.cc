@@ -8,7 +8,7 @@
 namespace quorate::sim {
 namespace {
 
-using Kind = service::kv::Change::Kind;
+using Kind = kv::Change::Kind;
 
 // Clocks approach each other by this share of the time that passes.
 constexpr int64_t kSlewShare = 8;
@@ -25,7 +25,7 @@ std::string at(uint64_t revision) { return " at revision " + std::to_string(revi
 
 }  // namespace
 
-void StoreJudge::learn(GroupId group, const service::kv::State& state, Instant now) {
+void StoreJudge::learn(GroupId group, const kv::State& state, Instant now) {
   Truth& truth = truths_[group];
   const Revision known(truth.events.size());
   if (truth.gap || state.revision() <= known) {
@@ -36,8 +36,8 @@ void StoreJudge::learn(GroupId group, const service::kv::State& state, Instant n
     return;
   }
   std::deque<std::string> unpacked;
-  state.history().visit(known, [&](service::kv::History::Entry& entry) {
-    service::kv::History::open(entry, unpacked);
+  state.history().visit(known, [&](kv::History::Entry& entry) {
+    kv::History::open(entry, unpacked);
     truth.events.push_back({.kind = entry.change.kind,
                             .is_ours = entry.keyspace.value() == group.value(),
                             .key = std::string(entry.change.key),

@@ -44,7 +44,7 @@ struct StoreValue {
 
 class StoreJudge {
  public:
-  using Change = service::kv::Change;
+  using Change = kv::Change;
   struct Told {  // of a write
     uint64_t revision = 0;
     std::string key;
@@ -101,7 +101,7 @@ class StoreJudge {
 
   void made(const std::string& text, const StoreValue& value) { made_[text] = value; }
   // Takes over the changes that this replica was the first to apply.
-  void learn(GroupId group, const service::kv::State& state, Instant now);
+  void learn(GroupId group, const kv::State& state, Instant now);
   // The last revision that is known to be applied.
   [[nodiscard]] uint64_t known(GroupId group) const;
   [[nodiscard]] Group& of(GroupId group) { return groups_[group]; }

@@ -68,9 +68,9 @@ void Unlogged::begin(Client& client) {
   });
 }
 
-service::Done Unlogged::answered(Client& client, Answered take) {
+state::Done Unlogged::answered(Client& client, Answered take) {
   return [this, &client, step = client.step, take = std::move(take)](
-             const Status& status, std::string_view answer, const service::Origin&) mutable {
+             const Status& status, std::string_view answer, const state::Origin&) mutable {
     if (client.step == step) {
       take(status, answer);
       rest(client);
@@ -86,9 +86,9 @@ void Unlogged::write(Client& client, node::Node& node) {
       HomeRequest{
           .verb = HomeRequest::Verb::kPut, .region = kUnloggedRegion, .key = key, .value = value},
       body);
-  service::Query request;
+  state::Query request;
   request.group = GroupId(1 + client.number % static_cast<uint32_t>(cluster_.plan().groups));
-  request.service = service::ServiceId::kCache;
+  request.service = state::ServiceId::kCache;
   request.body = body;
   request.timeout = cluster_.plan().attempt;
   node.cache().change(request,
@@ -112,7 +112,7 @@ void Unlogged::read(Client& client, node::Node& node) {
   question.line = coherence::line_of_key(kUnloggedRegion, key);
   question.region = kUnloggedRegion;
   question.query.group = GroupId(1 + owner.number % static_cast<uint32_t>(cluster_.plan().groups));
-  question.query.service = service::ServiceId::kCache;
+  question.query.service = state::ServiceId::kCache;
   question.query.body = body;
   question.query.timeout = cluster_.plan().attempt;
   node.cache().read(

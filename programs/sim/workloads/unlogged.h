@@ -41,7 +41,7 @@ class Unlogged final : public Workload {
   void write(Client& client, node::Node& node);
   void read(Client& client, node::Node& node);
   void judge(Client& owner, uint64_t epoch, uint64_t floor, uint64_t acknowledged, uint64_t seen);
-  [[nodiscard]] service::Done answered(Client& client, Answered take);
+  [[nodiscard]] state::Done answered(Client& client, Answered take);
   [[nodiscard]] static std::string key_of(const Client& client);
 
   std::vector<Client> clients_;

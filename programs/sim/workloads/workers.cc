@@ -78,7 +78,7 @@ void Fleet::enlist(Worker& worker) {
           .worker = worker.name, .pool = worker.pool, .cpu = worker.cpu, .lease = kWorkerLease},
       {.timeout = kWorkerTimeout},
       [this, &worker, heard, life = worker.life](const Result<task::Registered>& answer,
-                                                 const service::Origin&) {
+                                                 const state::Origin&) {
         if (!world_.alive(life) || !answer.ok() || std::exchange(*heard, true)) {
           return;
         }
@@ -109,7 +109,7 @@ void Fleet::take(Worker& worker) {
   worker.is_pushed = is_next;  // a take decides that anew, once its response has come
   const auto heard = std::make_shared<bool>(false);
   const auto on_answer = [this, &worker, heard, life = worker.life, number = worker.takes](
-                             const Result<task::Taken>& taken, const service::Origin& origin) {
+                             const Result<task::Taken>& taken, const state::Origin& origin) {
     if (!world_.alive(life) || world_.paused(life) || number != worker.takes ||
         std::exchange(*heard, true)) {
       return;
@@ -128,7 +128,7 @@ void Fleet::take(Worker& worker) {
     }
     later(worker, pause(), [this, &worker] { take(worker); });
   };
-  const service::CallOptions options = {
+  const verb::CallOptions options = {
       .timeout = kWorkerTimeout, .until = world_.now() + Duration::millis(prng_.between(0, 700))};
   uint64_t wait = 0;
   if (is_next) {
@@ -223,7 +223,7 @@ void Fleet::beat(Worker& worker) {
   via->api().call(
       task::Beat{worker.name, worker.pool, worker.instance, held}, {.timeout = kBeatInterval},
       [this, &worker, held, life = worker.life, instance = worker.instance, sent = world_.now()](
-          const Result<task::Beaten>& beaten, const service::Origin& origin) {
+          const Result<task::Beaten>& beaten, const state::Origin& origin) {
         if (!world_.alive(life) || world_.paused(life) || worker.instance != instance) {
           return;
         }
@@ -280,7 +280,7 @@ void Fleet::confirm_stop(const Worker& worker, const Attempt& attempt) {
   if (TaskDoor* const via = any_door<TaskDoor>(node)) {
     via->api().call(task::Report{worker.pool, {{attempt, task::Verdict::kLost}}},
                     {.timeout = kWorkerTimeout},
-                    [](const Result<task::Reported>&, const service::Origin&) {});
+                    [](const Result<task::Reported>&, const state::Origin&) {});
   }
 }
 
@@ -336,7 +336,7 @@ void Fleet::report(Worker& worker) {
   }
   via->api().call(command, {.timeout = kWorkerTimeout},
                   [this, &worker, results = command.results, life = worker.life](
-                      const Result<task::Reported>& answer, const service::Origin& origin) {
+                      const Result<task::Reported>& answer, const state::Origin& origin) {
                     for (size_t at = 0; answer.ok() && at < results.size(); ++at) {
                       on_fate({worker.pool, results[at].attempt}, answer->fates[at], origin.index);
                       if (world_.alive(life)) {
@@ -348,7 +348,7 @@ void Fleet::report(Worker& worker) {
 
 void Fleet::on_fate(const Named& attempt, task::Fate fate, Index at) {
   world_.count("task_result_" +
-               std::string(service::kNamesOf<task::Fate>[static_cast<size_t>(fate)]));
+               std::string(verb::kNamesOf<task::Fate>[static_cast<size_t>(fate)]));
   if (fate != task::Fate::kCounted) {
     return;
   }

@@ -46,18 +46,18 @@ void WrittenBack::configure() {
   }
   world_.after(cluster_.life(id), Duration(), [this, id] {
     // Settings of regions stand in the catalogue of a cluster. Repeating this changes nothing.
-    service::meta::Bootstrap cluster;
+    meta::Bootstrap cluster;
     cluster.settings.cluster_id = 1;
     cluster.groups = static_cast<uint32_t>(cluster_.plan().groups);
     for (const NodeId member : cluster_.ids()) {
-      service::meta::NodeSpec& node = cluster.nodes.emplace_back();
+      meta::NodeSpec& node = cluster.nodes.emplace_back();
       node.id = member;
       node.addresses.raft = Network::address_of(member);
     }
-    service::meta::Api(*cluster_.node(id)).apply(cluster, [](const auto&, const auto&) {});
+    meta::Api(*cluster_.node(id)).apply(cluster, [](const auto&, const auto&) {});
     cluster_.door<CacheDoor>(id)->api().call(
         kSavedSettings, {},
-        [this](const Result<service::cache::Configured>& done, const service::Origin&) {
+        [this](const Result<service::cache::Configured>& done, const state::Origin&) {
           if (done.ok() && !std::exchange(is_configured_, true)) {
             for (Client& client : clients_) {
               rest(client);
@@ -83,7 +83,7 @@ void WrittenBack::move() {
     if (!cluster_.speaks(id)) {
       return;
     }
-    const auto count = [this](const auto& done, const service::Origin&) {
+    const auto count = [this](const auto& done, const state::Origin&) {
       world_.count(done.ok() ? "saved_later_moved" : "saved_later_not_moved");
     };
     auto& api = cluster_.door<CacheDoor>(id)->api();
@@ -132,7 +132,7 @@ void WrittenBack::write(Client& client, CacheDoor& door) {
   door.api().call(service::cache::Put{.region = kSavedRegion, .key = key, .value = value},
                   {.timeout = cluster_.plan().attempt},
                   [this, &client, step = client.step](
-                      const Result<service::cache::Written>& written, const service::Origin&) {
+                      const Result<service::cache::Written>& written, const state::Origin&) {
                     if (client.step != step) {
                       return;
                     }
@@ -152,7 +152,7 @@ void WrittenBack::read(Client& client, CacheDoor& door) {
   door.api().call(
       service::cache::Get{.region = kSavedRegion, .key = key}, {.timeout = cluster_.plan().attempt},
       [this, &client, step = client.step, &owner, epoch = owner.epoch, floors = owner.floors](
-          const Result<service::cache::Entry>& entry, const service::Origin&) {
+          const Result<service::cache::Entry>& entry, const state::Origin&) {
         if (client.step != step) {
           return;
         }

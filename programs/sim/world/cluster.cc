@@ -12,7 +12,6 @@ namespace quorate::sim {
 
 namespace {
 
-namespace meta = service::meta;
 
 constexpr Duration kPlacementInterval = Duration::millis(200);
 constexpr Duration kPollInterval = Duration::millis(5);
@@ -32,10 +31,10 @@ Cluster::Cluster(World& world, const Plan& plan, SimulatedServices services)
   }
 }
 
-void Cluster::add_services(service::Registry& registry, bool is_newer,
-                           service::SpillDisk& disk) const {
-  registry.add(kRegisters, [is_newer]() -> std::unique_ptr<service::Hosted> {
-    return is_newer ? service::host<RegisterMachine>() : service::host<OlderRegisterMachine>();
+void Cluster::add_services(state::Registry& registry, bool is_newer,
+                           state::SpillDisk& disk) const {
+  registry.add(kRegisters, [is_newer]() -> std::unique_ptr<state::Hosted> {
+    return is_newer ? state::host<RegisterMachine>() : state::host<OlderRegisterMachine>();
   });
   for (const SimulatedService& service : services_) {
     if (service.add != nullptr && service.is_used(plan_)) {
@@ -43,7 +42,7 @@ void Cluster::add_services(service::Registry& registry, bool is_newer,
     }
   }
   if (plan_.placement != 0) {
-    registry.add(service::ServiceId::kMeta, [] { return service::host<meta::State>(); });
+    registry.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
   }
 }
 
@@ -145,7 +144,7 @@ bool Cluster::start(NodeId id) {
   m.is_newer = plan_.releases != 0 && m.wants_newer;
   m.has_run_newer = m.has_run_newer || m.is_newer;
   process->spill = std::make_unique<node::SpillFiles>(*process->disk, 0);
-  process->registry = service::Registry(m.is_newer ? kNewerLevel : service::kFormatLevel);
+  process->registry = state::Registry(m.is_newer ? kNewerLevel : state::kFormatLevel);
   add_services(process->registry, m.is_newer || plan_.releases == 0, *process->spill);
   Result<std::unique_ptr<node::Node>> opened = node::Node::open(
       {*process->clock, *process->timer, *process->disk, *process->net, process->registry},

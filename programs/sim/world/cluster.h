@@ -59,7 +59,7 @@ class Cluster {
   // Ends with the newer release on all nodes, and prevents further changes.
   void upgrade();
   // Commands of the newer release need this format level.
-  static constexpr uint8_t kNewerLevel = service::kFormatLevel + 1;
+  static constexpr uint8_t kNewerLevel = state::kFormatLevel + 1;
 
   // ---- machines, with placement ---------------------------------------------------------------
   // Adds a machine with the next number. Returns none if the plan's spares are used up.
@@ -140,7 +140,7 @@ class Cluster {
     std::unique_ptr<Net> net;
     std::unique_ptr<Disk> disk;
     std::unique_ptr<node::SpillFiles> spill;
-    service::Registry registry;
+    state::Registry registry;
     std::unique_ptr<node::Node> node;
     std::unique_ptr<node::Placement> placement;
     std::vector<std::unique_ptr<Door>> doors;
@@ -171,14 +171,14 @@ class Cluster {
   Machine& machine(NodeId id) { return *machines_.at(id.value() - 1); }
   [[nodiscard]] const Machine& machine(NodeId id) const { return *machines_.at(id.value() - 1); }
   [[nodiscard]] node::Options options_of(NodeId id, uint64_t start) const;
-  void add_services(service::Registry& registry, bool is_newer, service::SpillDisk& disk) const;
+  void add_services(state::Registry& registry, bool is_newer, state::SpillDisk& disk) const;
   void add_machine();
   void enter(NodeId id, Process& process);
   void poll(LifeId life, Door& door);
   void count_births(Machine& machine);
-  [[nodiscard]] std::string unsettled(NodeId id, const service::meta::Map& map);
+  [[nodiscard]] std::string unsettled(NodeId id, const meta::Map& map);
   [[nodiscard]] bool is_exposed(const std::vector<NodeId>& voters,
-                                const service::meta::Map& map) const;
+                                const meta::Map& map) const;
   // Replaces the placement of a real cluster. Each node that is a member of a group, by the
   // configuration of any replica (the leader that proposed it may be gone), gets a replica of that
   // group.

@@ -35,7 +35,7 @@ class Door {
 struct SimulatedService {
   bool (*is_used)(const Plan& plan);
   // Adds the machine. Null: another service has it.
-  void (*add)(const Plan& plan, service::SpillDisk& disk, service::Registry& registry) = nullptr;
+  void (*add)(const Plan& plan, state::SpillDisk& disk, state::Registry& registry) = nullptr;
   // Null: clients do not reach it through a door. The node outlives the door.
   std::unique_ptr<Door> (*open)(node::Node& node) = nullptr;
   // Null: no node caches its answers.

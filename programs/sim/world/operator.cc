@@ -8,7 +8,6 @@
 namespace quorate::sim {
 namespace {
 
-namespace meta = service::meta;
 
 constexpr Duration kWorkInterval = Duration::millis(400);
 // Beyond those that the cluster was born with.

@@ -50,13 +50,13 @@ class Operator {
   };
 
   void work();
-  [[nodiscard]] bool done(const Errand& errand, const service::meta::Map& map);
+  [[nodiscard]] bool done(const Errand& errand, const meta::Map& map);
   void say(const Errand& errand);
   void answered(const Errand& errand, const Status& status);
   void begin(Kind kind, NodeId node, NodeId replaces = {});
-  void resume_rested(const service::meta::Map& map);
-  void switch_off_removed(const service::meta::Map& map);
-  [[nodiscard]] const service::meta::Map* newest_map();
+  void resume_rested(const meta::Map& map);
+  void switch_off_removed(const meta::Map& map);
+  [[nodiscard]] const meta::Map* newest_map();
   // An active node of the map that the cluster can spare, if there is one.
   [[nodiscard]] NodeId spare_node();
   void note(const std::string& what);

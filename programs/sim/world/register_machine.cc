@@ -7,7 +7,7 @@
 namespace quorate::sim {
 namespace {
 
-static_assert(service::Machine<RegisterMachine>);
+static_assert(state::Machine<RegisterMachine>);
 
 std::string name_of(uint32_t key) {
   std::string name;
@@ -22,7 +22,7 @@ void add_touched(std::string_view bytes, coherence::TouchedLines& touched) {
   }
 }
 
-std::optional<coherence::Keepable> keepable(const service::Hosted&, std::string_view bytes, Stamp) {
+std::optional<coherence::Keepable> keepable(const state::Hosted&, std::string_view bytes, Stamp) {
   const Result<RegisterCommand> query = RegisterMachine::decode_command(bytes);
   return query.ok() ? std::optional(coherence::Keepable{line_of(query->key)}) : std::nullopt;
 }
@@ -66,7 +66,7 @@ Result<RegisterCommand> OlderRegisterMachine::decode_command(std::string_view by
 }
 
 void RegisterMachine::encode_answer(const Answer& answer, std::string& out) {
-  service::encode_status(answer.status, out);
+  state::encode_status(answer.status, out);
   if (answer.status.ok()) {
     Writer writer(out);
     writer.boolean(answer.ok);
@@ -76,7 +76,7 @@ void RegisterMachine::encode_answer(const Answer& answer, std::string& out) {
 
 Result<RegisterAnswer> decode_register_answer(std::string_view bytes) {
   Reader reader(bytes);
-  RETURN_IF_ERROR(service::decode_status(reader));
+  RETURN_IF_ERROR(state::decode_status(reader));
   RegisterAnswer answer;
   answer.ok = reader.boolean();
   answer.value = static_cast<int64_t>(reader.u64());
@@ -86,7 +86,7 @@ Result<RegisterAnswer> decode_register_answer(std::string_view bytes) {
   return answer;
 }
 
-RegisterAnswer RegisterMachine::apply(const Command& command, const service::Moment&) {
+RegisterAnswer RegisterMachine::apply(const Command& command, const state::Moment&) {
   RegisterAnswer answer;
   answer.value = load(command.key);
   answer.ok = answer.value != kAbsent;

@@ -21,7 +21,7 @@
 namespace quorate::sim {
 
 // A number that no service has.
-inline constexpr service::ServiceId kRegisters{service::kServicesMax - 1};
+inline constexpr state::ServiceId kRegisters{state::kServicesMax - 1};
 
 struct RegisterCommand {
   OpKind kind = OpKind::kRead;
@@ -58,11 +58,11 @@ class RegisterMachine {
   }
   static void encode_answer(const Answer& answer, std::string& out);
 
-  [[nodiscard]] Answer apply(const Command& command, const service::Moment& moment);
+  [[nodiscard]] Answer apply(const Command& command, const state::Moment& moment);
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
   [[nodiscard]] Stamp next_due() const { return Stamp::never(); }
   [[nodiscard]] std::string due_command(Stamp) const { return {}; }
-  [[nodiscard]] std::unique_ptr<service::SnapshotSource> freeze() { return table_.freeze(); }
+  [[nodiscard]] std::unique_ptr<state::SnapshotSource> freeze() { return table_.freeze(); }
   void restore_begin() { table_.restore_begin(); }
   [[nodiscard]] Status restore_piece(std::string_view piece) { return table_.restore_piece(piece); }
   [[nodiscard]] Status restore_end() { return table_.restore_end(); }
@@ -74,7 +74,7 @@ class RegisterMachine {
   [[nodiscard]] int64_t load(uint32_t key) const;
   void store(uint32_t key, int64_t value, std::string_view padding);
 
-  service::Table table_;
+  state::Table table_;
 };
 
 // The machine of the release before, which does not know additions yet.

@@ -16,11 +16,11 @@ class VerbDoor final : public Door {
     }
   }
 
-  [[nodiscard]] service::ApiOf<Machine>& api() { return api_; }
+  [[nodiscard]] verb::ApiOf<Machine>& api() { return api_; }
   void poll(Instant now) override { api_.poll(now); }
 
  private:
-  service::ApiOf<Machine> api_;
+  verb::ApiOf<Machine> api_;
 };
 
 }  // namespace quorate::sim

@@ -20,14 +20,14 @@ Duration Workload::pause() {
   return Duration::nanos(prng_.between(0, 2 * cluster_.plan().think.nanos()));
 }
 
-service::LocalRead Workload::newest(GroupId group, service::ServiceId service) {
-  service::LocalRead newest;
+state::LocalRead Workload::newest(GroupId group, state::ServiceId service) {
+  state::LocalRead newest;
   for (const NodeId id : cluster_.ids()) {
     if (!cluster_.running(id)) {
       continue;
     }
-    const service::LocalRead here = cluster_.node(id)->read_here(
-        group, service, {.consistency = service::Consistency::kEventual, .bound = {}});
+    const state::LocalRead here = cluster_.node(id)->read_here(
+        group, service, {.consistency = state::Consistency::kEventual, .bound = {}});
     if (here.machine != nullptr && here.origin.index >= newest.origin.index) {
       newest = here;
     }

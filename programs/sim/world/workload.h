@@ -42,7 +42,7 @@ class Workload {
     return cluster_.running(node) && !cluster_.is_paused(node) ? cluster_.door<D>(node) : nullptr;
   }
   // The replica that has applied most. Its machine is null if no process has one.
-  [[nodiscard]] service::LocalRead newest(GroupId group, service::ServiceId service);
+  [[nodiscard]] state::LocalRead newest(GroupId group, state::ServiceId service);
 
   Cluster& cluster_;
   World& world_;

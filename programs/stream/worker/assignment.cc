@@ -16,11 +16,11 @@ std::string environment(const char* name) {
 
 }  // namespace
 
-std::string to_bytes(const Assignment& assignment) { return service::encoded(assignment); }
+std::string to_bytes(const Assignment& assignment) { return verb::encoded(assignment); }
 
 Result<Assignment> read_assignment(std::string_view bytes) {
   Assignment assignment;
-  if (!service::read_value(bytes, assignment)) {
+  if (!verb::read_value(bytes, assignment)) {
     return Status(Code::kCorrupted, "these bytes are no assignment");
   }
   return assignment;

@@ -11,7 +11,7 @@
 namespace quorate::client {
 
 namespace json = boost::json;
-using service::Field;
+using verb::Field;
 
 namespace {
 
@@ -22,7 +22,7 @@ struct Given {
   enum class Kind : uint8_t { kText, kNumber, kMillis, kFlag, kList, kStruct, kPairs };
   Kind kind = Kind::kStruct;
   std::string_view name = {};
-  const service::Rule* rule = &service::kAnyValue;
+  const verb::Rule* rule = &verb::kAnyValue;
   std::string text = {};
   uint64_t number = 0;  // also of a duration and of a flag
   std::vector<Given> parts = {};
@@ -32,9 +32,9 @@ struct Given {
 using Kind = Given::Kind;
 
 // Collects the fields of a struct. In an example, each list has one item with default values.
-class GivenSink final : public service::FieldSink {
+class GivenSink final : public verb::FieldSink {
  public:
-  static Given collect(const service::Printable& fields, bool is_example) {
+  static Given collect(const verb::Printable& fields, bool is_example) {
     GivenSink sink(is_example);
     fields.print(sink);
     return std::move(sink.root_);
@@ -104,7 +104,7 @@ void drop_defaults(Given& given, const Given& defaults) {
 }
 
 Given given_of(const Fields& fields, const Texts& more = {}) {
-  static constexpr service::Rule kInQuery = {.resource = service::Resource::kScope};
+  static constexpr verb::Rule kInQuery = {.resource = verb::Resource::kScope};
   const Given defaults = GivenSink::collect(fields.defaults, true);
   Given given = GivenSink::collect(fields.given, false);
   drop_defaults(given, defaults);
@@ -112,7 +112,7 @@ Given given_of(const Fields& fields, const Texts& more = {}) {
     std::erase_if(given.parts, [&name = name](const Given& field) { return field.name == name; });
     // A fence is no field of the verb, and stands in the query string as a scope does.
     const auto known = std::ranges::find(defaults.parts, name, &Given::name);
-    const service::Rule* const other = name.starts_with("fence") ? &kInQuery : &service::kAnyValue;
+    const verb::Rule* const other = name.starts_with("fence") ? &kInQuery : &verb::kAnyValue;
     given.parts.push_back(
         {Kind::kText, name, known == defaults.parts.end() ? other : known->rule, text});
   }
@@ -217,7 +217,7 @@ void add_words(const Given& given, std::vector<std::string>& words) {
 
 Texts waiting_for(Duration wait) { return {{"wait", std::to_string(wait.millis()) + "ms"}}; }
 
-Call call_of(const service::Verb& verb, const Fields& fields, Call how, const Texts& more) {
+Call call_of(const verb::Verb& verb, const Fields& fields, Call how, const Texts& more) {
   Given given = given_of(fields, more);
   const size_t space = verb.http.find(' ');
   how.method = verb.http.substr(0, space);
@@ -228,7 +228,7 @@ Call call_of(const service::Verb& verb, const Fields& fields, Call how, const Te
   for (Given& field : given.parts) {
     if (const size_t at = place_in(how.target, field.name); at != std::string::npos) {
       how.target.replace(at, how.target.find('}', at) + 1 - at, percent_encode(query_text(field)));
-    } else if (!has_body || field.rule->resource == service::Resource::kScope) {
+    } else if (!has_body || field.rule->resource == verb::Resource::kScope) {
       query += query.empty() ? '?' : '&';
       query.append(field.name).append("=").append(percent_encode(query_text(field)));
     } else {
@@ -246,7 +246,7 @@ Call with_key(std::string key) {
 
 std::string json_of(const Fields& fields) { return json::serialize(tree_of(given_of(fields))); }
 
-std::vector<std::string> words_of(std::string_view service, const service::Verb& verb,
+std::vector<std::string> words_of(std::string_view service, const verb::Verb& verb,
                                   const Fields& fields) {
   Given given = given_of(fields);
   std::ranges::stable_partition(given.parts, [&verb](const Given& field) {
@@ -358,7 +358,7 @@ std::optional<Duration> AnswerInput::duration(std::string_view name) const {
              : std::nullopt;
 }
 
-std::optional<Stamp> AnswerInput::stamp(std::string_view name, const service::Rule& rule) const {
+std::optional<Stamp> AnswerInput::stamp(std::string_view name, const verb::Rule& rule) const {
   const std::string key = std::string(name) + "_ms";
   const std::optional<uint64_t> millis = number(key);
   if (!millis) {

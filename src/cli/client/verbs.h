@@ -36,11 +36,11 @@ namespace quorate::client {
 
 // Fields: a verb or record of any type. It is valid as long as that struct is.
 struct Fields {
-  template <service::FieldsValue T>
+  template <verb::FieldsValue T>
   explicit Fields(const T& value) : given(value), defaults(default_of<T>()) {}
 
-  service::Printable given;
-  service::Printable defaults;
+  verb::Printable given;
+  verb::Printable defaults;
 
  private:
   template <class T>
@@ -56,14 +56,14 @@ using Texts = std::vector<std::pair<std::string, std::string>>;
 [[nodiscard]] Texts waiting_for(Duration wait);
 
 // Returns `how` with the method, target and body of the verb, which must name its route.
-[[nodiscard]] Call call_of(const service::Verb& verb, const Fields& fields, Call how,
+[[nodiscard]] Call call_of(const verb::Verb& verb, const Fields& fields, Call how,
                            const Texts& more = {});
 // The `how` of a write that counts once, however often it is sent.
 [[nodiscard]] Call with_key(std::string key = new_idempotency_key());
 // The fields as the body of a request has them.
 [[nodiscard]] std::string json_of(const Fields& fields);
 // The Redis command of the verb, in the form that resp/protocol/words_source.h describes.
-[[nodiscard]] std::vector<std::string> words_of(std::string_view service, const service::Verb& verb,
+[[nodiscard]] std::vector<std::string> words_of(std::string_view service, const verb::Verb& verb,
                                                 const Fields& fields);
 
 // ---- responses ----------------------------------------------------------------------------------
@@ -110,7 +110,7 @@ using Answered = Result<Received<AnswerOf<V>>>;
 // The word for a value of an enumeration, as responses have it.
 template <class Enum>
 [[nodiscard]] std::string word_for(Enum value) {
-  return std::string(service::kNamesOf<Enum>[static_cast<size_t>(value)]);
+  return std::string(verb::kNamesOf<Enum>[static_cast<size_t>(value)]);
 }
 
 // The visitor that fills an answer from a part of a response.
@@ -119,7 +119,7 @@ class AnswerInput {
   AnswerInput(const boost::json::value& part, Body& body) : part_(part), body_(body) {}
 
   template <class T>
-  void operator()(std::string_view name, T& value, const service::Rule& rule = service::kAnyValue) {
+  void operator()(std::string_view name, T& value, const verb::Rule& rule = verb::kAnyValue) {
     if constexpr (std::same_as<T, std::string_view>) {
       value = text(name).value_or(value);
     } else if constexpr (std::same_as<T, Duration>) {
@@ -128,14 +128,14 @@ class AnswerInput {
       value = stamp(name, rule).value_or(value);
     } else if constexpr (std::unsigned_integral<T>) {
       value = static_cast<T>(number(name).value_or(value));
-    } else if constexpr (service::kIsId<T>) {
+    } else if constexpr (verb::kIsId<T>) {
       value = T(static_cast<typename T::rep>(number(name).value_or(value.value())));
     } else if constexpr (std::is_enum_v<T>) {
-      value = static_cast<T>(choice(name, service::kNamesOf<T>).value_or(size_t(value)));
-    } else if constexpr (service::WordValue<T>) {
+      value = static_cast<T>(choice(name, verb::kNamesOf<T>).value_or(size_t(value)));
+    } else if constexpr (verb::WordValue<T>) {
       const Result<T> parsed = T::parse(text(name).value_or(""));
       value = parsed.ok() ? *parsed : value;
-    } else if constexpr (service::kIsList<T>) {
+    } else if constexpr (verb::kIsList<T>) {
       read_list(name, value);
     } else if (const boost::json::value* const inner = object(name)) {
       AnswerInput input(*inner, body_);
@@ -148,7 +148,7 @@ class AnswerInput {
 
   template <class T>
   void read_list(std::string_view name, std::vector<T>& list) {
-    if constexpr (service::PairValue<T>) {
+    if constexpr (verb::PairValue<T>) {
       for (const auto& [key, value] : pairs(name)) {
         list.push_back({key, value});
       }
@@ -167,7 +167,7 @@ class AnswerInput {
   [[nodiscard]] std::optional<std::string_view> text(std::string_view name) const;
   [[nodiscard]] std::optional<uint64_t> number(std::string_view name) const;
   [[nodiscard]] std::optional<Duration> duration(std::string_view name) const;
-  [[nodiscard]] std::optional<Stamp> stamp(std::string_view name, const service::Rule& rule) const;
+  [[nodiscard]] std::optional<Stamp> stamp(std::string_view name, const verb::Rule& rule) const;
   [[nodiscard]] std::optional<size_t> choice(std::string_view name,
                                              std::span<const std::string_view> words) const;
 
@@ -192,7 +192,7 @@ template <class T>
 // ---- both ---------------------------------------------------------------------------------------
 
 // `http` is an HttpClient, or anything else that has its call().
-template <service::Declared V, class Http>
+template <verb::Declared V, class Http>
 [[nodiscard]] Answered<V> ask(Http& http, const V& verb, Call how = {}, const Texts& more = {}) {
   static_assert(!V::kVerb.http.empty(), "the verb must name its route");
   return received<AnswerOf<V>>(

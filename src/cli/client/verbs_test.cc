@@ -7,7 +7,7 @@
 namespace quorate::client {
 namespace {
 
-using service::Rule;
+using verb::Rule;
 
 struct Tag {
   std::string_view name = {};
@@ -56,9 +56,9 @@ struct Stored {
 };
 
 struct Store {
-  static constexpr service::Verb kVerb = {
+  static constexpr verb::Verb kVerb = {
       .name = "store", .text = "", .http = "POST /v1/boxes/{box...}/store"};
-  static constexpr Rule kShelf = {.resource = service::Resource::kScope};
+  static constexpr Rule kShelf = {.resource = verb::Resource::kScope};
   static constexpr Rule kLease = {.preset = 30'000};
   static constexpr Rule kPieces = {.word = "piece"};
   uint64_t shelf = 0;
@@ -82,7 +82,7 @@ struct Store {
 };
 
 std::string line_of(const Store& store, const Texts& more = {},
-                    const service::Verb& verb = Store::kVerb) {
+                    const verb::Verb& verb = Store::kVerb) {
   const Call call = call_of(verb, Fields(store), {}, more);
   return call.method + " " + call.target + " " + call.body;
 }

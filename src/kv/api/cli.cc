@@ -16,10 +16,9 @@
 namespace quorate::cli {
 
 namespace json = boost::json;
-namespace kv = service::kv;
-using service::FieldInfo;
-using service::FieldType;
-using service::VerbInfo;
+using verb::FieldInfo;
+using verb::FieldType;
+using verb::VerbInfo;
 
 namespace {
 
@@ -78,7 +77,7 @@ Command with_verb(const VerbInfo& verb, Command command) {
   static std::deque<std::vector<Flag>> flag_lists;
   std::vector<Flag>& flags = flag_lists.emplace_back(command.flags.begin(), command.flags.end());
   bool has_value = false;
-  for (const FieldInfo& field : service::fields_of(verb)) {
+  for (const FieldInfo& field : verb::fields_of(verb)) {
     has_value = has_value || field.name == "value";
     if (field.is_required || field.rule->text.empty() ||
         std::ranges::count(kNoFlags, field.name) != 0) {
@@ -290,7 +289,7 @@ Result<json::object> fields_given(const Session& session, const VerbInfo& verb) 
   const Arguments& arguments = session.arguments();
   json::object fields;
   size_t word = 0;
-  for (const FieldInfo& field : service::fields_of(verb)) {
+  for (const FieldInfo& field : verb::fields_of(verb)) {
     const std::string flag = flag_of(field);
     const bool is_word =
         field.is_required || (field.name == "equals" && word < arguments.words.size());
@@ -312,7 +311,7 @@ Result<json::object> fields_given(const Session& session, const VerbInfo& verb) 
 Result<client::Answer> send_verb(Session& session, const VerbInfo& verb, const json::object& fields,
                                  std::string value) {
   constexpr std::string_view kKeyInPath = "{key...}";
-  auto [method, path] = service::http_route_of({}, verb);
+  auto [method, path] = verb::http_route_of({}, verb);
   if (const size_t at = path.find(kKeyInPath); at != std::string::npos) {
     path.replace(at, kKeyInPath.size(), percent_encode(get_bytes(fields, "key")));
   }
@@ -342,7 +341,7 @@ Exit run_declared(Session& session, const VerbInfo& verb) {
     return session.usage_error(fields.status().message());
   }
   // The value is the word after the other required fields.
-  const std::vector<FieldInfo> all = service::fields_of(verb);
+  const std::vector<FieldInfo> all = verb::fields_of(verb);
   const auto at = std::ranges::find(all, "value", &FieldInfo::name);
   const auto word = std::count_if(all.begin(), at, std::mem_fn(&FieldInfo::is_required));
   Result<std::string> value =

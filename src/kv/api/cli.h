@@ -5,9 +5,9 @@
 #include "cli/requests.h"
 #include "cli/session.h"
 
-namespace quorate::service {
+namespace quorate::verb {
 struct VerbInfo;
-}  // namespace quorate::service
+}  // namespace quorate::verb
 
 namespace quorate::cli {
 
@@ -20,13 +20,13 @@ namespace quorate::cli {
 
 // Reads the required fields of a verb from the words, except its value, and the others from flags.
 [[nodiscard]] Result<boost::json::object> fields_given(const Session& session,
-                                                       const service::VerbInfo& verb);
+                                                       const verb::VerbInfo& verb);
 // Sends a verb with these fields, and with the keyspace, fence and consistency of the flags.
-[[nodiscard]] Result<client::Answer> send_verb(Session& session, const service::VerbInfo& verb,
+[[nodiscard]] Result<client::Answer> send_verb(Session& session, const verb::VerbInfo& verb,
                                                const boost::json::object& fields,
                                                std::string value = {});
 // Does both, and prints the response as Verb::said has it.
-[[nodiscard]] Exit run_declared(Session& session, const service::VerbInfo& verb);
+[[nodiscard]] Exit run_declared(Session& session, const verb::VerbInfo& verb);
 
 // ---- commands that do more than that ------------------------------------------------------------
 

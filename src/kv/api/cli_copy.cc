@@ -13,8 +13,8 @@
 namespace quorate::cli {
 namespace {
 
-using edge::EntryId;
-using edge::Paging;
+using kv::EntryId;
+using kv::Paging;
 using redis::Type;
 
 constexpr uint64_t kElementsAtOnce = 500;
@@ -126,13 +126,13 @@ class CollectionReader {
           std::atoll(time.at(0).text.c_str()) * 1'000 + std::atoll(time.at(1).text.c_str()) / 1'000;
       for (const ReplyTree& each : page.items) {  // id, consumer, idle time, deliveries
         const std::string& id = each.at(0).text;
-        pending_.emplace(edge::parse_entry_id(id).value_or(EntryId()), id);
+        pending_.emplace(kv::parse_entry_id(id).value_or(EntryId()), id);
         groups_.push_back({"XCLAIM", key_, group, each.at(1).text, "0", id, "RETRYCOUNT",
                            each.at(3).text, "FORCE", "JUSTID", "TIME",
                            std::to_string(now - each.at(2).number)});
       }
       const bool is_last = page.items.size() < kElementsAtOnce;
-      from = is_last ? "" : edge::entry_id_behind(page.items.back().at(0).text);
+      from = is_last ? "" : kv::entry_id_behind(page.items.back().at(0).text);
     }
     return Status::success();
   }
@@ -154,7 +154,7 @@ class CollectionReader {
 
   Status add_entries(std::vector<Strings> entries) {
     for (Strings& entry : entries) {
-      RETURN_IF_ERROR(add_stand_ins(edge::parse_entry_id(entry.front())));
+      RETURN_IF_ERROR(add_stand_ins(kv::parse_entry_id(entry.front())));
       entry.insert(entry.begin(), {"XADD", key_});
       RETURN_IF_ERROR(emit(std::move(entry)));
       ++length_;
@@ -178,7 +178,7 @@ class CollectionReader {
     // The last id may have been set below the greatest deleted one, but not by one command.
     const std::string& last = stream_.field("last-generated-id").text;
     const bool is_below =
-        !deleted.is_null() && edge::parse_entry_id(last) < edge::parse_entry_id(deleted.text);
+        !deleted.is_null() && kv::parse_entry_id(last) < kv::parse_entry_id(deleted.text);
     RETURN_IF_ERROR(emit({"XSETID", key_, is_below ? deleted.text : last, "ENTRIESADDED",
                           added.is_null() ? std::to_string(length_) : added.text, "MAXDELETEDID",
                           deleted.is_null() ? "0-0" : deleted.text}));
@@ -206,7 +206,7 @@ Status read_some_keys(Peer& source, std::span<const std::string> keys, KeySink& 
   std::vector<std::pair<Paging, int64_t>> found;  // with the time of expiry, or 0
   for (size_t at = 0; at < keys.size(); ++at) {
     const std::span<const ReplyTree> of = std::span(*facts).subspan(3 * at, 3);
-    const std::optional<Type> type = edge::type_named(of[0].text);
+    const std::optional<Type> type = kv::type_named(of[0].text);
     if (of[0].is_error() || of[2].is_error()) {
       sink.failures.emplace(keys[at], of[of[0].is_error() ? 0 : 2].text);
     } else if (!type.has_value() && of[0].text != "none") {

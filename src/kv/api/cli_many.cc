@@ -15,7 +15,6 @@
 namespace quorate::cli {
 
 namespace json = boost::json;
-namespace kv = service::kv;
 using client::Answer;
 
 namespace {
@@ -89,7 +88,7 @@ auto ask_for(Session& session, bool keys_only) {
 }
 
 // Reads the fields of a verb on a range, whose prefix may also be a word.
-Result<json::object> range_given(const Session& session, const service::VerbInfo& verb) {
+Result<json::object> range_given(const Session& session, const verb::VerbInfo& verb) {
   const Arguments& arguments = session.arguments();
   const bool has_ends = arguments.has("--start") || arguments.has("--end");
   if (arguments.words.size() + (arguments.has("--prefix") ? 1 : 0) + (has_ends ? 1 : 0) > 1) {
@@ -103,7 +102,7 @@ Result<json::object> range_given(const Session& session, const service::VerbInfo
 }
 
 // Prints one page, and sets the query to the next one. Returns false at the end.
-Result<bool> print_page(Session& session, const service::VerbInfo& verb, json::object& query,
+Result<bool> print_page(Session& session, const verb::VerbInfo& verb, json::object& query,
                         uint64_t& left) {
   query["limit"] = std::min<uint64_t>(left, limits::kBatchItemsMax);
   const auto page =
@@ -121,7 +120,7 @@ Result<bool> print_page(Session& session, const service::VerbInfo& verb, json::o
 }
 
 // The limit counts for all pages together; without one, all keys are printed.
-Exit print_pages(Session& session, const service::VerbInfo& verb, Result<json::object> query) {
+Exit print_pages(Session& session, const verb::VerbInfo& verb, Result<json::object> query) {
   if (!query.ok()) {
     return session.usage_error(query.status().message());
   }
@@ -136,7 +135,7 @@ Exit print_pages(Session& session, const service::VerbInfo& verb, Result<json::o
 }
 
 // Prints the sum over all requests of a command.
-Exit print_count(Session& session, const service::Verb& verb, uint64_t count) {
+Exit print_count(Session& session, const verb::Verb& verb, uint64_t count) {
   const json::object sum = {{"count", count}};
   session.print(session.json() ? json::serialize(sum) + "\n" : said_of(verb, sum));
   return Exit::kDone;
@@ -229,7 +228,7 @@ Exit kv_find(Session& session) {
 
 // Deletes in steps until nothing is left, so that no step blocks other requests.
 Exit kv_delete_range(Session& session) {
-  const service::VerbInfo& verb = kv::kInfoOf<kv::DeleteRange>;
+  const verb::VerbInfo& verb = kv::kInfoOf<kv::DeleteRange>;
   const Result<json::object> fields = range_given(session, verb);
   if (!fields.ok()) {
     return session.usage_error(fields.status().message());

@@ -63,7 +63,7 @@ Result<std::vector<ReplyTree>> KeyspacePeer::run(const std::vector<Strings>& com
     RETURN_IF_ERROR(answer);
     std::string_view bytes = answer->body;
     for (const size_t at : std::exchange(left, {})) {
-      if (!edge::take_reply(bytes, replies[at])) {
+      if (!kv::take_reply(bytes, replies[at])) {
         return Status(Code::kInternal, "the answer has no reply for each command");
       }
       if (replies[at].is_error() && replies[at].text.starts_with("NOTRUN")) {
@@ -180,7 +180,7 @@ Result<std::vector<ReplyTree>> RedisPeer::run(const std::vector<Strings>& comman
   std::vector<ReplyTree> replies(commands.size());
   for (ReplyTree& reply : replies) {
     if (!is_open ||
-        !edge::read_reply([this](redis::Part& part) { return next_part(part); }, reply)) {
+        !kv::read_reply([this](redis::Part& part) { return next_part(part); }, reply)) {
       return Status(Code::kUnavailable, name_ + " does not answer as Redis: " + socket_problem());
     }
   }

@@ -14,8 +14,8 @@ struct bio_st;
 
 namespace quorate::cli {
 
-using edge::ReplyTree;
-using edge::Strings;
+using kv::ReplyTree;
+using kv::Strings;
 
 class Peer {
  public:

@@ -18,7 +18,7 @@
 namespace quorate::cli {
 
 namespace json = boost::json;
-using service::kv::name_of_database;
+using kv::name_of_database;
 
 namespace {
 

@@ -11,7 +11,6 @@
 namespace quorate::cli {
 
 namespace json = boost::json;
-namespace kv = service::kv;
 using client::Answer;
 using client::Call;
 
@@ -80,7 +79,7 @@ Exit print_elements(Session& session, const Target& target, Result<Answer> answe
 
 Exit increment(Session& session, bool down) {
   const Arguments& arguments = session.arguments();
-  const service::VerbInfo& verb = kv::kInfoOf<kv::Increment>;
+  const verb::VerbInfo& verb = kv::kInfoOf<kv::Increment>;
   const std::string text = arguments.words.size() > 1 ? arguments.words[1] : "1";
   int64_t by = 0;
   if (!read_whole(text, by) || (down && by == INT64_MIN)) {

@@ -36,7 +36,7 @@ std::string exported_line(const json::object& item) {
 // A line does not name its database, so the user has to choose one if others have such keys too.
 Status check_other_databases(Session& session) {
   for (uint32_t db = 1; db < redis::kDatabases; ++db) {
-    const std::string name = service::kv::name_of_database(db);
+    const std::string name = kv::name_of_database(db);
     RETURN_IF_ERROR(each_page_of(session, name, true, [&](const json::array& items) {
       return items.empty() ? Status::success()
                            : Status(Code::kPreconditionFailed,

@@ -12,12 +12,12 @@ namespace quorate::cli {
 
 template <class V>
 [[nodiscard]] auto ask_about_keys(Session& session, const boost::json::object& fields) {
-  return client::received<service::kv::ResponseOf<V>>(
-      client::body_of(send_verb(session, service::kv::kInfoOf<V>, fields)));
+  return client::received<kv::ResponseOf<V>>(
+      client::body_of(send_verb(session, kv::kInfoOf<V>, fields)));
 }
 
 // For a collection, this is its type and count: "(list of 3)".
-[[nodiscard]] inline std::string value_or_type(const service::kv::ShownItem& item) {
+[[nodiscard]] inline std::string value_or_type(const kv::ShownItem& item) {
   return item.type.empty()
              ? std::string(item.value)
              : "(" + std::string(item.type) + " of " + std::to_string(item.count) + ")";

@@ -10,7 +10,7 @@
 #include "kv/state.h"
 #include "verb/describe.h"
 
-namespace quorate::service {
+namespace quorate::kv {
 namespace {
 
 // Each keyspace adds three series to every node's metrics.
@@ -73,4 +73,4 @@ ServiceInfo describe_kv() {
           }};
 }
 
-}  // namespace quorate::service
+}  // namespace quorate::kv

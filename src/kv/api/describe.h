@@ -4,8 +4,8 @@
 
 #include "verb/service_info.h"
 
-namespace quorate::service {
+namespace quorate::kv {
 
 [[nodiscard]] ServiceInfo describe_kv();
 
-}  // namespace quorate::service
+}  // namespace quorate::kv

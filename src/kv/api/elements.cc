@@ -3,7 +3,7 @@
 
 #include <algorithm>
 
-namespace quorate::edge {
+namespace quorate::kv {
 namespace {
 
 constexpr size_t kReplyDepthMax = 16;
@@ -122,4 +122,4 @@ std::vector<Strings> Paging::take(const ReplyTree& reply) {
   return elements;
 }
 
-}  // namespace quorate::edge
+}  // namespace quorate::kv

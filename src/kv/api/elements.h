@@ -14,7 +14,7 @@
 #include "redis/store.h"
 #include "redis/wire/part.h"
 
-namespace quorate::edge {
+namespace quorate::kv {
 
 using Strings = std::vector<std::string>;
 
@@ -57,4 +57,4 @@ struct Paging {
   [[nodiscard]] std::vector<Strings> take(const ReplyTree& reply);
 };
 
-}  // namespace quorate::edge
+}  // namespace quorate::kv

@@ -11,9 +11,8 @@
 #include "http/bind_verbs.h"
 #include "kv/api/http_rows.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
-namespace kv = service::kv;
 
 namespace {
 
@@ -113,7 +112,7 @@ using KvRun = Status (KvRows::*)(const Asked&, const Responder&);
 struct KvRoute {
   RouteText text;  // empty for a declared verb
   KvRun run;
-  const service::VerbInfo* verb = nullptr;
+  const verb::VerbInfo* verb = nullptr;
 };
 
 template <class V, auto kCall = nullptr>
@@ -258,8 +257,8 @@ struct BoundRoute {
   std::deque<std::string> texts = {};
 };
 
-void describe_query(const std::vector<service::FieldInfo>& fields, BoundRoute& route) {
-  for (const service::FieldInfo& field : fields) {
+void describe_query(const std::vector<verb::FieldInfo>& fields, BoundRoute& route) {
+  for (const verb::FieldInfo& field : fields) {
     if (field.name == "value") {
       const std::string_view quoted = field.rule->example;
       route.text.body = Body::kRaw;
@@ -267,8 +266,8 @@ void describe_query(const std::vector<service::FieldInfo>& fields, BoundRoute& r
       continue;
     }
     const In in = field.name == "key" ? In::kPath : In::kQuery;
-    const std::string_view type = field.type == service::FieldType::kNumber ? "integer"
-                                  : field.type == service::FieldType::kFlag ? "boolean"
+    const std::string_view type = field.type == verb::FieldType::kNumber ? "integer"
+                                  : field.type == verb::FieldType::kFlag ? "boolean"
                                                                             : "string";
     // If-None-Match and If-Match are no fields of the verb.
     const std::string_view header = field.name == "if_absent"    ? " Or: If-None-Match: *."
@@ -284,18 +283,18 @@ void describe_query(const std::vector<service::FieldInfo>& fields, BoundRoute& r
 }
 
 // The example of the body has the fields whose rules have an example.
-void describe_body(const std::vector<service::FieldInfo>& fields, BoundRoute& route) {
+void describe_body(const std::vector<verb::FieldInfo>& fields, BoundRoute& route) {
   std::string& example_text = route.texts.emplace_back();
   std::string& more_text = route.texts.emplace_back();
   JsonWriter example(example_text);
   JsonWriter more(more_text);
   example.begin_object();
   more.begin_object();
-  for (const service::FieldInfo& field : fields) {
+  for (const verb::FieldInfo& field : fields) {
     if (!field.rule->example.empty()) {
       example.key(field.name).raw(field.rule->example);
     }
-    more.key(field.name).raw(kv::takes_scalar(field.name) ? "null" : service::example_of(field));
+    more.key(field.name).raw(kv::takes_scalar(field.name) ? "null" : verb::example_of(field));
     if (kv::takes_bytes(field.name)) {
       more.field(std::string(field.name) + "_base64", "");
     }
@@ -307,9 +306,9 @@ void describe_body(const std::vector<service::FieldInfo>& fields, BoundRoute& ro
   route.text.body_more = more_text;
 }
 
-void describe_route(const service::VerbInfo& info, BoundRoute& route) {
-  const service::Verb& verb = info.verb;
-  const service::HttpRoute http = service::http_route_of({}, info);
+void describe_route(const verb::VerbInfo& info, BoundRoute& route) {
+  const verb::Verb& verb = info.verb;
+  const verb::HttpRoute http = verb::http_route_of({}, info);
   for (const Method method : {Method::kGet, Method::kPut, Method::kPost, Method::kDelete}) {
     route.text.method = name_of(method) == http.method ? method : route.text.method;
   }
@@ -318,7 +317,7 @@ void describe_route(const service::VerbInfo& info, BoundRoute& route) {
   route.text.summary = route.texts.emplace_back(verb.text)
                            .append(verb.details.empty() ? "" : " ")
                            .append(verb.details);
-  (kv::has_json_body(verb) ? describe_body : describe_query)(service::fields_of(info), route);
+  (kv::has_json_body(verb) ? describe_body : describe_query)(verb::fields_of(info), route);
   route.text.answer_example = route.texts.emplace_back(example_of_answer(info));
   std::vector<Parameter>& parameters = route.parameters;
   if (info.can_be_fenced) {
@@ -385,4 +384,4 @@ void bind_kv(const KvParts& parts, Router& router) {
   }
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -13,16 +13,16 @@
 #include "kv/api.h"
 #include "kv/keyspaces.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 // All must outlive the router.
 struct KvParts {
-  service::kv::Api& api;
-  service::kv::Keyspaces& keyspaces;
+  kv::Api& api;
+  kv::Keyspaces& keyspaces;
   const env::Clock& clock;
   env::Timer& timer;
 };
 
 void bind_kv(const KvParts& parts, Router& router);
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

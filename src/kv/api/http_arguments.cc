@@ -8,11 +8,10 @@
 
 #include "base/text.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 namespace json = boost::json;
-namespace kv = service::kv;
-using service::Field;
+using verb::Field;
 
 namespace {
 
@@ -24,7 +23,7 @@ Status must_be(std::string_view name, std::string_view expected) {
 
 // Returns the value, or notes the failure at the source.
 template <class T>
-std::optional<T> value_for(service::FieldSource& source, const Result<T>& result) {
+std::optional<T> value_for(verb::FieldSource& source, const Result<T>& result) {
   if (!result.ok()) {
     source.note(result.status());
     return std::nullopt;
@@ -215,7 +214,7 @@ Status KvBody::finish() {
 Result<kv::WriteOptions> read_write_options(const Request& request) {
   Reading read;
   const CallOptions call = read(read_call_options(request));
-  const service::Fence fence = read(read_fence(request));
+  const verb::Fence fence = read(read_fence(request));
   RETURN_IF_ERROR(read.status());
   return kv::WriteOptions{
       .key = call.key, .timeout = call.timeout, .fence = fence, .caller = call.caller};
@@ -224,7 +223,7 @@ Result<kv::WriteOptions> read_write_options(const Request& request) {
 Result<kv::ReadOptions> read_read_options(const Request& request) {
   Reading read;
   const CallOptions call = read(read_call_options(request));
-  const service::ReadMode mode = read(read_mode(request));
+  const state::ReadMode mode = read(read_mode(request));
   RETURN_IF_ERROR(read.status());
   return kv::ReadOptions{.mode = mode, .timeout = call.timeout, .caller = call.caller};
 }
@@ -251,4 +250,4 @@ Status read_tags(const Request& request, kv::Condition& condition) {
   return Status::success();
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

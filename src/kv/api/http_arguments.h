@@ -15,42 +15,42 @@
 #include "kv/api.h"
 #include "kv/form.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 // KvQuery: the fields of a verb on one key. The key is in the path, the value is the body, and all
 // other fields are in the query string; ttl may also be the header Quorate-Ttl.
-class KvQuery final : public service::FieldSource {
+class KvQuery final : public verb::FieldSource {
  public:
-  KvQuery(const Request& request, service::kv::Texts& texts) : request_(request), texts_(texts) {}
+  KvQuery(const Request& request, kv::Texts& texts) : request_(request), texts_(texts) {}
 
-  std::optional<std::string_view> text(const service::Field& field) override;
-  std::optional<uint64_t> number(const service::Field& field) override;
-  std::optional<Duration> duration(const service::Field& field) override;
-  std::optional<bool> flag(const service::Field& field) override;
-  void list(const service::Field&, UniqueFunction<void(FieldSource&)>) override {}
-  void pairs(const service::Field&, Pairs) override {}
+  std::optional<std::string_view> text(const verb::Field& field) override;
+  std::optional<uint64_t> number(const verb::Field& field) override;
+  std::optional<Duration> duration(const verb::Field& field) override;
+  std::optional<bool> flag(const verb::Field& field) override;
+  void list(const verb::Field&, UniqueFunction<void(FieldSource&)>) override {}
+  void pairs(const verb::Field&, Pairs) override {}
   // The route has already refused unknown parameters.
   [[nodiscard]] Status finish() override { return noted(); }
 
  private:
   const Request& request_;
-  service::kv::Texts& texts_;
+  kv::Texts& texts_;
 };
 
 // KvBody: the fields of a verb on keys in a JSON object, which must outlive the verb. Unlike
 // JsonSource, it knows the types of kv/form.h, takes a key of a list also as an object, and
 // allocates nothing for an item, of which a batch may have thousands.
-class KvBody final : public service::FieldSource {
+class KvBody final : public verb::FieldSource {
  public:
-  KvBody(const boost::json::object& object, service::kv::Texts& texts)
+  KvBody(const boost::json::object& object, kv::Texts& texts)
       : object_(object), texts_(texts) {}
 
-  std::optional<std::string_view> text(const service::Field& field) override;
-  std::optional<uint64_t> number(const service::Field& field) override;
-  std::optional<Duration> duration(const service::Field& field) override;
-  std::optional<bool> flag(const service::Field& field) override;
-  void list(const service::Field& field, UniqueFunction<void(FieldSource&)> each) override;
-  void pairs(const service::Field&, Pairs) override {}
+  std::optional<std::string_view> text(const verb::Field& field) override;
+  std::optional<uint64_t> number(const verb::Field& field) override;
+  std::optional<Duration> duration(const verb::Field& field) override;
+  std::optional<bool> flag(const verb::Field& field) override;
+  void list(const verb::Field& field, UniqueFunction<void(FieldSource&)> each) override;
+  void pairs(const verb::Field&, Pairs) override {}
   // Unknown fields are reported first, because a typing error explains a missing field.
   [[nodiscard]] Status finish() override;
   // Marks the field as known. Returns null if it is missing.
@@ -61,7 +61,7 @@ class KvBody final : public service::FieldSource {
                                                           std::string_view name);
 
   const boost::json::object& object_;
-  service::kv::Texts& texts_;
+  kv::Texts& texts_;
   const boost::json::value* item_ = nullptr;  // of a list, if this is the source of one
   std::string_view list_;
   std::array<std::string_view, 12> known_;  // enough for the verb with the most fields
@@ -69,16 +69,16 @@ class KvBody final : public service::FieldSource {
 };
 
 // Reads Idempotency-Key, timeout, fence (or the header Quorate-Fence) and fence_domain.
-[[nodiscard]] Result<service::kv::WriteOptions> read_write_options(const Request& request);
+[[nodiscard]] Result<kv::WriteOptions> read_write_options(const Request& request);
 // Reads consistency, bound and timeout.
-[[nodiscard]] Result<service::kv::ReadOptions> read_read_options(const Request& request);
+[[nodiscard]] Result<kv::ReadOptions> read_read_options(const Request& request);
 // Reads If-None-Match and If-Match into the condition that the query string gave.
-[[nodiscard]] Status read_tags(const Request& request, service::kv::Condition& condition);
+[[nodiscard]] Status read_tags(const Request& request, kv::Condition& condition);
 
 // Writes the fields of a response, without braces.
-void write_fields(const service::FieldsValue auto& response, Stamp now, JsonWriter& json) {
+void write_fields(const verb::FieldsValue auto& response, Stamp now, JsonWriter& json) {
   JsonSink sink(json, now);
-  service::Printable(response).print(sink);
+  verb::Printable(response).print(sink);
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -9,9 +9,8 @@
 #include "kv/api/elements.h"
 #include "kv/api/http_rows.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
-namespace kv = service::kv;
 
 namespace {
 
@@ -24,11 +23,11 @@ kv::Run run_in(kv::KeyspaceId keyspace, std::string_view commands) {
 
 // Answers at least the first command: if that is too long for a query, it is tried.
 void read_by_commands(kv::Api& api, GroupId group, const kv::Run& run,
-                      const kv::ReadOptions& options, service::DoneOf<kv::Run> done) {
+                      const kv::ReadOptions& options, verb::DoneOf<kv::Run> done) {
   api.look(
       group, run, options,
       [&api, group, tried = run, commands = std::string(run.commands), timeout = options.timeout,
-       done = std::move(done)](const Result<kv::Ran>& ran, const service::Origin& origin) mutable {
+       done = std::move(done)](const Result<kv::Ran>& ran, const state::Origin& origin) mutable {
         if (!ran.ok() || !ran->sizes.empty()) {
           return done(ran, origin);
         }
@@ -75,13 +74,13 @@ struct Browsing {
     redis::append_command(std::vector<std::string_view>(words.begin(), words.end()), command);
     read_by_commands(
         api, api.group_of(keyspace, paging.key), run_in(keyspace, command), options,
-        [self = *this](const Result<kv::Ran>& ran, const service::Origin& origin) mutable {
+        [self = *this](const Result<kv::Ran>& ran, const state::Origin& origin) mutable {
           ran.ok() ? self.take(ran->replies, origin)
                    : fail_from(self.responder, ran.status(), origin);
         });
   }
 
-  void take(std::string_view bytes, const service::Origin& origin) {
+  void take(std::string_view bytes, const state::Origin& origin) {
     ReplyTree reply;
     const bool is_whole = take_reply(bytes, reply);
     if (reply.is_too_large() && paging.limit > 1) {
@@ -200,9 +199,9 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     }
     const bool is_for_all = uses.empty() && command->may_change();
     const Caller* const caller = writing_.caller;
-    const Caller::Place place{static_cast<uint8_t>(service::ServiceId::kKv), keyspace_.value()};
+    const Caller::Place place{static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()};
     if (is_for_all && caller != nullptr && !caller->may(rights::kAdmin, place, "")) {
-      return service::not_permitted(*caller, "administer", "");
+      return verb::not_permitted(*caller, "administer", "");
     }
     RETURN_IF_ERROR(is_setting ? Status() : kv::Api::permit(caller, keyspace_, *command, words));
     const std::vector<GroupId> groups =
@@ -227,14 +226,14 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     kv::Run run = run_in(keyspace_, share.commands);
     run.is_tried = share.is_tried && changes_;
     auto done = [self = shared_from_this()](const Result<kv::Ran>& ran,
-                                            const service::Origin& origin) {
+                                            const state::Origin& origin) {
       self->take(ran, origin);
     };
     changes_ ? api_.run(group, run, writing_, done)
              : read_by_commands(api_, group, run, reading_, done);
   }
 
-  void take(const Result<kv::Ran>& ran, const service::Origin& origin) {
+  void take(const Result<kv::Ran>& ran, const state::Origin& origin) {
     if (!ran.ok()) {
       const bool is_partly_done = changes_ && bytes_ > 0;
       return fail_from(
@@ -302,4 +301,4 @@ Status KvRows::browse(const Asked& asked, const kv::Item& item, const Responder&
   return Status::success();
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

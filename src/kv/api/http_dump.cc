@@ -5,9 +5,8 @@
 #include "http/arguments.h"
 #include "kv/api/http_rows.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
-namespace kv = service::kv;
 
 namespace {
 
@@ -163,4 +162,4 @@ Status KvRows::dump(const Asked& asked, const Responder& responder) {
   return Status::success();
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

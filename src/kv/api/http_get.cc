@@ -3,9 +3,8 @@
 #include "http/arguments.h"
 #include "kv/api/http_rows.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
-namespace kv = service::kv;
 
 namespace {
 
@@ -25,10 +24,10 @@ std::string tag_of(const kv::Item& item) {
 // According to this node's own copy, which may lag.
 bool is_large_here(kv::Api& api, const kv::Get& get) {
   constexpr size_t kLargeBytes = 256 * 1024;  // copying this takes a tenth of a millisecond
-  const service::LocalRead here =
-      api.proposer().read_here(api.group_of(get.keyspace, get.key), service::ServiceId::kKv,
-                               {service::Consistency::kEventual, {}});
-  const kv::State* const state = service::typed<kv::State>(here.machine);
+  const state::LocalRead here =
+      api.proposer().read_here(api.group_of(get.keyspace, get.key), state::ServiceId::kKv,
+                               {state::Consistency::kEventual, {}});
+  const kv::State* const state = state::typed<kv::State>(here.machine);
   return state != nullptr &&
          state->get_more({get.keyspace, get.key, false}, here.now).value_bytes > kLargeBytes;
 }
@@ -91,7 +90,7 @@ Status KvRows::get(const Asked& asked, const Responder& responder) {
   }
   api_.get(get, options,
            [this, responder, get, options](const Result<kv::Found>& found,
-                                           const service::Origin& origin) {
+                                           const state::Origin& origin) {
              found.status().reason() == Reason::kWrongType
                  ? get_any(get, options, responder)
                  : send_item(get, responder, found.status(), found.ok() ? found->item : kv::Item(),
@@ -105,14 +104,14 @@ void KvRows::get_any(const kv::Get& get, const kv::ReadOptions& options,
                      const Responder& responder) {
   api_.get_many(
       {.keyspace = get.keyspace, .keys = {get.key}}, options,
-      [this, responder, get](const Result<kv::Items>& items, const service::Origin& origin) {
+      [this, responder, get](const Result<kv::Items>& items, const state::Origin& origin) {
         send_item(get, responder, items.status(), items.ok() ? items->items.front() : kv::Item(),
                   origin);
       });
 }
 
 void KvRows::send_item(const kv::Get& get, const Responder& responder, Status status,
-                       const kv::Item& item, const service::Origin& origin) {
+                       const kv::Item& item, const state::Origin& origin) {
   const Request& request = responder.request();
   if (status.ok() && !item.found()) {
     status = Status(Reason::kNoSuchKey);
@@ -128,4 +127,4 @@ void KvRows::send_item(const kv::Get& get, const Responder& responder, Status st
   }
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

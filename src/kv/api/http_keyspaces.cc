@@ -9,9 +9,8 @@
 #include "http/routes.h"
 #include "kv/api/http_arguments.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
-namespace kv = service::kv;
 
 namespace {
 
@@ -131,7 +130,7 @@ Status describe(const Rows& rows, const Request& request, const Responder& respo
         }
         api.define(keyspace.id, keyspace.partitions);
         api.stats({.keyspace = keyspace.id}, options,
-                  [keyspace, responder](const Result<kv::Usage>& usage, const service::Origin&) {
+                  [keyspace, responder](const Result<kv::Usage>& usage, const state::Origin&) {
                     if (!usage.ok()) {
                       responder.fail(usage.status());
                       return;
@@ -178,7 +177,7 @@ struct Listing {
 // catalogue's.
 void add_databases(kv::Api& api, const std::string& after,
                    const std::shared_ptr<Listing>& listing) {
-  const kv::ReadOptions options{.mode = {service::Consistency::kEventual, {}},
+  const kv::ReadOptions options{.mode = {state::Consistency::kEventual, {}},
                                 .timeout = Duration::seconds(1)};
   for (redis::Db db = 1; db < redis::kDatabases; ++db) {
     const kv::Keyspace keyspace{.name = kv::name_of_database(db),
@@ -189,7 +188,7 @@ void add_databases(kv::Api& api, const std::string& after,
     }
     ++listing->counting;
     api.stats({.keyspace = keyspace.id}, options,
-              [listing, keyspace](const Result<kv::Usage>& usage, const service::Origin&) {
+              [listing, keyspace](const Result<kv::Usage>& usage, const state::Origin&) {
                 if (usage.ok() && usage->keys > 0) {
                   listing->page.keyspaces.push_back(keyspace);
                 }
@@ -203,7 +202,7 @@ Status list(const Rows& rows, const Request& request, const Responder& responder
   const Result<uint64_t> limit =
       parse_number(request.query_value("limit").value_or("100"), "limit");
   RETURN_IF_ERROR(limit);
-  const Result<service::ReadMode> mode = read_mode(request);
+  const Result<state::ReadMode> mode = read_mode(request);
   RETURN_IF_ERROR(mode);
   const std::string after(request.query_value("after").value_or(""));
   rows.keyspaces.list(
@@ -276,4 +275,4 @@ void bind_keyspaces(kv::Keyspaces& keyspaces, kv::Api& api, Router& router) {
   add_routes(kKeyspaceRoutes, std::make_shared<const Rows>(Rows{keyspaces, api}), router);
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -6,9 +6,9 @@
 #include "kv/api.h"
 #include "kv/keyspaces.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 // All must outlive the router.
-void bind_keyspaces(service::kv::Keyspaces& keyspaces, service::kv::Api& api, Router& router);
+void bind_keyspaces(kv::Keyspaces& keyspaces, kv::Api& api, Router& router);
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -4,7 +4,7 @@
 
 #include "kv/api/http_testing.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 using KeyspacesOverHttp = KvOverHttp;
@@ -132,4 +132,4 @@ TEST_F(KeyspacesOverHttp, wrong_requests_are_refused) {
 }
 
 }  // namespace
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -9,20 +9,20 @@
 #include "kv/api/http_arguments.h"
 #include "kv/api/http_watch.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 // A request whose query parameters are known ones of its row.
 struct Asked {
   const Request& request;
-  service::kv::KeyspaceId keyspace;
+  kv::KeyspaceId keyspace;
 };
 
 // Adds ETag, and the headers with the type, version and expiry.
-void add_item_headers(const service::kv::Item& item, Response& response);
+void add_item_headers(const kv::Item& item, Response& response);
 
 class KvRows {
  public:
-  KvRows(service::kv::Api& api, const env::Clock& clock, env::Timer& timer)
+  KvRows(kv::Api& api, const env::Clock& clock, env::Timer& timer)
       : api_(api), clock_(clock), watches_(std::make_shared<KeyWatches>(api, clock, timer)) {}
 
   // Runs a declared verb. `kCall` is the function of the Api for it; by default, write().
@@ -46,18 +46,18 @@ class KvRows {
 
  private:
   // The key of `get` is a view of the responder's request.
-  void get_any(const service::kv::Get& get, const service::kv::ReadOptions& options,
+  void get_any(const kv::Get& get, const kv::ReadOptions& options,
                const Responder& responder);
-  void send_item(const service::kv::Get& get, const Responder& responder, Status status,
-                 const service::kv::Item& item, const service::Origin& origin);
+  void send_item(const kv::Get& get, const Responder& responder, Status status,
+                 const kv::Item& item, const state::Origin& origin);
   // Answers with a page of a collection, which the caller may read; http_commands.cc.
-  [[nodiscard]] Status browse(const Asked& asked, const service::kv::Item& item,
+  [[nodiscard]] Status browse(const Asked& asked, const kv::Item& item,
                               const Responder& responder);
   // Answers with what `write` puts into the JSON object, or with the failure.
   template <class T, class Write>
   auto answer(const Responder& responder, Write write) const;
 
-  service::kv::Api& api_;
+  kv::Api& api_;
   const env::Clock& clock_;
   std::shared_ptr<KeyWatches> watches_;
 };
@@ -65,7 +65,7 @@ class KvRows {
 template <class T, class Write>
 auto KvRows::answer(const Responder& responder, Write write) const {
   return [responder, write = std::move(write), this](const Result<T>& fields,
-                                                     const service::Origin& origin) {
+                                                     const state::Origin& origin) {
     if (!fields.ok()) {
       fail_from(responder, fields.status(), origin);
       return;
@@ -82,4 +82,4 @@ auto KvRows::answer(const Responder& responder, Write write) const {
   };
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -6,7 +6,7 @@
 #include "http/arguments.h"
 #include "kv/api/http_testing.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 TEST_F(KvOverHttp, any_bytes_go_in_and_come_out) {
@@ -267,10 +267,10 @@ TEST_F(KvOverHttp, a_bucket_decides_in_one_step) {
 TEST_F(KvOverHttp, reads_say_how_fresh_they_must_be) {
   say(Method::kPut, "/v1/kv/k", "v");
   say(Method::kGet, "/v1/kv/k?consistency=bounded&bound=250ms");
-  EXPECT_EQ(groups_.last_mode.consistency, service::Consistency::kBounded);
+  EXPECT_EQ(groups_.last_mode.consistency, state::Consistency::kBounded);
   EXPECT_EQ(groups_.last_mode.bound.millis(), 250);
   say(Method::kGet, "/v1/kv/k?consistency=follower");
-  EXPECT_EQ(groups_.last_mode.consistency, service::Consistency::kFollower);
+  EXPECT_EQ(groups_.last_mode.consistency, state::Consistency::kFollower);
   groups_.staleness = Duration::nanos(INT64_MAX);
   const Response old = say(Method::kGet, "/v1/kv/k?consistency=eventual");
   EXPECT_EQ(header(old, "Quorate-Node"), "7");
@@ -390,4 +390,4 @@ TEST_F(KvOverHttp, weather_becomes_its_row_of_the_code_table) {
 }
 
 }  // namespace
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -18,28 +18,27 @@
 #include "kv/state.h"
 #include "state/listeners_test.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
-namespace kv = service::kv;
 
-class TwoGroups final : public service::NotifyingProposer {
+class TwoGroups final : public state::NotifyingProposer {
  public:
   TwoGroups() : machines_(registry(), kv::kTestGroups) { kv::found(machines_, now); }
 
-  void propose(const service::Command& command, service::Done done) override {
+  void propose(const state::Command& command, state::Done done) override {
     if (!weather.ok()) {
       done(weather, {}, {});
       return;
     }
-    const service::Machines::Said said = machines_.apply(command, now);
+    const state::Machines::Said said = machines_.apply(command, now);
     done(said.status, said.answer, {command.group, machines_.index(), {}, NodeId(7)});
   }
-  void query(const service::Query& query, service::Done done) override {
-    const service::Machines::Said said = machines_.query(query, now);
+  void query(const state::Query& query, state::Done done) override {
+    const state::Machines::Said said = machines_.query(query, now);
     last_mode = query.mode;
     done(said.status, said.answer, {query.group, machines_.index(), staleness, NodeId(7)});
   }
-  service::LocalRead read_here(GroupId, service::ServiceId, service::ReadMode) override {
+  state::LocalRead read_here(GroupId, state::ServiceId, state::ReadMode) override {
     return {};
   }
   [[nodiscard]] uint32_t groups() const override { return kv::kTestGroups; }
@@ -49,18 +48,18 @@ class TwoGroups final : public service::NotifyingProposer {
 
   Stamp now = Stamp::from_millis(1'000'000);
   Status weather;
-  service::ReadMode last_mode;
+  state::ReadMode last_mode;
   Duration staleness = Duration::millis(3);  // of what is read
 
  private:
-  static service::Registry registry() {
-    service::Registry registry;
-    registry.add(service::ServiceId::kKv, [] { return service::host<kv::State>(); });
-    registry.add(service::ServiceId::kMeta, [] { return service::host<service::meta::State>(); });
+  static state::Registry registry() {
+    state::Registry registry;
+    registry.add(state::ServiceId::kKv, [] { return state::host<kv::State>(); });
+    registry.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
     return registry;
   }
 
-  service::Machines machines_;
+  state::Machines machines_;
 };
 
 class KvOverHttp : public ::testing::Test {
@@ -83,11 +82,11 @@ class KvOverHttp : public ::testing::Test {
   }
 
   TwoGroups groups_;
-  StampClock clock_{groups_.now};
-  HandTimer timer_;
+  listener::StampClock clock_{groups_.now};
+  listener::HandTimer timer_;
   kv::Api api_{groups_};
   kv::Keyspaces keyspaces_{api_, groups_};
   Router router_;
 };
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -5,21 +5,20 @@
 
 #include "kv/api/http_rows.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 namespace json = boost::json;
-namespace kv = service::kv;
 
 namespace {
 
-kv::Compare read_compare(service::FieldSource& source) {
+kv::Compare read_compare(verb::FieldSource& source) {
   using Relation = kv::Compare::Relation;
   using What = kv::Compare::What;
   constexpr std::array<std::string_view, 4> kRelations = {"=", "!=", "<", ">"};  // as Relation
   kv::Compare compare{.key = source.text({.name = "key", .is_required = true}).value_or("")};
   size_t given = 0;
   for (const What what : {What::kVersion, What::kCreated, What::kModified}) {
-    if (const auto number = source.number({service::kNamesOf<What>[static_cast<size_t>(what)]})) {
+    if (const auto number = source.number({verb::kNamesOf<What>[static_cast<size_t>(what)]})) {
       ++given;
       compare.what = what;
       compare.number = *number;
@@ -55,7 +54,7 @@ bool read_op(std::string_view name, kv::Form& form, std::variant<V...>& op) {
 
 void read_ops(KvBody& body, std::string_view list, kv::Texts& texts, kv::Txn& txn) {
   std::vector<kv::Txn::Op>& ops = list == "then" ? txn.then : txn.otherwise;
-  body.list({list}, [&](service::FieldSource& item) {
+  body.list({list}, [&](verb::FieldSource& item) {
     kv::Form form(item, txn.keyspace, texts);
     if (!read_op(item.text({"op"}).value_or(""), form, ops.emplace_back())) {
       // The item itself would report its other fields as unknown.
@@ -64,7 +63,7 @@ void read_ops(KvBody& body, std::string_view list, kv::Texts& texts, kv::Txn& tx
   });
 }
 
-Status read_fence_field(const json::value& value, kv::Texts& texts, service::Fence& fence) {
+Status read_fence_field(const json::value& value, kv::Texts& texts, verb::Fence& fence) {
   if (!value.is_object() || !fence.none()) {
     return wrong("'fence' must be an object, and must be given only once");
   }
@@ -76,8 +75,8 @@ Status read_fence_field(const json::value& value, kv::Texts& texts, service::Fen
   if (domain > UINT32_MAX) {
     return wrong("the 'domain' of a fence is too large");
   }
-  fence = {service::DomainId(static_cast<uint32_t>(domain)), lock, Token(token)};
-  return service::check(fence);
+  fence = {verb::DomainId(static_cast<uint32_t>(domain)), lock, Token(token)};
+  return verb::check(fence);
 }
 
 struct OpAnswerWriter {
@@ -115,7 +114,7 @@ Status KvRows::txn(const Asked& asked, const Responder& responder) {
   KvBody body(object, texts);
   kv::Txn txn{.keyspace = asked.keyspace};
   body.list({"compare"},
-            [&txn](service::FieldSource& item) { txn.compares.push_back(read_compare(item)); });
+            [&txn](verb::FieldSource& item) { txn.compares.push_back(read_compare(item)); });
   read_ops(body, "then", texts, txn);
   read_ops(body, "else", texts, txn);
   if (const json::value* const fence = body.find("fence")) {
@@ -136,4 +135,4 @@ Status KvRows::txn(const Asked& asked, const Responder& responder) {
   return Status::success();
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -10,9 +10,8 @@
 #include "http/json.h"
 #include "kv/api/http_arguments.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
-namespace kv = service::kv;
 
 namespace {
 
@@ -118,7 +117,7 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
     sent_at_ = bytes > 0 || sent_at_ == Instant::never() ? now : sent_at_;
     // A client that does not read is cut off if others need the memory. Its stream ends in the
     // middle of a change, so it resumes at the cursor before that.
-    const bool is_stuck = !large_.has_room() && now - sent_at_ >= kStuckTime;
+    const bool is_stuck = !large_.has_room() && now - sent_at_ >= listener::kStuckTime;
     if (is_stuck || !stream_->open() || (pieces_.empty() && is_over_)) {
       pieces_.clear();
       stream_->finish();
@@ -180,7 +179,7 @@ Result<std::string> read_prefix(const Request& request) {
 
 KeyWatches::KeyWatches(kv::Api& api, const env::Clock& clock, env::Timer& timer)
     : watches_(api, kWatchHeartbeatInterval),
-      timer_(watches_.loop(), clock, timer, WaitTimer::Pace::kYielding) {}
+      timer_(watches_.loop(), clock, timer, listener::WaitTimer::Pace::kYielding) {}
 
 Status KeyWatches::watch(kv::KeyspaceId keyspace, const Request& request,
                          const Responder& responder) {
@@ -204,4 +203,4 @@ Status KeyWatches::watch(kv::KeyspaceId keyspace, const Request& request,
   return Status::success();
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

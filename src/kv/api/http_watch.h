@@ -17,7 +17,7 @@
 #include "listener/wait_timer.h"
 #include "kv/watches.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 // Large changes. Their JSON is made once for all who watch them: only the cursor behind it is
 // everybody's own. It leaves in pieces, as fast as each client reads, and is never copied whole.
@@ -26,7 +26,7 @@ class LargeChanges {
   using Text = std::shared_ptr<const std::string>;
 
   // Open, without its end.
-  [[nodiscard]] Text json_of(GroupId group, const service::kv::Change& change);
+  [[nodiscard]] Text json_of(GroupId group, const kv::Change& change);
   // Beyond this no large change is looked up for anybody.
   [[nodiscard]] bool has_room() const { return *held_bytes_ < kHeldBytesMax; }
   void clear() { newest_.clear(); }
@@ -52,16 +52,16 @@ class LargeChanges {
 class KeyWatches {
  public:
   // All must outlive it.
-  KeyWatches(service::kv::Api& api, const env::Clock& clock, env::Timer& timer);
+  KeyWatches(kv::Api& api, const env::Clock& clock, env::Timer& timer);
 
   // Answers now or later, also what is wrong with the request.
-  [[nodiscard]] Status watch(service::kv::KeyspaceId keyspace, const Request& request,
+  [[nodiscard]] Status watch(kv::KeyspaceId keyspace, const Request& request,
                              const Responder& responder);
 
  private:
   LargeChanges large_;  // outlives the streams
-  service::kv::Watches watches_;
-  WaitTimer timer_;
+  kv::Watches watches_;
+  listener::WaitTimer timer_;
 };
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -4,7 +4,7 @@
 
 #include "kv/api/http_testing.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 namespace json = boost::json;
@@ -211,4 +211,4 @@ TEST_F(WatchOverHttp, a_touch_may_depend_on_when_the_key_ends_now) {
 }
 
 }  // namespace
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

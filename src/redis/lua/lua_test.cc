@@ -29,7 +29,7 @@ void check(const std::vector<Example>& examples) {
 }
 
 // Stops a script after some breaths.
-struct Patience : service::Breath {
+struct Patience : state::Breath {
   bool breathe() override { return --left > 0; }
   int left = 0;
 };

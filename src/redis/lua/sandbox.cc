@@ -69,7 +69,7 @@ void Sandbox::abandon(Outcome outcome, const char* error) {
 
 void Sandbox::breathe() {
   ticks_ = 0;
-  service::Breath* const breath = job_->call.session.breath;
+  state::Breath* const breath = job_->call.session.breath;
   if (breath != nullptr && !breath->breathe()) {
     abandon(Outcome::kStopped);
   }
@@ -79,7 +79,7 @@ void Sandbox::breathe() {
 }
 
 // Lua is not asked to close a state, which a longjmp may have left anywhere.
-void Sandbox::clear(service::Breath* breath) {
+void Sandbox::clear(state::Breath* breath) {
   for (size_t count = 1; blocks_.next != &blocks_; ++count) {
     std::free(std::exchange(blocks_.next, blocks_.next->next));
     if (breath != nullptr && count % kTicksPerBreath == 0) {

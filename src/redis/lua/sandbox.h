@@ -68,7 +68,7 @@ class Sandbox {
   // Returns false after abandon().
   bool attempt(lua_CFunction body, int& status);
   void breathe();
-  void clear(service::Breath* breath);
+  void clear(state::Breath* breath);
 
   lua_State* state_ = nullptr;
   Block blocks_ = {&blocks_, &blocks_};  // a ring of all memory of the state

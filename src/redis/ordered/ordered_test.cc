@@ -82,7 +82,6 @@ TEST(Ordered, a_blocked_read_waits_for_what_follows_the_last_entry) {
 
 // Gives back what a pop has taken from a list and a sorted set, and then reads both.
 std::string after_giving_back(std::string_view pop) {
-  namespace kv = service::kv;
   Rig rig;
   rig.holder = std::string(24, 'h');
   rig("rpush l a b c");

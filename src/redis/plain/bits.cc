@@ -28,7 +28,7 @@ uint64_t bit_offset(std::string_view text, int64_t width = 0) {
   const bool is_counted = width > 0 && text.starts_with('#');
   const int64_t factor = is_counted ? width : 1;
   int64_t number = 0;
-  Call::require(service::parse_whole(text.substr(is_counted), number) && number >= 0 &&
+  Call::require(state::parse_whole(text.substr(is_counted), number) && number >= 0 &&
                     number <= int64_t{UINT32_MAX} / factor,
                 "ERR bit offset is not an integer or out of range");
   return static_cast<uint64_t>(number * factor);
@@ -197,7 +197,7 @@ std::vector<FieldStep> field_steps(Call& call) {
     const std::string_view type = call[at + 1];
     step.is_signed = type.starts_with('i');
     Call::require((step.is_signed || type.starts_with('u')) &&
-                      service::parse_whole(type.substr(1), step.width) && step.width > 0 &&
+                      state::parse_whole(type.substr(1), step.width) && step.width > 0 &&
                       step.width <= (step.is_signed ? 64 : 63),
                   "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not "
                   "supported but i64 is.");

@@ -125,7 +125,7 @@ std::string_view encoding_of(Call& call, std::string_view name, const Key& key) 
   constexpr size_t kEmbeddedBytesMax = 44;
   if (key.type == Type::kString) {
     int64_t number = 0;
-    return service::parse_whole(key.value, number) ? "int"
+    return state::parse_whole(key.value, number) ? "int"
            : key.value.size() <= kEmbeddedBytesMax ? "embstr"
                                                    : "raw";
   }
@@ -209,7 +209,7 @@ bool for_each_key(Call& call, Db db, std::string_view first, const VisitKey& vis
 // been removed.
 Span ranks_of_keys(const Call& call) {
   const std::string prefix = call.session.view.keys_prefix(call.session.db);
-  const service::Table& table = call.session.view.table();
+  const state::Table& table = call.session.view.table();
   return {table.rank(prefix), table.rank(prefix + std::string(limits::kKeyBytesMax + 1, '\xff'))};
 }
 

@@ -137,7 +137,7 @@ void kv_incr(Call& call) {
     ttl.kind = Ttl::Kind::kKeep;
   }
   const Key old = call.find_string(call[1]);
-  const Result<int64_t> sum = service::add_whole(value_of(old).value_or("0"), delta);
+  const Result<int64_t> sum = state::add_whole(value_of(old).value_or("0"), delta);
   Call::require_ok(sum.status());
   call.put_string(call[1], std::to_string(*sum), ttl.expiry(call.now(), old.expires));
   const uint64_t revision = notify_write(call, call[1], "incrby", ttl);

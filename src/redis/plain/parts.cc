@@ -52,7 +52,7 @@ Span span_of(int64_t first, int64_t last, uint64_t size) {
 }
 
 int64_t add_integer(Value value, int64_t delta, std::string_view error) {
-  const Result<int64_t> sum = service::add_whole(value.value_or("0"), delta, error);
+  const Result<int64_t> sum = state::add_whole(value.value_or("0"), delta, error);
   if (!sum.ok()) {
     Call::fail("ERR " + sum.status().message());
   }
@@ -60,8 +60,8 @@ int64_t add_integer(Value value, int64_t delta, std::string_view error) {
 }
 
 // Redis has a wider range, so a number beyond ours is a limit.
-std::optional<service::Decimal> decimal_of(std::string_view text, std::string_view error) {
-  if (service::Decimal number; service::Decimal::parse(text, number)) {
+std::optional<state::Decimal> decimal_of(std::string_view text, std::string_view error) {
+  if (state::Decimal number; state::Decimal::parse(text, number)) {
     return number;
   }
   const bool is_number = !text.empty() && text.front() > ' ' && text.find('\0') == text.npos &&
@@ -72,8 +72,8 @@ std::optional<service::Decimal> decimal_of(std::string_view text, std::string_vi
 
 std::string add_decimal(Call& call, Value value, std::string_view delta, std::string_view error) {
   call.breathe(Score::steps_to_parse(value.value_or("")));
-  std::optional<service::Decimal> sum = decimal_of(value.value_or("0"), error);
-  const std::optional<service::Decimal> added = decimal_of(delta, kNotAFloat);
+  std::optional<state::Decimal> sum = decimal_of(value.value_or("0"), error);
+  const std::optional<state::Decimal> added = decimal_of(delta, kNotAFloat);
   Call::require(sum.has_value() && added.has_value(),
                 "ERR increment would produce NaN or Infinity");
   Call::require(sum->add(*added), kFloatTooLarge);

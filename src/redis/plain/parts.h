@@ -50,11 +50,11 @@ struct Span {
 // A missing value counts as 0; one that is no number fails with `error`.
 using Value = std::optional<std::string_view>;
 [[nodiscard]] int64_t add_integer(Value value, int64_t delta,
-                                  std::string_view error = service::kNotWhole);
+                                  std::string_view error = state::kNotWhole);
 [[nodiscard]] std::string add_decimal(Call& call, Value value, std::string_view delta,
                                       std::string_view error);
 // Returns nothing for an infinity, and fails with the error for what is no number.
-[[nodiscard]] std::optional<service::Decimal> decimal_of(std::string_view text,
+[[nodiscard]] std::optional<state::Decimal> decimal_of(std::string_view text,
                                                          std::string_view error);
 
 // ---- changes and replies ------------------------------------------------------------------------

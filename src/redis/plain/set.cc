@@ -27,7 +27,7 @@ bool Set::erase(std::string_view row) {
 std::vector<int64_t> Set::integers() {
   std::vector<int64_t> numbers;
   for (Rows::Cursor at = members().first(); count <= kOrderedIntegersMax && at.valid(); at.next()) {
-    if (!service::parse_whole(member_of(at.name()), numbers.emplace_back())) {
+    if (!state::parse_whole(member_of(at.name()), numbers.emplace_back())) {
       return {};
     }
   }
@@ -137,7 +137,7 @@ void tell_set(Call& call, Combine combine, Arguments keys) {
   std::vector<int64_t> numbers;
   combine(call, keys, [&](std::string_view row) {
     int64_t number = 0;
-    if (++count <= kOrderedIntegersMax && service::parse_whole(member_of(row), number)) {
+    if (++count <= kOrderedIntegersMax && state::parse_whole(member_of(row), number)) {
       numbers.push_back(number);
     }
     reply.bulk(member_of(row));

@@ -7,7 +7,7 @@
 #include "base/assert.h"
 #include "resp/protocol/shared.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
 // The input buffer of an idle connection; one that sends more gets more.
@@ -37,7 +37,7 @@ Parser::Bounds bounds_of(const ServerOptions& options, bool known) {
 
 Connection::Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<Stream> stream,
                        Origin origin)
-    : edge::Connection(shared, std::move(stream), origin),
+    : listener::Connection(shared, std::move(stream), origin),
       shared_(std::move(shared)),
       parser_(bounds_of(shared_->options, true)) {}
 
@@ -278,4 +278,4 @@ void Connection::on_closed() {
   head_ = next_;
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

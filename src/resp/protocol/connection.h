@@ -22,7 +22,7 @@
 #include "resp/protocol/server.h"
 #include "redis/wire/reply.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 // The place of a future reply.
 using Ticket = uint64_t;
@@ -33,14 +33,14 @@ struct CallFigures {
   uint64_t failed = 0;           // calls that were answered with an error
 };
 
-class Connection final : public edge::Connection {
+class Connection final : public listener::Connection {
  public:
   Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<Stream> stream, Origin origin);
   ~Connection() override;
   // Before the connection is started.
   void begin_session();
   [[nodiscard]] std::shared_ptr<Connection> shared_from_this() {
-    return std::static_pointer_cast<Connection>(edge::Connection::shared_from_this());
+    return std::static_pointer_cast<Connection>(listener::Connection::shared_from_this());
   }
   [[nodiscard]] std::weak_ptr<Connection> weak_from_this() { return shared_from_this(); }
 
@@ -101,7 +101,7 @@ class Connection final : public edge::Connection {
   [[nodiscard]] std::pair<Ticket, Ticket> open_tickets() const { return {head_, next_}; }
   // True if the peer must read before this reply, or a later one, may be produced.
   [[nodiscard]] bool is_congested(Ticket ticket) const;
-  using edge::Connection::is_closed;
+  using listener::Connection::is_closed;
   [[nodiscard]] int protocol() const { return protocol_; }
   [[nodiscard]] Session* session() { return session_.get(); }
 
@@ -162,4 +162,4 @@ class Connection final : public edge::Connection {
   std::string dropped_;     // what a muted command says, until it is thrown away
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -7,7 +7,7 @@
 
 #include "base/assert.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
 // A command of this many arguments is common enough to keep their places for the next one.
@@ -315,4 +315,4 @@ void Parser::shrink() {
   words_ = {};
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

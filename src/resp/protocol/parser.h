@@ -23,7 +23,7 @@
 #include "base/limits.h"
 #include "redis/wire/reply.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 using Arguments = std::span<const std::string_view>;
 using redis::Reply;
@@ -101,4 +101,4 @@ class Parser {
 // receives a negative cursor. Redis returns some page for it; here it is the first one.
 [[nodiscard]] bool parse_cursor(std::string_view text, uint64_t& value);
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

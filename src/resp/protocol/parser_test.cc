@@ -10,7 +10,7 @@
 #include "redis/wire/reply.h"
 #include "testing/seed.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
 // All commands of a text, each as "[a][b]", then the error if there is one or "..." if more is
@@ -207,4 +207,4 @@ TEST(resp_reply, each_kind_in_both_protocols) {
 }
 
 }  // namespace
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -6,14 +6,14 @@
 
 #include "verb/quiet_sink.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
-using service::Field;
+using verb::Field;
 
 namespace {
 
 // PageEnd: the next page begins behind the first field of the last item, if there is more.
-class PageEnd final : public service::QuietSink {
+class PageEnd final : public verb::QuietSink {
  public:
   void begin_object(const Field&) override { is_new_ = true; }
   void text(const Field&, std::string_view value) override {
@@ -32,7 +32,7 @@ class PageEnd final : public service::QuietSink {
 
 }  // namespace
 
-void ReplySink::write_page(const service::Printable& answer, std::string_view list, Reply& reply) {
+void ReplySink::write_page(const verb::Printable& answer, std::string_view list, Reply& reply) {
   PageEnd end;
   answer.print(end);
   reply.array(2);
@@ -40,7 +40,7 @@ void ReplySink::write_page(const service::Printable& answer, std::string_view li
   write(answer, list, reply);
 }
 
-void ReplySink::write(const service::Printable& answer, std::string_view only, Reply& reply) {
+void ReplySink::write(const verb::Printable& answer, std::string_view only, Reply& reply) {
   if (only == "ok") {
     reply.ok();
     return;
@@ -128,4 +128,4 @@ void ReplySink::close_map() {
   reply_.out().insert(level.begin, head);
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -12,27 +12,27 @@
 #include "redis/wire/reply.h"
 #include "verb/any_api.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
-class ReplySink final : public service::FieldSink {
+class ReplySink final : public verb::FieldSink {
  public:
   // Writes the whole answer; `only` as Verb::reply.
-  static void write(const service::Printable& answer, std::string_view only, Reply& reply);
+  static void write(const verb::Printable& answer, std::string_view only, Reply& reply);
 
   // Writes a page like SCAN: the next cursor (empty if the list is complete), and the items of the
   // list.
-  static void write_page(const service::Printable& answer, std::string_view list, Reply& reply);
+  static void write_page(const verb::Printable& answer, std::string_view list, Reply& reply);
 
-  void text(const service::Field& field, std::string_view value) override;
-  void number(const service::Field& field, uint64_t value) override;
-  void duration(const service::Field& field, Duration value) override;
-  void stamp(const service::Field& field, Stamp value) override;
-  void flag(const service::Field& field, bool value) override { number(field, value ? 1 : 0); }
-  void begin_list(const service::Field& field, size_t size) override;
+  void text(const verb::Field& field, std::string_view value) override;
+  void number(const verb::Field& field, uint64_t value) override;
+  void duration(const verb::Field& field, Duration value) override;
+  void stamp(const verb::Field& field, Stamp value) override;
+  void flag(const verb::Field& field, bool value) override { number(field, value ? 1 : 0); }
+  void begin_list(const verb::Field& field, size_t size) override;
   void end_list() override { leave(); }
-  void begin_object(const service::Field& field) override;
+  void begin_object(const verb::Field& field) override;
   void end_object() override;
-  void begin_pairs(const service::Field& field, size_t size) override;
+  void begin_pairs(const verb::Field& field, size_t size) override;
   void end_pairs() override { leave(); }
   [[nodiscard]] bool omits() const override { return false; }
 
@@ -45,7 +45,7 @@ class ReplySink final : public service::FieldSink {
 
   ReplySink(std::string_view only, Reply& reply) : only_(only), reply_(reply) {}
 
-  void enter(const service::Field& field, std::string_view suffix = {});
+  void enter(const verb::Field& field, std::string_view suffix = {});
   void open() { levels_.push_back({reply_.out().size(), 0}); }
   void leave() { levels_.pop_back(); }
   void close_map();
@@ -59,4 +59,4 @@ class ReplySink final : public service::FieldSink {
   static constexpr size_t kNone = SIZE_MAX;
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

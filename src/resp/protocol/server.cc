@@ -7,12 +7,12 @@
 #include "resp/protocol/connection.h"
 #include "resp/protocol/shared.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
 constexpr Duration kHandshakeTimeout = Duration::seconds(10);
 
-Connections::Limits limits_of(const ServerOptions& options) {
+listener::Connections::Limits limits_of(const ServerOptions& options) {
   const Duration idle =
       options.idle_timeout > Duration() ? options.idle_timeout : options.write_timeout;
   return {.connections_max = options.connections_max,
@@ -30,7 +30,7 @@ Connections::Limits limits_of(const ServerOptions& options) {
 
 Server::Shared::Shared(boost::asio::io_context& loop, const env::Clock& clock, ServerOptions limit,
                        Metrics* metrics)
-    : Connections(loop, clock, limits_of(limit)), options(std::move(limit)) {
+    : listener::Connections(loop, clock, limits_of(limit)), options(std::move(limit)) {
   if (metrics != nullptr) {
     open_gauge_ = &metrics->gauge("quorate_resp_connections", "Open connections of Redis clients.");
     accepted_total_ = &metrics->counter("quorate_resp_connections_accepted_total",
@@ -59,8 +59,8 @@ void Server::Shared::note_error(std::string_view text) {
   }
 }
 
-std::shared_ptr<edge::Connection> Server::Shared::make(std::unique_ptr<Stream> stream,
-                                                       edge::Connection::Origin origin) {
+std::shared_ptr<listener::Connection> Server::Shared::make(std::unique_ptr<Stream> stream,
+                                                       listener::Connection::Origin origin) {
   auto connection = std::make_shared<Connection>(
       std::static_pointer_cast<Shared>(shared_from_this()), std::move(stream), origin);
   connection->begin_session();
@@ -79,7 +79,7 @@ Server::~Server() { shared_->stop(); }
 
 void Server::set_sessions(SessionMaker maker) { shared_->make_session = std::move(maker); }
 
-Result<uint16_t> Server::listen(const ListenOptions& options) {
+Result<uint16_t> Server::listen(const listener::ListenOptions& options) {
   ASSERT(shared_->make_session, "sessions come first");
   return shared_->listen(options);
 }
@@ -93,7 +93,7 @@ void Server::drain(UniqueFunction<void()> done) { shared_->drain(std::move(done)
 
 std::vector<std::shared_ptr<Connection>> Server::all() const {
   std::vector<std::shared_ptr<Connection>> all;
-  for (const std::shared_ptr<edge::Connection>& connection : shared_->all()) {
+  for (const std::shared_ptr<listener::Connection>& connection : shared_->all()) {
     all.push_back(std::static_pointer_cast<Connection>(connection));
   }
   return all;
@@ -103,6 +103,6 @@ size_t Server::connections() const { return shared_->size(); }
 uint64_t Server::accepted() const { return shared_->accepted(); }
 uint64_t Server::refused() const { return shared_->refused(); }
 size_t Server::connections_max() const { return shared_->options.connections_max; }
-ByteShare Server::input_share() const { return ByteShare(shared_->input()); }
+listener::ByteShare Server::input_share() const { return listener::ByteShare(shared_->input()); }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

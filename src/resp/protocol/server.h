@@ -28,7 +28,7 @@
 #include "resp/protocol/session.h"
 #include "env/clock.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 // A client's id that is unique among all nodes is its node's number times this, plus a count. For
 // the nodes that share a port, JavaScript can still hold it exactly.
@@ -38,8 +38,8 @@ struct ServerOptions {
   uint64_t id_base = 0;  // the ids of clients are larger
   size_t connections_max = limits::kConnectionsMax;
   size_t request_bytes_max = limits::kRequestBytesMax;
-  size_t input_bytes_max = ByteBudget::kBytesMax;   // of commands, over all connections
-  size_t output_bytes_max = ByteBudget::kBytesMax;  // of replies, likewise
+  size_t input_bytes_max = listener::ByteBudget::kBytesMax;   // of commands, over all connections
+  size_t output_bytes_max = listener::ByteBudget::kBytesMax;  // of replies, likewise
   // The replies that one client has not read. Most client libraries write a whole pipeline before
   // they read the first reply, so both sides would wait for ever if this were small.
   size_t unread_bytes_max = size_t{64} * 1024 * 1024;
@@ -63,7 +63,7 @@ class Server {
   // Before the first listen().
   void set_sessions(SessionMaker maker);
   // May be called for several addresses; the port that was bound.
-  [[nodiscard]] Result<uint16_t> listen(const ListenOptions& options);
+  [[nodiscard]] Result<uint16_t> listen(const listener::ListenOptions& options);
   // A stream that was accepted elsewhere, at that port.
   void adopt(std::unique_ptr<Stream> stream, uint16_t port);
   // Stops listening, closes idle connections, lets commands under way finish; `done` runs when no
@@ -77,7 +77,7 @@ class Server {
   [[nodiscard]] uint64_t refused() const;
   [[nodiscard]] size_t connections_max() const;
   // For sessions that keep the input of a client longer than its command runs.
-  [[nodiscard]] ByteShare input_share() const;
+  [[nodiscard]] listener::ByteShare input_share() const;
 
   struct Shared;
 
@@ -85,4 +85,4 @@ class Server {
   std::shared_ptr<Shared> shared_;
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -9,7 +9,7 @@
 #include "resp/protocol/connection.h"
 #include "resp/protocol/testing.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
 // Knows "later NAME" (answered when the test says so), "much NAME" (the same, with a long reply
@@ -422,4 +422,4 @@ TEST_F(RespServer, a_drain_waits_for_what_is_in_flight) {
 }
 
 }  // namespace
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -9,7 +9,7 @@
 #include "base/function.h"
 #include "resp/protocol/parser.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 class Connection;
 
@@ -34,4 +34,4 @@ class Session {
 // The session must not keep the connection alive; the connection owns it.
 using SessionMaker = UniqueFunction<std::unique_ptr<Session>(Connection&)>;
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

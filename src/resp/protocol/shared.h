@@ -10,14 +10,14 @@
 #include "listener/connections.h"
 #include "resp/protocol/server.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
-struct Server::Shared final : Connections {
+struct Server::Shared final : listener::Connections {
   Shared(boost::asio::io_context& loop, const env::Clock& clock, ServerOptions limit,
          Metrics* metrics);
 
-  [[nodiscard]] std::shared_ptr<edge::Connection> make(std::unique_ptr<Stream> stream,
-                                                       edge::Connection::Origin origin) override;
+  [[nodiscard]] std::shared_ptr<listener::Connection> make(std::unique_ptr<Stream> stream,
+                                                       listener::Connection::Origin origin) override;
   // Counts the error of a reply if the cluster is at fault, not the client.
   void note_error(std::string_view text);
 
@@ -26,4 +26,4 @@ struct Server::Shared final : Connections {
   std::vector<std::pair<std::string_view, Counter*>> failed_total;  // by the first word
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

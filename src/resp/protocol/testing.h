@@ -12,7 +12,7 @@
 #include "listener/stream.h"
 #include "env/clock.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 class TestClock final : public env::Clock {
  public:
@@ -46,8 +46,8 @@ class TestStream final : public Stream {
   TestStream(boost::asio::io_context& loop, std::shared_ptr<Wire> wire)
       : loop_(loop), wire_(std::move(wire)) {}
 
-  void handshake(UniqueFunction<void(const IoError&)> done) override {
-    boost::asio::post(loop_, [done = std::move(done)]() mutable { done(IoError()); });
+  void handshake(UniqueFunction<void(const listener::IoError&)> done) override {
+    boost::asio::post(loop_, [done = std::move(done)]() mutable { done(listener::IoError()); });
   }
   void read_some(boost::asio::mutable_buffer into, Done done) override {
     into_ = into;
@@ -102,7 +102,7 @@ class TestStream final : public Stream {
   void end(Done& done, size_t size) {
     const bool failed = wire_->closed || size == 0;
     boost::asio::post(loop_, [done = std::exchange(done, nullptr), failed, size]() mutable {
-      done(failed ? IoError(boost::asio::error::eof) : IoError(), size);
+      done(failed ? listener::IoError(boost::asio::error::eof) : listener::IoError(), size);
     });
   }
 
@@ -173,4 +173,4 @@ class TestPeer {
   TestStream* stream_;
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -7,11 +7,11 @@
 #include "base/limits.h"
 #include "base/text.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
-using service::Field;
-using service::FieldInfo;
-using service::FieldType;
+using verb::Field;
+using verb::FieldInfo;
+using verb::FieldType;
 
 namespace {
 
@@ -33,7 +33,7 @@ bool has_structs(const FieldInfo& field) {
 }
 
 // One word, as an item of a list.
-class WordItem final : public service::FieldSource {
+class WordItem final : public verb::FieldSource {
  public:
   explicit WordItem(std::string_view word) : word_(word) {}
   std::optional<std::string_view> text(const Field&) override { return word_; }
@@ -193,4 +193,4 @@ void WordsSource::pairs(const Field& field, Pairs each) {
   }
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -18,19 +18,19 @@
 #include "resp/protocol/parser.h"
 #include "verb/schema.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
-class WordsSource final : public service::FieldSource {
+class WordsSource final : public verb::FieldSource {
  public:
   // `arguments` without the name of the command. Both must outlive it.
-  WordsSource(Arguments arguments, std::span<const service::FieldInfo> fields);
+  WordsSource(Arguments arguments, std::span<const verb::FieldInfo> fields);
 
-  std::optional<std::string_view> text(const service::Field& field) override;
-  std::optional<uint64_t> number(const service::Field& field) override;
-  std::optional<Duration> duration(const service::Field& field) override;
-  std::optional<bool> flag(const service::Field& field) override;
-  void list(const service::Field& field, UniqueFunction<void(FieldSource&)> each) override;
-  void pairs(const service::Field& field, Pairs each) override;
+  std::optional<std::string_view> text(const verb::Field& field) override;
+  std::optional<uint64_t> number(const verb::Field& field) override;
+  std::optional<Duration> duration(const verb::Field& field) override;
+  std::optional<bool> flag(const verb::Field& field) override;
+  void list(const verb::Field& field, UniqueFunction<void(FieldSource&)> each) override;
+  void pairs(const verb::Field& field, Pairs each) override;
   [[nodiscard]] Status finish() override { return noted(); }
 
  private:
@@ -39,26 +39,26 @@ class WordsSource final : public service::FieldSource {
     Arguments words;
   };
 
-  [[nodiscard]] const service::FieldInfo* option(std::string_view word) const;
+  [[nodiscard]] const verb::FieldInfo* option(std::string_view word) const;
   void take_options(Arguments arguments);
   // Null if it is not there.
-  [[nodiscard]] const Given* find(const service::Field& field) const;
+  [[nodiscard]] const Given* find(const verb::Field& field) const;
 
-  std::span<const service::FieldInfo> fields_;
+  std::span<const verb::FieldInfo> fields_;
   std::vector<Given> given_;
 };
 
 // Reads the arguments, without the name of the command, into a struct whose fields are declared.
 template <class T>
 [[nodiscard]] Status read_words(Arguments arguments, T& value) {
-  static const std::vector<service::FieldInfo> kFields = service::fields_of_struct<T>();
+  static const std::vector<verb::FieldInfo> kFields = verb::fields_of_struct<T>();
   WordsSource source(arguments, kFields);
-  service::FieldInput input(source);
+  verb::FieldInput input(source);
   T::fields(value, input);
   return source.finish();
 }
 
 // The name of a field in a command, in lower case.
-[[nodiscard]] std::string_view word_of(const service::FieldInfo& field);
+[[nodiscard]] std::string_view word_of(const verb::FieldInfo& field);
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -4,12 +4,12 @@
 
 #include <gtest/gtest.h>
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
 struct Route {
   struct Stop {
-    static constexpr service::Rule kName = {.min = 1};
+    static constexpr verb::Rule kName = {.min = 1};
     std::string_view name = {};
     std::vector<uint64_t> lines = {};
     static void fields(auto& self, auto& io) {
@@ -53,4 +53,4 @@ TEST(words_source, a_wrong_number_of_words_is_refused) {
 }
 
 }  // namespace
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -5,7 +5,7 @@
 #include <memory>
 #include <utility>
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 class Alive {
  public:
@@ -27,4 +27,4 @@ class Alive {
   const std::shared_ptr<bool> token_ = std::make_shared<bool>();
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

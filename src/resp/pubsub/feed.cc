@@ -5,9 +5,8 @@
 #include <deque>
 #include <string>
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
-namespace kv = service::kv;
 
 namespace {
 
@@ -35,7 +34,7 @@ Feed::~Feed() {
   }
 }
 
-void Feed::follow(GroupId group, Revision after, Listener& listener) {
+void Feed::follow(GroupId group, Revision after, listener::Listener& listener) {
   if (!std::exchange(is_listening_, true)) {
     kv_.proposer().add_listener(*this);
   }
@@ -52,13 +51,13 @@ void Feed::follow(GroupId group, Revision after, Listener& listener) {
   read_soon(group);
 }
 
-void Feed::leave(GroupId group, Listener& listener) {
+void Feed::leave(GroupId group, listener::Listener& listener) {
   if (Follower* const follower = find(group, listener)) {
     follower->listener = nullptr;
   }
 }
 
-void Feed::reach(GroupId group, Revision revision, Listener& listener,
+void Feed::reach(GroupId group, Revision revision, listener::Listener& listener,
                  UniqueFunction<void()> done) {
   if (find(group, listener) == nullptr) {
     follow(group, revision, listener);
@@ -67,7 +66,7 @@ void Feed::reach(GroupId group, Revision revision, Listener& listener,
   read_soon(group);
 }
 
-Feed::Follower* Feed::find(GroupId group, const Listener& listener) {
+Feed::Follower* Feed::find(GroupId group, const listener::Listener& listener) {
   for (const std::unique_ptr<Follower>& follower : sources_[group].followers) {
     if (follower->listener == &listener) {
       return follower.get();
@@ -118,9 +117,9 @@ void Feed::read(GroupId group) {
   for (const std::unique_ptr<Follower>& follower : followers) {
     after = std::min(after, follower->after);
   }
-  const service::LocalRead here = kv_.proposer().read_here(group, service::ServiceId::kKv,
-                                                           {service::Consistency::kEventual, {}});
-  const kv::State* const state = service::typed<kv::State>(here.machine);
+  const state::LocalRead here = kv_.proposer().read_here(group, state::ServiceId::kKv,
+                                                           {state::Consistency::kEventual, {}});
+  const kv::State* const state = state::typed<kv::State>(here.machine);
   if (state == nullptr || history_of(*state).begin() > after) {
     return ask_leader(group, after);
   }
@@ -166,7 +165,7 @@ void Feed::ask_leader(GroupId group, Revision after) {
   if (source.is_stale) {
     return;
   }
-  const auto take = [this, group, after](const Result<kv::Trailed>& page, const service::Origin&) {
+  const auto take = [this, group, after](const Result<kv::Trailed>& page, const state::Origin&) {
     if (page.status().code() == Code::kPreconditionFailed) {
       return skip_lost(group, after);
     }
@@ -176,12 +175,12 @@ void Feed::ask_leader(GroupId group, Revision after) {
     end_question(group, page.ok());
   };
   kv_.trail(group, {after, kPageChanges, kPageBytes, true, only_messages_},
-            {.mode = service::kWithNotice}, lifetime_.guard(take));
+            {.mode = state::kWithNotice}, lifetime_.guard(take));
 }
 
 // The leader no longer has the changes after this revision.
 void Feed::skip_lost(GroupId group, Revision after) {
-  const auto take = [this, group, after](const Result<kv::Usage>& usage, const service::Origin&) {
+  const auto take = [this, group, after](const Result<kv::Usage>& usage, const state::Origin&) {
     for (const std::unique_ptr<Follower>& follower : sources_[group].followers) {
       if (usage.ok() && follower->after <= after) {
         follower->after = usage->revision;
@@ -246,4 +245,4 @@ void Feed::report(GroupId group) {
   }
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -21,22 +21,22 @@
 #include "resp/pubsub/alive.h"
 #include "kv/state.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
-class Feed final : private service::AppliedListener {
+class Feed final : private state::AppliedListener {
  public:
   class Listener {
    public:
     virtual ~Listener() = default;
     // The keyspace is that of the database (kv::keyspace_of). Views are valid during the call.
-    virtual void on_change(GroupId, service::kv::KeyspaceId, const service::kv::Change&) = 0;
+    virtual void on_change(GroupId, kv::KeyspaceId, const kv::Change&) = 0;
     virtual void on_gap(GroupId) = 0;
   };
 
   enum class Content : uint8_t { kKeys, kMessages };
 
   // All must outlive it.
-  Feed(service::kv::Api& kv, const env::Clock& clock, env::Timer& timer, Content content)
+  Feed(kv::Api& kv, const env::Clock& clock, env::Timer& timer, Content content)
       : kv_(kv), clock_(clock), timer_(timer), only_messages_(content == Content::kMessages) {}
   ~Feed() override;
 
@@ -71,17 +71,17 @@ class Feed final : private service::AppliedListener {
   void read(GroupId group);
   void read_soon(GroupId group);
   void read_within(GroupId group, Duration time);
-  void read_replica(GroupId group, const service::kv::State& state, Revision after);
-  [[nodiscard]] const service::kv::History& history_of(const service::kv::State& state) const {
+  void read_replica(GroupId group, const kv::State& state, Revision after);
+  [[nodiscard]] const kv::History& history_of(const kv::State& state) const {
     return only_messages_ ? state.messages() : state.history();
   }
   void ask_leader(GroupId group, Revision after);
   void skip_lost(GroupId group, Revision after);
   void end_question(GroupId group, bool is_answered);
-  void deliver(GroupId group, Revision after, const service::kv::Trailed& page);
+  void deliver(GroupId group, Revision after, const kv::Trailed& page);
   void report(GroupId group);
 
-  service::kv::Api& kv_;
+  kv::Api& kv_;
   const env::Clock& clock_;
   env::Timer& timer_;
   const bool only_messages_;
@@ -90,4 +90,4 @@ class Feed final : private service::AppliedListener {
   Alive lifetime_;
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

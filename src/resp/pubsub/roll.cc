@@ -7,9 +7,8 @@
 #include "resp/context.h"
 #include "state/sessions.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
-namespace kv = service::kv;
 
 namespace {
 
@@ -73,7 +72,7 @@ void Roll::send_batch() {
 }
 
 void Roll::send_to(GroupId group) {
-  const auto take = [this, group](const Result<kv::Ran>& ran, const service::Origin&) {
+  const auto take = [this, group](const Result<kv::Ran>& ran, const state::Origin&) {
     if (row_of(ran.status().code()).retry != Retry::kNo) {
       context_.timer.start(context_.clock.now() + kRepeatAfter,
                            lifetime_.guard([this, group] { send_to(group); }));
@@ -87,8 +86,8 @@ void Roll::send_to(GroupId group) {
   };
   const kv::Run run = {
       .kind = kv::Run::Kind::kAtomic, .keyspace = keyspace_, .commands = batches_.front().commands};
-  const service::CommandKey key =
-      service::scoped_key({"", "_subscribe", std::to_string(listener_)}, std::to_string(sent_));
+  const state::CommandKey key =
+      state::scoped_key({"", "_subscribe", std::to_string(listener_)}, std::to_string(sent_));
   context_.kv.run(group, run, {.key = key}, lifetime_.guard(take));
 }
 
@@ -138,4 +137,4 @@ void Roll::forget(const std::shared_ptr<void>& keep) {
   }
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -14,7 +14,7 @@
 
 #include "resp/pubsub/feed.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 struct Context;
 
@@ -22,9 +22,9 @@ class Roll final : private Feed::Listener {
  public:
   // For each group, the revision after which a batch counts.
   using Revisions = std::map<GroupId, Revision>;
-  using OnMessage = UniqueFunction<void(GroupId, const service::kv::Change&)>;
+  using OnMessage = UniqueFunction<void(GroupId, const kv::Change&)>;
 
-  Roll(Context& context, service::kv::KeyspaceId keyspace, OnMessage on_message);
+  Roll(Context& context, kv::KeyspaceId keyspace, OnMessage on_message);
   ~Roll() override;
 
   // `topic` is the letter of a redis::Subscription, and the channel or pattern.
@@ -49,15 +49,15 @@ class Roll final : private Feed::Listener {
     Revisions reached;
   };
 
-  void on_change(GroupId group, service::kv::KeyspaceId keyspace,
-                 const service::kv::Change& change) override;
+  void on_change(GroupId group, kv::KeyspaceId keyspace,
+                 const kv::Change& change) override;
   void on_gap(GroupId) override { is_lost_ = true; }
   void send_batch();
   void send_to(GroupId group);
   void on_reached(GroupId group, Revision revision);
 
   Context& context_;
-  const service::kv::KeyspaceId keyspace_;
+  const kv::KeyspaceId keyspace_;
   const uint64_t listener_;
   OnMessage on_message_;
   std::map<GroupId, Instant> renewed_;  // has all groups of the keyspace
@@ -67,4 +67,4 @@ class Roll final : private Feed::Listener {
   Alive lifetime_;
 };
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

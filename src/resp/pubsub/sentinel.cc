@@ -7,7 +7,7 @@
 #include "resp/families.h"
 #include "resp/help.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
 // The name in SENTINEL MASTERS, and in most examples. The other subcommands accept any name.
@@ -152,4 +152,4 @@ constexpr Row kSentinelCommands[] = {
 
 std::span<const Row> sentinel_rows() { return kSentinelCommands; }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -14,7 +14,7 @@
 #include "resp/command.h"
 #include "resp/topology.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 struct Context;
 
@@ -38,4 +38,4 @@ class Sentinel {
 
 [[nodiscard]] std::span<const Row> sentinel_rows();
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

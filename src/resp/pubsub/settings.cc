@@ -7,7 +7,7 @@
 #include "redis/messages.h"
 #include "resp/place.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
 enum class Scope : uint8_t {
@@ -185,7 +185,7 @@ void start_config_get(Client& client, Arguments arguments, Ticket ticket) {
   if (!admit_to_settings(place)) {
     return;
   }
-  std::vector<service::Glob> patterns;
+  std::vector<Glob> patterns;
   for (const std::string_view pattern : arguments.subspan(2)) {
     if (pattern.size() > limits::kRedisPatternBytesMax || patterns.size() == kPatternsMax) {
       return place.fail("TOOLARGE too many or too long patterns");
@@ -195,7 +195,7 @@ void start_config_get(Client& client, Arguments arguments, Ticket ticket) {
   Listing found;
   for (const Setting& setting : kSettings) {
     for (const std::string_view name : {setting.name, setting.old_name}) {
-      const auto matches = [name](const service::Glob& pattern) { return pattern.matches(name); };
+      const auto matches = [name](const Glob& pattern) { return pattern.matches(name); };
       if (!name.empty() && std::ranges::any_of(patterns, matches)) {
         found.push_back({&setting, name, value_here(client, setting)});
       }
@@ -232,4 +232,4 @@ void start_config_set(Client& client, Arguments arguments, Ticket ticket) {
   set_settings(place, all, 0);
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

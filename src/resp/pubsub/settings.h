@@ -7,7 +7,7 @@
 
 #include "resp/command.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 void start_config_get(Client& client, Arguments arguments, Ticket ticket);
 void start_config_set(Client& client, Arguments arguments, Ticket ticket);
@@ -15,4 +15,4 @@ void start_config_set(Client& client, Arguments arguments, Ticket ticket);
 void ask_setting(Client& client, std::string_view name,
                  UniqueFunction<void(const Status&, std::string_view value)> done);
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -23,7 +23,7 @@
 #include "resp/command.h"
 #include "resp/pubsub/roll.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 // Only the node itself sends on these channels, so they need no rights and no leader.
 inline constexpr std::string_view kInvalidations = "__redis__:invalidate";
@@ -56,7 +56,7 @@ class Subscribers {
   struct Topic {
     std::set<Client*> clients;
     size_t counted = 0;  // those that are not leaving
-    std::optional<service::Glob> pattern;
+    std::optional<Glob> pattern;
   };
   struct Audience {  // of a keyspace
     std::map<std::string, Topic, std::less<>> topics;
@@ -78,7 +78,7 @@ class Subscribers {
     Alive lifetime = {};
   };
   struct Member {
-    service::kv::KeyspaceId keyspace = {};
+    kv::KeyspaceId keyspace = {};
     std::set<std::string> topics = {};
     std::map<Kind, size_t> counts = {};  // without those that it is leaving
     std::unique_ptr<Pending> pending = {};
@@ -89,17 +89,17 @@ class Subscribers {
   void add(Client& client, const std::string& key);
   void remove(Client& client, const std::string& key);
   // Returns true if the groups have to be told.
-  bool count_in(service::kv::KeyspaceId keyspace, const std::string& key, bool joins);
+  bool count_in(kv::KeyspaceId keyspace, const std::string& key, bool joins);
   void confirm(Client& client, const Roll::Revisions& revisions);
-  void deliver(Audience& audience, GroupId group, const service::kv::Change& message);
+  void deliver(Audience& audience, GroupId group, const kv::Change& message);
   void send(Client& client, const std::string& key, GroupId group,
-            const service::kv::Change& message);
+            const kv::Change& message);
   void disconnect(Client& client);
   void beat();
-  void dismiss(service::kv::KeyspaceId keyspace, const std::shared_ptr<void>& keep);
+  void dismiss(kv::KeyspaceId keyspace, const std::shared_ptr<void>& keep);
 
   Context& context_;
-  std::map<service::kv::KeyspaceId, Audience> audiences_;  // only dismiss() removes one
+  std::map<kv::KeyspaceId, Audience> audiences_;  // only dismiss() removes one
   std::map<Client*, Member, std::less<>> members_;
   size_t bytes_ = 0;           // of all subscriptions
   size_t pattern_weight_ = 0;  // of all different patterns
@@ -109,4 +109,4 @@ class Subscribers {
 
 [[nodiscard]] std::span<const Row> subscriber_rows();
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

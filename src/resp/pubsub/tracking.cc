@@ -5,9 +5,8 @@
 
 #include "resp/place.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
-namespace kv = service::kv;
 
 namespace {
 
@@ -20,7 +19,7 @@ constexpr size_t kInvalidBytesMax = 4 * 1024 * 1024;
 constexpr size_t kUntakenBytesMax = 32 * 1024 * 1024;
 
 // A null stands for all keys.
-void push_invalidation(Connection& target, const std::set<std::string>* keys) {
+void push_invalidation(listener::Connection& target, const std::set<std::string>* keys) {
   target.push([&](Reply& reply) {
     if (reply.protocol() == 3) {
       reply.push(2);
@@ -65,7 +64,7 @@ void Tracking::start(Client& client, Options options, Ticket ticket) {
   ++starting_;
   for (const GroupId group : groups) {
     const auto take = [this, start, arrive, group](const Result<kv::Usage>& usage,
-                                                   const service::Origin&) {
+                                                   const state::Origin&) {
       if (!usage.ok()) {
         start->status = usage.status();
         return arrive();
@@ -254,7 +253,7 @@ void Tracking::send_due() {
 
 void Tracking::await_reply(Tracker& tracker) {
   if (!std::exchange(tracker.awaits_reply, true)) {
-    Connection& connection = tracker.client->connection();
+    listener::Connection& connection = tracker.client->connection();
     connection.notify_on_progress(lifetime_.guard([this, id = connection.id()] { resume(id); }));
   }
 }
@@ -268,7 +267,7 @@ void Tracking::resume(uint64_t connection) {
 
 void Tracking::send(Tracker& tracker) {
   const Invalid invalid = std::exchange(tracker.waiting, {});
-  Connection& own = tracker.client->connection();
+  listener::Connection& own = tracker.client->connection();
   const uint64_t redirect = tracker.options.redirect;
   const auto target = redirect == 0 ? own.shared_from_this() : tracker.options.target.lock();
   if (target == nullptr || !target->is_open()) {
@@ -295,4 +294,4 @@ void Tracking::send(Tracker& tracker) {
   }
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -20,7 +20,7 @@
 #include "resp/command.h"
 #include "resp/pubsub/feed.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 struct Context;
 
@@ -30,7 +30,7 @@ class Tracking final : private Feed::Listener {
   struct Options {
     Mode mode = Mode::kAll;
     uint64_t redirect = 0;  // the id of a connection; 0: none
-    std::weak_ptr<Connection> target = {};
+    std::weak_ptr<listener::Connection> target = {};
     std::set<std::string, std::less<>> prefixes = {};  // none begins with another one
   };
   struct Figures {
@@ -47,7 +47,7 @@ class Tracking final : private Feed::Listener {
   };
   struct Tracker {
     Client* client = nullptr;
-    service::kv::KeyspaceId keyspace = {};
+    kv::KeyspaceId keyspace = {};
     Options options = {};
     // The client's count of commands at CLIENT CACHING, and at the first read after it.
     std::optional<uint64_t> caching_at = {};
@@ -78,11 +78,11 @@ class Tracking final : private Feed::Listener {
   [[nodiscard]] Figures figures() const;
 
  private:
-  using Name = std::pair<service::kv::KeyspaceId, std::string>;
+  using Name = std::pair<kv::KeyspaceId, std::string>;
   using Readers = std::map<Name, std::set<uint64_t>>;
 
-  void on_change(GroupId group, service::kv::KeyspaceId keyspace,
-                 const service::kv::Change& change) override;
+  void on_change(GroupId group, kv::KeyspaceId keyspace,
+                 const kv::Change& change) override;
   void on_gap(GroupId group) override;
   void enter(Client& client, Options options);
   void invalidate(Readers::iterator entry);
@@ -114,4 +114,4 @@ void run_client_caching(Client& client, Arguments arguments, Reply& reply);
 void run_client_getredir(Client& client, Arguments arguments, Reply& reply);
 void run_client_trackinginfo(Client& client, Arguments arguments, Reply& reply);
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -8,7 +8,6 @@
 namespace quorate::server {
 namespace {
 
-namespace meta = service::meta;
 
 constexpr size_t kRememberedMax = 10'000;
 // Different ones at a time: who guesses waits for himself, and not all others for him.
@@ -51,7 +50,7 @@ CallerRef caller_of(const meta::Principal& principal, const meta::State& state) 
     made.service = static_cast<uint8_t>(grant.service);
     made.prefix = grant.prefix;
     made.rights = grant.rights;
-    made.every_scope = grant.scope == "*" || grant.service == service::ServiceId::kNode;
+    made.every_scope = grant.scope == "*" || grant.service == state::ServiceId::kNode;
     if (made.every_scope && !grant.scope.empty() && grant.scope != "*") {
       continue;  // a scope without a service, which the API once accepted, grants nothing
     }
@@ -112,7 +111,7 @@ const NodeGate::Known* NodeGate::find(Kind kind, const std::string& name) {
   return &fresh;
 }
 
-void NodeGate::admit(const edge::Credentials& credentials, std::string_view peer, Admitted done) {
+void NodeGate::admit(const listener::Credentials& credentials, std::string_view peer, Admitted done) {
   if (credentials.user.empty()) {
     done(admit_token(credentials.secret));
   } else if (parts_.placement.state() == nullptr) {
@@ -144,7 +143,7 @@ Result<CallerRef> NodeGate::admit_token(std::string_view token) {
   return known->caller;
 }
 
-void NodeGate::admit_user(const edge::Credentials& credentials, std::string_view peer,
+void NodeGate::admit_user(const listener::Credentials& credentials, std::string_view peer,
                           Admitted done) {
   const Known* const known = find(Kind::kUser, credentials.user);
   const std::string hash = known == nullptr ? std::string(kNobodysHash) : known->hash;
@@ -194,7 +193,7 @@ void NodeGate::end_check(const std::string& fingerprint, const Result<CallerRef>
   }
 }
 
-std::string NodeGate::fingerprint_of(const edge::Credentials& credentials) const {
+std::string NodeGate::fingerprint_of(const listener::Credentials& credentials) const {
   return sha256(salt_ + std::to_string(credentials.user.size()) + ":" + credentials.user +
                 credentials.secret);
 }

@@ -34,7 +34,7 @@ struct TokenParts {
 [[nodiscard]] std::optional<TokenParts> parse_token(std::string_view token);
 [[nodiscard]] std::string make_token(std::string_view name, std::string_view secret);
 
-class NodeGate final : public edge::Gate {
+class NodeGate final : public listener::Gate {
  public:
   // All of them must outlive the gate. An empty `root_token` means that there is none.
   struct Parts {
@@ -45,13 +45,13 @@ class NodeGate final : public edge::Gate {
   };
   NodeGate(const Parts& parts, std::string_view root_token);
 
-  void admit(const edge::Credentials& credentials, std::string_view peer, Admitted done) override;
+  void admit(const listener::Credentials& credentials, std::string_view peer, Admitted done) override;
   void note(std::string_view caller, std::string_view peer, std::string_view deed,
             std::string_view outcome) override;
   [[nodiscard]] Status may_change() const override;
 
  private:
-  using Kind = service::meta::PrincipalKind;
+  using Kind = meta::PrincipalKind;
   struct Known {
     uint64_t generation = 0;  // of the map that it was made from
     CallerRef caller;
@@ -62,9 +62,9 @@ class NodeGate final : public edge::Gate {
   // Looks up the newest generation of the meta state; null if it has no such name.
   [[nodiscard]] const Known* find(Kind kind, const std::string& name);
   [[nodiscard]] Result<CallerRef> admit_token(std::string_view token);
-  void admit_user(const edge::Credentials& credentials, std::string_view peer, Admitted done);
+  void admit_user(const listener::Credentials& credentials, std::string_view peer, Admitted done);
   void end_check(const std::string& fingerprint, const Result<CallerRef>& result);
-  [[nodiscard]] std::string fingerprint_of(const edge::Credentials& credentials) const;
+  [[nodiscard]] std::string fingerprint_of(const listener::Credentials& credentials) const;
 
   Parts parts_;
   std::string root_hash_;
@@ -81,7 +81,7 @@ class NodeGate final : public edge::Gate {
 };
 
 // Converts a principal to the gate's form: "kv", "app/" and so on; scopes by their ids.
-[[nodiscard]] CallerRef caller_of(const service::meta::Principal& principal,
-                                  const service::meta::State& state);
+[[nodiscard]] CallerRef caller_of(const meta::Principal& principal,
+                                  const meta::State& state);
 
 }  // namespace quorate::server

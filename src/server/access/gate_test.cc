@@ -9,15 +9,14 @@
 namespace quorate::server {
 namespace {
 
-namespace meta = service::meta;
 
-constexpr auto kKv = static_cast<uint8_t>(service::ServiceId::kKv);
+constexpr auto kKv = static_cast<uint8_t>(state::ServiceId::kKv);
 
 CallerRef caller_in(const std::string& scope) {
   meta::Principal ada;
   ada.name = "ada";
   meta::Grant grant;
-  grant.service = service::ServiceId::kKv;
+  grant.service = state::ServiceId::kKv;
   grant.scope = scope;
   grant.prefix = "app/";
   grant.rights = rights::kRead;

@@ -6,8 +6,7 @@
 
 namespace quorate::server {
 
-namespace meta = service::meta;
-using edge::http::AccessPage;
+using http::AccessPage;
 
 namespace {
 
@@ -34,14 +33,14 @@ void NodeAccess::propose(const meta::Command& command, UniqueFunction<void(Statu
   });
 }
 
-void NodeAccess::list(Kind kind, const std::string& after, service::ReadMode mode,
+void NodeAccess::list(Kind kind, const std::string& after, state::ReadMode mode,
                       UniqueFunction<void(Result<AccessPage>)> done) {
   meta::ListPrincipals query;
   query.kind = kind;
   query.after = after;
   query.limit = kPageMax;
   meta_.query(
-      query, mode, [done = std::move(done)](meta::Answer answer, const service::Origin&) mutable {
+      query, mode, [done = std::move(done)](meta::Answer answer, const state::Origin&) mutable {
         const auto* found = answer.ok() ? std::get_if<meta::PrincipalList>(&*answer) : nullptr;
         if (found == nullptr) {
           done(answer.ok() ? Status(Code::kInternal, "an answer to another question")
@@ -118,7 +117,7 @@ void NodeAccess::restore(const meta::Principal& principal, UniqueFunction<void(S
   }
   meta_.query(meta::GetPrincipal{principal.kind, principal.name}, {},
               [this, principal, done = std::move(done)](const meta::Answer& answer,
-                                                        const service::Origin&) mutable {
+                                                        const state::Origin&) mutable {
                 if (answer.status().code() == Code::kNotFound) {
                   propose(meta::PutPrincipal{principal}, std::move(done));
                   return;
@@ -136,7 +135,7 @@ void NodeAccess::remove(Kind kind, const std::string& name, UniqueFunction<void(
   propose(meta::DeletePrincipal{kind, name}, std::move(done));
 }
 
-edge::http::AuditHead NodeAccess::audit() {
+http::AuditHead NodeAccess::audit() {
   if (parts_.audit == nullptr) {
     return {};
   }

@@ -14,7 +14,7 @@
 
 namespace quorate::server {
 
-class NodeAccess final : public edge::http::AccessAdmin {
+class NodeAccess final : public http::AccessAdmin {
  public:
   static constexpr size_t kPasswordBytesMin = 8;
   static constexpr size_t kPasswordBytesMax = 1024;
@@ -23,28 +23,28 @@ class NodeAccess final : public edge::http::AccessAdmin {
   struct Parts {
     const env::Clock& clock;
     node::Placement& placement;
-    service::Proposer& proposer;
+    state::Proposer& proposer;
     PasswordWorker& passwords;
     const Audit* audit = nullptr;
   };
   explicit NodeAccess(const Parts& parts) : parts_(parts), meta_(parts.proposer) {}
 
-  void list(Kind kind, const std::string& after, service::ReadMode mode,
-            UniqueFunction<void(Result<edge::http::AccessPage>)> done) override;
+  void list(Kind kind, const std::string& after, state::ReadMode mode,
+            UniqueFunction<void(Result<http::AccessPage>)> done) override;
   void put_user(const std::string& name, const std::string& password, const Grants& grants,
                 UniqueFunction<void(Status)> done) override;
   void create_token(const std::string& name, const Grants& grants, Duration ttl,
                     UniqueFunction<void(Result<std::string>)> done) override;
-  void restore(const service::meta::Principal& principal,
+  void restore(const meta::Principal& principal,
                UniqueFunction<void(Status)> done) override;
   void remove(Kind kind, const std::string& name, UniqueFunction<void(Status)> done) override;
-  [[nodiscard]] edge::http::AuditHead audit() override;
+  [[nodiscard]] http::AuditHead audit() override;
 
  private:
-  void propose(const service::meta::Command& command, UniqueFunction<void(Status)> done);
+  void propose(const meta::Command& command, UniqueFunction<void(Status)> done);
 
   Parts parts_;
-  service::meta::Api meta_;
+  meta::Api meta_;
 };
 
 }  // namespace quorate::server

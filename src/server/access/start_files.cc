@@ -57,7 +57,7 @@ Status check_files(const StartFiles& files) {
              : check_acceptance(files),
          "tls: ");
     if (between.ok()) {
-      look(edge::Tls::load({files.certificate, files.key, files.authority}).status(), "tls: ");
+      look(listener::Tls::load({files.certificate, files.key, files.authority}).status(), "tls: ");
     }
   }
   if (files.root_token.has_value()) {

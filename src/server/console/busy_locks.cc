@@ -17,7 +17,6 @@
 
 namespace quorate::server {
 
-namespace http = edge::http;
 namespace lock = service::lock;
 
 namespace {
@@ -180,8 +179,8 @@ std::string BusyLocks::answer(std::string_view question) const {
 std::string BusyLocks::look(const Question& question) const {
   const GroupId id = locks_.group_of(question.domain);
   const node::Group* const group = std::as_const(node_).group(id);
-  const service::LocalRead here = node_.look(id, service::ServiceId::kLock);
-  const auto* const state = service::typed<lock::State>(here.machine);
+  const state::LocalRead here = node_.look(id, state::ServiceId::kLock);
+  const auto* const state = state::typed<lock::State>(here.machine);
   if (group == nullptr || !group->leads() || state == nullptr) {
     return "";
   }
@@ -214,8 +213,8 @@ Status BusyLocks::ask(const http::Request& request, const http::Responder& respo
                              std::string(request.query_value("prefix").value_or("")),
                              std::clamp<uint64_t>(*limit, 1, kRowsMax)};
   const lock::List list = {.domain = question.domain, .prefix = question.prefix};
-  RETURN_IF_ERROR(service::check(list));
-  RETURN_IF_ERROR(service::permit(request.caller.get(), service::ServiceId::kLock, list));
+  RETURN_IF_ERROR(verb::check(list));
+  RETURN_IF_ERROR(verb::permit(request.caller.get(), state::ServiceId::kLock, list));
   if (std::string body = look(question); !body.empty()) {
     responder.send({.body = std::move(body)});
     return Status::success();

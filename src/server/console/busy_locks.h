@@ -23,10 +23,10 @@ namespace quorate::server {
 class BusyLocks {
  public:
   // All must outlive it.
-  BusyLocks(node::Node& node, edge::http::Admin& admin, std::span<const service::AnyApi> services)
-      : node_(node), admin_(admin), locks_(service::api_of<service::lock::State>(services)) {}
+  BusyLocks(node::Node& node, http::Admin& admin, std::span<const verb::AnyApi> services)
+      : node_(node), admin_(admin), locks_(verb::api_of<service::lock::State>(services)) {}
 
-  void bind(edge::http::Router& router);
+  void bind(http::Router& router);
   // Answers the request of another node. Returns JSON, or nothing if this node does not lead the
   // domain's group.
   [[nodiscard]] std::string answer(std::string_view question) const;
@@ -39,12 +39,12 @@ class BusyLocks {
   };
   [[nodiscard]] static std::string encode(const Question& question);
 
-  [[nodiscard]] Status ask(const edge::http::Request& request,
-                           const edge::http::Responder& responder);
+  [[nodiscard]] Status ask(const http::Request& request,
+                           const http::Responder& responder);
   [[nodiscard]] std::string look(const Question& question) const;
 
   node::Node& node_;
-  edge::http::Admin& admin_;
+  http::Admin& admin_;
   service::lock::Api& locks_;
 };
 

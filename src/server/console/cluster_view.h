@@ -41,7 +41,7 @@ class ClusterView {
   [[nodiscard]] TrafficPoints traffic() const;
   // Nodes that are behind, by how long.
   [[nodiscard]] std::map<NodeId, Duration> lags() const;
-  [[nodiscard]] Values values(const edge::http::ClusterStatus& status) const;
+  [[nodiscard]] Values values(const http::ClusterStatus& status) const;
 
  private:
   struct Heard {
@@ -49,10 +49,10 @@ class ClusterView {
     Instant at;
   };
 
-  void put_nodes(const edge::http::ClusterStatus& status, Values& values) const;
+  void put_nodes(const http::ClusterStatus& status, Values& values) const;
   void put_services(Values& values) const;
-  [[nodiscard]] std::string cells_of(NodeId node, const edge::http::ClusterStatus& status) const;
-  [[nodiscard]] Histogram latency_of(service::ServiceId service) const;
+  [[nodiscard]] std::string cells_of(NodeId node, const http::ClusterStatus& status) const;
+  [[nodiscard]] Histogram latency_of(state::ServiceId service) const;
 
   std::map<NodeId, Heard> nodes_;
 };

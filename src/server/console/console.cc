@@ -10,7 +10,6 @@
 
 namespace quorate::server {
 
-namespace http = edge::http;
 
 namespace {
 
@@ -27,7 +26,7 @@ constexpr int64_t kRarely = 3;
 }  // namespace
 
 Console::Console(const Sampler::Parts& parts, env::Timer& timer, http::Admin& admin,
-                 std::span<const service::AnyApi> services)
+                 std::span<const verb::AnyApi> services)
     : parts_(parts),
       timer_(timer),
       admin_(admin),

@@ -30,14 +30,14 @@ namespace quorate::server {
 class Console {
  public:
   // All must outlive it, and no timer fires once it is gone: the loop does not turn any more.
-  Console(const Sampler::Parts& parts, env::Timer& timer, edge::http::Admin& admin,
-          std::span<const service::AnyApi> services);
+  Console(const Sampler::Parts& parts, env::Timer& timer, http::Admin& admin,
+          std::span<const verb::AnyApi> services);
 
   [[nodiscard]] const ClusterView& view() const { return view_; }
   // Sets who answers kAsksForClients and kAsksForCursor.
   void set_redis(std::function<std::string(std::string_view)> redis) { redis_ = std::move(redis); }
   // Adds its routes.
-  void bind(edge::http::Router& router) {
+  void bind(http::Router& router) {
     live_.bind(router);
     busy_locks_.bind(router);
   }
@@ -48,13 +48,13 @@ class Console {
   void publish();
   [[nodiscard]] std::string answer(std::string_view question) const;
   void take(NodeSample sample);
-  void find_events(const edge::http::ClusterStatus& status);
-  void send_changes(const edge::http::ClusterStatus& status);
+  void find_events(const http::ClusterStatus& status);
+  void send_changes(const http::ClusterStatus& status);
   void run_at(Duration after_the_second, void (Console::*step)());
 
   const Sampler::Parts parts_;
   env::Timer& timer_;
-  edge::http::Admin& admin_;
+  http::Admin& admin_;
   Sampler sampler_;
   ClusterView view_;
   EventWatch watch_;

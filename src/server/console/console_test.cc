@@ -13,7 +13,7 @@
 namespace quorate::server {
 namespace {
 
-using service::ServiceId;
+using state::ServiceId;
 
 Instant moment(int64_t seconds) { return Instant() + Duration::seconds(1'000 + seconds); }
 
@@ -37,12 +37,12 @@ TEST(meter, it_tells_requests_per_second_and_the_latency_of_the_last_ten) {
                                        {{"route", "POST /v1/locks/{name...}/acquire"}});
   Histogram& others = metrics.histogram("quorate_http_request_seconds", "", Unit::kNanos,
                                         {{"route", "GET /cluster/status"}});
-  edge::http::Router router;
-  router.add({edge::http::Method::kGet, "/v1/kv/{key...}", "Keys and values"}, nullptr);
+  http::Router router;
+  router.add({http::Method::kGet, "/v1/kv/{key...}", "Keys and values"}, nullptr);
   router.add(
-      edge::http::waiting({edge::http::Method::kPost, "/v1/locks/{name...}/acquire", "Locks"}),
+      http::waiting({http::Method::kPost, "/v1/locks/{name...}/acquire", "Locks"}),
       nullptr);
-  router.add({edge::http::Method::kGet, "/cluster/status", "Cluster"}, nullptr);
+  router.add({http::Method::kGet, "/cluster/status", "Cluster"}, nullptr);
   gets.record_many(9'000'000, 1'000);
   others.record_many(9'000'000, 1'000);
   Meter meter(metrics, router);
@@ -112,14 +112,14 @@ TEST(sample, it_survives_the_trip_and_damaged_bytes_are_refused) {
 }
 
 TEST(cluster_view, it_adds_up_what_the_nodes_say) {
-  edge::http::ClusterStatus status;
+  http::ClusterStatus status;
   status.node = NodeId(1);
   for (uint32_t id = 1; id <= 3; ++id) {
-    edge::http::NodeStatus node;
+    http::NodeStatus node;
     node.id = NodeId(id);
     node.alive = id != 3;
     status.nodes.push_back(node);
-    edge::http::GroupStatus group;
+    http::GroupStatus group;
     group.id = GroupId(id - 1);
     group.leader = id == 3 ? NodeId() : NodeId(1);
     group.voters = {NodeId(1), NodeId(2)};
@@ -148,10 +148,10 @@ TEST(cluster_view, it_adds_up_what_the_nodes_say) {
 }
 
 TEST(cluster_view, many_groups_share_cells) {
-  edge::http::ClusterStatus status;
+  http::ClusterStatus status;
   status.nodes.emplace_back().id = NodeId(1);
   for (uint32_t id = 0; id < 1'000; ++id) {
-    edge::http::GroupStatus group;
+    http::GroupStatus group;
     group.id = GroupId(id);
     group.leader = id == 500 ? NodeId() : NodeId(id % 4 == 0 ? 1 : 2);
     group.voters = {NodeId(1), NodeId(2)};
@@ -166,7 +166,7 @@ TEST(cluster_view, many_groups_share_cells) {
 
 std::string text_of(const History& history, int64_t after) {
   std::string text;
-  edge::http::JsonWriter json(text);
+  http::JsonWriter json(text);
   history.write({{ServiceId::kKv, "keys"}}, after, json);
   return text;
 }

@@ -29,9 +29,9 @@ Event decode_event(Reader& reader) {
   event.title = std::string(reader.bytes());
   event.detail = std::string(reader.bytes());
   const uint8_t service = reader.u8();
-  event.service = static_cast<service::ServiceId>(service);
+  event.service = static_cast<state::ServiceId>(service);
   event.name = std::string(reader.bytes());
-  if (weight > static_cast<uint8_t>(Event::Weight::kFailure) || service >= service::kServicesMax) {
+  if (weight > static_cast<uint8_t>(Event::Weight::kFailure) || service >= state::kServicesMax) {
     reader.fail();
   }
   return event;

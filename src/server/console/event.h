@@ -30,7 +30,7 @@ struct Event {
   std::string detail = {};
   // The object of the event. Only callers who may read the name see the event; if there is no name,
   // only callers who may read all names of the service.
-  service::ServiceId service = service::ServiceId::kNode;
+  state::ServiceId service = state::ServiceId::kNode;
   std::string name = {};
 
   bool operator==(const Event&) const = default;

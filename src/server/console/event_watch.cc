@@ -9,7 +9,6 @@
 
 namespace quorate::server {
 
-namespace http = edge::http;
 
 namespace {
 
@@ -253,7 +252,7 @@ void EventWatch::look_at_incidents(Look& look) {
     }
     led.total = total;
     std::map<std::string, uint64_t> counts = std::exchange(led.counts, {});
-    for (const service::Incident& incident : look.list_incidents(place)) {
+    for (const verb::Incident& incident : look.list_incidents(place)) {
       led.counts[incident.name] = incident.count;
       if (!is_first && incident.count > counts[incident.name]) {
         report(place.second, incident, incident.count - counts[incident.name]);
@@ -263,9 +262,9 @@ void EventWatch::look_at_incidents(Look& look) {
   }
 }
 
-void EventWatch::report(service::ServiceId service, const service::Incident& incident,
+void EventWatch::report(state::ServiceId service, const verb::Incident& incident,
                         uint64_t grown) {
-  const service::IncidentText& text = service::info_of(service).incident_text;
+  const verb::IncidentText& text = service::info_of(service).incident_text;
   const std::string& name = incident.name;
   std::string title(grown == 1 ? text.one : text.many);
   replace(title, "{count}", std::to_string(grown));

@@ -26,15 +26,15 @@ namespace quorate::server {
 class EventWatch {
  public:
   // One service in one group.
-  using Place = std::pair<GroupId, service::ServiceId>;
+  using Place = std::pair<GroupId, state::ServiceId>;
   // A total changes whenever there are other incidents (verb/live.h).
   using Totals = std::map<Place, uint64_t>;
   struct Look {
-    const edge::http::ClusterStatus& status;
+    const http::ClusterStatus& status;
     const std::map<NodeId, Duration>& lags;  // only nodes that are behind
     const Totals& incidents;                 // of groups that this node leads
     // Not cheap.
-    UniqueFunction<std::vector<service::Incident>(Place)> list_incidents;
+    UniqueFunction<std::vector<verb::Incident>(Place)> list_incidents;
     Instant now;
   };
 
@@ -57,10 +57,10 @@ class EventWatch {
   void look_at_leaders(const Look& look);
   void look_at_leaderless(const Look& look);
   void look_at_nodes(const Look& look);
-  void look_at_life(const edge::http::NodeStatus& now, Node& node, const Look& look);
-  void look_at_lag(const edge::http::NodeStatus& now, Node& node, const Look& look);
+  void look_at_life(const http::NodeStatus& now, Node& node, const Look& look);
+  void look_at_lag(const http::NodeStatus& now, Node& node, const Look& look);
   void look_at_incidents(Look& look);
-  void report(service::ServiceId service, const service::Incident& incident, uint64_t grown);
+  void report(state::ServiceId service, const verb::Incident& incident, uint64_t grown);
   Event& add(Event::Weight weight, std::string kind, std::string title, std::string detail = "");
 
   Instant begun_ = Instant::never();

@@ -7,8 +7,7 @@
 namespace quorate::server {
 namespace {
 
-namespace http = edge::http;
-using service::ServiceId;
+using state::ServiceId;
 
 // A cluster of three nodes with one data group, seen from node 1, which leads the meta group.
 class EventWatchTest : public ::testing::Test {
@@ -55,7 +54,7 @@ class EventWatchTest : public ::testing::Test {
     }
   }
 
-  void set(ServiceId service, uint64_t total, std::vector<service::Incident> incidents) {
+  void set(ServiceId service, uint64_t total, std::vector<verb::Incident> incidents) {
     totals_[{GroupId(1), service}] = total;
     incidents_[service] = std::move(incidents);
   }
@@ -65,7 +64,7 @@ class EventWatchTest : public ::testing::Test {
   http::ClusterStatus status_;
   std::map<NodeId, Duration> lags_;
   EventWatch::Totals totals_;  // of group 1
-  std::map<service::ServiceId, std::vector<service::Incident>> incidents_;
+  std::map<state::ServiceId, std::vector<verb::Incident>> incidents_;
   Instant now_ = Instant() + Duration::seconds(100);
 };
 

@@ -5,7 +5,7 @@
 
 namespace quorate::server {
 
-using edge::http::JsonWriter;
+using http::JsonWriter;
 
 namespace {
 

@@ -23,20 +23,20 @@ struct TrafficPoint {
 };
 
 // One point per service; the sum over all is under ServiceId::kNode.
-using TrafficPoints = std::array<TrafficPoint, service::kServicesMax>;
+using TrafficPoints = std::array<TrafficPoint, state::kServicesMax>;
 
 class History {
  public:
   static constexpr size_t kSeconds = 600;
   static constexpr size_t kMinutes = 1'440;
 
-  using Names = std::vector<std::pair<service::ServiceId, std::string_view>>;
+  using Names = std::vector<std::pair<state::ServiceId, std::string_view>>;
 
   // Before: `second` (since 1970) grows. Skipped seconds become a gap.
   void add(int64_t second, const TrafficPoints& points);
   // Writes the points later than `after`, as
   // {"seconds":{"step","end","services":{name:{"rate","p99"}}}, "minutes":...}; null in a gap.
-  void write(const Names& services, int64_t after, edge::http::JsonWriter& json) const;
+  void write(const Names& services, int64_t after, http::JsonWriter& json) const;
 
  private:
   struct Point {
@@ -52,19 +52,19 @@ class History {
   struct Minute {
     int64_t begin = 0;
     uint32_t count = 0;
-    std::array<uint64_t, service::kServicesMax> requests = {};
+    std::array<uint64_t, state::kServicesMax> requests = {};
     TrafficPoints worst;
   };
 
   struct Line {
-    service::ServiceId service;
+    state::ServiceId service;
     uint32_t TrafficPoint::*value;
   };
 
   void end_minute();
   static void push(Ring& ring, int64_t second, const TrafficPoints& points);
   static void write_series(std::string_view name, const Ring& ring, int64_t after, Line line,
-                           edge::http::JsonWriter& json);
+                           http::JsonWriter& json);
 
   Ring seconds_ = {1, kSeconds};
   Ring minutes_ = {60, kMinutes};

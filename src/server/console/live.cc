@@ -11,7 +11,6 @@
 
 namespace quorate::server {
 
-namespace http = edge::http;
 
 namespace {
 
@@ -21,7 +20,7 @@ constexpr int64_t kCheckSeconds = 10;
 
 bool may_see(const Event& event, const Caller* caller) {
   const Caller::Place place = {static_cast<uint8_t>(event.service)};
-  return caller == nullptr || event.service == service::ServiceId::kNode ||
+  return caller == nullptr || event.service == state::ServiceId::kNode ||
          (event.name.empty() ? caller->may_range(rights::kRead, place, "", "")
                              : caller->may(rights::kRead, place, event.name));
 }
@@ -130,8 +129,8 @@ std::string Live::snapshot(const Caller* caller, int64_t after) const {
   http::JsonWriter json(text);
   json.begin_object().field("node", board_.node.value()).field("cluster", board_.cluster);
   json.field("second", board_.second).key("services").begin_array();
-  History::Names names = {{service::ServiceId::kNode, "all"}};
-  for (const service::ServiceInfo& service : service::all_services()) {
+  History::Names names = {{state::ServiceId::kNode, "all"}};
+  for (const verb::ServiceInfo& service : service::all_services()) {
     names.emplace_back(service.id, console_name(service.id));
     json.text(names.back().second);
   }

@@ -34,21 +34,21 @@ class Live {
 
   [[nodiscard]] bool is_watched() const { return !streams_.empty(); }
   // Adds its routes.
-  void bind(edge::http::Router& router);
+  void bind(http::Router& router);
   // Called after the board has changed. `changes` are the changed values.
   void publish(const Values& changes, const std::vector<std::string>& gone,
                const std::vector<Event>& news);
 
  private:
   struct Stream {
-    edge::http::Responder responder;
-    std::shared_ptr<edge::http::BodyStream> body;
+    http::Responder responder;
+    std::shared_ptr<http::BodyStream> body;
     CallerRef caller;  // when it began
   };
 
-  [[nodiscard]] Status open(const edge::http::Request& request, edge::http::Responder responder);
-  [[nodiscard]] Status list(const edge::http::Request& request,
-                            const edge::http::Responder& responder) const;
+  [[nodiscard]] Status open(const http::Request& request, http::Responder responder);
+  [[nodiscard]] Status list(const http::Request& request,
+                            const http::Responder& responder) const;
   [[nodiscard]] std::string snapshot(const Caller* caller, int64_t after) const;
 
   const Board& board_;

@@ -11,7 +11,7 @@
 namespace quorate::server {
 namespace {
 
-using service::ServiceId;
+using state::ServiceId;
 
 constexpr std::string_view kHttpSeconds = "quorate_http_request_seconds";
 
@@ -44,26 +44,26 @@ std::optional<Traffic> traffic_of_command(std::string_view command) {
                              std::end(kOwnCommands)) {
     return std::nullopt;
   }
-  for (const service::ServiceInfo& service : service::all_services()) {
+  for (const verb::ServiceInfo& service : service::all_services()) {
     if (!command.starts_with(std::string(service.name.one) + ".")) {
       continue;
     }
     const std::string_view word = command.substr(service.name.one.size() + 1);
-    const std::span<const service::VerbInfo> verbs = service.verbs();
+    const std::span<const verb::VerbInfo> verbs = service.verbs();
     // The command of a verb for many names begins with the word of the verb: lock.acquiremany.
     // The command lock.call may be any verb.
     return Traffic{service.id, std::any_of(verbs.begin(), verbs.end(), [&](const auto& verb) {
                      return (verb.may_wait || verb.verb.waits) &&
-                            (word == "call" || word.starts_with(service::word_of(verb.verb)));
+                            (word == "call" || word.starts_with(verb::word_of(verb.verb)));
                    })};
   }
   return Traffic{ServiceId::kKv};  // the other commands are those of Redis
 }
 
-Meter::Routes Meter::routes_of(const edge::http::Router& router) {
+Meter::Routes Meter::routes_of(const http::Router& router) {
   Routes routes;
-  for (const edge::http::Router::Route& route : router.routes()) {
-    for (const service::ServiceInfo& service : service::all_services()) {
+  for (const http::Router::Route& route : router.routes()) {
+    for (const verb::ServiceInfo& service : service::all_services()) {
       if (service.name.text == route.text.group) {
         routes[std::string(name_of(route.text.method)) + " " + std::string(route.text.pattern)] = {
             service.id, route.text.waits};

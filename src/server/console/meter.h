@@ -21,7 +21,7 @@ namespace quorate::server {
 
 // The service of a series of requests; nothing for those that concern the server itself.
 struct Traffic {
-  service::ServiceId service = {};
+  state::ServiceId service = {};
   // It may wait for something to happen, so its duration says nothing about the server.
   bool waits = false;
 };
@@ -42,7 +42,7 @@ class RecentHistogram {
 class Meter {
  public:
   // Both must outlive it.
-  Meter(const Metrics& metrics, const edge::http::Router& router)
+  Meter(const Metrics& metrics, const http::Router& router)
       : metrics_(metrics), router_(router) {}
 
   // Must be called once a second. Returns requests and latency of each service.
@@ -56,13 +56,13 @@ class Meter {
 
   // By the labels that the routes have in metrics.
   using Routes = std::map<std::string, Traffic, std::less<>>;
-  [[nodiscard]] static Routes routes_of(const edge::http::Router& router);
+  [[nodiscard]] static Routes routes_of(const http::Router& router);
   [[nodiscard]] std::optional<Traffic> traffic_of(const Metrics::Series& series) const;
 
   const Metrics& metrics_;
-  const edge::http::Router& router_;
+  const http::Router& router_;
   Routes routes_;
-  std::map<service::ServiceId, Service> services_;
+  std::map<state::ServiceId, Service> services_;
   Instant looked_at_;
 };
 

@@ -47,10 +47,10 @@ void encode_service(const ServiceSample& sample, Writer& writer) {
 
 void decode_service(Reader& reader, ServiceSample& sample) {
   const uint8_t service = reader.u8();
-  if (service >= service::kServicesMax) {
+  if (service >= state::kServicesMax) {
     reader.fail();
   }
-  sample.service = static_cast<service::ServiceId>(service);
+  sample.service = static_cast<state::ServiceId>(service);
   sample.requests = reader.varint();
   decode_histogram(reader, sample.latency);
   for (uint64_t left = reader.count(2); left > 0; --left) {

@@ -21,7 +21,7 @@ namespace quorate::server {
 
 // The activity of one service at this node.
 struct ServiceSample {
-  service::ServiceId service = {};
+  state::ServiceId service = {};
   uint64_t requests = 0;  // in the last second
   // Nanoseconds, of the last ten seconds. Requests that wait for something to happen, such as a
   // consume of an empty queue, are not in it.

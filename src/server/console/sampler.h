@@ -24,7 +24,7 @@ class Sampler {
     node::Node& node;
     const LagWatch& lag;
     const Metrics& metrics;
-    const edge::http::Router& router;
+    const http::Router& router;
     std::string_view version;
   };
   explicit Sampler(const Parts& parts);

@@ -8,7 +8,7 @@
 namespace quorate::server {
 namespace {
 
-void add(const service::LiveView& live, LedGroups::Counts& sums) {
+void add(const verb::LiveView& live, LedGroups::Counts& sums) {
   sums.resize(live.counts.size());
   for (size_t i = 0; i < sums.size(); ++i) {
     sums[i].first = live.counts[i].first;
@@ -17,10 +17,10 @@ void add(const service::LiveView& live, LedGroups::Counts& sums) {
 }
 
 // A node that leads no group still reports every count.
-const std::map<service::ServiceId, LedGroups::Counts>& zeros() {
-  static const std::map<service::ServiceId, LedGroups::Counts> kZeros = [] {
-    std::map<service::ServiceId, LedGroups::Counts> zeros;
-    for (const service::ServiceInfo& service : service::all_services()) {
+const std::map<state::ServiceId, LedGroups::Counts>& zeros() {
+  static const std::map<state::ServiceId, LedGroups::Counts> kZeros = [] {
+    std::map<state::ServiceId, LedGroups::Counts> zeros;
+    for (const verb::ServiceInfo& service : service::all_services()) {
       add(service.live(*service.make(nullptr), Stamp()), zeros[service.id]);
     }
     return zeros;
@@ -30,11 +30,11 @@ const std::map<service::ServiceId, LedGroups::Counts>& zeros() {
 
 }  // namespace
 
-std::string_view console_name(service::ServiceId service) {
-  if (service == service::ServiceId::kNode) {
+std::string_view console_name(state::ServiceId service) {
+  if (service == state::ServiceId::kNode) {
     return "all";
   }
-  const service::ServiceName& name = service::info_of(service).name;
+  const verb::ServiceName& name = service::info_of(service).name;
   return name.view.empty() ? name.many : name.view;
 }
 
@@ -45,16 +45,16 @@ LedGroups look_at_led(node::Node& node) {
     if (!std::as_const(node).group(group)->leads()) {
       continue;
     }
-    for (const service::ServiceInfo& service : service::all_services()) {
-      const service::LocalRead here = node.look(group, service.id);
+    for (const verb::ServiceInfo& service : service::all_services()) {
+      const state::LocalRead here = node.look(group, service.id);
       if (here.machine != nullptr) {
-        const service::LiveView live = service.live(*here.machine, here.now);
+        const verb::LiveView live = service.live(*here.machine, here.now);
         add(live, led.counts[service.id]);
         led.incidents[{group, service.id}] = live.incidents;
       }
     }
   }
-  for (const service::ServiceInfo& service : service::all_services()) {
+  for (const verb::ServiceInfo& service : service::all_services()) {
     if (service.live_in_memory != nullptr) {
       add(service.live_in_memory(node.cache()), led.counts[service.id]);
     }
@@ -62,10 +62,10 @@ LedGroups look_at_led(node::Node& node) {
   return led;
 }
 
-std::vector<service::Incident> list_incidents(node::Node& node, EventWatch::Place at) {
+std::vector<verb::Incident> list_incidents(node::Node& node, EventWatch::Place at) {
   const auto& [group, id] = at;
-  const service::LocalRead here = node.look(group, id);
-  return here.machine == nullptr ? std::vector<service::Incident>()
+  const state::LocalRead here = node.look(group, id);
+  return here.machine == nullptr ? std::vector<verb::Incident>()
                                  : service::info_of(id).incidents(*here.machine, here.now);
 }
 

@@ -15,14 +15,14 @@
 namespace quorate::server {
 
 // The name of a service in the page's addresses and in the live data; kNode: all services.
-[[nodiscard]] std::string_view console_name(service::ServiceId service);
+[[nodiscard]] std::string_view console_name(state::ServiceId service);
 
 struct LedGroups {
   using Counts = std::vector<std::pair<std::string, uint64_t>>;
-  std::map<service::ServiceId, Counts> counts;  // every count of a service is there, also zeros
+  std::map<state::ServiceId, Counts> counts;  // every count of a service is there, also zeros
   EventWatch::Totals incidents;
 };
 [[nodiscard]] LedGroups look_at_led(node::Node& node);
-[[nodiscard]] std::vector<service::Incident> list_incidents(node::Node& node, EventWatch::Place at);
+[[nodiscard]] std::vector<verb::Incident> list_incidents(node::Node& node, EventWatch::Place at);
 
 }  // namespace quorate::server

@@ -24,13 +24,13 @@ inline constexpr size_t kBackingKinds = 3;
 
 }  // namespace quorate::service::cache
 
-namespace quorate::service {
+namespace quorate::verb {
 template <>
 inline constexpr std::array<std::string_view, 2> kNamesOf<coherence::Eviction> = {"s3-fifo", "lru"};
 template <>
-inline constexpr std::array<std::string_view, cache::kBackingKinds> kNamesOf<cache::BackingKind> = {
+inline constexpr std::array<std::string_view, service::cache::kBackingKinds> kNamesOf<service::cache::BackingKind> = {
     "keyspace", "none", "redis"};
-}  // namespace quorate::service
+}  // namespace quorate::verb
 
 namespace quorate::service::cache {
 

@@ -40,10 +40,10 @@ class Follower final : public Proposer {
     paused_at_ = cluster_.index;
   }
 
-  void propose(const service::Command& command, Done done) override {
+  void propose(const state::Command& command, Done done) override {
     cluster_.propose(command, std::move(done));
   }
-  void query(const service::Query& query, Done done) override {
+  void query(const state::Query& query, Done done) override {
     cluster_.query(query, std::move(done));
   }
   LocalRead read_here(GroupId group, ServiceId service, ReadMode mode) override {
@@ -88,7 +88,7 @@ class HomeFront final : public coherence::Front {
     coherence::encode(store_.get(read.query.group, *request, cluster_.now), answer);
     done(Status(), answer, {});
   }
-  void change(const service::Query& request, Done done) override {
+  void change(const state::Query& request, Done done) override {
     waiting_.push_back({request.group, std::string(request.body), std::move(done)});
     advance();
   }

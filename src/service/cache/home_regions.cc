@@ -50,7 +50,7 @@ void HomeRegions::ask(const PlaceRef& place, HomeRequest request, Done done) {
   request.room = {settings.entries_max, settings.bytes_max, settings.eviction};
   std::string body;
   coherence::encode(request, body);
-  service::Query query;
+  state::Query query;
   query.group = place->group;
   query.service = ServiceId::kCache;
   query.body = body;

@@ -105,12 +105,12 @@ TEST(kv_rule, keeps_a_get_until_its_key_ends) {
 // A cluster of one group, whose front remembers what came through it.
 class Cluster final : public Proposer, public coherence::Front {
  public:
-  void propose(const service::Command& command, Done done) override {
+  void propose(const state::Command& command, Done done) override {
     std::string answer;
     machine->apply(command.body, {Stamp::from_millis(1), Index(++index_)}, &answer);
     done(Status(), answer, {});
   }
-  void query(const service::Query& query, Done done) override {
+  void query(const state::Query& query, Done done) override {
     std::string answer;
     machine->query(query.body, Stamp::from_millis(1), answer);
     done(Status(), answer, {});
@@ -124,7 +124,7 @@ class Cluster final : public Proposer, public coherence::Front {
     query(read.query, std::move(done));
   }
   [[nodiscard]] bool hit(const coherence::Read&, std::string&) override { return false; }
-  void change(const service::Query&, Done) override {}
+  void change(const state::Query&, Done) override {}
   [[nodiscard]] coherence::HomeStore& store() override { return store_; }
   void on_unsaved(UniqueFunction<void()>) override {}
   void set_region(uint32_t, const coherence::RegionOptions&) override {}

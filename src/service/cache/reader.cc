@@ -15,7 +15,7 @@
 namespace quorate::service::cache {
 namespace {
 
-coherence::Read read_of(const service::Query& query, const kv::Get& get) {
+coherence::Read read_of(const state::Query& query, const kv::Get& get) {
   return {query, line_of(get.keyspace, get.key), get.keyspace.value()};
 }
 
@@ -23,7 +23,7 @@ coherence::Read read_of(const service::Query& query, const kv::Get& get) {
 class Gathering final : public ManyReads, public std::enable_shared_from_this<Gathering> {
  public:
   // Before: `keys` is as many as the query in `body` has.
-  Gathering(coherence::Front& front, const service::Query& query, size_t keys, Done done)
+  Gathering(coherence::Front& front, const state::Query& query, size_t keys, Done done)
       : ManyReads(keys), front_(front), query_(query), body_(query.body), done_(std::move(done)) {
     std::string_view bytes = body_;
     routing_ = take_routing(bytes);
@@ -38,7 +38,7 @@ class Gathering final : public ManyReads, public std::enable_shared_from_this<Ga
     std::string body;
     begin_routed(routing_, body);
     kv::encode(each, body);
-    service::Query single = query_;
+    state::Query single = query_;
     single.body = body;
     front_.read(read_of(single, each), [all = shared_from_this(), at](const Status& status,
                                                                       std::string_view answer,
@@ -68,7 +68,7 @@ class Gathering final : public ManyReads, public std::enable_shared_from_this<Ga
   }
 
   coherence::Front& front_;
-  service::Query query_;
+  state::Query query_;
   const std::string body_;  // which the keys view
   Routing routing_;
   kv::GetMany many_;
@@ -79,7 +79,7 @@ class Gathering final : public ManyReads, public std::enable_shared_from_this<Ga
 
 }  // namespace
 
-void Reader::query(const service::Query& query, Done done) {
+void Reader::query(const state::Query& query, Done done) {
   if (front_ == nullptr || query.service != ServiceId::kKv ||
       query.mode.consistency != Consistency::kLinearizable) {
     return cluster_.query(query, std::move(done));

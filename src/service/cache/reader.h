@@ -21,11 +21,11 @@ class Reader final : public Proposer {
   // Without one, every read goes to the cluster.
   void set_front(coherence::Front& front) { front_ = &front; }
 
-  void propose(const service::Command& command, Done done) override {
+  void propose(const state::Command& command, Done done) override {
     cluster_.propose(command, std::move(done));
   }
-  void query(const service::Query& query, Done done) override;
-  void heartbeat(const service::Query& beat, Done done) override {
+  void query(const state::Query& query, Done done) override;
+  void heartbeat(const state::Query& beat, Done done) override {
     cluster_.heartbeat(beat, std::move(done));
   }
   void add_listener(AppliedListener& listener) override { cluster_.add_listener(listener); }

@@ -46,7 +46,7 @@ Status failure_of(const WaitStatus& status) {
 
 }  // namespace
 
-Api::Api(Proposer& proposer) : service::Api<State>(proposer) {}
+Api::Api(Proposer& proposer) : verb::Api<State>(proposer) {}
 
 Api::~Api() {
   *alive_ = false;
@@ -87,7 +87,7 @@ uint64_t Api::start(const V& verb, const CallOptions& options, const Kept& waiti
   }
   const uint64_t id = ++last_id_;
   waits_.emplace(id, waiting);
-  (void)service::Api<State>::call(
+  (void)verb::Api<State>::call(
       verb, options,
       [this, id, alive = alive_](const Result<Acquired>& answer, const Origin& origin) {
         if (*alive) {

@@ -34,7 +34,7 @@
 
 namespace quorate::service::lock {
 
-class Api final : public service::Api<State>, private AppliedListener {
+class Api final : public verb::Api<State>, private AppliedListener {
  public:
   explicit Api(Proposer& proposer);
   ~Api() override;
@@ -52,10 +52,10 @@ class Api final : public service::Api<State>, private AppliedListener {
   void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
   [[nodiscard]] size_t waiting() const override { return waits_.size(); }
 
-  using service::Api<State>::proposer;
+  using verb::Api<State>::proposer;
   // A domain lives where its number would, as a key.
   [[nodiscard]] GroupId group_of(DomainId domain) const {
-    return service::Api<State>::group_of(std::to_string(domain.value()));
+    return verb::Api<State>::group_of(std::to_string(domain.value()));
   }
 
  private:
@@ -161,7 +161,7 @@ uint64_t Api::call(const V& verb, const CallOptions& options, DoneOf<V> done) {
         return wait(verb, options, std::move(done));
       }
     }
-    return service::Api<State>::call(verb, options, std::move(done));
+    return verb::Api<State>::call(verb, options, std::move(done));
   }
 }
 

@@ -32,13 +32,13 @@ class Groups final : public NotifyingProposer, public AnswerSink {
       machines_.push_back(std::make_unique<GroupMachine>(registry, GroupId(group)));
     }
   }
-  void propose(const service::Command& command, Done done) override {
+  void propose(const state::Command& command, Done done) override {
     BatchWriter batch;
     batch.add({.service = command.service, .body = command.body});
     ASSERT_TRUE(machine(command.group).apply(batch.take(), {now, ++index_}, this).ok());
     done(status_, answer_, {command.group, index_, {}, NodeId(1)});
   }
-  void query(const service::Query& query, Done done) override {
+  void query(const state::Query& query, Done done) override {
     ++queries;
     if (holds_queries || keeps.contains(query.group)) {
       held.push_back(
@@ -90,7 +90,7 @@ class Groups final : public NotifyingProposer, public AnswerSink {
 
  private:
   GroupMachine& machine(GroupId group) { return *machines_[group.value() - 1]; }
-  void answer(const service::Query& query, Done done) {
+  void answer(const state::Query& query, Done done) {
     std::string answer;
     if (silent.contains(query.group)) {
       done(Status(Code::kTimeout, "no answer"), "", {});
@@ -127,7 +127,7 @@ class DetectorTest : public ::testing::Test {
     std::string body;
     write_verb<Query>(Query(WaitOf{who(domain, owner)}), body);
     std::string said;
-    const service::Query query{.group = Groups::group_of(DomainId(domain)),
+    const state::Query query{.group = Groups::group_of(DomainId(domain)),
                                .service = ServiceId::kLock,
                                .mode = {},
                                .body = body};

@@ -168,8 +168,8 @@ struct Alive {  // heartbeat
 
 }  // namespace quorate::service::lock
 
-namespace quorate::service {
+namespace quorate::verb {
 template <>
-inline constexpr std::array<std::string_view, 7> kNamesOf<lock::WaitState> = {
+inline constexpr std::array<std::string_view, 7> kNamesOf<service::lock::WaitState> = {
     "none", "waiting", "granted", "timed_out", "cancelled", "broken", "deadlock"};
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -22,7 +22,7 @@
 
 namespace quorate::service::lock {
 
-using service::DomainId;
+using verb::DomainId;
 // See answers.h.
 struct Owned;
 struct Closed;
@@ -174,8 +174,8 @@ struct Cancel {
 
 }  // namespace quorate::service::lock
 
-namespace quorate::service {
+namespace quorate::verb {
 template <>
-inline constexpr std::array<std::string_view, 3> kNamesOf<lock::Mode> = {"shared", "exclusive",
+inline constexpr std::array<std::string_view, 3> kNamesOf<service::lock::Mode> = {"shared", "exclusive",
                                                                          "permits"};
-}  // namespace quorate::service
+}  // namespace quorate::verb

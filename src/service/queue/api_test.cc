@@ -303,8 +303,8 @@ TEST_F(QueueApiTest, queues_are_listed_by_name) {
 
 // Forty groups, each of which has as many queues as one page may have.
 struct FullGroups final : Proposer {
-  void propose(const service::Command&, service::Done) override {}
-  void query(const service::Query& query, service::Done done) override {
+  void propose(const state::Command&, state::Done) override {}
+  void query(const state::Query& query, state::Done done) override {
     std::vector<std::string> names;
     QueuePage page;
     for (size_t number = 0; number < limits::kScanItemsMax; ++number) {

@@ -88,8 +88,8 @@ struct MessageView {
 
 }  // namespace quorate::service::queue
 
-namespace quorate::service {
+namespace quorate::verb {
 template <>
-inline constexpr std::array<std::string_view, 4> kNamesOf<queue::MessageState> = {
+inline constexpr std::array<std::string_view, 4> kNamesOf<service::queue::MessageState> = {
     "waiting", "delayed", "in_flight", "dead"};
-}  // namespace quorate::service
+}  // namespace quorate::verb

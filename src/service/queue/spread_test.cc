@@ -27,7 +27,7 @@ class ManyGroups final : public Proposer, public AnswerSink {
       groups_.push_back(std::make_unique<GroupMachine>(registry_, GroupId(group)));
     }
   }
-  void propose(const service::Command& command, Done done) override {
+  void propose(const state::Command& command, Done done) override {
     ++proposals;
     if (before != nullptr) {
       std::exchange(before, nullptr)();
@@ -41,7 +41,7 @@ class ManyGroups final : public Proposer, public AnswerSink {
     const std::string answer = answer_;
     done(status_, answer, {command.group, index_, {}, NodeId(1)});
   }
-  void query(const service::Query& query, Done done) override {
+  void query(const state::Query& query, Done done) override {
     std::string answer;
     ASSERT_TRUE(machine(query.group).query(query.service, query.body, now, answer).ok());
     done(Status(), answer, {query.group, index_, {}, NodeId(1)});

@@ -29,11 +29,11 @@ enum class Outcome : uint8_t {
 
 }  // namespace quorate::service::stream
 
-namespace quorate::service {
+namespace quorate::verb {
 template <>
-inline constexpr std::array<std::string_view, 5> kNamesOf<stream::JobState> = {
+inline constexpr std::array<std::string_view, 5> kNamesOf<service::stream::JobState> = {
     "waiting", "running", "finished", "failed", "cancelled"};
 template <>
-inline constexpr std::array<std::string_view, 5> kNamesOf<stream::Outcome> = {
+inline constexpr std::array<std::string_view, 5> kNamesOf<service::stream::Outcome> = {
     "finished", "broken", "hopeless", "returned", "full"};
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -275,11 +275,11 @@ struct Stats {
 
 }  // namespace quorate::service::task
 
-namespace quorate::service {
+namespace quorate::verb {
 template <>
-inline constexpr std::array<std::string_view, 6> kNamesOf<task::Results::Which> = {
+inline constexpr std::array<std::string_view, 6> kNamesOf<service::task::Results::Which> = {
     "all", "failed", "flaky", "running", "ended", "waiting"};
 template <>
-inline constexpr std::array<std::string_view, 5> kNamesOf<task::List::Which> = {
+inline constexpr std::array<std::string_view, 5> kNamesOf<service::task::List::Which> = {
     "all", "running", "failed", "passed", "cancelled"};
-}  // namespace quorate::service
+}  // namespace quorate::verb

@@ -10,11 +10,11 @@
 #include "http/json_source.h"
 #include "service/cache/caches.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 namespace cache = service::cache;
-using service::Origin;
+using state::Origin;
 
 constexpr std::string_view kDefaultRegion = Caller::kDefaultScopeName;
 
@@ -76,7 +76,7 @@ Status put_old(Door& door, const Request& request, const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   RETURN_IF_ERROR(call);
   JsonSource source(request, JsonSource::In::kBody);
-  service::FieldInput input(source);
+  verb::FieldInput input(source);
   cache::PutMany::Item item;
   cache::PutMany::Item::fields(item, input);
   RETURN_IF_ERROR(source.finish());
@@ -126,8 +126,8 @@ constexpr RouteRow<Door> kRows[] = {
 }  // namespace
 
 void bind_cache(const ServiceParts& parts, Router& router) {
-  cache::Caches& caches = service::api_of<cache::Verbs>(parts.services);
+  cache::Caches& caches = verb::api_of<cache::Verbs>(parts.services);
   add_routes(kRows, std::make_shared<Door>(Door{caches, parts.clock}), router);
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

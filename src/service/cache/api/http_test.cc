@@ -11,7 +11,7 @@
 #include "service/cache/api/http.h"
 #include "kv/cluster_test.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 class CachesOverHttp : public ::testing::Test {
@@ -24,11 +24,11 @@ class CachesOverHttp : public ::testing::Test {
     return ask(router_, method, std::move(target), std::move(body));
   }
 
-  service::kv::Cluster cluster_;
-  StampClock clock_{cluster_.now};
-  HandTimer timer_;
+  kv::Cluster cluster_;
+  listener::StampClock clock_{cluster_.now};
+  listener::HandTimer timer_;
   service::cache::Caches caches_{cluster_};
-  service::AnyApi any_{caches_};
+  verb::AnyApi any_{caches_};
   Router router_;
 };
 
@@ -76,4 +76,4 @@ TEST_F(CachesOverHttp, older_clients_find_their_two_calls) {
 }
 
 }  // namespace
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

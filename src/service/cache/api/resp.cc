@@ -14,17 +14,17 @@
 #include "resp/place.h"
 #include "resp/verb_rows.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
 namespace cache = service::cache;
-using service::Origin;
+using state::Origin;
 using Taken = Session::Taken;
 
 cache::Caches& caches_of(Client& client) { return client.context().of<cache::Verbs>(); }
 
-service::CallOptions reading(const Client& client) {
-  const service::kv::ReadOptions options = client.read_options();
+verb::CallOptions reading(const Client& client) {
+  const kv::ReadOptions options = client.read_options();
   return {.caller = options.caller, .mode = options.mode};
 }
 
@@ -93,7 +93,7 @@ Taken write(Client& client, const V& verb, const std::vector<std::string_view>& 
       verb, call_options(client),
       [place = place_of(client, *ticket)](const Result<typename V::Answer>& answer, const Origin&) {
         place.finish([&](Reply& reply) {
-          answer.ok() ? ReplySink::write(service::Printable(*answer), V::kVerb.reply, reply)
+          answer.ok() ? ReplySink::write(verb::Printable(*answer), V::kVerb.reply, reply)
                       : write_failure(answer.status(), reply);
         });
       });
@@ -185,4 +185,4 @@ constexpr Row kCacheCommands[] = {
 
 std::span<const Row> cache_rows() { return kCacheCommands; }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -10,7 +10,7 @@
 #include "service/lock/api/http_watch.h"
 #include "service/lock/state.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 namespace lock = service::lock;
 
@@ -21,7 +21,7 @@ using Item = lock::Acquire::Item;
 struct LockDoor {
   lock::Api& api;
   const env::Clock& clock;
-  service::AnyApi any;
+  verb::AnyApi any;
   std::shared_ptr<LockWatches> watches;
 };
 
@@ -42,7 +42,7 @@ Status run_verb(LockDoor& door, const V& verb, const Request& request, const Res
 // The fields of an acquire, with those of its only lock among them.
 Status acquire_one(LockDoor& door, const Request& request, const Responder& responder) {
   JsonSource source(request, JsonSource::In::kBody);
-  service::FieldInput input(source);
+  verb::FieldInput input(source);
   lock::Acquire acquire;
   Item::Input item;
   input("", acquire.who);
@@ -55,11 +55,11 @@ Status acquire_one(LockDoor& door, const Request& request, const Responder& resp
 
 // ---- the API of older lock services: a client is an owner, and every lock request waits ---------
 
-constexpr service::Rule kTimeoutOld = {.preset = 10'000};
+constexpr verb::Rule kTimeoutOld = {.preset = 10'000};
 
 Status lock_old(LockDoor& door, const Request& request, const Responder& responder) {
   JsonSource source(request, JsonSource::In::kBody);
-  service::FieldInput input(source);
+  verb::FieldInput input(source);
   lock::Acquire acquire;
   Item::Input item;
   input("domain", acquire.who.domain, lock::kDomain);
@@ -75,7 +75,7 @@ Status lock_old(LockDoor& door, const Request& request, const Responder& respond
 
 Status unlock_old(LockDoor& door, const Request& request, const Responder& responder) {
   JsonSource source(request, JsonSource::In::kBody);
-  service::FieldInput input(source);
+  verb::FieldInput input(source);
   lock::Release release;
   input("domain", release.who.domain, lock::kDomain);
   input("resource", release.name, lock::kLockName);
@@ -150,12 +150,12 @@ constexpr RouteRow<LockDoor> kRows[] = {
 }  // namespace
 
 void bind_lock(const ServiceParts& parts, Router& router) {
-  lock::Api& api = service::api_of<lock::State>(parts.services);
+  lock::Api& api = verb::api_of<lock::State>(parts.services);
   add_routes(kRows,
              std::make_shared<LockDoor>(
-                 LockDoor{api, parts.clock, service::AnyApi(api),
+                 LockDoor{api, parts.clock, verb::AnyApi(api),
                           std::make_shared<LockWatches>(api, parts.clock, parts.timer)}),
              router);
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -6,7 +6,7 @@
 #include "service/lock/api/http_testing.h"
 #include "service/lock/api/http_watch.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 bool has(const Response& response, std::string_view part) {
@@ -118,7 +118,7 @@ TEST_F(LocksOverHttp, a_wait_in_the_background_that_a_deadlock_ended_tells_the_c
   post("/v1/locks/x/acquire", R"({"owner":"a"})");
   post("/v1/locks/x/acquire", R"({"owner":"b","wait":"5s","background":true})");
   api_.call(Resolve{{DomainId(), "b"}, Ticket(3), "b waits for a"}, {},
-            [](const Result<Cancelled>&, const service::Origin&) {});
+            [](const Result<Cancelled>&, const state::Origin&) {});
   EXPECT_TRUE(has(say(Method::kGet, "/v1/lock-owners/b/wait"),
                   R"({"state":"deadlock","ticket":3,"cycle":"b waits for a",)"));
 }
@@ -276,7 +276,7 @@ TEST_F(LocksOverHttp, weather_is_passed_on) {
 
 TEST_F(LocksOverHttp, a_caller_is_asked_for_each_name) {
   const auto caller = std::make_shared<const Caller>(
-      "ada", std::vector<Caller::Grant>{{static_cast<uint8_t>(service::ServiceId::kLock), false, 0,
+      "ada", std::vector<Caller::Grant>{{static_cast<uint8_t>(state::ServiceId::kLock), false, 0,
                                          "a/", rights::kRead | rights::kWrite}});
   const auto as_ada = [&](Method method, std::string target, std::string body) {
     auto exchange = std::make_shared<CaughtExchange>();
@@ -427,4 +427,4 @@ TEST_F(LocksOverHttp, a_watch_shows_that_it_is_alive_and_does_not_outrun_its_rea
 }
 
 }  // namespace
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

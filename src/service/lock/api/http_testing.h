@@ -21,27 +21,27 @@
 #include "state/listeners_test.h"
 #include "state/machines_test.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
-class LockGroup final : public service::NotifyingProposer {
+class LockGroup final : public state::NotifyingProposer {
  public:
   LockGroup() : machines_(registry(), kGroup.value()) {}
 
-  void propose(const service::Command& command, service::Done done) override {
+  void propose(const state::Command& command, state::Done done) override {
     if (!weather.ok()) {
       done(weather, {}, {});
       return;
     }
-    const service::Machines::Said said = machines_.apply(command, now);
+    const state::Machines::Said said = machines_.apply(command, now);
     done(said.status, said.answer, {command.group, machines_.index(), {}, NodeId(7)});
   }
-  void query(const service::Query& query, service::Done done) override {
-    const service::Machines::Said said = machines_.query(query, now);
+  void query(const state::Query& query, state::Done done) override {
+    const state::Machines::Said said = machines_.query(query, now);
     done(weather.ok() ? said.status : weather, said.answer,
          {query.group, machines_.index(), {}, NodeId(7)});
   }
   // Responds as a leader that has led for ever.
-  void heartbeat(const service::Query& beat, service::Done done) override {
+  void heartbeat(const state::Query& beat, state::Done done) override {
     std::vector<std::string> subjects;
     machines_.of(kGroup).subjects(beat.service, beat.body, subjects);
     for (const std::string& subject : subjects) {
@@ -49,8 +49,8 @@ class LockGroup final : public service::NotifyingProposer {
     }
     query(beat, std::move(done));
   }
-  service::LocalRead read_here(GroupId group, service::ServiceId service,
-                               service::ReadMode) override {
+  state::LocalRead read_here(GroupId group, state::ServiceId service,
+                               state::ReadMode) override {
     if (!weather.ok()) {
       return {};
     }
@@ -61,7 +61,7 @@ class LockGroup final : public service::NotifyingProposer {
   // Advances the time, and ends leases and waits that are over, like the leader.
   void pass(Duration time) {
     now = now + time;
-    service::BatchWriter batch;
+    state::BatchWriter batch;
     heard_.now = now;
     static_cast<void>(machines_.of(kGroup).add_due_commands(now, heard_, batch));
     if (!batch.empty()) {
@@ -75,8 +75,8 @@ class LockGroup final : public service::NotifyingProposer {
  private:
   static constexpr GroupId kGroup{1};
 
-  struct Heard final : service::Heard {
-    [[nodiscard]] Duration silence_of(service::ServiceId, std::string_view subject) const override {
+  struct Heard final : state::Heard {
+    [[nodiscard]] Duration silence_of(state::ServiceId, std::string_view subject) const override {
       const auto found = at.find(std::string(subject));
       return found == at.end() ? Duration::seconds(1'000'000) : now - found->second;
     }
@@ -84,14 +84,14 @@ class LockGroup final : public service::NotifyingProposer {
     Stamp now;
   };
 
-  static service::Registry registry() {
-    service::Registry registry;
-    registry.add(service::ServiceId::kLock, [] { return service::host<service::lock::State>(); });
+  static state::Registry registry() {
+    state::Registry registry;
+    registry.add(state::ServiceId::kLock, [] { return state::host<service::lock::State>(); });
     return registry;
   }
 
   Heard heard_;
-  service::Machines machines_;
+  state::Machines machines_;
 };
 
 class LocksOverHttp : public ::testing::Test {
@@ -124,11 +124,11 @@ class LocksOverHttp : public ::testing::Test {
   }
 
   LockGroup group_;
-  StampClock clock_{group_.now};
-  HandTimer timer_;
+  listener::StampClock clock_{group_.now};
+  listener::HandTimer timer_;
   service::lock::Api api_{group_};
-  service::AnyApi any_{api_};
+  verb::AnyApi any_{api_};
   Router router_;
 };
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

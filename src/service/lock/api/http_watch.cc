@@ -14,7 +14,7 @@
 #include "http/json_source.h"
 #include "verb/permit.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 namespace lock = service::lock;
 
@@ -29,12 +29,12 @@ constexpr Duration kRestPerPage = Duration::millis(50);
 // The memory of a lock that a watch knows, besides its name.
 constexpr size_t kKnownBytes = 96;
 
-constexpr service::ReadMode kHere = {
-    .consistency = service::Consistency::kEventual, .bound = {}, .wants_notice = true};
+constexpr state::ReadMode kHere = {
+    .consistency = state::Consistency::kEventual, .bound = {}, .wants_notice = true};
 
 }  // namespace
 
-class LockStream final : public EventStream<service::WatchClient> {
+class LockStream final : public EventStream<verb::WatchClient> {
  public:
   using EventStream::EventStream;
   // Server-sent events have pings of their own.
@@ -46,7 +46,7 @@ class LockStream final : public EventStream<service::WatchClient> {
 };
 
 // A look reads all locks of the scope, page by page, and sends those that differ from the last one.
-class LockWatches::LockWatch final : public service::Watch {
+class LockWatches::LockWatch final : public verb::Watch {
  public:
   struct Scope {
     lock::DomainId domain;
@@ -67,14 +67,14 @@ class LockWatches::LockWatch final : public service::Watch {
         stream_(*stream) {}
 
   [[nodiscard]] Status permit(const Caller* caller) const override {
-    return service::permit(caller, service::ServiceId::kLock, scope_.query());
+    return verb::permit(caller, state::ServiceId::kLock, scope_.query());
   }
-  [[nodiscard]] bool has_news(size_t, const service::LocalRead& here) const override {
+  [[nodiscard]] bool has_news(size_t, const state::LocalRead& here) const override {
     return !is_asking_ &&
            (!next_page_.empty() ||
             (here.machine == nullptr ? is_stale(0) : here.origin.index != looked_at_));
   }
-  [[nodiscard]] Instant advance(size_t, const service::LocalRead& here, Instant now) override {
+  [[nodiscard]] Instant advance(size_t, const state::LocalRead& here, Instant now) override {
     const bool is_first_page = next_page_.empty();
     const bool is_here = here.machine != nullptr;
     const Instant due = is_first_page && !is_here ? std::max(rested_at_, ask_at_) : rested_at_;
@@ -103,8 +103,8 @@ class LockWatches::LockWatch final : public service::Watch {
     is_asking_ = true;
     owner_.api_.call(query, {.mode = kHere},
                      [this, weak = weak_from_this()](const Result<typename V::Answer>& answer,
-                                                     const service::Origin&) {
-                       const std::shared_ptr<service::Watch> held = weak.lock();
+                                                     const state::Origin&) {
+                       const std::shared_ptr<verb::Watch> held = weak.lock();
                        if (held == nullptr || !owner_.loop_.may_send(*this)) {
                          return;
                        }
@@ -122,10 +122,10 @@ class LockWatches::LockWatch final : public service::Watch {
     }
     if (details.ok()) {
       std::string state;  // what is left of a wait is no news
-      service::write_value(*details, state);
+      verb::write_value(*details, state);
       tell(scope_.name, state, [&](JsonWriter& json, JsonSink& sink) {
         write_bytes("name", scope_.name, json);
-        service::Printable(*details).print(sink);
+        verb::Printable(*details).print(sink);
       });
     }
     finish();
@@ -138,9 +138,9 @@ class LockWatches::LockWatch final : public service::Watch {
     }
     for (const lock::LockSummary& summary : page->locks) {
       std::string state;
-      service::write_value(summary, state);
+      verb::write_value(summary, state);
       tell(summary.name, state,
-           [&](JsonWriter&, JsonSink& sink) { service::Printable(summary).print(sink); });
+           [&](JsonWriter&, JsonSink& sink) { verb::Printable(summary).print(sink); });
     }
     if (!memory_.hold(known_bytes_)) {
       owner_.loop_.end(
@@ -220,7 +220,7 @@ class LockWatches::LockWatch final : public service::Watch {
   };
 
   LockWatches& owner_;
-  ByteShare memory_;  // of known_
+  listener::ByteShare memory_;  // of known_
   const Scope scope_;
   LockStream& stream_;                               // the base class owns it
   std::map<std::string, Known, std::less<>> known_;  // by the name of a lock
@@ -239,14 +239,14 @@ LockWatches::LockWatches(lock::Api& api, const env::Clock& clock, env::Timer& ti
                          size_t bytes_max)
     : api_(api),
       clock_(clock),
-      memory_(std::make_shared<ByteBudget>(bytes_max)),
-      loop_(api.proposer(), service::ServiceId::kLock, kWatchHeartbeatInterval),
-      timer_(loop_, clock, timer, WaitTimer::Pace::kYielding) {}
+      memory_(std::make_shared<listener::ByteBudget>(bytes_max)),
+      loop_(api.proposer(), state::ServiceId::kLock, kWatchHeartbeatInterval),
+      timer_(loop_, clock, timer, listener::WaitTimer::Pace::kYielding) {}
 
 Status LockWatches::watch(const Request& request, const Responder& responder) {
   lock::DomainId domain;
   JsonSource source(request, JsonSource::In::kQuery);
-  service::FieldInput input(source);
+  verb::FieldInput input(source);
   input("domain", domain, lock::kDomain);
   RETURN_IF_ERROR(source.finish());
   const Result<bool> events = wants_events(request);
@@ -258,8 +258,8 @@ Status LockWatches::watch(const Request& request, const Responder& responder) {
   }
   LockWatch::Scope scope = {domain, std::string(name ? *name : prefix.value_or("")),
                             name.has_value()};
-  RETURN_IF_ERROR(service::check(scope.query()));
-  RETURN_IF_ERROR(service::permit(request.caller.get(), service::ServiceId::kLock, scope.query()));
+  RETURN_IF_ERROR(verb::check(scope.query()));
+  RETURN_IF_ERROR(verb::permit(request.caller.get(), state::ServiceId::kLock, scope.query()));
   RETURN_IF_ERROR(loop_.admit());
   if (request.method == Method::kHead) {
     responder.send({.content_type = *events ? "text/event-stream" : "application/x-ndjson"});
@@ -273,4 +273,4 @@ Status LockWatches::watch(const Request& request, const Responder& responder) {
   return Status::success();
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

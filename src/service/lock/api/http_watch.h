@@ -17,7 +17,7 @@
 #include "service/lock/api.h"
 #include "verb/watch_loop.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 class LockWatches {
  public:
@@ -33,9 +33,9 @@ class LockWatches {
 
   service::lock::Api& api_;
   const env::Clock& clock_;
-  const std::shared_ptr<ByteBudget> memory_;  // of the locks that the watches know
-  service::WatchLoop loop_;
-  WaitTimer timer_;
+  const std::shared_ptr<listener::ByteBudget> memory_;  // of the locks that the watches know
+  verb::WatchLoop loop_;
+  listener::WaitTimer timer_;
 };
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -17,7 +17,7 @@
 #include "service/lock/api.h"
 #include "service/lock/api/resp_words.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
 namespace lock = service::lock;
@@ -35,7 +35,7 @@ void take_lock(const Place& place, const V& verb) {
   const auto ended = std::make_shared<bool>(false);
   const uint64_t wait =
       locks.call(verb, call_options(place.client()),
-                 [place, ended](const Result<lock::Acquired>& acquired, const service::Origin&) {
+                 [place, ended](const Result<lock::Acquired>& acquired, const state::Origin&) {
                    *ended = true;
                    place.client().end_wait();
                    place.finish([&](Reply& reply) {
@@ -73,7 +73,7 @@ void ask(const Place& place, const V& verb, Write write_reply) {
   constexpr bool kIsQuery = lock::Api::kIsQuery<V>;
   place.client().context().of<lock::State>().call(
       verb, call_options(place.client()),
-      [place, write_reply](const Result<typename V::Answer>& answer, const service::Origin&) {
+      [place, write_reply](const Result<typename V::Answer>& answer, const state::Origin&) {
         if (answer.ok()) {
           place.finish([&](Reply& reply) { write_reply(*answer, reply); });
         } else if (kIsQuery && answer.status().code() == Code::kNotFound) {
@@ -233,11 +233,10 @@ void start_owner(Client& client, Arguments arguments, Ticket ticket) {
 }
 
 // Returns an empty text while this node does not know its cluster.
-std::string identity_of(service::Proposer& proposer) {
-  namespace meta = service::meta;
-  const service::LocalRead here = proposer.read_here(meta::kMetaGroup, service::ServiceId::kMeta,
-                                                     {service::Consistency::kEventual, {}});
-  const meta::State* const state = service::typed<meta::State>(here.machine);
+std::string identity_of(state::Proposer& proposer) {
+  const state::LocalRead here = proposer.read_here(meta::kMetaGroup, state::ServiceId::kMeta,
+                                                     {state::Consistency::kEventual, {}});
+  const meta::State* const state = state::typed<meta::State>(here.machine);
   char text[17] = {};
   if (state != nullptr && state->map().settings.cluster_id != 0) {
     std::snprintf(text, sizeof(text), "%016" PRIx64, state->map().settings.identity);
@@ -250,8 +249,8 @@ std::string identity_of(service::Proposer& proposer) {
 void start_call(Client& client, Arguments arguments, Ticket ticket) {
   const Place place = place_of(client, ticket);
   lock::Api& locks = client.context().of<lock::State>();
-  const service::AnyApi api(locks);
-  const auto verb = std::ranges::find_if(api.verbs(), [&](const service::VerbInfo& each) {
+  const verb::AnyApi api(locks);
+  const auto verb = std::ranges::find_if(api.verbs(), [&](const verb::VerbInfo& each) {
     return is_word(arguments[2], each.verb.name);
   });
   if (verb == api.verbs().end()) {
@@ -273,8 +272,8 @@ void start_call(Client& client, Arguments arguments, Ticket ticket) {
   request.body = arguments[4];
   http::JsonSource source(request, http::JsonSource::In::kBody);
   const auto ended = std::make_shared<bool>(false);
-  const auto done = [place, ended, own = std::move(own)](const Result<service::Printable>& answer,
-                                                         const service::Origin&) {
+  const auto done = [place, ended, own = std::move(own)](const Result<verb::Printable>& answer,
+                                                         const state::Origin&) {
     *ended = true;
     place.client().end_wait();
     place.finish([&](Reply& reply) {
@@ -339,4 +338,4 @@ constexpr Row kLockCommands[] = {
 
 std::span<const Row> lock_rows() { return kLockCommands; }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

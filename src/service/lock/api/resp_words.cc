@@ -3,7 +3,7 @@
 
 #include "base/text.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 namespace lock = service::lock;
 
@@ -33,8 +33,8 @@ bool take_number(Arguments& words, std::string_view name, uint64_t& number) {
 }  // namespace
 
 bool read_mode(std::string_view word, lock::Mode& mode) {
-  for (size_t at = 0; at < service::kNamesOf<lock::Mode>.size(); ++at) {
-    if (is_word(word, service::kNamesOf<lock::Mode>[at])) {
+  for (size_t at = 0; at < verb::kNamesOf<lock::Mode>.size(); ++at) {
+    if (is_word(word, verb::kNamesOf<lock::Mode>[at])) {
       mode = static_cast<lock::Mode>(at);
       return true;
     }
@@ -76,4 +76,4 @@ void write_owner(const lock::OwnerDetails& details, Reply& reply) {
   write_wait(details.wait, reply);
 }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

@@ -9,7 +9,7 @@
 #include "service/lock/answers.h"
 #include "service/lock/commands.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 // Options of commands; each struct adds some.
 struct DomainOption {
@@ -59,4 +59,4 @@ struct AcquireOptions : OwnerOptions {
 
 void write_owner(const service::lock::OwnerDetails& details, Reply& reply);
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

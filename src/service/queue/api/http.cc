@@ -10,27 +10,27 @@
 #include "http/json_source.h"
 #include "service/queue/state.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 namespace queue = service::queue;
-using service::Origin;
+using state::Origin;
 
 namespace {
 
 struct Door {
-  service::Api<queue::State>& api;
+  verb::Api<queue::State>& api;
   const env::Clock& clock;
-  service::AnyApi any;
+  verb::AnyApi any;
 };
 
 // The body is the message, byte for byte; its other fields stand in the query string.
 Status send(Door& door, const Request& request, const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
-  const Result<service::Fence> fence = read_fence(request);
+  const Result<verb::Fence> fence = read_fence(request);
   RETURN_IF_ERROR(call);
   RETURN_IF_ERROR(fence);
   JsonSource source(request, JsonSource::In::kQuery);
-  service::FieldInput input(source);
+  verb::FieldInput input(source);
   queue::Produce::Message message;
   queue::Produce::Message::fields(message, input);
   RETURN_IF_ERROR(source.finish());
@@ -58,7 +58,7 @@ void take(Door& door, const queue::Delivered& delivered, const Responder& respon
   shown.receipt = {};  // the client has no use for it
   JsonSink sink(json, door.clock.wall());
   json.begin_object();
-  service::Printable(shown).print(sink);
+  verb::Printable(shown).print(sink);
   json.end_object().end_object();
   response.body += '\n';
   door.api.call(
@@ -135,8 +135,8 @@ constexpr RouteRow<Door> kRows[] = {
 }  // namespace
 
 void bind_queue(const ServiceParts& parts, Router& router) {
-  service::Api<queue::State>& api = service::api_of<queue::State>(parts.services);
-  add_routes(kRows, std::make_shared<Door>(Door{api, parts.clock, service::AnyApi(api)}), router);
+  verb::Api<queue::State>& api = verb::api_of<queue::State>(parts.services);
+  add_routes(kRows, std::make_shared<Door>(Door{api, parts.clock, verb::AnyApi(api)}), router);
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -15,10 +15,10 @@
 #include "service/queue/state.h"
 #include "state/one_group_test.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
-std::unique_ptr<service::Hosted> make() { return service::host<service::queue::State>(); }
+std::unique_ptr<state::Hosted> make() { return state::host<service::queue::State>(); }
 
 bool has(const Response& response, std::string_view part) {
   return response.body.find(part) != std::string::npos;
@@ -40,11 +40,11 @@ class QueuesOverHttp : public ::testing::Test {
   }
   Response get(std::string target) { return say(Method::kGet, "/v1/queues" + std::move(target)); }
 
-  service::OneGroup group_{service::ServiceId::kQueue, make};
-  StampClock clock_{group_.now};
-  HandTimer timer_;
-  service::Api<service::queue::State> api_{group_};
-  service::AnyApi any_{api_};
+  state::OneGroup group_{state::ServiceId::kQueue, make};
+  listener::StampClock clock_{group_.now};
+  listener::HandTimer timer_;
+  verb::Api<service::queue::State> api_{group_};
+  verb::AnyApi any_{api_};
   Router router_;
 };
 
@@ -189,4 +189,4 @@ TEST_F(QueuesOverHttp, what_is_wrong_is_said_and_changes_nothing) {
 }
 
 }  // namespace
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -11,7 +11,7 @@
 #include "resp/verb_rows.h"
 #include "service/queue/state.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
 namespace queue = service::queue;
@@ -26,7 +26,7 @@ Taken produce(Client& client, const queue::Produce& produce, Write write_reply) 
   client.context().of<queue::State>().call(
       produce, call_options(client),
       [place = place_of(client, *ticket), write_reply](const Result<queue::Produced>& produced,
-                                                       const service::Origin&) {
+                                                       const state::Origin&) {
         place.finish([&](Reply& reply) {
           produced.ok() ? write_reply(*produced, reply) : write_refusal(produced.status(), reply);
         });
@@ -80,4 +80,4 @@ constexpr Row kQueueCommands[] = {
 
 std::span<const Row> queue_rows() { return kQueueCommands; }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

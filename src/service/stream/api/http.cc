@@ -12,10 +12,10 @@
 #include "service/stream/api/http_form.h"
 #include "service/stream/state.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 namespace stream = service::stream;
-using service::Origin;
+using state::Origin;
 
 namespace {
 
@@ -37,7 +37,7 @@ std::string id_of(std::string_view script) {
 }
 
 struct Door {
-  service::Api<stream::State>& api;
+  verb::Api<stream::State>& api;
   const env::Clock& clock;
 };
 
@@ -55,8 +55,8 @@ Status submit(Door& door, const Request& request, const Responder& responder) {
                 [id, responder, &clock = door.clock](const Result<stream::Submitted>& answer,
                                                      const Origin& origin) {
                   const SubmittedJob job{id, answer.ok() && answer->created};
-                  send_answer(answer.ok() ? Result<service::Printable>(service::Printable(job))
-                                          : Result<service::Printable>(answer.status()),
+                  send_answer(answer.ok() ? Result<verb::Printable>(verb::Printable(job))
+                                          : Result<verb::Printable>(answer.status()),
                               origin, clock.wall(), responder);
                 });
   return Status::success();
@@ -72,8 +72,8 @@ Status tell(Door& door, const Request& request, const Responder& responder, cons
                 [responder, &clock = door.clock, part](const Result<stream::JobDetails>& answer,
                                                        const Origin& origin) {
                   send_answer(answer.ok()
-                                  ? Result<service::Printable>(service::Printable(part(*answer)))
-                                  : Result<service::Printable>(answer.status()),
+                                  ? Result<verb::Printable>(verb::Printable(part(*answer)))
+                                  : Result<verb::Printable>(answer.status()),
                               origin, clock.wall(), responder);
                 });
   return Status::success();
@@ -113,8 +113,8 @@ constexpr RouteRow<Door> kRows[] = {
 void bind_stream(const ServiceParts& parts, Router& router) {
   add_routes(
       kRows,
-      std::make_shared<Door>(Door{service::api_of<stream::State>(parts.services), parts.clock}),
+      std::make_shared<Door>(Door{verb::api_of<stream::State>(parts.services), parts.clock}),
       router);
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

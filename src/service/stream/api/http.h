@@ -6,8 +6,8 @@
 
 #include "http/special_routes.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 void bind_stream(const ServiceParts& parts, Router& router);
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

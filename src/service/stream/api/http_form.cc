@@ -3,7 +3,7 @@
 
 #include <string>
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 constexpr std::string_view kForm = "multipart/form-data";
@@ -44,4 +44,4 @@ Result<std::string_view> file_in(std::string_view content_type, std::string_view
   return Status(Code::kInvalidArgument, "the form must contain a file");
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -8,10 +8,10 @@
 
 #include "base/status.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 // Returns the first file of the form, or the whole body if its type is not that of a form.
 [[nodiscard]] Result<std::string_view> file_in(std::string_view content_type,
                                                std::string_view body);
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

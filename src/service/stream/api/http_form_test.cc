@@ -5,7 +5,7 @@
 
 #include <string>
 
-namespace quorate::edge::http {
+namespace quorate::http {
 namespace {
 
 constexpr std::string_view kType = "multipart/form-data; boundary=b1";
@@ -35,4 +35,4 @@ TEST(http_form, a_damaged_form_is_refused) {
 }
 
 }  // namespace
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

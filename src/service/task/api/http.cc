@@ -11,11 +11,11 @@
 #include "http/bind_verbs.h"
 #include "service/task/api/http_run_stream.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 namespace json = boost::json;
 namespace task = service::task;
-using service::Origin;
+using state::Origin;
 
 namespace {
 
@@ -40,8 +40,8 @@ auto confirm(const RunStreams& parts, const Responder& responder, std::string id
   return [responder, &clock = parts.clock, id = std::move(id)](const auto& answer,
                                                                const Origin& origin) {
     const Done done{id};
-    send_answer(answer.ok() ? Result<service::Printable>(service::Printable(done))
-                            : Result<service::Printable>(answer.status()),
+    send_answer(answer.ok() ? Result<verb::Printable>(verb::Printable(done))
+                            : Result<verb::Printable>(answer.status()),
                 origin, clock.wall(), responder);
   };
 }
@@ -108,8 +108,8 @@ Status submit_task(const RunStreams& parts, const Request& request, const Respon
   const json::value* const labels = needs != nullptr && needs->is_object()
                                         ? needs->get_object().if_contains("capabilities")
                                         : nullptr;
-  const service::CommandKey key =
-      call->key.none() ? service::CommandKey::of("task " + *id) : call->key;
+  const state::CommandKey key =
+      call->key.none() ? state::CommandKey::of("task " + *id) : call->key;
   parts.api.call(
       task::Submit{.run = kRun,
                    .tasks = {{.name = *id, .payload = request.body, .labels = texts_of(labels)}}},
@@ -126,10 +126,10 @@ Status list_tasks(const RunStreams& parts, const Request& request, const Respond
                                                    const Origin& origin) {
                    const bool is_new = !answer.ok() && answer.status().code() == Code::kNotFound;
                    const task::TaskPage none;
-                   send_answer(is_new ? Result<service::Printable>(service::Printable(none))
+                   send_answer(is_new ? Result<verb::Printable>(verb::Printable(none))
                                : answer.ok()
-                                   ? Result<service::Printable>(service::Printable(*answer))
-                                   : Result<service::Printable>(answer.status()),
+                                   ? Result<verb::Printable>(verb::Printable(*answer))
+                                   : Result<verb::Printable>(answer.status()),
                                origin, clock.wall(), responder);
                  });
   return Status::success();
@@ -178,8 +178,8 @@ constexpr RouteRow<const RunStreams> kRows[] = {
 void bind_task(const ServiceParts& parts, Router& router) {
   add_routes(kRows,
              std::make_shared<const RunStreams>(RunStreams{
-                 service::api_of<task::State>(parts.services), parts.clock, parts.timer}),
+                 verb::api_of<task::State>(parts.services), parts.clock, parts.timer}),
              router);
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -5,8 +5,8 @@
 
 #include "http/special_routes.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 void bind_task(const ServiceParts& parts, Router& router);
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -9,7 +9,7 @@
 #include "verb/form.h"
 #include "verb/permit.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
 namespace task = service::task;
 
@@ -38,7 +38,7 @@ class RunStream : public std::enable_shared_from_this<RunStream> {
     // The run may be new, so the first look must not use a replica that is behind.
     parts_.api.call(task::Info{run_, pool_}, {.caller = responder_.request().caller.get()},
                     [self = shared_from_this()](const Result<task::RunView>& run,
-                                                const service::Origin& origin) {
+                                                const state::Origin& origin) {
                       run.ok() ? self->open() : fail_from(self->responder_, run.status(), origin);
                     });
   }
@@ -71,10 +71,10 @@ class RunStream : public std::enable_shared_from_this<RunStream> {
     call_ =
         parts_.api.call(query,
                         {.caller = responder_.request().caller.get(),
-                         .mode = {.consistency = service::Consistency::kEventual, .bound = {}},
+                         .mode = {.consistency = state::Consistency::kEventual, .bound = {}},
                          .until = parts_.clock.now() + kWait},
                         [self = shared_from_this()](const Result<task::EventPage>& page,
-                                                    const service::Origin&) { self->take(page); });
+                                                    const state::Origin&) { self->take(page); });
   }
 
   void take(const Result<task::EventPage>& page) {
@@ -100,7 +100,7 @@ class RunStream : public std::enable_shared_from_this<RunStream> {
   void finish() {
     parts_.api.call(
         task::Info{run_, pool_}, {.caller = responder_.request().caller.get()},
-        [self = shared_from_this()](const Result<task::RunView>& run, const service::Origin&) {
+        [self = shared_from_this()](const Result<task::RunView>& run, const state::Origin&) {
           self->say("end", run.ok() ? self->json_of(*run) : "{}");
           self->stream_->finish();
         });
@@ -112,7 +112,7 @@ class RunStream : public std::enable_shared_from_this<RunStream> {
     JsonWriter json(body);
     JsonSink sink(json, parts_.clock.wall());
     json.begin_object();
-    service::Printable(view).print(sink);
+    verb::Printable(view).print(sink);
     json.end_object();
     return body;
   }
@@ -144,9 +144,9 @@ Status follow_run(const RunStreams& streams, const Request& request, const Respo
       parse_number(argument(request, "after", "Last-Event-ID").value_or("0"), "after");
   RETURN_IF_ERROR(after);
   const task::Events query{request.parameter("run"),
-                           request.query_value("pool").value_or(service::kDefaultPool),
+                           request.query_value("pool").value_or(verb::kDefaultPool),
                            task::Sequence(*after), *only_ends};
-  RETURN_IF_ERROR(service::check(query));
+  RETURN_IF_ERROR(verb::check(query));
   if (request.method == Method::kHead) {
     responder.send({.content_type = *events ? "text/event-stream" : "application/x-ndjson"});
     return Status::success();
@@ -155,4 +155,4 @@ Status follow_run(const RunStreams& streams, const Request& request, const Respo
   return Status::success();
 }
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

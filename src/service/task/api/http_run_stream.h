@@ -12,9 +12,9 @@
 #include "service/task/state.h"
 #include "verb/api.h"
 
-namespace quorate::edge::http {
+namespace quorate::http {
 
-using TaskApi = service::Api<service::task::State>;
+using TaskApi = verb::Api<service::task::State>;
 
 // The parts that a stream uses; all must outlive the server's connections.
 struct RunStreams {
@@ -27,4 +27,4 @@ struct RunStreams {
 [[nodiscard]] Status follow_run(const RunStreams& streams, const Request& request,
                                 const Responder& responder);
 
-}  // namespace quorate::edge::http
+}  // namespace quorate::http

@@ -12,13 +12,13 @@
 #include "resp/verb_rows.h"
 #include "service/task/state.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 namespace {
 
 namespace task = service::task;
 
 // Its place is behind the name, even if it is empty.
-constexpr service::Rule kPayloadWord = {.min = 1, .text = "What the worker is to do."};
+constexpr verb::Rule kPayloadWord = {.min = 1, .text = "What the worker is to do."};
 
 // One task and its run: the fields of task::Submit that can be said in words.
 struct SubmitWords {
@@ -46,10 +46,10 @@ struct SubmitWords {
 
 struct ReportWords {
   task::TaskResult result = {};
-  std::string_view pool = service::kDefaultPool;
+  std::string_view pool = verb::kDefaultPool;
   static void fields(auto& self, auto& io) {
     io("", self.result);
-    io("pool", self.pool, service::kWorkPool);
+    io("pool", self.pool, verb::kWorkPool);
   }
 };
 
@@ -58,7 +58,7 @@ struct RegisterWords {
   static void fields(auto& self, auto& io) {
     using Fields = task::Register;
     io("worker", self.worker.worker, task::kWorkerName);
-    io("pool", self.worker.pool, service::kWorkPool);
+    io("pool", self.worker.pool, verb::kWorkPool);
     io("cpu", self.worker.cpu, Fields::kCpu);
     io("memory", self.worker.memory, Fields::kMemory);
     io("label", self.worker.labels, Fields::kLabels);
@@ -72,7 +72,7 @@ void call(Client& client, Ticket ticket, const Verb& verb, Write write_reply) {
   client.context().of<task::State>().call(
       verb, call_options(client),
       [place = place_of(client, ticket), write_reply](const Result<typename Verb::Answer>& answer,
-                                                      const service::Origin&) {
+                                                      const state::Origin&) {
         place.finish([&](Reply& reply) {
           answer.ok() ? write_reply(*answer, reply) : write_refusal(answer.status(), reply);
         });
@@ -101,7 +101,7 @@ void start_report(Client& client, Arguments arguments, Ticket ticket) {
   }
   const task::Report report{words.pool, {words.result}};
   call(client, ticket, report, [](const task::Reported& reported, Reply& reply) {
-    reply.bulk(service::kNamesOf<task::Fate>[static_cast<size_t>(reported.fates.front())]);
+    reply.bulk(verb::kNamesOf<task::Fate>[static_cast<size_t>(reported.fates.front())]);
   });
 }
 
@@ -137,4 +137,4 @@ constexpr Row kTaskCommands[] = {
 
 std::span<const Row> task_rows() { return kTaskCommands; }
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp

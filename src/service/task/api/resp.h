@@ -6,8 +6,8 @@
 
 #include "resp/command.h"
 
-namespace quorate::edge::resp {
+namespace quorate::resp {
 
 [[nodiscard]] std::span<const Row> task_rows();
 
-}  // namespace quorate::edge::resp
+}  // namespace quorate::resp
