@@ -71,7 +71,7 @@ if(QUORATE_MOLD)
   add_link_options(-fuse-ld=mold)
 endif()
 
-include_directories(src include .)
+include_directories(src clients/include .)
 add_compile_definitions(QUORATE_VERSION="${PROJECT_VERSION}")
 add_link_options(-Wl,--as-needed)
 

@@ -46,7 +46,9 @@ function(quorate_find_layer out folder)
 endfunction()
 
 file(GLOB_RECURSE QUORATE_FILES CONFIGURE_DEPENDS RELATIVE ${CMAKE_SOURCE_DIR}
-     src/*.cc src/*.h bench/*.cc bench/*.h clients/cpp/*.cc clients/cpp/*.h include/*.h)
+     src/*.cc src/*.h programs/*.cc programs/*.h bench/*.cc bench/*.h test/fuzz/*.cc test/fuzz/*.h
+     clients/cpp/*.cc clients/cpp/*.h clients/embedded/*.cc clients/embedded/*.h
+     clients/include/*.h)
 list(TRANSFORM QUORATE_FILES REPLACE "/[^/]+$" "" OUTPUT_VARIABLE paths)
 list(REMOVE_DUPLICATES paths)
 set(QUORATE_FOLDERS "")

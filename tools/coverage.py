@@ -18,7 +18,7 @@ import sys
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 BUILD = ROOT / "build/coverage"
 PURE_PERCENT_MIN = 90
-TEST_CODE = re.compile(r"_test\.(cc|h)$|testing\.h$|^src/(testing|fuzz)/")
+TEST_CODE = re.compile(r"_test\.(cc|h)$|testing\.h$|^src/testing/")
 
 
 def lines_of_object(notes):
@@ -28,7 +28,7 @@ def lines_of_object(notes):
     files = ((os.path.relpath(BUILD / file["file"], ROOT), file["lines"])
              for file in json.loads(report)["files"])
     return [(name, line["line_number"], line["count"] != 0) for name, lines in files
-            if name.startswith(("src/", "clients/cpp/")) and not TEST_CODE.search(name)
+            if name.startswith(("src/", "programs/", "clients/")) and not TEST_CODE.search(name)
             for line in lines]
 
 

@@ -73,7 +73,7 @@ def print_coverage(targets):
                              PROGRAM], check=True, capture_output=True).stdout
     covered, lines = collections.Counter(), collections.Counter()
     for file in json.loads(report)["data"][0]["files"]:
-        folder = re.search(r"\bsrc/(.+)/[^/]+$", file["filename"])
+        folder = re.search(r"\b(?:src|programs)/(.+)/[^/]+$", file["filename"])
         if folder and not re.search(r"_test\.|/cli[^/]*$", file["filename"]):
             covered[folder[1]] += file["summary"]["lines"]["covered"]
             lines[folder[1]] += file["summary"]["lines"]["count"]

@@ -20,7 +20,7 @@ import tempfile
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-sys.path.append(str(ROOT / "test"))
+sys.path += [str(ROOT / "test/support"), str(ROOT / "test/redis")]
 
 from cluster import Cluster  # noqa: E402
 from redis_servers import connect  # noqa: E402

@@ -15,7 +15,7 @@ import tempfile
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-sys.path.append(str(ROOT / "test"))
+sys.path += [str(ROOT / folder) for folder in ("bench", "test/support", "test/redis")]
 
 from cluster import BINARY, Cluster  # noqa: E402
 from redis_flows import FRAMEWORKS, Program  # noqa: E402

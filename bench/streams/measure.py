@@ -20,7 +20,8 @@ import threading
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
-sys.path[:0] = [str(ROOT / "bench/streams"), str(ROOT / "test"), str(ROOT / "clients/python")]
+sys.path[:0] = [str(ROOT / folder)
+                for folder in ("bench/streams", "test/support", "test/streams", "clients/python")]
 
 import flink  # noqa: E402
 import kafka_broker  # noqa: E402

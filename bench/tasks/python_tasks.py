@@ -18,7 +18,7 @@ import tempfile
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-PATHS = [str(ROOT / "bench"), str(ROOT / "clients/python"), str(ROOT / "test")]
+PATHS = [str(ROOT / "bench/tasks"), str(ROOT / "clients/python"), str(ROOT / "test/support")]
 sys.path[:0] = PATHS
 
 import quorate  # noqa: E402

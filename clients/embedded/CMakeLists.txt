@@ -1,7 +1,7 @@
 # For programs outside of this tree: libquorate.a with all that an embedded node links, the public
 # headers, and those of base, which the public ones refer to.
 add_library(quorate-archive STATIC)
-quorate_link(quorate-archive embedded)
+quorate_link(quorate-archive clients/embedded)
 target_sources(quorate-archive PRIVATE $<TARGET_OBJECTS:boost>)
 set_target_properties(quorate-archive PROPERTIES OUTPUT_NAME quorate)
 add_dependencies(tests quorate-archive)
@@ -16,5 +16,5 @@ install(FILES ${package}/quorate.pc DESTINATION lib/pkgconfig COMPONENT embedded
 install(FILES ${package}/quorateConfig.cmake ${package}/quorateConfigVersion.cmake
         DESTINATION lib/cmake/quorate COMPONENT embedded)
 install(DIRECTORY clients/include/quorate DESTINATION include COMPONENT embedded)
-install(DIRECTORY src/base DESTINATION clients/include/quorate/internal COMPONENT embedded
+install(DIRECTORY src/base DESTINATION include/quorate/internal COMPONENT embedded
         FILES_MATCHING PATTERN "*.h")

@@ -156,7 +156,7 @@ std::vector<Topic> service_topics() {
        {},
        {},
        cli::completion_flags(cli::exec_flags())}};
-  for (const quorate::verb::ServiceInfo& service : quorate::service::all_services()) {
+  for (const quorate::verb::ServiceInfo& service : quorate::server::all_services()) {
     const auto found = std::find_if(all.begin(), all.end(), [&service](const Topic& topic) {
       return topic.name == service.name.one || topic.name == service.name.many;
     });

@@ -4,4 +4,4 @@ set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS
 file(READ ${path}/quorate_controller.py QUORATE_PYTEST_CONTROLLER)
 file(READ ${path}/quorate_pytest.py QUORATE_PYTEST_PLUGIN)
 configure_file(${path}/plugin.cc.in gen/plugin.cc @ONLY)
-target_sources(engine_runner PRIVATE ${CMAKE_BINARY_DIR}/gen/plugin.cc)
+target_sources(programs_runner PRIVATE ${CMAKE_BINARY_DIR}/gen/plugin.cc)

@@ -7,4 +7,4 @@ configure_file(${path}/assets.cc.in gen/assets.cc COPYONLY)
 set_source_files_properties(${CMAKE_BINARY_DIR}/gen/assets.cc PROPERTIES
                             OBJECT_DEPENDS "${assets}" SKIP_PRECOMPILE_HEADERS ON
                             COMPILE_OPTIONS "-Wa,-I${dist};-I${dist};-fno-lto")
-target_sources(edge_http PRIVATE ${CMAKE_BINARY_DIR}/gen/assets.cc)
+target_sources(http PRIVATE ${CMAKE_BINARY_DIR}/gen/assets.cc)

@@ -289,12 +289,15 @@ template <>
 inline constexpr std::array<std::string_view, 5> kNamesOf<kv::IndexStage> = {
     "building", "ready", "failed", "failed", "dropping"};
 
-namespace kv {
+}  // namespace quorate::verb
+
+namespace quorate::kv {
+
 [[nodiscard]] inline std::string_view name_of(Change::Kind kind) {
   return kNamesOf<Change::Kind>[static_cast<size_t>(kind)];
 }
 [[nodiscard]] inline std::string_view name_of(IndexStage stage) {
   return kNamesOf<IndexStage>[static_cast<size_t>(stage)];
 }
-}  // namespace kv
-}  // namespace quorate::verb
+
+}  // namespace quorate::kv

@@ -62,7 +62,7 @@ resp::Table::Families all_commands() {
         special.push_back(service.commands());
       }
     }
-    static const std::vector<resp::Row> kVerbs = resp::verb_rows(service::all_services(), special);
+    static const std::vector<resp::Row> kVerbs = resp::verb_rows(all_services(), special);
     families.push_back(kVerbs);
     families.insert(families.end(), special.begin(), special.end());
     return families;

@@ -14,26 +14,26 @@
 
 namespace quorate::server {
 
-std::span<const ServiceInfo> all_services() {
+std::span<const verb::ServiceInfo> all_services() {
   // In the order in which help, documentation and console show them.
-  static const ServiceInfo kServices[] = {
-      describe_kv(),    describe_lock(), describe_queue(),
-      describe_cache(), describe_task(), describe_stream(),
+  static const verb::ServiceInfo kServices[] = {
+      kv::describe_kv(),    service::describe_lock(), service::describe_queue(),
+      service::describe_cache(), service::describe_task(), service::describe_stream(),
   };
   return kServices;
 }
 
-const ServiceInfo& info_of(ServiceId id) {
-  const std::span<const ServiceInfo> services = all_services();
+const verb::ServiceInfo& info_of(state::ServiceId id) {
+  const std::span<const verb::ServiceInfo> services = all_services();
   const auto found = std::find_if(services.begin(), services.end(),
-                                  [id](const ServiceInfo& service) { return service.id == id; });
+                                  [id](const verb::ServiceInfo& service) { return service.id == id; });
   ASSERT(found != services.end(), "it is in the list of services");
   return *found;
 }
 
-void add_all(Registry& registry, SpillDisk* disk) {
-  registry.add(ServiceId::kMeta, [] { return host<meta::State>(); });
-  for (const ServiceInfo& service : all_services()) {
+void add_all(state::Registry& registry, state::SpillDisk* disk) {
+  registry.add(state::ServiceId::kMeta, [] { return host<meta::State>(); });
+  for (const verb::ServiceInfo& service : all_services()) {
     registry.add(service.id, [make = service.make, disk] { return make(disk); });
   }
 }

@@ -10,11 +10,11 @@
 
 namespace quorate::server {
 
-[[nodiscard]] std::span<const ServiceInfo> all_services();
+[[nodiscard]] std::span<const verb::ServiceInfo> all_services();
 // Before: it is in the list.
-[[nodiscard]] const ServiceInfo& info_of(ServiceId id);
+[[nodiscard]] const verb::ServiceInfo& info_of(state::ServiceId id);
 
 // Adds a factory for the machine of each of them, and for that of the meta group.
-void add_all(Registry& registry, SpillDisk* disk = nullptr);
+void add_all(state::Registry& registry, state::SpillDisk* disk = nullptr);
 
 }  // namespace quorate::server

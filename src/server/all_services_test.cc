@@ -13,27 +13,27 @@ namespace quorate::server {
 namespace {
 
 TEST(services, each_has_a_number_and_names_of_its_own) {
-  std::set<ServiceId> ids;
+  std::set<state::ServiceId> ids;
   std::set<std::string> names;
-  for (const ServiceInfo& service : all_services()) {
+  for (const verb::ServiceInfo& service : all_services()) {
     EXPECT_TRUE(ids.insert(service.id).second) << service.name.one;
     EXPECT_TRUE(names.insert(std::string(service.name.one)).second) << service.name.one;
     EXPECT_TRUE(names.insert(std::string(service.name.text)).second) << service.name.text;
     EXPECT_FALSE(service.name.about.empty()) << service.name.one;
     EXPECT_EQ(&info_of(service.id), &service);
     const auto number = static_cast<size_t>(service.id);
-    ASSERT_LT(number, kNamesOf<ServiceId>.size()) << "the catalogue and grants need the name";
-    EXPECT_EQ(kNamesOf<ServiceId>[number], service.name.one);
+    ASSERT_LT(number, kNamesOf<state::ServiceId>.size()) << "the catalogue and grants need the name";
+    EXPECT_EQ(kNamesOf<state::ServiceId>[number], service.name.one);
   }
-  EXPECT_EQ(ids.size(), kClientServices.size());
-  EXPECT_FALSE(ids.contains(ServiceId::kNode));
-  EXPECT_FALSE(ids.contains(ServiceId::kMeta)) << "it is no service for clients";
+  EXPECT_EQ(ids.size(), state::kClientServices.size());
+  EXPECT_FALSE(ids.contains(state::ServiceId::kNode));
+  EXPECT_FALSE(ids.contains(state::ServiceId::kMeta)) << "it is no service for clients";
 }
 
 TEST(services, each_has_a_machine_whose_live_data_begins_at_zero) {
-  Registry registry;
+  state::Registry registry;
   add_all(registry);
-  for (const ServiceInfo& service : all_services()) {
+  for (const verb::ServiceInfo& service : all_services()) {
     const std::unique_ptr<Hosted> machine = registry.make(service.id);
     const LiveView live = service.live(*machine, Stamp());
     EXPECT_EQ(live.incidents, 0u) << service.name.one;

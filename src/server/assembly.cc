@@ -202,7 +202,7 @@ Status Assembly::open_node() {
   RETURN_IF_ERROR(open_net());
 
   spill_ = std::make_unique<node::SpillFiles>(*disk_);
-  server::add_all(registry_, spill_.get());
+  add_all(registry_, spill_.get());
   node::Options options = node_options(config_);
   options.seed = mix64(static_cast<uint64_t>(clock_.wall().micros()) ^ config_.node);
   options.boot = boot_number();

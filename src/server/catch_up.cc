@@ -37,7 +37,7 @@ void CatchUp::ask(GroupId group) {
   const std::string nothing = state::encode_ready_query({});
   node_.query(
       {.group = group,
-       .service = group.none() ? state::ServiceId::kMeta : service::all_services().front().id,
+       .service = group.none() ? state::ServiceId::kMeta : all_services().front().id,
        .mode = {},
        .body = nothing,
        .timeout = Duration::seconds(2)},

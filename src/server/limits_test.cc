@@ -127,7 +127,7 @@ TEST(limits, each_declared_field_is_taken_at_its_limit_and_refused_beyond_it) {
   Rig rig;
   size_t by_http = 0;
   size_t by_words = 0;
-  for (const verb::ServiceInfo& service : service::all_services()) {
+  for (const verb::ServiceInfo& service : server::all_services()) {
     for (const verb::VerbInfo& verb : service.verbs()) {
       const std::vector<FieldInfo> fields = verb::fields_of(verb);
       const verb::HttpRoute route = verb::http_route_of(service.name, verb);

@@ -32,7 +32,7 @@ void MemoryWatch::look(Instant now) {
   for (const GroupId id : groups) {
     const state::GroupMachine& machine = parts_.node.group(id)->machine();
     bytes += machine.memory_bytes();
-    for (const verb::ServiceInfo& service : service::all_services()) {
+    for (const verb::ServiceInfo& service : all_services()) {
       const state::Hosted* const hosted = machine.service(service.id);
       of[static_cast<size_t>(service.id)] += hosted == nullptr ? 0 : hosted->memory_bytes();
     }
@@ -48,7 +48,7 @@ void MemoryWatch::look(Instant now) {
 void MemoryWatch::refuse_growth(uint64_t bytes, const ByService& of) {
   node::Node::ServiceSet refused;
   std::string names;
-  for (const verb::ServiceInfo& service : service::all_services()) {
+  for (const verb::ServiceInfo& service : all_services()) {
     const auto number = static_cast<size_t>(service.id);
     parts_.metrics
         .gauge("quorate_service_bytes", "The part of quorate_state_bytes that a service holds.",

@@ -19,6 +19,8 @@
 #include "verb/permit.h"
 
 namespace quorate::server {
+
+using namespace verb;
 namespace {
 
 // Gives each text the name of its field, and each list one item.

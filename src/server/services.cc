@@ -67,7 +67,7 @@ std::vector<state::LocalRead> led_machines(node::Node& node, state::ServiceId se
 }  // namespace
 
 Services::Services(node::Node& node, const env::Clock& clock, env::Timer& timer) : node_(node) {
-  for (const verb::ServiceInfo& service : service::all_services()) {
+  for (const verb::ServiceInfo& service : all_services()) {
     if (service.make_api == nullptr) {
       continue;
     }
@@ -83,7 +83,7 @@ Services::Services(node::Node& node, const env::Clock& clock, env::Timer& timer)
 void Services::collect(Metrics& metrics) {
   collect_long_work(node_.counters(), metrics);
   for (const verb::AnyApi& api : apis_) {
-    const verb::ServiceInfo& service = service::info_of(api.service());
+    const verb::ServiceInfo& service = info_of(api.service());
     Sums sums;
     // This makes every metric exist, with the value zero.
     service.report(*service.make(nullptr), Stamp(), sums);
@@ -101,7 +101,7 @@ void Services::collect(Metrics& metrics) {
 }
 
 void Services::collect_objects(Metrics& metrics) {
-  for (const verb::ServiceInfo& service : service::all_services()) {
+  for (const verb::ServiceInfo& service : all_services()) {
     service.report_objects({.machines = led_machines(node_, service.id),
                             .catalogue = node_.look(GroupId(), state::ServiceId::kMeta)},
                            metrics);

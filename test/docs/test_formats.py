@@ -54,7 +54,8 @@ def refusal_of(node):
 def test_the_page_lists_each_version_of_the_code():
     listed = {((PAGE.parent / path).resolve(), name, number) for number, name, path
               in re.findall(r"\| (\d+) \| \[(\w+)\]\((\S+)\) \|", PAGE.read_text())}
-    found = {(path, name, number) for path in (ROOT / "src").rglob("*.[ch]*")
+    found = {(path, name, number) for folder in ("src", "programs")
+             for path in (ROOT / folder).rglob("*.[ch]*")
              if path.suffix in (".h", ".cc") and "_test" not in path.name
              for name, number in CONSTANT.findall(path.read_text())}
     assert listed == found

@@ -39,7 +39,7 @@ if "--port" in sys.argv:
 
 
 def run_smallest(directory, name, *options, path=os.environ["PATH"]):
-    command = ([sys.executable, BENCH / "python_tasks.py"] if name == "python"
+    command = ([sys.executable, BENCH / "tasks/python_tasks.py"] if name == "python"
                else [BINARY, "bench", name])
     return subprocess.run(
         ["setpriv", "--pdeathsig", "KILL", *command, "--smallest", "--json",

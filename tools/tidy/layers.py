@@ -12,6 +12,7 @@ from tidy.tree import Finding
 INCLUDE = re.compile(r'^[ \t]*#[ \t]*include[ \t]*"([^"]+)"', re.MULTILINE)
 ANY_INCLUDE = re.compile(r'^[ \t]*#[ \t]*include[ \t]*[<"]([^>"]+)[>"]', re.MULTILINE)
 TABLE_FILE = "ARCHITECTURE.md"
+PUBLIC_HEADERS = "clients/include/quorate"
 
 
 @dataclasses.dataclass
@@ -92,16 +93,16 @@ def check_own_headers(files):
         first = ANY_INCLUDE.search(file.text)
         if first is None or not ("/" + header).endswith("/" + first.group(1)):
             line = file.text.count("\n", 0, first.start()) + 1 if first else 1
-            name = re.sub(r"^(src|include)/", "", header)
+            name = re.sub(r"^(src|clients/include)/", "", header)
             yield file.finding(line, "headers", f'"{name}" comes first: it must compile alone')
 
 
 def _is_layered(file):
-    return file.is_cpp and file.path.startswith(("src/", "include/", "clients/cpp/", "bench/"))
+    return file.is_cpp and file.path.startswith(("src/", "programs/", "clients/", "bench/", "test/"))
 
 
 def _check_include(file, table, line, target):
-    folder = "clients/include/quorate" if target.startswith("quorate/") else target.rpartition("/")[0]
+    folder = PUBLIC_HEADERS if target.startswith("quorate/") else target.rpartition("/")[0]
     if not folder or ".." in target:
         yield file.finding(line, "layers", f'"{target}": name the path from src/')
     elif not table.allows(file.folder, folder, file.is_test):

@@ -20,7 +20,8 @@ MUTANT = re.compile(r"\bMUTANT\((\w+)\)")
 MUTANT_ROW = re.compile(r"^\s*\{\"(\w+)\",", re.M)
 READ_MESSAGE = re.compile(r"[.>]message\(\)\)?(?: [=!]= |\.(?:find|starts_with|ends_with)\()")
 # These run or call other programs, whose errors are only texts.
-MEETS_OTHERS = re.compile(r"clients/|bench/|programs/|src/cli/|.*/cli[^/]*$")
+MEETS_OTHERS = re.compile(
+    r"clients/|bench/|programs/(worker|runner|stream)/|src/cli/|.*/cli[^/]*$")
 MUTANT_TABLE = "programs/sim/mutants.cc"
 LINK = re.compile(r"\]\(([^)\s]+)\)")  # the text before it may begin on an earlier line
 LINK_TEXT = re.compile(r"\[([^\]]*)\]\([^)]*\)")

@@ -32,7 +32,7 @@ def check_unused(files):
         name for file, text in code.items() if not file.is_header
         for name in re.findall(r"^\S[^(=\n]*[ :]([a-z]\w*)\(", text, re.M))
     for file, text in code.items():
-        if not file.is_header or file.path.startswith("include/"):
+        if not file.is_header or file.path.startswith("clients/include/"):
             continue  # the users of the public headers are elsewhere
         for match in FUNCTION.finditer(text):
             if uses[match.group(1)] - defined[match.group(1)] == 1:

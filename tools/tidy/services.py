@@ -8,7 +8,8 @@ import re
 # Its enumeration ServiceId numbers all services.
 NUMBERS = "src/state/machine.h"
 # These folders name no service at all.
-GENERIC = ("src/verb/", "src/node/", "src/listener/", "src/cli/", "programs/sim/world/")
+GENERIC = ("src/verb/", "src/node/", "src/listener/", "src/http/", "src/resp/protocol/",
+           "src/cli/", "programs/sim/world/")
 # In the server, a file may name the service whose name it has, and these files may name any.
 LISTS = ("src/server/all_", "src/server/assembly.")
 # (service, place): why the server's code there needs this service.
@@ -22,7 +23,8 @@ FOUNDATIONS = {
 
 
 def names(file, service):
-    pattern = (rf'#include "service/{service}/|\bservice::{service}\b|'
+    namespace = r"kv(?=::)" if service == "kv" else f"service::{service}"
+    pattern = (rf'#include "(service/)?{service}/|\b{namespace}\b|'
                rf"\bServiceId::k{service.capitalize()}\b")
     return re.search(pattern, re.sub(r"//.*", "", file.text)) is not None
 

@@ -44,7 +44,8 @@ def main(compiler, tree, work):
     source.parent.mkdir(parents=True, exist_ok=True)
     source.write_text(program(found))
     done = subprocess.run([compiler, "-std=c++20", "-fsyntax-only", "-Werror=unused-result",
-                           f"-I{tree}/include", f"-I{tree}/src", str(source)], timeout=WITHIN,
+                           f"-I{tree}/clients/include", f"-I{tree}/src", str(source)],
+                          timeout=WITHIN,
                           check=False)
     print(f"{len(found)} blocks")
     sys.exit(done.returncode)

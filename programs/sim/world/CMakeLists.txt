@@ -25,4 +25,4 @@ std::span<const EmbeddedPlan> embedded_plans() { return kPlans; }
 }  // namespace quorate::sim
 ]] @ONLY)
 
-target_sources(sim_world PRIVATE ${CMAKE_BINARY_DIR}/gen/plans.cc)
+target_sources(programs_sim_world PRIVATE ${CMAKE_BINARY_DIR}/gen/plans.cc)

@@ -201,7 +201,7 @@ void ClusterView::put_services(Values& values) const {
   values["all.rate"] = rate(ServiceId::kNode);
   put_latency("all.", latency_of(ServiceId::kNode), values);
   std::map<std::string, uint64_t> sums;
-  for (const verb::ServiceInfo& info : service::all_services()) {
+  for (const verb::ServiceInfo& info : all_services()) {
     const ServiceId service = info.id;
     const std::string path = "services." + std::string(console_name(service)) + ".";
     values[path + "rate"] = rate(service);

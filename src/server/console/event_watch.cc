@@ -256,7 +256,7 @@ void EventWatch::look_at_incidents(Look& look) {
       led.counts[incident.name] = incident.count;
       if (!is_first && incident.count > counts[incident.name]) {
         report(place.second, incident, incident.count - counts[incident.name]);
-        led.quiet_until = look.now + service::info_of(place.second).incident_text.pause;
+        led.quiet_until = look.now + info_of(place.second).incident_text.pause;
       }
     }
   }
@@ -264,7 +264,7 @@ void EventWatch::look_at_incidents(Look& look) {
 
 void EventWatch::report(state::ServiceId service, const verb::Incident& incident,
                         uint64_t grown) {
-  const verb::IncidentText& text = service::info_of(service).incident_text;
+  const verb::IncidentText& text = info_of(service).incident_text;
   const std::string& name = incident.name;
   std::string title(grown == 1 ? text.one : text.many);
   replace(title, "{count}", std::to_string(grown));

@@ -130,7 +130,7 @@ std::string Live::snapshot(const Caller* caller, int64_t after) const {
   json.begin_object().field("node", board_.node.value()).field("cluster", board_.cluster);
   json.field("second", board_.second).key("services").begin_array();
   History::Names names = {{state::ServiceId::kNode, "all"}};
-  for (const verb::ServiceInfo& service : service::all_services()) {
+  for (const verb::ServiceInfo& service : all_services()) {
     names.emplace_back(service.id, console_name(service.id));
     json.text(names.back().second);
   }

@@ -44,7 +44,7 @@ std::optional<Traffic> traffic_of_command(std::string_view command) {
                              std::end(kOwnCommands)) {
     return std::nullopt;
   }
-  for (const verb::ServiceInfo& service : service::all_services()) {
+  for (const verb::ServiceInfo& service : all_services()) {
     if (!command.starts_with(std::string(service.name.one) + ".")) {
       continue;
     }
@@ -63,7 +63,7 @@ std::optional<Traffic> traffic_of_command(std::string_view command) {
 Meter::Routes Meter::routes_of(const http::Router& router) {
   Routes routes;
   for (const http::Router::Route& route : router.routes()) {
-    for (const verb::ServiceInfo& service : service::all_services()) {
+    for (const verb::ServiceInfo& service : all_services()) {
       if (service.name.text == route.text.group) {
         routes[std::string(name_of(route.text.method)) + " " + std::string(route.text.pattern)] = {
             service.id, route.text.waits};

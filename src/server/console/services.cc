@@ -20,7 +20,7 @@ void add(const verb::LiveView& live, LedGroups::Counts& sums) {
 const std::map<state::ServiceId, LedGroups::Counts>& zeros() {
   static const std::map<state::ServiceId, LedGroups::Counts> kZeros = [] {
     std::map<state::ServiceId, LedGroups::Counts> zeros;
-    for (const verb::ServiceInfo& service : service::all_services()) {
+    for (const verb::ServiceInfo& service : all_services()) {
       add(service.live(*service.make(nullptr), Stamp()), zeros[service.id]);
     }
     return zeros;
@@ -34,7 +34,7 @@ std::string_view console_name(state::ServiceId service) {
   if (service == state::ServiceId::kNode) {
     return "all";
   }
-  const verb::ServiceName& name = service::info_of(service).name;
+  const verb::ServiceName& name = info_of(service).name;
   return name.view.empty() ? name.many : name.view;
 }
 
@@ -45,7 +45,7 @@ LedGroups look_at_led(node::Node& node) {
     if (!std::as_const(node).group(group)->leads()) {
       continue;
     }
-    for (const verb::ServiceInfo& service : service::all_services()) {
+    for (const verb::ServiceInfo& service : all_services()) {
       const state::LocalRead here = node.look(group, service.id);
       if (here.machine != nullptr) {
         const verb::LiveView live = service.live(*here.machine, here.now);
@@ -54,7 +54,7 @@ LedGroups look_at_led(node::Node& node) {
       }
     }
   }
-  for (const verb::ServiceInfo& service : service::all_services()) {
+  for (const verb::ServiceInfo& service : all_services()) {
     if (service.live_in_memory != nullptr) {
       add(service.live_in_memory(node.cache()), led.counts[service.id]);
     }
@@ -66,7 +66,7 @@ std::vector<verb::Incident> list_incidents(node::Node& node, EventWatch::Place a
   const auto& [group, id] = at;
   const state::LocalRead here = node.look(group, id);
   return here.machine == nullptr ? std::vector<verb::Incident>()
-                                 : service::info_of(id).incidents(*here.machine, here.now);
+                                 : info_of(id).incidents(*here.machine, here.now);
 }
 
 }  // namespace quorate::server

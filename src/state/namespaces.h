@@ -1,0 +1,27 @@
+// SPDX-License-Identifier: Apache-2.0
+// Namespaces follow folders. State machines and their verbs are written in the vocabulary of
+// `state` and `verb`, so their namespaces use those names without qualification. All other code
+// qualifies them.
+#pragma once
+
+namespace quorate {
+
+namespace state {}
+
+namespace verb {
+using namespace state;
+}
+
+namespace meta {
+using namespace verb;
+}
+
+namespace kv {
+using namespace verb;
+}
+
+namespace service {
+using namespace verb;
+}
+
+}  // namespace quorate
