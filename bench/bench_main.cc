@@ -56,13 +56,13 @@ int usage(const char* complaint) {
 
 // "1,3,5", and also "1 3 5": the following words as long as they are numbers.
 bool read_sizes(int argc, char** argv, int& at, std::vector<uint32_t>& sizes) {
-  constexpr uint32_t kNodesMost = 9;
+  constexpr uint32_t kNodesMax = 9;
   sizes.clear();
   while (at + 1 < argc && argv[at + 1][0] >= '0' && argv[at + 1][0] <= '9') {
     std::istringstream words(argv[++at]);
     for (std::string word; std::getline(words, word, ',');) {
       uint32_t size = 0;
-      if (!read_whole(std::string_view(word), size) || size == 0 || size > kNodesMost) {
+      if (!read_whole(std::string_view(word), size) || size == 0 || size > kNodesMax) {
         return false;
       }
       sizes.push_back(size);

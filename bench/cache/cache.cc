@@ -14,9 +14,9 @@
 
 #include "base/histogram.h"
 #include "base/prng.h"
+#include "bench/common/benches.h"
 #include "bench/common/closed_loop.h"
 #include "bench/common/http.h"
-#include "bench/common/benches.h"
 #include "bench/common/link.h"
 #include "bench/common/peers.h"
 #include "bench/common/zipf.h"
@@ -86,7 +86,7 @@ class Mixed final : public Conversation {
     if (!unread_.empty()) {
       unread_.pop_back();
     }
-    question.reads = prng_.chance(reads_percent_, 100);
+    question.reads = prng_.bernoulli(reads_percent_, 100);
     question.begun = ++now_;
     question.replaced = replaced_[question.key];
     question.sent = Time::now();

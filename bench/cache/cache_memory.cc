@@ -138,7 +138,7 @@ void measure_embedded_hits(Report& report, const Arguments& arguments,
     options.settings = {{"storage.segment_bytes", "1MiB"}, {"loop.spin", "0s"}};
   }
   const auto database = Database::open(options);
-  require(database.ok() && (*database)->wait_ready(Duration::seconds(kPatienceSeconds)).ok(),
+  require(database.ok() && (*database)->wait_ready(Duration::seconds(kTimeoutSeconds)).ok(),
           "the embedded node did not start");
   const auto cache = (*database)->cache();
   require(cache.ok() && (*cache)->put("user-7", std::string(100, 'v')).ok(), "a write failed");

@@ -12,10 +12,10 @@
 
 #include "base/hash.h"
 #include "base/prng.h"
+#include "bench/common/benches.h"
 #include "bench/common/closed_loop.h"
 #include "bench/common/comparison.h"
 #include "bench/common/http.h"
-#include "bench/common/benches.h"
 #include "bench/common/link.h"
 #include "bench/common/lock_load.h"
 #include "bench/common/peers.h"
@@ -126,8 +126,8 @@ class Scale {
     RedisClient(store_.leader()).ask({"CACHE.PUT", "default", written, value});
     MadeRequests requests(1, [&](size_t) {
       const std::string key = "cached" + std::to_string(keys.draw(prng_));
-      return prng_.chance(4, 5) ? Words{"CACHE.GET", "default", key}
-                                : Words{"CACHE.PUT", "default", written = key, value};
+      return prng_.bernoulli(4, 5) ? Words{"CACHE.GET", "default", key}
+                                   : Words{"CACHE.PUT", "default", written = key, value};
     });
     const Ran ran = run_closed_loop(store_.ports(), 200, {.seconds = seconds_}, requests);
     return {ran.operations, ran.seconds, read_back_of(written, value)};

@@ -141,8 +141,8 @@ class AmqpWire final : public QueueWire {
     sent_ += batch.count;
   }
   // Deliveries come by themselves.
-  void take(std::string_view, const Take&, std::string&) override {}
-  void settle(std::string_view, const std::vector<Taken>& taken, std::string& out) override {
+  void consume(std::string_view, const Take&, std::string&) override {}
+  void acknowledge(std::string_view, const std::vector<Taken>& taken, std::string& out) override {
     constexpr uint64_t kAllBefore = 1;
     out += method(1, kAck, taken.back().receipt + big_endian(kAllBefore, 1));
   }

@@ -20,7 +20,7 @@ struct Latency {
   double mean_us = 0;
 };
 
-// Before: `directory` exists and is writable. Throws nothing; zero figures mean it failed.
+// REQUIRES: `directory` exists and is writable. Throws nothing; zero figures mean it failed.
 [[nodiscard]] Latency measure_bare_sync(const std::string& directory, int rounds);
 [[nodiscard]] Latency measure_bare_round(const std::string& directory, int rounds,
                                          size_t bytes = 128);

@@ -118,9 +118,9 @@ class RingTraffic final : public Traffic {
     return true;
   }
   bool wait(Hear& hear) override {
-    __kernel_timespec patience{1, 0};
+    __kernel_timespec timeout{1, 0};
     io_uring_cqe* first = nullptr;
-    (void)io_uring_submit_and_wait_timeout(&ring_, &first, 1, &patience, nullptr);
+    (void)io_uring_submit_and_wait_timeout(&ring_, &first, 1, &timeout, nullptr);
     std::array<io_uring_cqe*, kClientsAtOnce> ended;
     const unsigned count = io_uring_peek_batch_cqe(&ring_, ended.data(), ended.size());
     bool goes_on = true;
@@ -209,7 +209,7 @@ class ClosedLoop {
     Traffic::Hear on_bytes = [this](size_t n, std::string_view bytes) { hear(n, bytes); };
     while (ran_.operations < sent_) {
       require(traffic_->wait(on_bytes), "a client has lost its connection");
-      require(Time::now() - heard_at_ < std::chrono::seconds(kPatienceSeconds),
+      require(Time::now() - heard_at_ < std::chrono::seconds(kTimeoutSeconds),
               "a client gets no response");
     }
     ran_.seconds = micros_since(begun_) / 1e6;

@@ -27,7 +27,7 @@ svg { width: 100%; margin-top: 1rem; } text { font-size: 13px; fill: currentColo
 .theirs { fill: var(--theirs); } .ours { fill: var(--ours); } .axis { stroke: var(--line); }
 )";
 
-std::string figure(double value) {
+std::string format_value(double value) {
   if (value == 0) {
     return "-";
   }
@@ -71,21 +71,21 @@ Cell cell_of(const Comparison::Line& line, uint32_t nodes) {
 // A group of bars per line, a pair of bars per size. The scale is logarithmic: the figures of a
 // table can be thousands of times apart.
 std::string plot_of(const Comparison& table) {
-  double least = HUGE_VAL;
-  double most = 0;
+  double min = HUGE_VAL;
+  double max = 0;
   for (const Comparison::Line& line : table.lines) {
     for (const auto& [nodes, cell] : line.cells) {
       for (const double value : {cell.published, cell.measured}) {
-        least = value > 0 ? std::min(least, value) : least;
-        most = std::max(most, value);
+        min = value > 0 ? std::min(min, value) : min;
+        max = std::max(max, value);
       }
     }
   }
-  if (most == 0) {
+  if (max == 0) {
     return "";
   }
-  const double floor = std::floor(std::log10(least)) - 0.1;
-  const double scale = kPlotHeight / (std::log10(most) + 0.1 - floor);
+  const double floor = std::floor(std::log10(min)) - 0.1;
+  const double scale = kPlotHeight / (std::log10(max) + 0.1 - floor);
   const std::set<uint32_t> sizes = sizes_of(table);
   const double group = kPlotWidth / static_cast<double>(table.lines.size());
   const double bar = group * (1 - kGap) / static_cast<double>(2 * sizes.size());
@@ -107,7 +107,7 @@ std::string plot_of(const Comparison& table) {
                       "<title>%s, %s: %s %s</title></rect>\n",
                       name, x, kPlotHeight - height, bar * 0.9, height,
                       name[0] == 't' ? "published" : "measured", column_text(table, nodes).c_str(),
-                      figure(value).c_str(), escaped(table.unit).c_str());
+                      format_value(value).c_str(), escaped(table.unit).c_str());
         bars += text;
         x += bar;
       }
@@ -133,7 +133,8 @@ std::string table_of(const Comparison& table) {
     text += "<tr><td>" + escaped(line.what) + "</td>";
     for (const uint32_t nodes : sizes) {
       const Cell cell = cell_of(line, nodes);
-      text += "<td>" + figure(cell.published) + "</td><td>" + figure(cell.measured) + "</td>";
+      text += "<td>" + format_value(cell.published) + "</td><td>" + format_value(cell.measured) +
+              "</td>";
     }
     text += "</tr>\n";
   }
@@ -157,8 +158,8 @@ std::string text_of(const Comparison& table) {
     out += text;
     for (const uint32_t nodes : sizes) {
       const Cell cell = cell_of(line, nodes);
-      std::snprintf(text, sizeof(text), " %10s %9s", figure(cell.published).c_str(),
-                    figure(cell.measured).c_str());
+      std::snprintf(text, sizeof(text), " %10s %9s", format_value(cell.published).c_str(),
+                    format_value(cell.measured).c_str());
       out += text;
     }
     out += "\n";

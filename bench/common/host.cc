@@ -8,8 +8,8 @@
 
 #include "bench/common/benches.h"
 #include "bench/common/proof.h"
-#include "meta/state.h"
 #include "kv/state.h"
+#include "meta/state.h"
 
 namespace quorate::bench {
 namespace {
@@ -123,7 +123,7 @@ bool Host::run_until(const std::function<bool()>& condition, Duration limit) {
 }
 
 void Host::await(std::string_view what, const std::function<bool()>& condition) {
-  require(run_until(condition, Duration::seconds(kPatienceSeconds)),
+  require(run_until(condition, Duration::seconds(kTimeoutSeconds)),
           "waited in vain for " + std::string(what));
 }
 

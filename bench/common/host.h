@@ -33,7 +33,8 @@ struct HostOptions {
   int64_t snapshot_mb = 64;
   bool is_smallest = false;  // needs little processor time, and elects late
   uint32_t prefer = 0;       // a Child hands leadership to this node; 0: it keeps what it gets
-  bool settle = true;   // a Cluster waits until its nodes have written their spare segments ahead
+  bool waits_for_spares =
+      true;             // a Cluster waits until its nodes have written their spare segments ahead
   bool places = false;  // runs its part of the cluster's placement, as a server does
 };
 
@@ -50,7 +51,7 @@ class Host {
   void run_for(Duration duration);
   // False if it did not come true in time. The condition is looked at every millisecond.
   [[nodiscard]] bool run_until(const std::function<bool()>& condition, Duration limit);
-  // The same, but it ends the run after kPatienceSeconds.
+  // The same, but it ends the run after kTimeoutSeconds.
   void await(std::string_view what, const std::function<bool()>& condition);
   // True if this node leads every group, and has applied its log.
   [[nodiscard]] bool leads_all();
@@ -74,7 +75,7 @@ class Child {
 
   void start();
   void kill() { program_.reset(); }
-  // Before: it runs.
+  // REQUIRES: it runs.
   [[nodiscard]] double cpu_seconds() const { return program_->cpu_seconds(); }
 
  private:

@@ -52,8 +52,8 @@ int connect_to(uint16_t port) {
   sockaddr_in address{AF_INET, htons(port), {htonl(INADDR_LOOPBACK)}, {}};
   const int one = 1;
   setsockopt(descriptor, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one));
-  const timeval patience{kPatienceSeconds, 0};
-  setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof(patience));
+  const timeval timeout{kTimeoutSeconds, 0};
+  setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof(timeout));
   if (descriptor >= 0 &&
       connect(descriptor, reinterpret_cast<sockaddr*>(&address), sizeof(address)) != 0) {
     close(descriptor);
@@ -85,7 +85,7 @@ bool read_more(int descriptor, std::string& heard) {
 }
 
 void wait_for(std::string_view what, const std::function<bool()>& is_done) {
-  const auto end = std::chrono::steady_clock::now() + std::chrono::seconds(kPatienceSeconds);
+  const auto end = std::chrono::steady_clock::now() + std::chrono::seconds(kTimeoutSeconds);
   while (!is_done()) {
     require(std::chrono::steady_clock::now() < end, "waited in vain for " + std::string(what));
     std::this_thread::sleep_for(std::chrono::milliseconds(3));

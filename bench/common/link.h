@@ -13,7 +13,7 @@ namespace quorate::bench {
 // Reserves the ports 1 to 9, 101 to 109 and 201 to 209 above the result until this process ends.
 // The result is a multiple of ten. Neither another bench nor a black-box test uses these ports.
 [[nodiscard]] uint16_t take_ports();
-// A descriptor, or -1. A read that blocks fails after kPatienceSeconds.
+// A descriptor, or -1. A read that blocks fails after kTimeoutSeconds.
 [[nodiscard]] int connect_to(uint16_t port);
 // A socket that listens at a free port of the loopback interface. `flags` are those of socket().
 struct Listener {
@@ -24,7 +24,7 @@ struct Listener {
 [[nodiscard]] bool send_all(int descriptor, std::string_view bytes);
 // Waits for bytes and appends them. False if the connection is lost.
 [[nodiscard]] bool read_more(int descriptor, std::string& heard);
-// Calls `is_done` until it returns true. Ends the run if that takes kPatienceSeconds.
+// Calls `is_done` until it returns true. Ends the run if that takes kTimeoutSeconds.
 void wait_for(std::string_view what, const std::function<bool()>& is_done);
 
 using Words = std::vector<std::string>;

@@ -66,20 +66,20 @@ class Clients {
     last_[client] = {command.group, first};
     ++in_flight_;
     const Instant begun = host_.clock.now();
-    host_.node->propose(command,
-                        [this, client, begun](const Status& status, std::string_view answer,
-                                              const state::Origin&) {
-                          require_done(status, answer);
-                          --in_flight_;
-                          if (measuring_) {
-                            result.latency.record(host_.clock.now() - begun);
-                            ++result.requests;
-                            result.items += options_.batch;
-                          }
-                          if (!stopping_) {
-                            send(client);
-                          }
-                        });
+    host_.node->propose(
+        command,
+        [this, client, begun](const Status& status, std::string_view answer, const state::Origin&) {
+          require_done(status, answer);
+          --in_flight_;
+          if (measuring_) {
+            result.latency.record(host_.clock.now() - begun);
+            ++result.requests;
+            result.items += options_.batch;
+          }
+          if (!stopping_) {
+            send(client);
+          }
+        });
   }
 
   void make_batch(uint64_t first) {
@@ -149,7 +149,7 @@ Proof find_keys(Host& host, const std::vector<StoredKey>& keys, std::string_view
     std::string body;
     kv::encode(get, body);
     host.node->query(
-        {stored.group, state::ServiceId::kKv, mode, body, Duration::seconds(kPatienceSeconds)},
+        {stored.group, state::ServiceId::kKv, mode, body, Duration::seconds(kTimeoutSeconds)},
         [&](const Status& status, std::string_view answer, const state::Origin&) {
           require_done(status, answer);
           found += answer.find(value) != std::string_view::npos ? 1 : 0;
@@ -198,7 +198,7 @@ Cluster::Cluster(const HostOptions& options, uint32_t members) {
   host_->await("the node with the load to lead", [this] { return host_->leads_all(); });
   // A node that has just begun writes its spare segments ahead; the figures are of what follows.
   (void)host_->run_until(
-      [&] { return !own.settle || own.is_smallest || settled(own.directory, members); },
+      [&] { return !own.waits_for_spares || own.is_smallest || settled(own.directory, members); },
       Duration::seconds(20));
 }
 

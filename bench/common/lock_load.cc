@@ -94,7 +94,7 @@ class LockLoad {
  private:
   void run_until(double seconds) {
     while (seconds_between(begun_, Time::now()) < seconds || !has_granted_) {
-      require(seconds_between(last_grant_, Time::now()) < kPatienceSeconds, "no lock is granted");
+      require(seconds_between(last_grant_, Time::now()) < kTimeoutSeconds, "no lock is granted");
       turn();
     }
   }
@@ -235,11 +235,11 @@ class LockLoad {
     if (const size_t size = size_of(worker.heard); size != 0) {
       const std::string answer = worker.heard.substr(0, size);
       worker.heard.erase(0, size);
-      take(worker, answer);
+      handle_response(worker, answer);
     }
   }
 
-  void take(Worker& worker, const std::string& answer) {
+  void handle_response(Worker& worker, const std::string& answer) {
     const Time::time_point now = Time::now();
     const uint64_t took = nanos_between(worker.sent, now);
     if (!is_good(options_.protocol, answer)) {
@@ -323,8 +323,7 @@ std::optional<double> time_deadlock(const std::vector<uint16_t>& ports, uint64_t
   const Time::time_point begun = Time::now();
   right.send(command_of({"LOCK.ACQUIRE", x, "EXCLUSIVE", b, "WAIT", "20000"}));
   std::array<pollfd, 2> wait = {{{left.descriptor(), POLLIN, 0}, {right.descriptor(), POLLIN, 0}}};
-  require(poll(wait.data(), wait.size(), kPatienceSeconds * 1'000) > 0,
-          "no client gets a response");
+  require(poll(wait.data(), wait.size(), kTimeoutSeconds * 1'000) > 0, "no client gets a response");
   const bool left_first = wait[0].revents != 0;
   RedisClient& victim = left_first ? left : right;
   const std::string& owner = left_first ? a : b;

@@ -60,8 +60,8 @@ class NatsWire final : public QueueWire {
 
   bool open(int descriptor, const Opening& opening) override {
     // The servers do not answer at all until they have a leader for JetStream.
-    constexpr timeval kNatsPatience = {2, 0};
-    (void)setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &kNatsPatience, sizeof(kNatsPatience));
+    constexpr timeval kNatsTimeout = {2, 0};
+    (void)setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &kNatsTimeout, sizeof(kNatsTimeout));
     asked_ = 0;
     const std::string queue(opening.queue);
     inbox_ = "_INBOX." + queue + "." + std::to_string(descriptor) + "." +
@@ -92,15 +92,15 @@ class NatsWire final : public QueueWire {
     sent_ = batch.count;
   }
   // A request stays until as many messages have come as it wants, so a new one waits for that.
-  void take(std::string_view queue, const Take& take, std::string& out) override {
+  void consume(std::string_view queue, const Take& consume, std::string& out) override {
     if (asked_ == 0) {
-      asked_ = take.limit;
+      asked_ = consume.limit;
       out += publish(
           "$JS.API.CONSUMER.MSG.NEXT." + std::string(queue) + "." + std::string(kConsumer), inbox_,
-          R"({"batch":)" + std::to_string(take.limit) + R"(,"expires":)" + kWaitNanos + "}");
+          R"({"batch":)" + std::to_string(consume.limit) + R"(,"expires":)" + kWaitNanos + "}");
     }
   }
-  void settle(std::string_view, const std::vector<Taken>& taken, std::string& out) override {
+  void acknowledge(std::string_view, const std::vector<Taken>& taken, std::string& out) override {
     for (const Taken& message : taken) {
       out += publish(message.receipt, "", "");
     }
@@ -110,15 +110,15 @@ class NatsWire final : public QueueWire {
     size_t size = 0;
     uint32_t count = 0;
     bool has_ended = false;  // the request: its time is over
-    const uint32_t most = asked == Asked::kSend ? sent_ : UINT32_MAX;
-    for (Event event = event_at(heard); event.size > 0 && count < most;
+    const uint32_t max = asked == Asked::kSend ? sent_ : UINT32_MAX;
+    for (Event event = event_at(heard); event.size > 0 && count < max;
          event = event_at(heard.substr(size))) {
       size += event.size;
       count += event.is_message() ? 1 : 0;
       has_ended = has_ended || event.head.starts_with("HMSG ");
     }
     if (asked == Asked::kSend) {
-      return count == most ? size : 0;
+      return count == max ? size : 0;
     }
     asked_ = has_ended ? 0 : asked_ - std::min(asked_, count);
     return count > 0 || has_ended ? size : 0;

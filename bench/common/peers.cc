@@ -29,9 +29,9 @@ namespace {
 // Leaders move to where they are preferred once they have led for three seconds, one of a node each
 // third of a second. A client that asked before that would be at a node that forwards.
 constexpr auto kBalanceBegins = std::chrono::milliseconds(3'500);
-constexpr auto kLookPause = std::chrono::milliseconds(250);
-constexpr int kLooksAlike = 5;
-constexpr int kLooksMax = 60;
+constexpr auto kLeaderPollInterval = std::chrono::milliseconds(250);
+constexpr int kStablePolls = 5;
+constexpr int kPollsMax = 60;
 
 constexpr int kBrokerNodes = 3;
 constexpr auto kBrokerPause = std::chrono::milliseconds(200);
@@ -161,11 +161,11 @@ double Store::resident_mb() const {
 }
 
 void Store::wait_until_idle() const {
-  constexpr std::chrono::duration<double> kLook(0.03);
-  for (int looks = 0; looks < 300; ++looks) {
+  constexpr std::chrono::duration<double> kCpuSampleTime(0.03);
+  for (int polls = 0; polls < 300; ++polls) {
     const double before = cpu_seconds();
-    std::this_thread::sleep_for(kLook);
-    if (cpu_seconds() - before < kLook.count() / 5) {
+    std::this_thread::sleep_for(kCpuSampleTime);
+    if (cpu_seconds() - before < kCpuSampleTime.count() / 5) {
       return;
     }
   }
@@ -245,7 +245,7 @@ void QuorateStore::lose_node(uint16_t port) {
 }
 
 // In the smallest size, only requests that are tried again follow a restart.
-void QuorateStore::settle() const {
+void QuorateStore::wait_until_stable() const {
   wait_until_ready();
   if (!is_smallest_) {
     wait_for_balance();
@@ -266,8 +266,8 @@ void QuorateStore::wait_for_balance() const {
   }
   std::this_thread::sleep_for(kBalanceBegins);
   std::vector<uint16_t> leaders = leaders_by_slot();
-  for (int same = 0, looks = 0; same < kLooksAlike && looks < kLooksMax; ++looks) {
-    std::this_thread::sleep_for(kLookPause);
+  for (int same = 0, polls = 0; same < kStablePolls && polls < kPollsMax; ++polls) {
+    std::this_thread::sleep_for(kLeaderPollInterval);
     std::vector<uint16_t> now = leaders_by_slot();
     const bool all_lead = std::ranges::all_of(
         ports_, [&now](uint16_t port) { return std::ranges::count(now, port) > 0; });

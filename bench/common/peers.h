@@ -88,11 +88,11 @@ class QuorateStore final : public Store {
   // Restarts the node and waits until the cluster has settled with it.
   void start_node(uint16_t port) {
     launch_node(port);
-    settle();
+    wait_until_stable();
   }
   void launch_node(uint16_t port);
   // Waits until all nodes are ready, and the leaders do not move any more.
-  void settle() const;
+  void wait_until_stable() const;
   // A node that pauses is silent, and keeps its connections.
   void pause_node(uint16_t port, bool pauses) const;
 

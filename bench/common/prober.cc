@@ -16,7 +16,7 @@ namespace {
 
 constexpr size_t kProbeValueBytes = 100;
 // A probe without an answer by then has failed.
-constexpr Duration kProbePatience = Duration::seconds(kPatienceSeconds);
+constexpr Duration kProbeTimeout = Duration::seconds(kTimeoutSeconds);
 
 }  // namespace
 
@@ -78,11 +78,11 @@ void Prober::run() {
       asked[at] = {links[at]->descriptor, POLLIN, 0};
     }
     if (ends_ && end == Instant::never()) {
-      end = now + kProbePatience;
+      end = now + kProbeTimeout;
     }
     const int64_t nanos = std::max<int64_t>((wake - clock_.now()).nanos(), 0);
-    const timespec patience{nanos / 1'000'000'000, nanos % 1'000'000'000};
-    if (ppoll(asked.data(), asked.size(), &patience, nullptr) > 0) {
+    const timespec timeout{nanos / 1'000'000'000, nanos % 1'000'000'000};
+    if (ppoll(asked.data(), asked.size(), &timeout, nullptr) > 0) {
       for (size_t at = 0; at < links.size(); ++at) {
         if (asked[at].revents != 0) {
           hear(*links[at]);

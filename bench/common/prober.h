@@ -41,7 +41,7 @@ class Prober {
   Prober(const Prober&) = delete;
   Prober& operator=(const Prober&) = delete;
 
-  // Ends the probing. Before: once, and before seen().
+  // Ends the probing. REQUIRES: once, and before seen().
   void stop();
   // Leaves out the time in which the machine stood still, if that was measured.
   [[nodiscard]] Seen seen(Instant begin, Instant end,

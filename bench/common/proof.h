@@ -15,7 +15,7 @@ namespace quorate::bench {
 
 // A server that does not respond for so long has failed. No figure depends on this bound, and a
 // busy machine must not reach it.
-inline constexpr int kPatienceSeconds = 120;
+inline constexpr int kTimeoutSeconds = 120;
 
 // Ends the run with the code 1, from any thread. The servers end with it, and their logs stay.
 [[noreturn]] void fail(std::string_view why);

@@ -23,7 +23,7 @@ namespace {
 constexpr auto kTurnLongest = std::chrono::milliseconds(5);
 constexpr auto kComeBackPause = std::chrono::milliseconds(20);
 // Without any progress for so long, what has not come by now does not come.
-constexpr auto kQueuePatience = std::chrono::seconds(kPatienceSeconds / 2);
+constexpr auto kQueueTimeout = std::chrono::seconds(kTimeoutSeconds / 2);
 // An acknowledgement without an answer was accepted if its message is not delivered again for this
 // many leases.
 constexpr uint32_t kLeasesOfDoubt = 2;
@@ -106,7 +106,7 @@ class QueueLoad {
     phase_ = Phase::kStock;
     progress_ = Time::now();
     while (messages_.size() < options_.stock || is_sending()) {
-      require(Time::now() - progress_ < kQueuePatience, "no message is accepted");
+      require(Time::now() - progress_ < kQueueTimeout, "no message is accepted");
       turn();
     }
     phase_ = Phase::kMeasure;
@@ -132,14 +132,14 @@ class QueueLoad {
       }
     }
     if (phase_ != Phase::kDrain) {
-      require(seconds_between(begun_, now) < options_.seconds + kPatienceSeconds,
+      require(seconds_between(begun_, now) < options_.seconds + kTimeoutSeconds,
               "a queue delivers nothing");
       return false;
     }
     const auto quiet = now - progress_;
     const bool no_more_come = quiet > kLeasesOfDoubt * std::chrono::seconds(options_.lease_seconds);
     const bool all_done = (open_ == 0 || (no_more_come && only_doubts())) && !is_sending();
-    return all_done || quiet > kQueuePatience;
+    return all_done || quiet > kQueueTimeout;
   }
   [[nodiscard]] bool only_doubts() const {
     return std::all_of(messages_.begin(), messages_.end(), [](const Message& message) {
@@ -207,8 +207,8 @@ class QueueLoad {
       wake_idle();
     }
     std::array<epoll_event, kAnswersMax> events;
-    const timespec patience = patience_until_due();
-    const int count = epoll_pwait2(ready_, events.data(), kAnswersMax, &patience, nullptr);
+    const timespec timeout = timeout_until_due();
+    const int count = epoll_pwait2(ready_, events.data(), kAnswersMax, &timeout, nullptr);
     for (int at = 0; at < count; ++at) {
       QueueClient& worker = workers_[events[static_cast<size_t>(at)].data.u32];
       if (worker.descriptor >= 0) {
@@ -216,15 +216,15 @@ class QueueLoad {
       }
     }
   }
-  [[nodiscard]] timespec patience_until_due() const {
-    Time::duration patience = kTurnLongest;
+  [[nodiscard]] timespec timeout_until_due() const {
+    Time::duration timeout = kTurnLongest;
     for (size_t role = 0; role < idle_.size() && phase_ == Phase::kMeasure; ++role) {
       if (!idle_[role].empty()) {
-        patience = std::min(patience, next_due_[role] - Time::now());
+        timeout = std::min(timeout, next_due_[role] - Time::now());
       }
     }
-    const int64_t nanos = std::max<int64_t>(
-        std::chrono::duration_cast<std::chrono::nanoseconds>(patience).count(), 0);
+    const int64_t nanos =
+        std::max<int64_t>(std::chrono::duration_cast<std::chrono::nanoseconds>(timeout).count(), 0);
     return {0, nanos};
   }
   void wake_idle() {
@@ -290,16 +290,16 @@ class QueueLoad {
     if (what == Asked::kSend) {
       wire.send(queue, worker.batch, options_.names, request_);
     } else if (what == Asked::kTake) {
-      wire.take(queue, {options_.batch, options_.lease_seconds}, request_);
+      wire.consume(queue, {options_.batch, options_.lease_seconds}, request_);
     } else {
-      wire.settle(queue, worker.taken, request_);
+      wire.acknowledge(queue, worker.taken, request_);
       if (!wire.answers_settle()) {
         worker.asked.pop_back();
         confirm_settled(worker, Time::now());
       }
       if (wire.pipelines() && !keeps_rate(worker)) {
         worker.asked.push_back(Asked::kTake);
-        wire.take(queue, {options_.batch, options_.lease_seconds}, request_);
+        wire.consume(queue, {options_.batch, options_.lease_seconds}, request_);
       }
     }
     if (!send_all(worker.descriptor, request_)) {
@@ -343,7 +343,7 @@ class QueueLoad {
     } else if (asked == Asked::kSend) {
       confirm_sent(worker, now);
     } else if (asked == Asked::kTake) {
-      take(worker, answer, now);
+      handle_response(worker, answer, now);
     } else {
       confirm_settled(worker, now);
     }
@@ -359,7 +359,7 @@ class QueueLoad {
     worker.batch = {};
     progress_ = now;
   }
-  void take(QueueClient& worker, std::string_view answer, Time::time_point now) {
+  void handle_response(QueueClient& worker, std::string_view answer, Time::time_point now) {
     worker.taken = worker.wire->taken(answer);
     if (worker.taken.empty()) {
       return;

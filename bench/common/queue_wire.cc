@@ -36,14 +36,15 @@ class HttpWire final : public QueueWire {
              (names ? "?id=" + std::to_string(batch.first) : std::string()),
          body, out);
   }
-  void take(std::string_view queue, const Take& take, std::string& out) override {
+  void consume(std::string_view queue, const Take& consume, std::string& out) override {
     post(std::string(queue) + "/consume",
-         R"({"limit":)" + std::to_string(take.limit) + R"(,"lease":")" +
-             std::to_string(take.lease_seconds) + R"(s","wait":")" + std::string(kWaitSecondsWord) +
-             R"(s"})",
+         R"({"limit":)" + std::to_string(consume.limit) + R"(,"lease":")" +
+             std::to_string(consume.lease_seconds) + R"(s","wait":")" +
+             std::string(kWaitSecondsWord) + R"(s"})",
          out);
   }
-  void settle(std::string_view queue, const std::vector<Taken>& taken, std::string& out) override {
+  void acknowledge(std::string_view queue, const std::vector<Taken>& taken,
+                   std::string& out) override {
     std::string body = R"({"receipts":[)";
     for (const Taken& message : taken) {
       body += (&message == taken.data() ? "\"" : ",\"") + message.receipt + "\"";
@@ -91,12 +92,13 @@ class RespWire final : public QueueWire {
       out += bulk("ID") + bulk(std::to_string(batch.first));
     }
   }
-  void take(std::string_view queue, const Take& take, std::string& out) override {
+  void consume(std::string_view queue, const Take& consume, std::string& out) override {
     begin("QUEUE.CONSUME", queue, 6, out);
-    out += bulk("COUNT") + bulk(std::to_string(take.limit)) + bulk("LEASE") +
-           bulk(std::to_string(take.lease_seconds * 1'000)) + bulk("WAIT") + bulk(kWaitWord);
+    out += bulk("COUNT") + bulk(std::to_string(consume.limit)) + bulk("LEASE") +
+           bulk(std::to_string(consume.lease_seconds * 1'000)) + bulk("WAIT") + bulk(kWaitWord);
   }
-  void settle(std::string_view queue, const std::vector<Taken>& taken, std::string& out) override {
+  void acknowledge(std::string_view queue, const std::vector<Taken>& taken,
+                   std::string& out) override {
     begin("QUEUE.ACK", queue, taken.size(), out);
     for (const Taken& message : taken) {
       out += bulk(message.receipt);

@@ -54,14 +54,14 @@ class QueueWire {
 
   // These append a request. `names`: messages carry ids, so that the server knows a repeated one.
   virtual void send(std::string_view queue, const Batch& batch, bool names, std::string& out) = 0;
-  virtual void take(std::string_view queue, const Take& take, std::string& out) = 0;
-  virtual void settle(std::string_view queue, const std::vector<Taken>& taken,
-                      std::string& out) = 0;
+  virtual void consume(std::string_view queue, const Take& consume, std::string& out) = 0;
+  virtual void acknowledge(std::string_view queue, const std::vector<Taken>& taken,
+                           std::string& out) = 0;
 
   // The size of the whole answer at the front of what has come; zero if a part is missing.
   [[nodiscard]] virtual size_t whole(Asked asked, std::string_view heard) = 0;
   [[nodiscard]] virtual bool is_good(std::string_view answer) const = 0;
-  // The messages in the answer to take().
+  // The messages in the answer to consume().
   [[nodiscard]] virtual std::vector<Taken> taken(std::string_view answer) const = 0;
   // True if a client may send the next request before it has the answer to the last one.
   [[nodiscard]] virtual bool pipelines() const = 0;

@@ -19,8 +19,8 @@ Relay::Relay(std::chrono::milliseconds round_trip)
 Relay::~Relay() {
   ends_ = true;
   thread_.join();
-  for (const auto& [target, door] : doors_) {
-    close(door.descriptor);
+  for (const auto& [target, listener] : listeners_) {
+    close(listener.descriptor);
   }
   for (const Connection& connection : connections_) {
     close(connection.there.source);
@@ -30,10 +30,10 @@ Relay::~Relay() {
 
 uint16_t Relay::port_to(uint16_t target) {
   const std::lock_guard lock(mutex_);
-  if (!doors_.contains(target)) {
-    doors_.emplace(target, listen_anywhere(SOCK_NONBLOCK));
+  if (!listeners_.contains(target)) {
+    listeners_.emplace(target, listen_anywhere(SOCK_NONBLOCK));
   }
-  return doors_.at(target).port;
+  return listeners_.at(target).port;
 }
 
 void Relay::run() {
@@ -41,8 +41,8 @@ void Relay::run() {
     wait();
     accept_all();
     connections_.remove_if([this](Connection& connection) {
-      take(connection.there);
-      take(connection.back);
+      read_from(connection.there);
+      read_from(connection.back);
       if (deliver(connection.there) && deliver(connection.back)) {
         return false;
       }
@@ -76,8 +76,8 @@ void Relay::wait() {
 
 void Relay::accept_all() {
   const std::lock_guard lock(mutex_);
-  for (const auto& [port, door] : doors_) {
-    const int caller = accept4(door.descriptor, nullptr, nullptr, SOCK_CLOEXEC);
+  for (const auto& [port, listener] : listeners_) {
+    const int caller = accept4(listener.descriptor, nullptr, nullptr, SOCK_CLOEXEC);
     const int called = caller < 0 ? -1 : connect_to(port);
     if (called >= 0) {
       const int one = 1;
@@ -89,14 +89,14 @@ void Relay::accept_all() {
   }
 }
 
-void Relay::take(Direction& direction) {
+void Relay::read_from(Direction& direction) {
   const ssize_t size = recv(direction.source, buffer_.data(), buffer_.size(), MSG_DONTWAIT);
   if (direction.has_ended || (size < 0 && errno == EAGAIN)) {
     return;
   }
   direction.has_ended = size <= 0;
   const auto per_mille =
-      500 + prng_.between(0, 50) + (prng_.chance(late_ppm_, 1'000'000) ? 2'000 : 0);
+      500 + prng_.between(0, 50) + (prng_.bernoulli(late_ppm_, 1'000'000) ? 2'000 : 0);
   direction.flying.emplace_back(
       Time::now() + round_trip_ * per_mille / 1'000,
       buffer_.substr(0, direction.has_ended ? 0 : static_cast<size_t>(size)));

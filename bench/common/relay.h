@@ -47,15 +47,15 @@ class Relay {
   void run();
   void wait();
   void accept_all();
-  void take(Direction& direction);
+  void read_from(Direction& direction);
   // False if the connection has ended.
   [[nodiscard]] static bool deliver(Direction& direction);
 
   const std::chrono::microseconds round_trip_;
   std::atomic<uint32_t> late_ppm_ = 0;
   std::atomic<bool> ends_ = false;
-  std::mutex mutex_;                    // guards doors_
-  std::map<uint16_t, Listener> doors_;  // by the target
+  std::mutex mutex_;                        // guards listeners_
+  std::map<uint16_t, Listener> listeners_;  // by the target
   std::list<Connection> connections_;
   Prng prng_{1};
   std::string buffer_ = std::string(1 << 18, '\0');

@@ -56,9 +56,9 @@ void allow_many_files() {
   }
 }
 
-std::string json_of(const std::vector<std::pair<std::string, double>>& figures) {
+std::string json_of(const std::vector<std::pair<std::string, double>>& metrics) {
   std::string out;
-  for (const auto& [name, value] : figures) {
+  for (const auto& [name, value] : metrics) {
     out += (out.empty() ? "" : ", ") + quoted(name) + ": " + number(value);
   }
   return "{" + out + "}";
@@ -161,7 +161,7 @@ std::string Report::to_json() const {
             : row.ok()        ? "true"
                               : "false") +
            ", \"note\": " + quoted(row.note) + ", \"proof\": " + quoted(row.proof) +
-           ", \"figures\": " + json_of(row.figures) + "}";
+           ", \"figures\": " + json_of(row.metrics) + "}";
   }
   return out + "\n]}\n";
 }

@@ -34,7 +34,7 @@ struct Row {
   double bar = 0;
   Better better = Better::kHigher;
   std::string note;  // percentiles, CPU, whatever explains the figure; not judged
-  std::vector<std::pair<std::string, double>> figures = {};  // parts of the note, for tools
+  std::vector<std::pair<std::string, double>> metrics = {};  // parts of the note, for tools
   std::string proof = {};  // set by the report; empty: the row was skipped
 
   [[nodiscard]] bool ok() const { return better == Better::kHigher ? value >= bar : value <= bar; }

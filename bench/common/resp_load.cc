@@ -127,7 +127,7 @@ void add_ratio(Report& report, Row row, const std::vector<Measured>& measured) {
   row.value = ours.per_second / theirs.per_second;
   row.unit = "x";
   row.note += (row.note.empty() ? "" : "; ") + std::string(note);
-  row.figures = {{"per_second", ours.per_second},
+  row.metrics = {{"per_second", ours.per_second},
                  {"cpu_us", ours.cpu_us},
                  {"peer_per_second", theirs.per_second},
                  {"peer_cpu_us", theirs.cpu_us}};

@@ -26,7 +26,7 @@ class Standstills {
   Standstills(const Standstills&) = delete;
   Standstills& operator=(const Standstills&) = delete;
 
-  // Ends the watch. Before: once, and before within().
+  // Ends the watch. REQUIRES: once, and before within().
   void stop();
   [[nodiscard]] bool watched() const { return watched_; }
   // How long any core was suspended between the two times.

@@ -11,8 +11,8 @@
 
 #include "base/hash.h"
 #include "bench/common/bare.h"
-#include "bench/core/core_bench.h"
 #include "bench/common/benches.h"
+#include "bench/core/core_bench.h"
 #include "kv/api.h"
 #include "kv/state.h"
 
@@ -96,7 +96,7 @@ void CoreBench::bulk(uint32_t members) {
 
 void CoreBench::lease_reads() {
   HostOptions host_options = fresh(12);
-  host_options.settle = false;  // what is measured writes nothing
+  host_options.waits_for_spares = false;  // what is measured writes nothing
   Cluster cluster(host_options, 3);
   Host& host = cluster.host();
   std::vector<std::string> keys;
@@ -155,7 +155,7 @@ void CoreBench::scale() {
 
 CoreBench::Spread CoreBench::spread_over(uint32_t groups) {
   HostOptions host = fresh(groups);
-  host.settle = !arguments_.quick;
+  host.waits_for_spares = !arguments_.quick;
   Cluster cluster(host, 3);
   LoadOptions options;
   options.clients = crowd();

@@ -11,10 +11,10 @@
 #include <thread>
 
 #include "bench/common/bare.h"
-#include "bench/core/core_bench.h"
 #include "bench/common/peers.h"
-#include "meta/commands.h"
+#include "bench/core/core_bench.h"
 #include "kv/commands.h"
+#include "meta/commands.h"
 
 namespace quorate::bench {
 

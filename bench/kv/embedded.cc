@@ -29,7 +29,6 @@
 namespace quorate::bench {
 namespace {
 
-
 constexpr double kNothing = std::numeric_limits<double>::infinity();  // is published
 
 struct Size {

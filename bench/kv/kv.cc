@@ -159,15 +159,15 @@ class KvBench {
       return;
     }
     double best = 0;
-    std::string tried;
+    std::string attempted;
     for (const SessionResult& result : results) {
       best = millis_at(result.seconds, 999'000) <= kBarMs ? result.per_second : best;
-      std::snprintf(note, sizeof(note), "%s%u/s %.2f ms", tried.empty() ? "" : ", ",
+      std::snprintf(note, sizeof(note), "%s%u/s %.2f ms", attempted.empty() ? "" : ", ",
                     result.per_second, millis_at(result.seconds, 999'000));
-      tried += note;
+      attempted += note;
     }
     report_.add({"sessions_per_s", "the highest rate of those with p99.9 of at most 5 ms", best,
-                 "/s", 3'000, Better::kHigher, tried},
+                 "/s", 3'000, Better::kHigher, attempted},
                 proof);
   }
 

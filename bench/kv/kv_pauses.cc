@@ -46,7 +46,7 @@ constexpr Duration kCountedBefore = Duration::millis(200);
 // Writes beside a snapshot: they make the log grow, which is what it is made for.
 constexpr size_t kWritesAtOnce = 100;
 constexpr Duration kWritesPause = Duration::millis(2);
-constexpr Duration kSnapshotsWithin = Duration::seconds(kPatienceSeconds);
+constexpr Duration kSnapshotsWithin = Duration::seconds(kTimeoutSeconds);
 
 // Snapshots of so many keys, far enough apart that as much time lies before each as it takes.
 struct SnapshotPlan {
@@ -100,7 +100,7 @@ class ExpiryPause {
 
   void run() {
     for (Duration time = plan_.stored_within; !measure(time); time = time * 2) {
-      require(time < Duration::seconds(kPatienceSeconds), "the keys were not stored in time");
+      require(time < Duration::seconds(kTimeoutSeconds), "the keys were not stored in time");
     }
   }
 

@@ -14,12 +14,11 @@
 
 #include "bench/common/benches.h"
 #include "bench/common/resp_load.h"
-#include "node/options.h"
 #include "kv/state.h"
+#include "node/options.h"
 
 namespace quorate::bench {
 namespace {
-
 
 constexpr size_t kKeyBytes = 16;
 constexpr size_t kStateValueBytes = 100;

@@ -19,7 +19,7 @@ namespace quorate::bench {
 namespace {
 
 // A request without an answer by then has failed.
-constexpr Duration kSessionPatience = Duration::seconds(kPatienceSeconds);
+constexpr Duration kSessionTimeout = Duration::seconds(kTimeoutSeconds);
 constexpr size_t kSessionValueBytes = 100;
 // Sessions that are begun at once, so that no backlog of a listener overflows.
 constexpr size_t kBeginAtOnce = 64;
@@ -105,7 +105,7 @@ class Sessions {
   }
 
   void wait_until_at_most(size_t waiting) {
-    const Instant end = clock_.now() + kSessionPatience;
+    const Instant end = clock_.now() + kSessionTimeout;
     while (waiting_ > waiting) {
       require(clock_.now() < end, "a session gets no response");
       take_answers(clock_.now() + Duration::millis(10));
@@ -148,8 +148,8 @@ class Sessions {
   void take_answers(Instant until) {
     std::array<epoll_event, 256> events;
     const int64_t nanos = std::max<int64_t>((until - clock_.now()).nanos(), 0);
-    const timespec patience{nanos / 1'000'000'000, nanos % 1'000'000'000};
-    const int count = epoll_pwait2(set_, events.data(), events.size(), &patience, nullptr);
+    const timespec timeout{nanos / 1'000'000'000, nanos % 1'000'000'000};
+    const int count = epoll_pwait2(set_, events.data(), events.size(), &timeout, nullptr);
     for (int at = 0; at < count; ++at) {
       hear(all_[events[static_cast<size_t>(at)].data.u64]);
     }

@@ -15,9 +15,9 @@
 #include <vector>
 
 #include "bench/common/bare.h"
+#include "bench/common/benches.h"
 #include "bench/common/etcd.h"
 #include "bench/common/http.h"
-#include "bench/common/benches.h"
 #include "bench/common/lock_load.h"
 #include "bench/common/peers.h"
 

@@ -13,8 +13,8 @@
 #include <string>
 #include <vector>
 
-#include "bench/common/http.h"
 #include "bench/common/benches.h"
+#include "bench/common/http.h"
 #include "bench/common/peers.h"
 #include "bench/common/queue_load.h"
 
@@ -220,7 +220,8 @@ class QueueBench {
     if (!arguments_.wants("queue_locust")) {
       return;
     }
-    const std::string what = "locks, queues and cache by Locust (bench/cluster/locust/), 50 users: ";
+    const std::string what =
+        "locks, queues and cache by Locust (bench/cluster/locust/), 50 users: ";
     const std::string file = "bench/cluster/locust/locustfile.py";
     const bool is_there = std::filesystem::exists(file);
     if (!is_there || find_program("locust").empty() || (arguments_.smallest && is_short())) {

@@ -17,8 +17,8 @@
 #include <utility>
 #include <vector>
 
-#include "bench/common/http.h"
 #include "bench/common/benches.h"
+#include "bench/common/http.h"
 #include "bench/common/peers.h"
 
 namespace quorate::bench {
@@ -129,11 +129,11 @@ class TaskBench {
     };
     exec_true();  // the first one waits for the worker
     const size_t times = arguments_.sized(500, 100, 2);
-    const auto [half, most] = time_millis(times, exec_true);
+    const auto [half, max] = time_millis(times, exec_true);
     const double start = time_millis(times, [] { (void)run_quorate({"version"}); }).first;
     char note[100];
     std::snprintf(note, sizeof(note), "p99 %.1f ms; start and end of the client's process %.1f ms",
-                  most, start);
+                  max, start);
     report_.add({"task_exec", "quorate exec -- true with a waiting worker, p50", half, "ms", 15,
                  Better::kLower, note},
                 {"commands that have passed", passed, times + 1});

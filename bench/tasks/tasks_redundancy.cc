@@ -8,9 +8,9 @@
 #include <utility>
 #include <vector>
 
+#include "bench/common/benches.h"
 #include "bench/common/comparison.h"
 #include "bench/common/http.h"
-#include "bench/common/benches.h"
 #include "bench/common/peers.h"
 
 namespace quorate::bench {
@@ -279,7 +279,7 @@ class RedundancyBench {
         (void)until_accepted({node});
       }
       returns.push_back(micros_since(begin) / 1e6);
-      store_->settle();
+      store_->wait_until_stable();
     }
     return {median(gaps), median(returns)};
   }
@@ -311,7 +311,7 @@ class RedundancyBench {
       gaps.push_back(until_accepted(rest));
       store_->pause_node(old, false);
       returns.push_back(until_accepted({old}));
-      store_->settle();
+      store_->wait_until_stable();
     }
     add(failover, "leader cut off", median(gaps), {{3, 3.1}, {5, 3.5}, {7, 3.9}});
     add(recovery, "old leader is back", median(returns), {{3, 8.3}, {5, 10.7}});

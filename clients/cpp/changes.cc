@@ -5,7 +5,7 @@
 
 namespace quorate {
 
-void Watch::State::take(Change change) {
+void Watch::State::deliver(Change change) {
   Slot waiter;
   {
     const std::lock_guard lock(mutex_);

@@ -25,7 +25,7 @@ class Watch::State {
   virtual ~State() = default;
 
   // ---- for the source of changes, on one thread ----------------------------------------------
-  void take(Change change);
+  void deliver(Change change);
   // There were no further changes up to this cursor.
   void move_to(const std::string& cursor);
   // False while too many changes wait for the program; on_room() is called when that is over.

@@ -24,8 +24,8 @@ inline std::vector<uint16_t> free_ports(size_t count) {
   constexpr uint16_t kSpan = 11'000;
   boost::asio::io_context loop;
   std::vector<uint16_t> ports;
-  for (int tried = 0; ports.size() < count && tried < kSpan; ++tried) {
-    const auto port = static_cast<uint16_t>(kFirst + (::getpid() * 37 + tried) % kSpan);
+  for (int attempted = 0; ports.size() < count && attempted < kSpan; ++attempted) {
+    const auto port = static_cast<uint16_t>(kFirst + (::getpid() * 37 + attempted) % kSpan);
     boost::asio::ip::tcp::acceptor acceptor(loop, boost::asio::ip::tcp::v4());
     boost::system::error_code error;
     acceptor.bind({boost::asio::ip::address_v4::loopback(), port}, error);

@@ -189,7 +189,7 @@ void Link::take_replies() {
   std::string_view left(wire->in.data(), wire->in_used);
   while (!left.empty()) {
     Parsed reply = Reply{};
-    const ReplyParser::Step step = parser_.take(left, reply);
+    const ReplyParser::Step step = parser_.parse(left, reply);
     if (step == ReplyParser::Step::kMore) {
       break;
     }

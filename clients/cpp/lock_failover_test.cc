@@ -103,7 +103,7 @@ class LeaderIsKilled : public ::testing::Test {
       end(node);
     }
   }
-  // Before: all processes have ended.
+  // REQUIRES: all processes have ended.
   void start_again() {
     for (const pid_t spare : spares_) {
       EXPECT_TRUE(spare == 0 || write(gate_[1], "!", 1) == 1);

@@ -41,10 +41,10 @@ bool passes_for_claim(const Status& error) {
          error.code() != Code::kDeadlock;
 }
 
-class RemoteDoor final : public locks::VerbDoor<RemoteDoor> {
+class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
  public:
-  RemoteDoor(std::unique_ptr<wire::Core> core, const LockSessionOptions& session)
-      : VerbDoor(session),
+  RemoteBackend(std::unique_ptr<wire::Core> core, const LockSessionOptions& session)
+      : VerbBackend(session),
         domain_word_(std::to_string(session.domain)),
         lease_(session.lease),
         core_(std::move(core)) {}
@@ -82,7 +82,7 @@ class RemoteDoor final : public locks::VerbDoor<RemoteDoor> {
   }
 
  private:
-  friend VerbDoor;
+  friend VerbBackend;
 
   struct Response {
     Result<std::shared_ptr<client::Body>> body;
@@ -120,9 +120,9 @@ class RemoteDoor final : public locks::VerbDoor<RemoteDoor> {
   Response exchange(const wire::RequestRef& request, const IsOver& is_over) {
     std::promise<Response> promise;
     std::future<Response> response = promise.get_future();
-    request->done = [this, &tried = *request,
+    request->done = [this, &attempted = *request,
                      promise = std::move(promise)](wire::Parsed reply) mutable {
-      promise.set_value({read(std::move(reply), tried), tried.doubtful});
+      promise.set_value({read(std::move(reply), attempted), attempted.doubtful});
     };
     core_->submit(request);
     while (is_over && response.wait_for(kBetweenChecks) != std::future_status::ready) {
@@ -135,13 +135,13 @@ class RemoteDoor final : public locks::VerbDoor<RemoteDoor> {
   }
 
   // The reply has the identity of the cluster, and the fields of the answer.
-  Result<std::shared_ptr<client::Body>> read(wire::Parsed reply, const wire::Request& tried) {
+  Result<std::shared_ptr<client::Body>> read(wire::Parsed reply, const wire::Request& attempted) {
     if (!reply.ok()) {
       const Code code = reply.status().code();
       const std::string word = std::string(row_of(code).resp) + " ";
       const std::string& text = reply.status().message();
       // To the caller of a claim, kTimeout would say that the lock is taken.
-      return Status(code == Code::kTimeout && !tried.reached ? Code::kUnavailable : code,
+      return Status(code == Code::kTimeout && !attempted.reached ? Code::kUnavailable : code,
                     text.substr(text.starts_with(word) ? word.size() : 0), reply.status().reason());
     }
     if (reply->items.size() != 2) {
@@ -175,8 +175,8 @@ Result<std::unique_ptr<LockSession>> LockSession::connect(const ClientOptions& c
   if (!is_named) {
     options.owner = new_owner();
   }
-  auto door = std::make_unique<RemoteDoor>(std::move(*core), options);
-  return State::open(std::make_unique<State>(std::move(door), std::move(options), is_named));
+  auto backend = std::make_unique<RemoteBackend>(std::move(*core), options);
+  return State::open(std::make_unique<State>(std::move(backend), std::move(options), is_named));
 }
 
 }  // namespace quorate

@@ -12,9 +12,9 @@ using client::nanos;
 
 // The longest pause between two checks of a party at a barrier, or of a session with locks to
 // release.
-constexpr std::chrono::milliseconds kPauseMost(50);
+constexpr std::chrono::milliseconds kPauseMax(50);
 // After a failure the next attempt follows within this time, however long the lease is.
-constexpr std::chrono::nanoseconds kRetryMost = std::chrono::seconds(1);
+constexpr std::chrono::nanoseconds kRetryMax = std::chrono::seconds(1);
 
 }  // namespace
 
@@ -33,7 +33,7 @@ Status LockSession::State::begin() {
                                                "', or did until his lease is over; see join");
   Duration lease = options.lease;
   if (is_named) {
-    const Result<Duration> theirs = door->lease();
+    const Result<Duration> theirs = backend->lease();
     if (theirs.ok() && !options.join) {
       return taken;
     }
@@ -43,7 +43,7 @@ Status LockSession::State::begin() {
     lease = theirs.ok() ? std::max(lease, *theirs) : lease;
   }
   const Clock::time_point sent = Clock::now();
-  const Result<bool> opened = door->open(lease);
+  const Result<bool> opened = backend->open(lease);
   RETURN_IF_ERROR(opened);
   good_until = sent + nanos(options.lease);
   is_joined = is_named && !*opened;
@@ -71,16 +71,16 @@ void LockSession::State::keep() {
     owes = false;
     guard.unlock();
     const Clock::time_point sent = Clock::now();
-    const Result<uint64_t> renewed = door->renew();
+    const Result<uint64_t> renewed = backend->renew();
     const bool is_over = renewed.status().code() == Code::kLeaseLost || is_lost();
     if (renewed.ok() && !is_over) {
       good_until = sent + nanos(options.lease);
     }
     // An upgrade with an unknown outcome looks like a break, so such outcomes are resolved first.
-    const bool is_settled = renewed.ok() && !is_over && debts.try_to_pay();
-    pause = is_settled ? nanos(options.lease) / 3 : std::min(nanos(options.lease) / 20, kRetryMost);
+    const bool is_settled = renewed.ok() && !is_over && pending_releases.try_to_pay();
+    pause = is_settled ? nanos(options.lease) / 3 : std::min(nanos(options.lease) / 20, kRetryMax);
     lost = lost || is_over;
-    if ((is_over || (is_settled && look_for_broken(*renewed))) && options.on_lost) {
+    if ((is_over || (is_settled && detect_broken(*renewed))) && options.on_lost) {
       options.on_lost();
     }
     if (is_over) {
@@ -94,7 +94,7 @@ Result<LockSession::State::Tokens> LockSession::State::tokens(locks::Asker asker
   Tokens tokens;
   for (bool more = true; more;) {
     const Result<locks::Owner> page =
-        door->look(tokens.empty() ? "" : tokens.rbegin()->first, asker);
+        backend->read_owner(tokens.empty() ? "" : tokens.rbegin()->first, asker);
     RETURN_IF_ERROR(page);
     more = !page->held.empty();
     for (const auto& [name, hold] : page->held) {
@@ -105,7 +105,7 @@ Result<LockSession::State::Tokens> LockSession::State::tokens(locks::Asker asker
 }
 
 // If no node answers, the next renewal reports the break again.
-bool LockSession::State::look_for_broken(uint64_t broken) {
+bool LockSession::State::detect_broken(uint64_t broken) {
   if (broken == broken_seen) {
     return false;
   }
@@ -119,7 +119,7 @@ bool LockSession::State::look_for_broken(uint64_t broken) {
 }
 
 bool LockSession::State::pay() {
-  if (debts.pay()) {
+  if (pending_releases.pay()) {
     return true;
   }
   {
@@ -131,11 +131,11 @@ bool LockSession::State::pay() {
 }
 
 // Locks of an earlier hold that are not released yet could conflict with this claim.
-Result<uint64_t> LockSession::State::take(locks::Claim claim) {
+Result<uint64_t> LockSession::State::acquire_claim(locks::Claim claim) {
   const Clock::time_point end = Clock::now() + nanos(claim.wait);
   bool is_settled = pay();
   while (!is_settled && !is_lost() && Clock::now() < end) {
-    std::this_thread::sleep_for(kPauseMost);
+    std::this_thread::sleep_for(kPauseMax);
     is_settled = pay();
     claim.wait = Duration::nanos(std::max<int64_t>((end - Clock::now()).count(), 0));
   }
@@ -144,7 +144,7 @@ Result<uint64_t> LockSession::State::take(locks::Claim claim) {
   }
   claim.begin(claim.wait);
   const Result<uint64_t> token =
-      is_settled ? door->acquire(claim, [this] { return is_lost(); })
+      is_settled ? backend->acquire(claim, [this] { return is_lost(); })
                  : Result<uint64_t>(Status(Code::kUnavailable, "nobody answers"));
   const Code code = token.status().code();
   if (code != Code::kUnavailable && code != Code::kUnknownOutcome) {
@@ -154,7 +154,7 @@ Result<uint64_t> LockSession::State::take(locks::Claim claim) {
     return Status(Code::kLeaseLost, "the lease was over before anybody answered");
   }
   if (is_settled) {
-    debts.add(std::move(claim));
+    pending_releases.add(std::move(claim));
     (void)pay();
   }
   return token;
@@ -165,9 +165,9 @@ LockSession::LockSession(std::unique_ptr<State> state) : state_(std::move(state)
 LockSession::~LockSession() {
   state_->stop();
   if (!state_->is_joined) {
-    state_->door->close();
+    state_->backend->close();
   } else {
-    (void)state_->debts.pay();
+    (void)state_->pending_releases.pay();
   }
 }
 
@@ -195,7 +195,7 @@ Result<Held> LockSession::acquire_many(const Names& names, Duration wait) {
     const bool is_shared = items.size() >= names.exclusive.size();
     items.push_back({.name = name, .mode = is_shared ? LockMode::kShared : LockMode::kExclusive});
   }
-  const Result<uint64_t> token = state_->take({.items = std::move(items), .wait = wait});
+  const Result<uint64_t> token = state_->acquire_claim({.items = std::move(items), .wait = wait});
   RETURN_IF_ERROR(token);
   return hold(all, 1, *token);
 }
@@ -205,7 +205,7 @@ Result<Held> LockSession::acquire_permits(std::string name, Permits permits, Loc
                             .mode = locks::Item::Mode::kPermits,
                             .permits = permits.count,
                             .limit = permits.limit};
-  const Result<uint64_t> token = state_->take({.items = {item}, .wait = options.wait});
+  const Result<uint64_t> token = state_->acquire_claim({.items = {item}, .wait = options.wait});
   RETURN_IF_ERROR(token);
   return hold({std::move(name)}, permits.count, *token);
 }
@@ -213,7 +213,7 @@ Result<Held> LockSession::acquire_permits(std::string name, Permits permits, Loc
 Result<uint64_t> LockSession::upgrade(const std::string& name, Duration wait) {
   state_->grants.begin_upgrade(name);
   const Result<uint64_t> token =
-      state_->take({.items = {{.name = name}}, .wait = wait, .is_upgrade = true});
+      state_->acquire_claim({.items = {{.name = name}}, .wait = wait, .is_upgrade = true});
   if (token.ok()) {
     state_->grants.set_token(name, *token);
   }
@@ -222,7 +222,7 @@ Result<uint64_t> LockSession::upgrade(const std::string& name, Duration wait) {
 }
 
 Result<uint64_t> LockSession::downgrade(const std::string& name) {
-  return state_->door->downgrade(name);
+  return state_->backend->downgrade(name);
 }
 
 // For several locks, the cluster returns the largest token. A lock that was held before still has a
@@ -245,7 +245,7 @@ void LockSession::release(const std::shared_ptr<Held::Grant>& grant) {
   for (const Held::Grant::Lock& lock : grant->locks) {
     if (!lock.is_broken && !lock.is_old) {
       const uint64_t kept = state_->is_joined ? UINT64_MAX : state_->grants.count_of(lock.name);
-      state_->debts.add(locks::Return{lock.name, grant->count, kept});
+      state_->pending_releases.add(locks::Return{lock.name, grant->count, kept});
     }
   }
   (void)state_->pay();
@@ -300,7 +300,7 @@ Result<uint32_t> Barrier::wait(Duration timeout) {
   }
   const int64_t number = (arrival_ - 1) % parties_;
   const int64_t full = arrival_ - number - 1 + parties_;
-  for (auto pause = std::chrono::milliseconds(1);; pause = std::min(pause * 2, kPauseMost)) {
+  for (auto pause = std::chrono::milliseconds(1);; pause = std::min(pause * 2, kPauseMax)) {
     const Result<int64_t> arrived = arrived_();
     RETURN_IF_ERROR(arrived);
     if (*arrived >= full) {

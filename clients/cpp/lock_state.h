@@ -12,9 +12,9 @@
 #include <thread>
 
 #include "cli/client/lease_clock.h"
-#include "clients/cpp/lock_debts.h"
-#include "clients/cpp/lock_door.h"
+#include "clients/cpp/lock_backend.h"
 #include "clients/cpp/lock_grants.h"
+#include "clients/cpp/lock_pending_releases.h"
 #include "quorate/locks.h"
 
 namespace quorate {
@@ -22,9 +22,11 @@ namespace quorate {
 struct LockSession::State {
   using Clock = client::LeaseClock;
 
-  State(std::unique_ptr<locks::Door> the_door, LockSessionOptions the_options,
+  State(std::unique_ptr<locks::Backend> the_backend, LockSessionOptions the_options,
         bool the_name_is_given)
-      : door(std::move(the_door)), options(std::move(the_options)), is_named(the_name_is_given) {}
+      : backend(std::move(the_backend)),
+        options(std::move(the_options)),
+        is_named(the_name_is_given) {}
   ~State() { stop(); }
 
   [[nodiscard]] static Result<std::unique_ptr<LockSession>> open(std::unique_ptr<State> state);
@@ -33,7 +35,7 @@ struct LockSession::State {
   void stop();
   void keep();
   // True if a lock that was granted here was taken away since the last call.
-  [[nodiscard]] bool look_for_broken(uint64_t broken);
+  [[nodiscard]] bool detect_broken(uint64_t broken);
   // The tokens of all locks that the owner holds.
   using Tokens = std::map<std::string, uint64_t>;  // by name
   [[nodiscard]] Result<Tokens> tokens(locks::Asker asker);
@@ -41,17 +43,17 @@ struct LockSession::State {
   // answers.
   [[nodiscard]] bool pay();
   // Returns the token of the granted lock.
-  [[nodiscard]] Result<uint64_t> take(locks::Claim claim);
+  [[nodiscard]] Result<uint64_t> acquire_claim(locks::Claim claim);
   [[nodiscard]] bool is_lost() const { return lost || Clock::now() >= good_until.load(); }
 
-  std::unique_ptr<locks::Door> door;
+  std::unique_ptr<locks::Backend> backend;
   LockSessionOptions options;
   const bool is_named;  // by the caller, so somebody else may go by that name
   std::atomic<Clock::time_point> good_until = Clock::time_point();
   std::atomic<bool> lost = false;
   bool is_joined = false;  // the owner is another's
   Grants grants;
-  Debts debts{*door, grants};
+  PendingReleases pending_releases{*backend, grants};
   uint64_t broken_seen = 0;  // the keeper's alone
   std::mutex mutex;
   std::condition_variable wake;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// VerbDoor: the part of a Door that is the same wherever the cluster is: which declared verb a call
-// becomes, and what its answer means. `Self` carries the verbs, and decides on waits and retries:
+// VerbBackend: the part of a Door that is the same wherever the cluster is: which declared verb a
+// call becomes, and what its answer means. `Self` carries the verbs, and decides on waits and
+// retries:
 //
 //   Result<T> call<T>(verb, asker, once, take)
 //
@@ -11,7 +12,7 @@
 #include <string>
 #include <vector>
 
-#include "clients/cpp/lock_door.h"
+#include "clients/cpp/lock_backend.h"
 #include "service/lock/answers.h"
 
 namespace quorate::locks {
@@ -26,15 +27,15 @@ namespace lock = service::lock;
 [[nodiscard]] lock::Upgrade upgrade_of(const Claim& claim, const lock::OwnerRef& who);
 
 template <class Self>
-class VerbDoor : public Door {
+class VerbBackend : public Backend {
  public:
-  explicit VerbDoor(const LockSessionOptions& options)
+  explicit VerbBackend(const LockSessionOptions& options)
       : domain_(options.domain), owner_(options.owner) {}
 
   Result<Duration> lease() override {
     return send(lock::OwnerOf{who()}, [](const lock::OwnerDetails& owner) { return owner.lease; });
   }
-  Result<Owner> look(const std::string& after, Asker asker) override {
+  Result<Owner> read_owner(const std::string& after, Asker asker) override {
     return send(lock::OwnerOf{who(), after}, owner_of, asker);
   }
   Result<bool> open(Duration lease) override {
@@ -47,7 +48,7 @@ class VerbDoor : public Door {
   void close() override {
     (void)send(lock::Close{who()}, [](const lock::Closed&) { return true; });
   }
-  Result<uint64_t> settle(const Claim& claim) override {
+  Result<uint64_t> resolve_claim(const Claim& claim) override {
     const Result<Fate> fate = ask_again(claim);
     RETURN_IF_ERROR(fate);
     if (fate->ticket == 0) {

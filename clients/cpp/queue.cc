@@ -76,8 +76,8 @@ wire::Words views_of(const std::vector<std::string>& words) { return {words.begi
 
 // Sends an Ack, a Nack or an Extend with the receipts of the messages.
 template <class V>
-Pending<uint64_t> settle(wire::Core& core, V verb, std::span<const QueueMessage> messages,
-                         const Fence* fence) {
+Pending<uint64_t> send_receipts(wire::Core& core, V verb, std::span<const QueueMessage> messages,
+                                const Fence* fence) {
   for (const QueueMessage& message : messages) {
     const Result<queue::Receipt> receipt = queue::Receipt::parse(message.receipt);
     if (!receipt.ok()) {
@@ -171,19 +171,21 @@ Pending<Messages> Queue::receive(const ReceiveOptions& options) {
 }
 
 Pending<uint64_t> Queue::ack(const Messages& messages, const Fence* fence) {
-  return settle(*client_.core_, queue::Ack{name_}, messages, fence);
+  return send_receipts(*client_.core_, queue::Ack{name_}, messages, fence);
 }
 
 Pending<uint64_t> Queue::ack(const QueueMessage& message, const Fence* fence) {
-  return settle(*client_.core_, queue::Ack{name_}, {&message, 1}, fence);
+  return send_receipts(*client_.core_, queue::Ack{name_}, {&message, 1}, fence);
 }
 
 Pending<uint64_t> Queue::nack(const Messages& messages, Duration delay, const Fence* fence) {
-  return settle(*client_.core_, queue::Nack{.queue = name_, .delay = delay}, messages, fence);
+  return send_receipts(*client_.core_, queue::Nack{.queue = name_, .delay = delay}, messages,
+                       fence);
 }
 
 Pending<uint64_t> Queue::extend(const Messages& messages, Duration lease, const Fence* fence) {
-  return settle(*client_.core_, queue::Extend{.queue = name_, .lease = lease}, messages, fence);
+  return send_receipts(*client_.core_, queue::Extend{.queue = name_, .lease = lease}, messages,
+                       fence);
 }
 
 Pending<bool> Queue::configure(const QueueSettings& settings) {

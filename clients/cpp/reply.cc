@@ -46,7 +46,7 @@ Status status_of_error(std::string_view text) {
   return Status(code, std::string(reason == Reason::kNone ? text : text.substr(0, open)), reason);
 }
 
-ReplyParser::Step ReplyParser::take(std::string_view& bytes, Parsed& out) {
+ReplyParser::Step ReplyParser::parse(std::string_view& bytes, Parsed& out) {
   while (true) {
     Parsed one = Reply{};
     const size_t depth = open_.size();

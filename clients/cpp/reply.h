@@ -29,7 +29,7 @@ class ReplyParser {
   // Takes a reply from the front of `bytes`. kReply: `out` has it; call again. kMore: the rest of
   // `bytes` must be passed again, with more data after it. kBroken: the data is no reply, and
   // reading must end.
-  [[nodiscard]] Step take(std::string_view& bytes, Parsed& out);
+  [[nodiscard]] Step parse(std::string_view& bytes, Parsed& out);
 
  private:
   struct Open {

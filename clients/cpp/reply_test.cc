@@ -41,7 +41,7 @@ std::string parse(std::string_view bytes, size_t piece) {
     std::string_view left = held;
     while (true) {
       Parsed out = Reply{};
-      const ReplyParser::Step step = parser.take(left, out);
+      const ReplyParser::Step step = parser.parse(left, out);
       if (step == ReplyParser::Step::kBroken) {
         return shown + "broken";
       }

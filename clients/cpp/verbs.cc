@@ -23,8 +23,7 @@ void fill_tree(const Reply& reply, boost::json::value& tree) {
 
 }  // namespace
 
-Result<std::shared_ptr<client::Body>> body_of(const verb::Verb& verb,
-                                              const Result<Reply>& reply) {
+Result<std::shared_ptr<client::Body>> body_of(const verb::Verb& verb, const Result<Reply>& reply) {
   RETURN_IF_ERROR(reply);
   if (reply->kind == Reply::Kind::kNull) {
     return Status(Code::kNotFound, "not found");

@@ -50,7 +50,7 @@ class RemoteWatch final : public Watch::State, public wire::Stream {
     }
     cursor_ = event.items[1].text;
     if (event.items.size() >= kChangeFields) {
-      return take(change_of(event));
+      return deliver(change_of(event));
     }
     move_to(cursor_);
     if (const Begun begun = std::exchange(begun_, nullptr)) {

@@ -14,8 +14,8 @@
 #include <thread>
 #include <utility>
 
-#include "coherence/exclusion.h"
 #include "clients/embedded/watches.h"
+#include "coherence/exclusion.h"
 #include "os/clock.h"
 #include "quorate/database.h"
 #include "server/assembly.h"

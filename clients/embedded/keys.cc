@@ -6,7 +6,6 @@
 
 namespace quorate {
 
-
 namespace {
 
 using Entries = std::vector<std::optional<Entry>>;

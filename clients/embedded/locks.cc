@@ -28,19 +28,19 @@ using client::nanos;
 constexpr Duration kTimeout = Duration::seconds(10);
 constexpr std::chrono::milliseconds kPause(50);
 // How often a waiting call checks whether it may continue.
-constexpr std::chrono::milliseconds kBetweenLooks(500);
+constexpr std::chrono::milliseconds kCancelCheckInterval(500);
 
 std::string new_owner() {
   std::random_device random;
   return "embedded:" + std::to_string(getpid()) + ":" + std::to_string(random());
 }
 
-class EmbeddedDoor final : public locks::VerbDoor<EmbeddedDoor> {
+class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
  public:
-  EmbeddedDoor(Database& database, const LockSessionOptions& options)
-      : VerbDoor(options),
+  EmbeddedBackend(Database& database, const LockSessionOptions& options)
+      : VerbBackend(options),
         database_(database),
-        patience_(std::min(Duration::nanos(options.lease.nanos() / 3), kTimeout)) {}
+        timeout_(std::min(Duration::nanos(options.lease.nanos() / 3), kTimeout)) {}
 
   // If there is no leader for long, the request is repeated under its key, for as long as it may
   // wait.
@@ -68,14 +68,14 @@ class EmbeddedDoor final : public locks::VerbDoor<EmbeddedDoor> {
   }
 
  private:
-  friend VerbDoor;
+  friend VerbBackend;
 
   // Calls on the node's thread and waits for the answer. The keeper thread settles too, so such a
   // call must not cost the lease if it hangs.
   template <class T, class V, class Take>
   Result<T> call(const V& verb, locks::Asker asker, const locks::Once& once, Take take) {
     verb::CallOptions options;
-    options.timeout = asker == locks::Asker::kSettler ? patience_ : options.timeout;
+    options.timeout = asker == locks::Asker::kSettler ? timeout_ : options.timeout;
     if constexpr (!lock::Api::kIsQuery<V>) {
       options.key = key_of(once, once.sent != Clock::time_point());
     }
@@ -104,7 +104,7 @@ class EmbeddedDoor final : public locks::VerbDoor<EmbeddedDoor> {
     std::promise<uint64_t> begun;
     database_.run_with_locks([&](lock::Api& api) {
       const verb::CallOptions options = {.timeout = kTimeout,
-                                            .key = key_of(claim.once, is_repeated)};
+                                         .key = key_of(claim.once, is_repeated)};
       const auto done = [promise](const Result<lock::Acquired>& acquired, const state::Origin&) {
         promise->set_value(acquired.ok() ? Result<uint64_t>(acquired->token.value())
                                          : Result<uint64_t>(acquired.status()));
@@ -113,7 +113,7 @@ class EmbeddedDoor final : public locks::VerbDoor<EmbeddedDoor> {
           with_verb(claim, [&](const auto& verb) { return api.call(verb, options, done); }));
     });
     const uint64_t wait = begun.get_future().get();
-    while (token.wait_for(kBetweenLooks) != std::future_status::ready) {
+    while (token.wait_for(kCancelCheckInterval) != std::future_status::ready) {
       if (is_over()) {
         database_.run_with_locks([wait](lock::Api& api) { api.give_up(wait); });
         return Status(Code::kUnknownOutcome, "nobody answered in time");
@@ -123,7 +123,7 @@ class EmbeddedDoor final : public locks::VerbDoor<EmbeddedDoor> {
   }
 
   Database& database_;
-  const Duration patience_;
+  const Duration timeout_;
 };
 
 }  // namespace
@@ -134,8 +134,8 @@ Result<std::unique_ptr<LockSession>> LockSession::open(Database& database,
   if (!is_named) {
     options.owner = new_owner();
   }
-  auto door = std::make_unique<EmbeddedDoor>(database, options);
-  return State::open(std::make_unique<State>(std::move(door), std::move(options), is_named));
+  auto backend = std::make_unique<EmbeddedBackend>(database, options);
+  return State::open(std::make_unique<State>(std::move(backend), std::move(options), is_named));
 }
 
 Barrier::Barrier(Database& database, std::string name, uint32_t parties)

@@ -3,7 +3,6 @@
 
 namespace quorate {
 
-
 static_assert(static_cast<int>(ReadLevel::kEventual) ==
               static_cast<int>(state::Consistency::kEventual));
 

@@ -5,8 +5,8 @@
 
 #include <string>
 
-#include "quorate/database.h"
 #include "kv/api.h"
+#include "quorate/database.h"
 
 namespace quorate {
 

@@ -5,7 +5,6 @@
 
 namespace quorate {
 
-
 namespace {
 
 constexpr uint32_t kKeyspacesOfPage = 1000;
@@ -37,9 +36,7 @@ Result<KeyspaceInfo> info_of(const Result<kv::Keyspace>& keyspace) {
   return info_of(*keyspace);
 }
 
-constexpr auto kChanged = [](const kv::Settled& it, const state::Origin&) {
-  return it.steps > 0;
-};
+constexpr auto kChanged = [](const kv::Settled& it, const state::Origin&) { return it.steps > 0; };
 
 }  // namespace
 

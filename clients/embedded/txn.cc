@@ -20,7 +20,7 @@ Result<TxnDone> done_of(const kv::Ran& ran) {
   wire::ReplyParser parser;
   wire::Parsed parsed = Reply{};
   std::string_view rest = bytes;
-  const bool is_whole = parser.take(rest, parsed) == wire::ReplyParser::Step::kReply;
+  const bool is_whole = parser.parse(rest, parsed) == wire::ReplyParser::Step::kReply;
   ASSERT(is_whole && rest.empty(), "a reply is whole");
   return parsed.ok() ? wire::as_txn_done(std::move(*parsed)) : Result<TxnDone>(parsed.status());
 }
@@ -43,27 +43,27 @@ Result<uint16_t> slot_of_keys(const kv::Api& api, kv::KeyspaceId keyspace, const
 }  // namespace
 
 void Database::txn_async(Txn txn, WriteOptions options, Done<TxnDone> done) {
-  state_->run<TxnDone>(std::move(done), [txn = std::move(txn), options = std::move(options)](
-                                            kv::Api& api, kv::KeyspaceId keyspace,
-                                            Done<TxnDone> tell) {
-    wire::Command command = {"KV.TXN"};
-    command.add(txn);
-    TxnWords words;
-    const std::string error = words.read(resp::Arguments(command.words()).subspan(1));
-    const Result<uint16_t> slot = slot_of_keys(api, keyspace, words);
-    if (!error.empty() || !slot.ok()) {
-      tell(error.empty() ? slot.status() : wire::status_of_error(error));
-      return;
-    }
-    kv::Run run = words.run();
-    run.keyspace = kv::home_of(keyspace);
-    run.db = kv::db_of(keyspace);
-    run.access = api.access_of(nullptr, keyspace, *slot, false);
-    api.run(api.group_of_slot(keyspace, *slot), run, write_options(options),
-            [tell = std::move(tell)](const Result<kv::Ran>& ran, const state::Origin&) mutable {
-              tell(ran.ok() ? done_of(*ran) : Result<TxnDone>(ran.status()));
-            });
-  });
+  state_->run<TxnDone>(
+      std::move(done), [txn = std::move(txn), options = std::move(options)](
+                           kv::Api& api, kv::KeyspaceId keyspace, Done<TxnDone> tell) {
+        wire::Command command = {"KV.TXN"};
+        command.add(txn);
+        TxnWords words;
+        const std::string error = words.read(resp::Arguments(command.words()).subspan(1));
+        const Result<uint16_t> slot = slot_of_keys(api, keyspace, words);
+        if (!error.empty() || !slot.ok()) {
+          tell(error.empty() ? slot.status() : wire::status_of_error(error));
+          return;
+        }
+        kv::Run run = words.run();
+        run.keyspace = kv::parent_keyspace(keyspace);
+        run.db = kv::db_of(keyspace);
+        run.access = api.access_of(nullptr, keyspace, *slot, false);
+        api.run(api.group_of_slot(keyspace, *slot), run, write_options(options),
+                [tell = std::move(tell)](const Result<kv::Ran>& ran, const state::Origin&) mutable {
+                  tell(ran.ok() ? done_of(*ran) : Result<TxnDone>(ran.status()));
+                });
+      });
 }
 
 }  // namespace quorate

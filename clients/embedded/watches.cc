@@ -10,7 +10,6 @@
 
 namespace quorate {
 
-
 namespace {
 
 Change::Kind kind_of(kv::Change::Kind kind) {
@@ -89,7 +88,7 @@ class Sink final : public kv::Watches::Sink {
     if (each.had_previous) {
       change.previous = each.previous;
     }
-    watch_->take(std::move(change));
+    watch_->deliver(std::move(change));
   }
   void on_page(size_t) override { watch_->move_to(cursor()); }
   void on_end(const Status& status) override {

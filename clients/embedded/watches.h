@@ -6,10 +6,10 @@
 #include <memory>
 #include <string>
 
+#include "kv/watches.h"
 #include "listener/wait_timer.h"
 #include "os/loop.h"
 #include "quorate/watch.h"
-#include "kv/watches.h"
 
 namespace quorate {
 

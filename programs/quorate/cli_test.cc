@@ -4,11 +4,11 @@
 
 #include <fstream>
 
-#include "programs/quorate/backup/backup.h"
 #include "base/limits.h"
 #include "cli/commands.h"
 #include "cli/completion.h"
 #include "kv/api/cli.h"
+#include "programs/quorate/backup/backup.h"
 
 namespace quorate::cli {
 namespace {
@@ -81,7 +81,7 @@ TEST(arguments, spans_have_units_or_are_seconds) {
 }
 
 TEST(arguments, a_span_keeps_its_limits) {
-  const SpanLimits limits = {.least = Duration::millis(1), .most = Duration::seconds(86'400)};
+  const SpanLimits limits = {.min = Duration::millis(1), .max = Duration::seconds(86'400)};
   EXPECT_TRUE(parse_span("1ms", "--lease", limits).ok());
   EXPECT_TRUE(parse_span("24h", "--lease", limits).ok());
   EXPECT_EQ(parse_span("0s", "--lease", limits).status().message(),

@@ -16,7 +16,7 @@ namespace quorate::cli {
 namespace {
 
 constexpr int kInterrupts[] = {SIGINT, SIGTERM, SIGHUP};
-constexpr int kLookMillis = 50;  // for a signal, while a command says nothing
+constexpr int kPollTimeoutMillis = 50;  // for a signal, while a command says nothing
 constexpr int kBySignalBase = 128;
 constexpr int kNoSuchProgram = 127;
 
@@ -35,7 +35,7 @@ bool read_all(int source, std::string& text, std::chrono::steady_clock::time_poi
   std::array<char, 4096> bytes;
   while (std::chrono::steady_clock::now() < end && !HeldSignals::came()) {
     pollfd waiting = {source, POLLIN, 0};
-    if (poll(&waiting, 1, kLookMillis) <= 0) {
+    if (poll(&waiting, 1, kPollTimeoutMillis) <= 0) {
       continue;
     }
     const ssize_t count = read(source, bytes.data(), bytes.size());
@@ -111,7 +111,7 @@ pid_t start_program(const Program& program) {
 }
 
 Output run_line(const std::string& line, const std::string& folder, const Environment& environment,
-                Duration most) {
+                Duration timeout) {
   std::array<int, 2> ends{};
   if (pipe2(ends.data(), O_CLOEXEC) != 0) {
     return {.code = kNoSuchProgram, .text = "there is no pipe to be had\n"};
@@ -122,7 +122,7 @@ Output run_line(const std::string& line, const std::string& folder, const Enviro
                                      .output = ends[1]});
   close(ends[1]);
   Output output;
-  const auto end = std::chrono::steady_clock::now() + std::chrono::nanoseconds(most.nanos());
+  const auto end = std::chrono::steady_clock::now() + std::chrono::nanoseconds(timeout.nanos());
   const bool ended = shell > 0 && read_all(ends[0], output.text, end);
   close(ends[0]);
   if (shell <= 0) {

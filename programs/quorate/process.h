@@ -62,8 +62,8 @@ struct Output {
 };
 inline constexpr int kTimedOut = 124;
 
-// Runs a line as /bin/sh does. It is killed after `most`, or when a signal came.
+// Runs a line as /bin/sh does. It is killed after `timeout`, or when a signal came.
 [[nodiscard]] Output run_line(const std::string& line, const std::string& folder,
-                              const Environment& environment, Duration most);
+                              const Environment& environment, Duration timeout);
 
 }  // namespace quorate::cli

@@ -10,21 +10,21 @@
 #include <utility>
 #include <vector>
 
-#include "programs/quorate/backup/backup.h"
 #include "base/text.h"
 #include "cli/commands.h"
 #include "cli/completion.h"
 #include "cli/programs.h"
 #include "cli/verb_commands.h"
+#include "kv/api/cli.h"
+#include "programs/quorate/backup/backup.h"
+#include "programs/quorate/tour.h"
 #include "programs/worker/exec_commands.h"
 #include "programs/worker/options.h"
 #include "programs/worker/test_command.h"
-#include "programs/quorate/tour.h"
 #include "server/all_services.h"
 #include "server/commands.h"
 #include "server/version.h"
 #include "service/cache/api/cli.h"
-#include "kv/api/cli.h"
 #include "service/lock/api/cli.h"
 #include "service/queue/api/cli.h"
 #include "service/stream/api/cli.h"
@@ -112,7 +112,7 @@ int run_version(const Words&) {
   return 0;
 }
 
-std::vector<Topic> trial_topics() {
+std::vector<Topic> demo_topics() {
   return {{"tour",
            "see what Quorate does, in two minutes on this machine",
            run_client<quorate::cli::tour_main>,
@@ -256,7 +256,7 @@ std::vector<Topic> other_topics() {
 const std::vector<Topic>& topics() {
   static const std::vector<Topic> kTopics = [] {
     const std::pair<std::string_view, std::vector<Topic> (*)()> kParts[] = {
-        {"Try it:", trial_topics},
+        {"Try it:", demo_topics},
         {"Use a cluster:", service_topics},
         {"Operate a cluster:", cluster_topics},
         {"Run a node:", node_topics},

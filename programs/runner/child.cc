@@ -41,7 +41,7 @@ Status error_of(std::string_view what) {
 }
 
 // A process may start another one while the list is read.
-constexpr int kLooksMost = 20;
+constexpr int kScansMax = 20;
 
 // The environment is a list of texts, each with a zero byte at its end.
 bool has_mark(const std::string& process, const std::string& mark) {
@@ -175,7 +175,7 @@ Environment inherited_environment() {
 }
 
 void end_marked(const std::string& mark) {
-  for (int looks = 0; looks < kLooksMost && kill_marked(mark) > 0; ++looks) {
+  for (int scans = 0; scans < kScansMax && kill_marked(mark) > 0; ++scans) {
     usleep(1'000);
   }
 }
@@ -261,7 +261,7 @@ void Child::signal(int number) const {
 
 // The process stays a zombie until the destructor: meanwhile no other process gets its number, and
 // the number of its group remains valid.
-std::optional<Ending> Child::look(int options) const {
+std::optional<Ending> Child::wait_for_exit(int options) const {
   siginfo_t info = {};
   if (waitid(P_PID, static_cast<id_t>(group_.id), &info, WEXITED | WNOWAIT | options) != 0 ||
       info.si_pid == 0) {
@@ -272,12 +272,12 @@ std::optional<Ending> Child::look(int options) const {
   return ending;
 }
 
-std::optional<Ending> Child::ending() const { return look(WNOHANG); }
+std::optional<Ending> Child::ending() const { return wait_for_exit(WNOHANG); }
 
 Ending Child::wait() const {
-  std::optional<Ending> ending = look(0);
+  std::optional<Ending> ending = wait_for_exit(0);
   while (!ending) {  // interrupted by a signal
-    ending = look(0);
+    ending = wait_for_exit(0);
   }
   return *ending;
 }

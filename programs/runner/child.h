@@ -101,7 +101,7 @@ class Child {
 
  private:
   Child() = default;
-  [[nodiscard]] std::optional<Ending> look(int options) const;
+  [[nodiscard]] std::optional<Ending> wait_for_exit(int options) const;
 
   struct Group {  // moves with the Child
     pid_t id = 0;

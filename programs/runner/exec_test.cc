@@ -155,7 +155,7 @@ TEST(machine, notices_a_process_that_ends_while_signals_are_taken) {
   std::ofstream(end).close();
   siginfo_t info = {};
   ASSERT_EQ(waitid(P_ALL, 0, &info, WEXITED | WNOWAIT), 0);
-  EXPECT_TRUE(signals.take().empty());
+  EXPECT_TRUE(signals.drain().empty());
   const Instant before = Machine::now();
   machine.turn(before + Duration::seconds(30));
   EXPECT_TRUE(ended);

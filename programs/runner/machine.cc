@@ -136,10 +136,10 @@ void Machine::open_pytest(uint32_t slot, const Command& command, PytestOptions o
   opened.monitor = std::move(*monitor);
 }
 
-void Machine::settle(Fixtures which) const {
+void Machine::end_fixtures(Fixtures which) const {
   for (const auto& [id, slot] : slots_) {
     if (slot.pytest != nullptr) {
-      slot.pytest->settle(which);
+      slot.pytest->end_fixtures(which);
     }
   }
 }
@@ -172,7 +172,7 @@ void Machine::turn(Instant until) {
   }
   for (auto at = slots_.begin(); at != slots_.end();) {
     Slot& slot = at->second;
-    if (!look_after(slot, time)) {
+    if (!supervise(slot, time)) {
       ++at;
       continue;
     }
@@ -207,12 +207,12 @@ void Machine::wait(Instant until) const {
     add(*monitor);
   }
   const int64_t nanos = std::max<int64_t>(0, until.nanos() - now().nanos());
-  const timespec most = {nanos / 1'000'000'000, nanos % 1'000'000'000};
-  (void)ppoll(waits.data(), waits.size(), &most, nullptr);
+  const timespec timeout = {nanos / 1'000'000'000, nanos % 1'000'000'000};
+  (void)ppoll(waits.data(), waits.size(), &timeout, nullptr);
   options_.signals->forget_ends();
 }
 
-bool Machine::look_after(Slot& slot, Instant now) const {
+bool Machine::supervise(Slot& slot, Instant now) const {
   if (!slot.ending) {
     // This comes before the read below, so that the read gets everything that the process wrote
     // before its end.

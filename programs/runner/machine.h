@@ -43,7 +43,7 @@ class Machine {
   // The same, with options of its own.
   void open_pytest(uint32_t slot, const Command& command, PytestOptions options);
   // Everything that can start has started: pytest processes without a file end their fixtures.
-  void settle(Fixtures which = Fixtures::kAll) const;
+  void end_fixtures(Fixtures which = Fixtures::kAll) const;
   // pytest processes leave out the tests of their files that have not begun.
   void stop() const;
   // No more files will come. The pytest processes end by themselves.
@@ -80,7 +80,7 @@ class Machine {
   void fail(uint32_t process, const std::string& why) const;
   void wait(Instant until) const;
   // Returns true if the process has ended and its output has been read.
-  [[nodiscard]] bool look_after(Slot& slot, Instant now) const;
+  [[nodiscard]] bool supervise(Slot& slot, Instant now) const;
 
   const MachineOptions options_;
   const OnEvent on_event_;

@@ -8,7 +8,7 @@ namespace {
 
 // A process may write faster than this one reads. Its time limit and the other processes must get
 // their turn, too.
-constexpr int kPiecesMost = 16;
+constexpr int kPiecesMax = 16;
 
 // The finder has reported expressions that are not valid. Like CTest, we treat them as never found.
 std::vector<Scanner> scanners_of(const std::vector<std::string>& texts) {
@@ -44,7 +44,7 @@ bool Monitor::read(Instant now) {
 
 bool Monitor::read_output(Stream stream, Instant now) {
   for (int pieces = 0; child_.output(stream) >= 0; ++pieces) {
-    const auto bytes = pieces < kPiecesMost ? Child::read(child_.output(stream)) : std::nullopt;
+    const auto bytes = pieces < kPiecesMax ? Child::read(child_.output(stream)) : std::nullopt;
     if (!bytes) {
       return true;
     }

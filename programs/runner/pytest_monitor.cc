@@ -137,7 +137,7 @@ void PytestMonitor::send_next() {
         {"without", files_.back().without_names}});
 }
 
-void PytestMonitor::settle(Fixtures which) {
+void PytestMonitor::end_fixtures(Fixtures which) {
   if (asks_for_next_) {
     asks_for_next_ = false;  // it still waits for a message, but no fixture waits with it
     send({{"type", which == Fixtures::kAll ? "idle" : "hold"}});

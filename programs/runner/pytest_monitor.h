@@ -43,7 +43,7 @@ class PytestMonitor : public Monitor {
   // The worker runs the file as soon as it is ready.
   void give(const Process& process);
   // The worker waits, and there is nothing to do: it ends its fixtures.
-  void settle(Fixtures which);
+  void end_fixtures(Fixtures which);
   // The worker ends when it has nothing to do.
   void quit();
 

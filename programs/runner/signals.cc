@@ -33,12 +33,12 @@ Signals::Signals() {
 }
 
 Signals::~Signals() {
-  (void)take();  // a signal that the run has dealt with must not end the process now
+  (void)drain();  // a signal that the run has dealt with must not end the process now
   forget_ends();
   sigprocmask(SIG_SETMASK, &before_, nullptr);
 }
 
-std::vector<int> Signals::take() const {
+std::vector<int> Signals::drain() const {
   std::vector<int> numbers;
   signalfd_siginfo info = {};
   while (read(requests_.get(), &info, sizeof(info)) == sizeof(info)) {

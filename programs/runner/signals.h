@@ -20,7 +20,7 @@ class Signals {
   Signals(const Signals&) = delete;
   Signals& operator=(const Signals&) = delete;
 
-  // Readable when take() would return any.
+  // Readable when drain() would return any.
   [[nodiscard]] int requests() const { return requests_.get(); }
   // Readable when a process has ended since forget_ends().
   [[nodiscard]] int ends() const { return ends_.get(); }
@@ -29,8 +29,8 @@ class Signals {
   void forget_ends() const;
   [[nodiscard]] const sigset_t& before() const { return before_; }
   // The numbers of the requests to end that have arrived. Does not wait.
-  [[nodiscard]] std::vector<int> take() const;
-  // True if take() would return any. Other threads may ask, too.
+  [[nodiscard]] std::vector<int> drain() const;
+  // True if drain() would return any. Other threads may ask, too.
   [[nodiscard]] static bool has_any();
 
  private:

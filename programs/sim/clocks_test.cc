@@ -7,12 +7,11 @@
 #include "kv/api.h"
 #include "programs/sim/workloads/registers.h"
 #include "programs/sim/workloads/services.h"
-#include "programs/sim/workloads/store_door.h"
+#include "programs/sim/workloads/store_frontend.h"
 #include "programs/sim/world/cluster.h"
 
 namespace quorate::sim {
 namespace {
-
 
 constexpr GroupId kOnly{1};
 constexpr Duration kHour = Duration::seconds(3'600);
@@ -30,7 +29,7 @@ class clocks : public ::testing::Test {
   void end(NodeId id) { all.end(id, Cluster::End::kKill); }
   void put(NodeId at, const std::string& key, Duration ttl) {
     bool done = false;
-    all.door<StoreDoor>(at)->api().write(
+    all.frontend<StoreFrontend>(at)->api().write(
         kv::Put{.key = key, .value = "v", .lifetime = kv::Lifetime::lasting(ttl)}, {},
         [&done](const Result<kv::Written>& written, const state::Origin&) {
           EXPECT_TRUE(written.ok()) << written.status().to_string();
@@ -41,7 +40,7 @@ class clocks : public ::testing::Test {
   }
   bool is_there(NodeId at, const std::string& key) {
     Status said(Code::kTimeout, "nothing was said");
-    all.door<StoreDoor>(at)->api().get(
+    all.frontend<StoreFrontend>(at)->api().get(
         {{}, key}, {},
         [&said](const Result<kv::Found>& found, const state::Origin&) { said = found.status(); });
     run(Duration::millis(500));

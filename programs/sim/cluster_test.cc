@@ -8,13 +8,13 @@
 #include <map>
 
 #include "kv/api.h"
-#include "service/lock/api.h"
-#include "programs/sim/workloads/lock_door.h"
+#include "programs/sim/workloads/lock_frontend.h"
 #include "programs/sim/workloads/registers.h"
 #include "programs/sim/workloads/services.h"
-#include "programs/sim/workloads/store_door.h"
+#include "programs/sim/workloads/store_frontend.h"
 #include "programs/sim/world/nemesis.h"
 #include "programs/sim/world/register_machine.h"
+#include "service/lock/api.h"
 #include "state/sessions.h"
 
 namespace quorate::sim {
@@ -243,7 +243,7 @@ class displacement : public ::testing::Test {
     }
   }
   void put(NodeId at, const std::string& value) {
-    all.door<StoreDoor>(at)->api().write(
+    all.frontend<StoreFrontend>(at)->api().write(
         kv::Put{.keyspace = kv::KeyspaceId(1), .key = "k", .value = value},
         {.timeout = Duration::seconds(20)},
         [this, value](const Result<kv::Written>& written, const state::Origin&) {
@@ -273,7 +273,7 @@ TEST_F(displacement, a_read_asked_late_in_a_turn_does_not_count_on_the_lease_of_
   old_leader = all.leader_of(kGroup);
   ASSERT_EQ(old_leader, crowded);
   const auto put_at = [this](NodeId at, const std::string& value, auto done) {
-    all.door<StoreDoor>(at)->api().write(
+    all.frontend<StoreFrontend>(at)->api().write(
         kv::Put{.keyspace = kv::KeyspaceId(1), .key = "k", .value = value}, {},
         [done](const auto& result, const auto&) {
           ASSERT_TRUE(result.ok()) << result.status().to_string();
@@ -289,7 +289,7 @@ TEST_F(displacement, a_read_asked_late_in_a_turn_does_not_count_on_the_lease_of_
     run(Duration::millis(100));
     ASSERT_TRUE(is_written);
     all.resume(old_leader);
-    all.door<StoreDoor>(old_leader)
+    all.frontend<StoreFrontend>(old_leader)
         ->api()
         .get({.keyspace = kv::KeyspaceId(1), .key = "k"}, {},
              [&](const Result<kv::Found>& found, const auto&) {
@@ -351,14 +351,14 @@ class succession : public ::testing::Test {
   }
   void run(Duration span) { world.run_until(world.now() + span); }
   void acquire(NodeId at, const std::string& owner, const std::string& name, Duration wait) {
-    all.door<LockDoor>(at)->api().call(service::lock::Acquire{.who = {kDomain, owner},
-                                                              .items = {{.name = name}},
-                                                              .wait = wait,
-                                                              .lease = Duration::seconds(10)},
-                                       {},
-                                       [this, owner](const auto& answer, const state::Origin&) {
-                                         granted += answer.ok() ? owner + " " : "";
-                                       });
+    all.frontend<LockFrontend>(at)->api().call(
+        service::lock::Acquire{.who = {kDomain, owner},
+                               .items = {{.name = name}},
+                               .wait = wait,
+                               .lease = Duration::seconds(10)},
+        {}, [this, owner](const auto& answer, const state::Origin&) {
+          granted += answer.ok() ? owner + " " : "";
+        });
   }
   void cut_off(NodeId alone) {
     for (const NodeId id : all.ids()) {
@@ -389,23 +389,24 @@ TEST(solitude, who_stood_still_for_longer_than_a_lease_gives_its_owner_time_to_s
   const NodeId only(1);
   ASSERT_TRUE(all.start(only));
   world.run_until(world.now() + Duration::seconds(1));
-  all.door<LockDoor>(only)->api().call(service::lock::Acquire{.who = {kDomain, "owner"},
-                                                              .items = {{.name = "a"}},
-                                                              .wait = Duration(),
-                                                              .lease = Duration::seconds(5)},
-                                       {}, [](const auto& answer, const state::Origin&) {
-                                         EXPECT_TRUE(answer.ok()) << answer.status().to_string();
-                                       });
+  all.frontend<LockFrontend>(only)->api().call(
+      service::lock::Acquire{.who = {kDomain, "owner"},
+                             .items = {{.name = "a"}},
+                             .wait = Duration(),
+                             .lease = Duration::seconds(5)},
+      {}, [](const auto& answer, const state::Origin&) {
+        EXPECT_TRUE(answer.ok()) << answer.status().to_string();
+      });
   world.run_until(world.now() + Duration::seconds(1));
   all.pause(only);
   world.run_until(world.now() + Duration::seconds(60));
   all.resume(only);
   const auto is_held = [&] {
     bool held = false;
-    all.door<LockDoor>(only)->api().call(service::lock::Info{kDomain, "a"}, {},
-                                         [&held](const auto& lock, const state::Origin&) {
-                                           held = lock.ok() && !lock->holders.empty();
-                                         });
+    all.frontend<LockFrontend>(only)->api().call(service::lock::Info{kDomain, "a"}, {},
+                                                 [&held](const auto& lock, const state::Origin&) {
+                                                   held = lock.ok() && !lock->holders.empty();
+                                                 });
     world.run_until(world.now() + Duration::millis(100));
     return held;
   };
@@ -434,7 +435,7 @@ TEST_F(succession, a_leader_whose_clock_is_ahead_ends_no_lease_that_it_has_not_s
   run(Duration::seconds(2));
   ASSERT_EQ(all.leader_of(kGroup), successor);
   std::string holder;
-  all.door<LockDoor>(successor)->api().call(
+  all.frontend<LockFrontend>(successor)->api().call(
       service::lock::Info{kDomain, "b"}, {}, [&holder](const auto& lock, const state::Origin&) {
         holder = lock.ok() ? std::string(lock->holders.front().owner) : "nobody";
       });

@@ -44,7 +44,7 @@ Observer::Observer(Cluster& cluster) : cluster_(cluster), world_(cluster.world()
   });
 }
 
-void Observer::look(NodeId id) {
+void Observer::observe(NodeId id) {
   node::Node* const node = cluster_.node(id);
   if (node == nullptr || !breach_.empty()) {
     return;
@@ -72,7 +72,7 @@ void Observer::look(NodeId id) {
     if (seen.changes != group->raft().changes() || seen.applied != group->applied()) {
       seen.changes = group->raft().changes();
       group->raft().check_invariants();
-      look(id, *group, seen);
+      observe(id, *group, seen);
     }
   }
 }
@@ -88,13 +88,13 @@ void Observer::meet(NodeId id, const node::Group& group) {
   }
 }
 
-void Observer::look(NodeId id, const node::Group& group, Seen& seen) {
+void Observer::observe(NodeId id, const node::Group& group, Seen& seen) {
   const raft::Node& raft = group.raft();
   if (raft.term() < seen.term) {
     report(id, group, "the term went back from " + text(seen.term));
   }
   if (raft.role() != seen.role || raft.term() != seen.term) {
-    look_at_role(id, group, seen);
+    check_role(id, group, seen);
   }
   if (raft.has_holes() != seen.holes) {
     world_.count(seen.holes ? "hole_repaired" : "hole_found");
@@ -108,17 +108,17 @@ void Observer::look(NodeId id, const node::Group& group, Seen& seen) {
   if (raft.last_index() != seen.last || last_term != seen.last_term) {
     seen.last = raft.last_index();
     seen.last_term = last_term;
-    look_at_config(id, group, seen);
+    check_config(id, group, seen);
   }
   if (raft.commit() != seen.commit) {
-    look_at_commit(id, group, seen);
+    check_commit(id, group, seen);
   }
   if (group.applied() != seen.applied) {
-    look_at_digest(id, group, seen);
+    check_digest(id, group, seen);
   }
 }
 
-void Observer::look_at_role(NodeId id, const node::Group& group, Seen& seen) {
+void Observer::check_role(NodeId id, const node::Group& group, Seen& seen) {
   const raft::Node& raft = group.raft();
   if (world_.tracing()) {
     world_.trace(id, "group " + std::to_string(group.id().value()) + " " + name_of(raft.role()) +
@@ -189,7 +189,7 @@ void Observer::check_leader(NodeId id, const node::Group& group, const History& 
   }
 }
 
-void Observer::look_at_commit(NodeId id, const node::Group& group, Seen& seen) {
+void Observer::check_commit(NodeId id, const node::Group& group, Seen& seen) {
   const raft::Node& raft = group.raft();
   if (raft.commit() < seen.commit) {
     report(id, group, "the commit went back from " + text(seen.commit));
@@ -231,7 +231,7 @@ void Observer::look_at_commit(NodeId id, const node::Group& group, Seen& seen) {
 // Two majorities only have a member in common if each replica uses a new configuration as soon as
 // it has the entry. Waiting for the commit only does harm if several replicas restart between two
 // changes and two elections happen in one term. So it is checked here directly.
-void Observer::look_at_config(NodeId id, const node::Group& group, Seen& seen) {
+void Observer::check_config(NodeId id, const node::Group& group, Seen& seen) {
   const raft::Node& raft = group.raft();
   for (Index i = seen.last; i > seen.commit; i = Index(i.value() - 1)) {
     const raft::Entry* const entry = raft.entry_at(i);
@@ -247,7 +247,7 @@ void Observer::look_at_config(NodeId id, const node::Group& group, Seen& seen) {
   }
 }
 
-void Observer::look_at_digest(NodeId id, const node::Group& group, Seen& seen) {
+void Observer::check_digest(NodeId id, const node::Group& group, Seen& seen) {
   if (seen.applied > group.applied()) {
     report(id, group, "the applied index went back from " + text(seen.applied));
   }

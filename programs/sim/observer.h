@@ -32,7 +32,7 @@ class Observer {
   explicit Observer(Cluster& cluster);
 
   // Called after an event of this node's process.
-  void look(NodeId id);
+  void observe(NodeId id);
   // Compares all running replicas of each group, which must have applied the same entries and be
   // equal. Returns "" or the differences.
   [[nodiscard]] std::string differences();
@@ -68,11 +68,11 @@ class Observer {
   };
 
   void meet(NodeId id, const node::Group& group);
-  void look(NodeId id, const node::Group& group, Seen& seen);
-  void look_at_role(NodeId id, const node::Group& group, Seen& seen);
-  void look_at_commit(NodeId id, const node::Group& group, Seen& seen);
-  void look_at_config(NodeId id, const node::Group& group, Seen& seen);
-  void look_at_digest(NodeId id, const node::Group& group, Seen& seen);
+  void observe(NodeId id, const node::Group& group, Seen& seen);
+  void check_role(NodeId id, const node::Group& group, Seen& seen);
+  void check_commit(NodeId id, const node::Group& group, Seen& seen);
+  void check_config(NodeId id, const node::Group& group, Seen& seen);
+  void check_digest(NodeId id, const node::Group& group, Seen& seen);
   void check_leader(NodeId id, const node::Group& group, const History& history);
   void check_leases(NodeId id, const node::Group& group);
   void breach(NodeId id, const std::string& what);

@@ -78,7 +78,7 @@ class Simulation {
     if (broken().empty()) {
       last_reads();
     }
-    cluster_.harvest_all();
+    cluster_.collect_all_counters();
     if (!broken().empty()) {
       return broken();
     }
@@ -122,7 +122,7 @@ class Simulation {
     if (!id.none()) {
       // A node whose disk is frozen has already crashed, so its state is not checked.
       if (cluster_.speaks(id)) {
-        observer_.look(id);
+        observer_.observe(id);
         for (const Load& load : loads_) {
           load.workload.after_event(id);
         }

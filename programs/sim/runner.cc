@@ -69,7 +69,7 @@ class Worker {
   [[nodiscard]] int fd() const { return fd_; }
   void kill() { ::kill(child_, SIGKILL); }
   // Reads the available output; returns false at its end.
-  bool take() {
+  bool read_output() {
     char buffer[65536];
     const ssize_t n = ::read(fd_, buffer, sizeof buffer);
     if (n > 0) {
@@ -163,7 +163,7 @@ Report wait_for_one(std::vector<std::unique_ptr<Worker>>& workers) {
     }
     ::poll(polls.data(), polls.size(), -1);
     for (size_t i = 0; i < workers.size(); ++i) {
-      if (polls[i].revents != 0 && !workers[i]->take()) {
+      if (polls[i].revents != 0 && !workers[i]->read_output()) {
         Report report = workers[i]->finish();
         workers.erase(workers.begin() + static_cast<std::ptrdiff_t>(i));
         return report;
@@ -192,7 +192,7 @@ class Crew {
     }
     for (const auto& worker : workers_) {
       worker->kill();
-      while (worker->take()) {
+      while (worker->read_output()) {
       }
       (void)worker->finish();
     }

@@ -362,7 +362,7 @@ Status Job::read_all() {
     }
     RETURN_IF_ERROR(catch_up(&next->source()));
     if (!next->source().is_ready()) {
-      RETURN_IF_ERROR(settle());
+      RETURN_IF_ERROR(flush_deferred());
     }
     RETURN_IF_ERROR(is_done() ? Status::success() : next->read());
     RETURN_IF_ERROR(update(false));
@@ -424,9 +424,9 @@ Status Job::catch_up(const Source* source) {
   return Status::success();
 }
 
-Status Job::settle() {
+Status Job::flush_deferred() {
   for (const Running& one : running_) {
-    RETURN_IF_ERROR(one.at(one.graph->settle()));
+    RETURN_IF_ERROR(one.at(one.graph->flush_deferred()));
   }
   RETURN_IF_ERROR(update(!barriers_ && parts_ == 1));
   return flush();

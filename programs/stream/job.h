@@ -117,7 +117,7 @@ class Job {
   [[nodiscard]] bool has_ended() const;
   [[nodiscard]] size_t held_bytes() const;  // by all sinks
   [[nodiscard]] Status finish();
-  [[nodiscard]] Status settle();
+  [[nodiscard]] Status flush_deferred();
   // Does a part of the work that the operators have put off, and more while the source has no rows.
   // All of it if there is no source.
   [[nodiscard]] Status catch_up(const Source* source);
@@ -136,8 +136,8 @@ class Job {
 
   // job_parts.cc
   [[nodiscard]] Status read_in_parts();
-  [[nodiscard]] Status merge(const std::vector<Harvest>& harvests);
-  [[nodiscard]] Status tell_time(const std::vector<Harvest>& harvests, Order& order);
+  [[nodiscard]] Status merge(const std::vector<PartialResult>& partials);
+  [[nodiscard]] Status tell_time(const std::vector<PartialResult>& partials, Order& order);
 
   // job_checkpoint.cc
   [[nodiscard]] Status barrier(bool is_last);

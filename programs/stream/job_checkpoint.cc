@@ -283,8 +283,8 @@ Status Job::publish() {
   return Status::success();
 }
 
-// Before: no checkpoint is on its way, which would change the log. If this fails, it is tried again
-// after the next checkpoint, and in the end the whole state is written at once.
+// REQUIRES: no checkpoint is on its way, which would change the log. If this fails, it is tried
+// again after the next checkpoint, and in the end the whole state is written at once.
 void Job::join_files() {
   if (joining_.valid()) {
     if (joining_.wait_for(std::chrono::seconds(0)) != std::future_status::ready) {

@@ -13,7 +13,7 @@ constexpr size_t kPartitionsShown = 50;
 }  // namespace
 
 Load Job::load() {
-  Load load = meter_.take(parts_);
+  Load load = meter_.measure(parts_);
   for (const auto& [table, feed] : feeds_) {
     load.lag += feed.lag();
   }

@@ -16,13 +16,13 @@ constexpr auto kRound = std::chrono::milliseconds(20);
 constexpr uint64_t kRowsAheadMax = 1'000'000;
 
 // How far all parts are. Those that have been silent for a while do not count, unless all have.
-Time time_of(const std::vector<Harvest>& harvests, const std::string& table) {
+Time time_of(const std::vector<PartialResult>& partials, const std::string& table) {
   Time slowest = kernel::kEndOfTime;
   Time latest = kernel::kBeginOfTime;
   bool has_ended = true;
-  for (const Harvest& harvest : harvests) {
-    const auto found = harvest.tables.find(table);
-    if (found == harvest.tables.end() || found->second.reached == kernel::kEndOfTime) {
+  for (const PartialResult& partial : partials) {
+    const auto found = partial.tables.find(table);
+    if (found == partial.tables.end() || found->second.reached == kernel::kEndOfTime) {
       continue;
     }
     has_ended = false;
@@ -68,15 +68,15 @@ class Job::Copy final : public Part {
     return true;
   }
 
-  Result<Harvest> take(const Order& order) override {
-    Harvest harvest;
+  Result<PartialResult> collect(const Order& order) override {
+    PartialResult partial;
     taken_ = job_->rows_read();
     for (auto& [name, feed] : job_->feeds_) {
       if (feed.has_source()) {
         const auto position = feed.source().position();
         RETURN_IF_ERROR(position);
         const uint64_t before = std::exchange(rows_[name], feed.rows());
-        harvest.tables[name] = {.position = *position,
+        partial.tables[name] = {.position = *position,
                                 .reached = feed.reached(),
                                 .is_idle = feed.source().is_idle(),
                                 .rows = feed.rows() - before,
@@ -86,20 +86,20 @@ class Job::Copy final : public Part {
       }
     }
     for (const Running& query : job_->running_) {
-      auto state = query.graph->take();
+      auto state = query.graph->save_and_clear();
       RETURN_IF_ERROR(state);
       auto rows = query.sink->seal();
       RETURN_IF_ERROR(rows);
-      harvest.queries.emplace_back(std::move(*state), std::move(*rows));
+      partial.queries.emplace_back(std::move(*state), std::move(*rows));
     }
-    harvest.work = job_->take_work();
+    partial.work = job_->take_work();
     RETURN_IF_ERROR(obey(order));
-    return harvest;
+    return partial;
   }
 
  private:
-  // Before: all operators are empty, so that no window closes. Only the job itself may come to the
-  // end of time, at which a query may give a row for no rows.
+  // REQUIRES: all operators are empty, so that no window closes. Only the job itself may come to
+  // the end of time, at which a query may give a row for no rows.
   static Status tell(Feed& feed, Time time) {
     return time == kernel::kEndOfTime ? Status::success() : feed.advance(time);
   }
@@ -136,27 +136,27 @@ Status Job::read_in_parts() {
   RETURN_IF_ERROR(parts);
   while (true) {
     const auto begin = std::chrono::steady_clock::now();
-    const auto harvests = (*parts)->take(order);
-    RETURN_IF_ERROR(harvests);
-    RETURN_IF_ERROR(merge(*harvests));
-    RETURN_IF_ERROR(tell_time(*harvests, order));
+    const auto partials = (*parts)->collect(order);
+    RETURN_IF_ERROR(partials);
+    RETURN_IF_ERROR(merge(*partials));
+    RETURN_IF_ERROR(tell_time(*partials, order));
     if (has_ended() || is_done()) {
       return finish();
     }
     RETURN_IF_ERROR(catch_up(nullptr));
-    RETURN_IF_ERROR(settle());
+    RETURN_IF_ERROR(flush_deferred());
     RETURN_IF_ERROR(barriers_ ? barrier(false) : Status::success());
     const auto worked = std::chrono::steady_clock::now() - begin;
     std::this_thread::sleep_until(begin + std::max<std::chrono::nanoseconds>(kRound, 2 * worked));
   }
 }
 
-Status Job::merge(const std::vector<Harvest>& harvests) {
+Status Job::merge(const std::vector<PartialResult>& partials) {
   std::map<std::string, Feed::Progress> progress;
-  for (size_t part = 0; part < harvests.size(); ++part) {
-    const Harvest& harvest = harvests[part];
-    steps_.note(part, harvest.work);
-    for (const auto& [name, table] : harvest.tables) {
+  for (size_t part = 0; part < partials.size(); ++part) {
+    const PartialResult& partial = partials[part];
+    steps_.note(part, partial.work);
+    for (const auto& [name, table] : partial.tables) {
       Feed::Progress& sum = progress[name];
       sum.positions.push_back(table.position);
       sum.rows += table.rows;
@@ -165,8 +165,8 @@ Status Job::merge(const std::vector<Harvest>& harvests) {
       sum.partitions.insert(sum.partitions.end(), table.partitions.begin(), table.partitions.end());
     }
     for (size_t i = 0; i < running_.size(); ++i) {
-      RETURN_IF_ERROR(running_[i].at(running_[i].graph->restore({harvest.queries[i].first})));
-      RETURN_IF_ERROR(running_[i].sink->absorb(harvest.queries[i].second));
+      RETURN_IF_ERROR(running_[i].at(running_[i].graph->restore({partial.queries[i].first})));
+      RETURN_IF_ERROR(running_[i].sink->absorb(partial.queries[i].second));
     }
   }
   for (auto& [name, feed] : feeds_) {
@@ -176,9 +176,9 @@ Status Job::merge(const std::vector<Harvest>& harvests) {
 }
 
 // Closes windows up to the times that the parts have been told, and finds the next ones.
-Status Job::tell_time(const std::vector<Harvest>& harvests, Order& order) {
+Status Job::tell_time(const std::vector<PartialResult>& partials, Order& order) {
   for (auto& [name, feed] : feeds_) {
-    const Time reached = time_of(harvests, name);
+    const Time reached = time_of(partials, name);
     Time& told = order.times.at(name);
     if (reached == kernel::kEndOfTime) {
       RETURN_IF_ERROR(feed.advance(kernel::kEndOfTime));

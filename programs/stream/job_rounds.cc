@@ -108,11 +108,11 @@ Status Job::blame_memory(const Status& status) const {
   }
   const Running* query = nullptr;
   const kernel::Node* node = nullptr;
-  size_t most = 0;
+  size_t max = 0;
   for (const Running& one : running_) {
     const std::vector<size_t> bytes = one.graph->bytes();
-    if (const auto largest = std::max_element(bytes.begin(), bytes.end()); *largest > most) {
-      most = *largest;
+    if (const auto largest = std::max_element(bytes.begin(), bytes.end()); *largest > max) {
+      max = *largest;
       query = &one;
       node = &one.plan->nodes[static_cast<size_t>(largest - bytes.begin())];
     }
@@ -123,7 +123,7 @@ Status Job::blame_memory(const Status& status) const {
   return query->at(status.saying(
       kernel::no_memory().message() + " of " + megabytes(engine_->memory_limit()) + ". The step '" +
       shortened(node->text.substr(0, node->text.find('\n'))) + "' keeps the most, " +
-      megabytes(most) + ". " + std::string(advice_for(*node)) + ", or raise the limit"));
+      megabytes(max) + ". " + std::string(advice_for(*node)) + ", or raise the limit"));
 }
 
 }  // namespace quorate::stream

@@ -57,7 +57,7 @@ class LoadMeter {
   void add_blocked(Clock::duration time) { blocked_ += time; }
 
   // Since the last call. `threads`: how many share the work of this process.
-  [[nodiscard]] Load take(size_t threads) {
+  [[nodiscard]] Load measure(size_t threads) {
     const Clock::time_point now = Clock::now();
     const std::clock_t processor = std::clock();
     const double passed = std::max(std::chrono::duration<double>(now - since_).count(), 1e-6);

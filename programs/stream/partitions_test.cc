@@ -30,16 +30,16 @@ void expect_records(const Partitions& partitions, const RecordLists& lists) {
 }
 
 TEST(Partitions, snapshots_of_random_edits_give_the_same_records_in_the_same_order) {
-  std::mt19937 chance(1);
+  std::mt19937 bernoulli(1);
   Partitions partitions;
   RecordLists lists;
   std::vector<std::string> pieces;
   for (kernel::Time time = 0; time < 2000; ++time) {
-    const uint64_t hash = chance() % 4 * 1024 + chance() % 3 - 1;  // they want the same slots
-    const std::string record(chance() % 4, 'x');
+    const uint64_t hash = random() % 4 * 1024 + random() % 3 - 1;  // they want the same slots
+    const std::string record(random() % 4, 'x');
     std::vector<std::string>& list = lists[hash];
     const auto found = std::find(list.begin(), list.end(), record);
-    if (const auto kind = chance() % 20; kind < 2) {
+    if (const auto kind = random() % 20; kind < 2) {
       list.assign(kind, record);
       partitions.replace(hash, as_records(list), time);
     } else if (kind < 11 && found != list.end()) {
@@ -49,10 +49,10 @@ TEST(Partitions, snapshots_of_random_edits_give_the_same_records_in_the_same_ord
       list.push_back(record);
       partitions.append(hash, as_records({record}), time);
     }
-    if (chance() % 10 > 0) {
+    if (random() % 10 > 0) {
       continue;
     }
-    const auto scope = chance() % 20 == 0 ? kernel::Scope::kAll : kernel::Scope::kChanges;
+    const auto scope = random() % 20 == 0 ? kernel::Scope::kAll : kernel::Scope::kChanges;
     pieces.push_back(*partitions.snapshot(scope)());
     Partitions copy;
     ASSERT_TRUE(copy.import({pieces.begin(), pieces.end()}).ok());

@@ -39,27 +39,27 @@ Parts::~Parts() {
   }
 }
 
-Result<std::vector<Harvest>> Parts::take(const Order& order) {
-  std::vector<std::future<Result<Harvest>>> answers;
+Result<std::vector<PartialResult>> Parts::collect(const Order& order) {
+  std::vector<std::future<Result<PartialResult>>> answers;
   for (const auto& runner : runners_) {
     const std::lock_guard lock(runner->mutex);
-    runner->answer = std::promise<Result<Harvest>>();
+    runner->answer = std::promise<Result<PartialResult>>();
     answers.push_back(runner->answer.get_future());
     runner->order = &order;
     runner->wake.notify_one();
   }
-  std::vector<Harvest> harvests;
+  std::vector<PartialResult> partials;
   Status status;
   for (auto& answer : answers) {  // all of them, since they read the order
-    Result<Harvest> harvest = answer.get();
-    if (harvest.ok()) {
-      harvests.push_back(std::move(*harvest));
+    Result<PartialResult> partial = answer.get();
+    if (partial.ok()) {
+      partials.push_back(std::move(*partial));
     } else if (status.ok()) {
-      status = harvest.status();
+      status = partial.status();
     }
   }
   RETURN_IF_ERROR(status);
-  return harvests;
+  return partials;
 }
 
 void Parts::run(Runner& runner, Part& part) {
@@ -67,7 +67,8 @@ void Parts::run(Runner& runner, Part& part) {
   bool has_work = true;
   while (true) {
     const Order* order = nullptr;
-    std::promise<Result<Harvest>> answer;  // here, since the next order replaces that of the runner
+    std::promise<Result<PartialResult>>
+        answer;  // here, since the next order replaces that of the runner
     {
       std::unique_lock lock(runner.mutex);
       if (!has_work || !failure.ok()) {
@@ -82,7 +83,7 @@ void Parts::run(Runner& runner, Part& part) {
       }
     }
     if (order != nullptr) {
-      answer.set_value(failure.ok() ? part.take(*order) : Result<Harvest>(failure));
+      answer.set_value(failure.ok() ? part.collect(*order) : Result<PartialResult>(failure));
       has_work = true;
       continue;
     }

@@ -37,7 +37,7 @@ struct Order {
 };
 
 // Harvest: what a part has done since it was last asked.
-struct Harvest {
+struct PartialResult {
   struct Table {
     std::string position;
     kernel::Time reached = kernel::kBeginOfTime;
@@ -55,9 +55,9 @@ struct Harvest {
 class Part {
  public:
   virtual ~Part() = default;
-  // Reads one batch. False: there is nothing to do before take().
+  // Reads one batch. False: there is nothing to do before collect().
   [[nodiscard]] virtual Result<bool> work() = 0;
-  [[nodiscard]] virtual Result<Harvest> take(const Order& order) = 0;
+  [[nodiscard]] virtual Result<PartialResult> collect(const Order& order) = 0;
 };
 
 class Parts {
@@ -70,14 +70,14 @@ class Parts {
   ~Parts();
 
   // Collects from all parts. If one fails, this returns its error.
-  [[nodiscard]] Result<std::vector<Harvest>> take(const Order& order);
+  [[nodiscard]] Result<std::vector<PartialResult>> collect(const Order& order);
 
  private:
   struct Runner {
     std::mutex mutex;
     std::condition_variable wake;
     const Order* order = nullptr;  // that is to be answered
-    std::promise<Result<Harvest>> answer;
+    std::promise<Result<PartialResult>> answer;
     bool is_stopping = false;
     std::thread thread;
   };

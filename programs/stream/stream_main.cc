@@ -315,10 +315,10 @@ int main(int count, char** words) {
   if (const char* const authority = std::getenv("QUORATE_TLS_AUTHORITY"); authority != nullptr) {
     options.worker.tls_authority = authority;
   }
-  const std::string fault =
+  const std::string error =
       arguments.empty() ? "" : read_options({arguments.begin() + 1, arguments.end()}, options);
-  if (!fault.empty()) {
-    std::cerr << "quorate stream: " << fault << "\n";
+  if (!error.empty()) {
+    std::cerr << "quorate stream: " << error << "\n";
     return kUsage;
   }
   const bool is_worker = !arguments.empty() && arguments[0] == "worker" && options.scripts.empty();

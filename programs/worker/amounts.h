@@ -24,8 +24,8 @@ struct Amounts {
 // "512m", "16g": bytes.
 [[nodiscard]] Result<uint64_t> read_bytes(std::string_view text, std::string_view flag);
 // The limits of a lease, and of the time of a task.
-inline constexpr SpanLimits kTaskSpan = {.least = Duration::millis(1),
-                                         .most = Duration::seconds(int64_t{365} * 86'400)};
+inline constexpr SpanLimits kTaskSpan = {.min = Duration::millis(1),
+                                         .max = Duration::seconds(int64_t{365} * 86'400)};
 // "a,b"
 [[nodiscard]] std::vector<std::string> read_names(std::string_view text);
 

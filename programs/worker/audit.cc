@@ -18,7 +18,7 @@ namespace verbs = tasks::verbs;
 using runner::in_words;
 using runner::PastResult;
 
-constexpr size_t kListedMost = 20;
+constexpr size_t kListedMax = 20;
 
 // A word that is no attempt has the task 0, which no run has.
 verbs::Attempt parse_attempt(std::string_view text) {
@@ -28,11 +28,11 @@ verbs::Attempt parse_attempt(std::string_view text) {
 
 // Each result of the report must come from the attempt that counts for the cluster.
 void check_results(const std::map<uint64_t, const verbs::Proof*>& proofs,
-                   const std::vector<PastResult>& results, std::vector<std::string>& faults) {
+                   const std::vector<PastResult>& results, std::vector<std::string>& violations) {
   std::set<std::string> names;
   for (const PastResult& result : results) {
     if (!names.insert(result.test).second) {
-      faults.push_back(result.test + " is in the report twice");
+      violations.push_back(result.test + " is in the report twice");
     }
     if (result.attempt.empty()) {
       continue;  // it did not run
@@ -40,8 +40,8 @@ void check_results(const std::map<uint64_t, const verbs::Proof*>& proofs,
     const verbs::Attempt attempt = parse_attempt(result.attempt);
     const auto proof = proofs.find(attempt.task.value());
     if (proof == proofs.end() || proof->second->token != attempt.token) {
-      faults.push_back(result.test + ": the report has the attempt " + result.attempt +
-                       ", which does not count");
+      violations.push_back(result.test + ": the report has the attempt " + result.attempt +
+                           ", which does not count");
     }
   }
 }
@@ -73,34 +73,35 @@ void print_proof(const std::string& name, const verbs::ProofPage& audit,
 
 std::vector<std::string> check_audit(const verbs::ProofPage& audit,
                                      const std::vector<PastResult>& results) {
-  std::vector<std::string> faults;
+  std::vector<std::string> violations;
   if (audit.state != verbs::RunState::kEnded) {
-    faults.push_back("the run has not ended: it is " + client::word_for(audit.state));
+    violations.push_back("the run has not ended: it is " + client::word_for(audit.state));
   }
   std::map<uint64_t, const verbs::Proof*> proofs;
   for (const verbs::Proof& proof : audit.tasks) {
     const std::string task = "task " + std::to_string(proof.task.value());
     if (!proofs.emplace(proof.task.value(), &proof).second) {
-      faults.push_back(task + " has two results that count");
+      violations.push_back(task + " has two results that count");
     }
     if (proof.verdict == verbs::Verdict::kNone || proof.counted.none()) {
-      faults.push_back(task + " has no result");
+      violations.push_back(task + " has no result");
     }
     if (!proof.token.none() && proof.token >= proof.counted) {
-      faults.push_back(task + " has a result from before its attempt");
+      violations.push_back(task + " has a result from before its attempt");
     }
   }
   for (uint64_t task = 1; task <= audit.submitted; ++task) {
     if (!proofs.contains(task)) {
-      faults.push_back("task " + std::to_string(task) + " is missing");
+      violations.push_back("task " + std::to_string(task) + " is missing");
     }
   }
   if (audit.ended != audit.submitted || proofs.size() != audit.submitted) {
-    faults.push_back(in_words(audit.submitted, "task") + " submitted, " + in_words(audit.ended) +
-                     " ended, " + in_words(proofs.size()) + " with a proof");
+    violations.push_back(in_words(audit.submitted, "task") + " submitted, " +
+                         in_words(audit.ended) + " ended, " + in_words(proofs.size()) +
+                         " with a proof");
   }
-  check_results(proofs, results, faults);
-  return faults;
+  check_results(proofs, results, violations);
+  return violations;
 }
 
 Result<TestExit> show_output(const runner::Store& store, const TestOptions& options) {
@@ -159,17 +160,17 @@ Result<TestExit> show_audit(const runner::Store& store, const TestOptions& optio
   RETURN_IF_ERROR(cluster);
   const Result<verbs::ProofPage> audit = tasks::Calls(*cluster).audit(run);
   RETURN_IF_ERROR(audit);
-  const std::vector<std::string> faults = check_audit(*audit, past.results);
-  if (faults.empty()) {
+  const std::vector<std::string> violations = check_audit(*audit, past.results);
+  if (violations.empty()) {
     print_proof(run.name, *audit, past.results);
     return TestExit::kPassed;
   }
   std::cout << run.name << ": the run is not in order\n";
-  for (size_t at = 0; at < std::min(faults.size(), kListedMost); ++at) {
-    std::cout << "  " << faults[at] << "\n";
+  for (size_t at = 0; at < std::min(violations.size(), kListedMax); ++at) {
+    std::cout << "  " << violations[at] << "\n";
   }
-  if (faults.size() > kListedMost) {
-    std::cout << "  and " << in_words(faults.size() - kListedMost) << " more\n";
+  if (violations.size() > kListedMax) {
+    std::cout << "  and " << in_words(violations.size() - kListedMax) << " more\n";
   }
   return TestExit::kFailed;
 }

@@ -10,18 +10,18 @@
 
 namespace quorate::tasks {
 
-using runner::TaskNews;
+using runner::TaskUpdate;
 using verbs::Sequence;
 using verbs::Verdict;
 
 namespace {
 
 // A node that does not respond for so long is left for the next one.
-constexpr Duration kTryMost = Duration::seconds(3);
+constexpr Duration kTryTimeout = Duration::seconds(3);
 // A response may take so much longer than the cluster waits.
-constexpr Duration kWayMost = Duration::seconds(5);
+constexpr Duration kTransitTimeMax = Duration::seconds(5);
 constexpr uint64_t kPageItems = 10'000;
-constexpr size_t kReasonBytesMost = 200;
+constexpr size_t kReasonBytesMax = 200;
 
 // The outcomes of a test are the verdicts from passed to lost, in the same order.
 static_assert(static_cast<size_t>(Verdict::kLost) == runner::kOutcomes);
@@ -119,7 +119,7 @@ std::optional<runner::Report> report_from(const verbs::TaskResult& result) {
   return report;
 }
 
-client::Options patient(client::Options options, Duration try_timeout) {
+client::Options with_timeouts(client::Options options, Duration try_timeout) {
   options.try_timeout = try_timeout;
   return options;
 }
@@ -146,34 +146,36 @@ TaskResult owned(const verbs::TaskResult& result) {
           .output_size = result.output_size};
 }
 
-TaskNews news_of(const verbs::TaskView& task) {
-  TaskNews news;
-  news.task = task.task.value();
-  news.name = task.name;
-  news.state = task.state == verbs::TaskState::kRunning ? TaskNews::State::kRunning
-               : task.state == verbs::TaskState::kEnded ? TaskNews::State::kEnded
-                                                        : TaskNews::State::kWaiting;
-  news.worker = task.worker;
-  news.attempt = word_of(task.result.attempt);
-  news.is_flaky = task.flaky;
-  news.output_size = task.result.output_size;
-  if (news.state == TaskNews::State::kEnded) {
-    news.report = report_from(task.result);
+TaskUpdate update_of(const verbs::TaskView& task) {
+  TaskUpdate update;
+  update.task = task.task.value();
+  update.name = task.name;
+  update.state = task.state == verbs::TaskState::kRunning ? TaskUpdate::State::kRunning
+                 : task.state == verbs::TaskState::kEnded ? TaskUpdate::State::kEnded
+                                                          : TaskUpdate::State::kWaiting;
+  update.worker = task.worker;
+  update.attempt = word_of(task.result.attempt);
+  update.is_flaky = task.flaky;
+  update.output_size = task.result.output_size;
+  if (update.state == TaskUpdate::State::kEnded) {
+    update.report = report_from(task.result);
   }
   for (const verbs::AttemptView& other : task.others) {
     const std::optional<runner::Report> report = report_from(other.result);
     // An attempt that was lost with its worker says nothing about the test.
     if (report && is_failure(report->outcome) && report->outcome != runner::Outcome::kLost &&
         !other.superseded) {
-      news.failures.push_back({*report, 0, Instant() - (task.started_at - other.started_at),
-                               std::string(other.worker), word_of(other.result.attempt)});
+      update.failures.push_back({*report, 0, Instant() - (task.started_at - other.started_at),
+                                 std::string(other.worker), word_of(other.result.attempt)});
     }
   }
-  return news;
+  return update;
 }
 
 Calls::Calls(const client::Options& options, std::function<bool()> is_over)
-    : options_(options), client_(patient(options, kTryMost)), is_over_(std::move(is_over)) {}
+    : options_(options),
+      client_(with_timeouts(options, kTryTimeout)),
+      is_over_(std::move(is_over)) {}
 
 // All verbs except Take and Register may be repeated without a key: the service recognises a
 // repeated one.
@@ -187,8 +189,8 @@ client::Answered<V> Calls::ask(const V& verb, client::Call how) {
 template <class V>
 client::Answered<V> Calls::wait(const V& verb, Duration wait) {
   if (!waiting_ || waited_ < wait) {
-    client::Options options = patient(options_, wait + kWayMost);
-    options.timeout = wait + kWayMost * 2;
+    client::Options options = with_timeouts(options_, wait + kTransitTimeMax);
+    options.timeout = wait + kTransitTimeMax * 2;
     waiting_ = std::make_unique<client::HttpClient>(std::move(options));
     waited_ = wait;
   }
@@ -215,14 +217,14 @@ Result<uint64_t> Calls::register_worker(const WorkerOffer& offer) {
   return said->instance.value();
 }
 
-Result<Taken> Calls::take(const WorkerOffer& offer, uint64_t instance, uint64_t number,
-                          const std::vector<std::string>& held, Want want) {
-  constexpr uint64_t kTasksMost = 256;  // what one response can carry, whatever the payloads are
+Result<Taken> Calls::lease_tasks(const WorkerOffer& offer, uint64_t instance, uint64_t number,
+                                 const std::vector<std::string>& held, Want want) {
+  constexpr uint64_t kTasksMax = 256;  // what one response can carry, whatever the payloads are
   return leases_of(ask(verbs::Take{.worker = offer.name,
                                    .pool = offer.pool,
                                    .instance = Sequence(instance),
                                    .number = number,
-                                   .limit = want == Want::kNone ? 0 : kTasksMost,
+                                   .limit = want == Want::kNone ? 0 : kTasksMax,
                                    .held = attempts_named(held),
                                    .push = want == Want::kAll},
                        {.idempotent = false}));
@@ -250,7 +252,7 @@ Status Calls::report(const std::string& pool, const std::vector<TaskResult>& res
 
 Status Calls::give_back(const std::string& pool, const std::vector<std::string>& attempts,
                         const std::string& why_unfit) {
-  std::string_view reason = std::string_view(why_unfit).substr(0, kReasonBytesMost);
+  std::string_view reason = std::string_view(why_unfit).substr(0, kReasonBytesMax);
   for (int cuts = 0; cuts < 3 && !is_utf8(reason); ++cuts) {
     reason.remove_suffix(1);  // the part of a character
   }
@@ -299,7 +301,7 @@ Result<RunEvents> Calls::follow(const NewRun& run, bool only_ends, uint64_t afte
   RETURN_IF_ERROR(page);
   RunEvents events = {.tasks = {}, .addresses = {}, .last = after, .has_ended = page->ended};
   for (const verbs::TaskView& task : page->tasks) {
-    events.tasks.push_back(news_of(task));
+    events.tasks.push_back(update_of(task));
     events.addresses.emplace_back(task.address);
     events.last = std::max(events.last, task.sequence.value());
   }
@@ -317,10 +319,10 @@ Result<client::Received<verbs::TaskView>> Calls::look_up(const NewRun& run,
   return client::Received<verbs::TaskView>{page->tasks.front(), page->body};
 }
 
-Result<TaskNews> Calls::details(const NewRun& run, runner::TaskPosition task) {
+Result<TaskUpdate> Calls::details(const NewRun& run, runner::TaskPosition task) {
   const auto found = look_up(run, task);
   RETURN_IF_ERROR(found);
-  return news_of(*found);
+  return update_of(*found);
 }
 
 Result<std::string> Calls::address_of_output(const NewRun& run, runner::TaskPosition task) {

@@ -95,7 +95,7 @@ struct NewRun {
 };
 
 struct RunEvents {
-  std::vector<runner::TaskNews> tasks;
+  std::vector<runner::TaskUpdate> tasks;
   std::vector<std::string> addresses;  // of the workers of these tasks, in the same order
   uint64_t last = 0;                   // continue after this
   bool has_ended = false;
@@ -105,7 +105,7 @@ struct RunEvents {
 [[nodiscard]] verbs::TaskResult declared(const TaskResult& result);
 [[nodiscard]] TaskResult owned(const verbs::TaskResult& result);
 // A task in the terms of the planner.
-[[nodiscard]] runner::TaskNews news_of(const verbs::TaskView& task);
+[[nodiscard]] runner::TaskUpdate update_of(const verbs::TaskView& task);
 
 class Calls {
  public:
@@ -120,8 +120,9 @@ class Calls {
     kNone,
     kAll,  // also those that fit later, which next() returns
   };
-  [[nodiscard]] Result<Taken> take(const WorkerOffer& offer, uint64_t instance, uint64_t number,
-                                   const std::vector<std::string>& held, Want want);
+  [[nodiscard]] Result<Taken> lease_tasks(const WorkerOffer& offer, uint64_t instance,
+                                          uint64_t number, const std::vector<std::string>& held,
+                                          Want want);
   // Waits for tasks, at most for `wait`. `after`: `last` of the newest response.
   [[nodiscard]] Result<Taken> next(const WorkerOffer& offer, uint64_t instance, uint64_t after,
                                    Duration wait);
@@ -145,7 +146,7 @@ class Calls {
   // Like events(), but only for tasks that have ended.
   [[nodiscard]] Result<RunEvents> ends(const NewRun& run, uint64_t after, Duration wait);
   // Returns the task with its output and the attempts that do not count.
-  [[nodiscard]] Result<runner::TaskNews> details(const NewRun& run, runner::TaskPosition task);
+  [[nodiscard]] Result<runner::TaskUpdate> details(const NewRun& run, runner::TaskPosition task);
   // Returns where the worker of the task serves its whole output, or nothing if it is gone.
   [[nodiscard]] Result<std::string> address_of_output(const NewRun& run, runner::TaskPosition task);
   [[nodiscard]] Result<std::vector<runner::WorkerState>> workers(const std::string& pool);

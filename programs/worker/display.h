@@ -30,7 +30,7 @@ class Display {
 
  private:
   Terminal& terminal_;
-  const runner::Look look_;
+  const runner::TerminalInfo tty_;
   runner::Screen screen_;
   Instant next_;
   bool is_open_ = false;

@@ -30,7 +30,7 @@ class Drive {
         options_(options),
         began_(Machine::now()),
         display_(run, terminal, began_),
-        machine_(machine_options(), [this](const Event& event) { take(event); }),
+        machine_(machine_options(), [this](const Event& event) { handle_event(event); }),
         deadline_(options.deadline == Duration() ? Instant::never() : began_ + options.deadline) {}
 
   Driven go() {
@@ -87,7 +87,7 @@ class Drive {
     if (tests.empty()) {
       return false;
     }
-    if (++repetitions_ > runner::kRepetitionsMost) {
+    if (++repetitions_ > runner::kRepetitionsMax) {
       run_.add_result(std::string(runner::kPytestSession), runner::loss_of_session(tests.size()));
       return false;
     }
@@ -122,13 +122,13 @@ class Drive {
   }
 
   void start_all() {
-    while (auto process = run_.take()) {
+    while (auto process = run_.next_process()) {
       if (controller_) {
         process->command.environment.push_back(controller_->variable());
       }
       machine_.start(*process);
     }
-    machine_.settle();
+    machine_.end_fixtures();
   }
 
   void step() {
@@ -145,7 +145,7 @@ class Drive {
     show(Machine::now());
   }
 
-  void take(const Event& event) {
+  void handle_event(const Event& event) {
     if (event.process != 0) {
       run_.handle(event);
     } else if (event.type == Event::Type::kFiles && !has_files_) {
@@ -178,10 +178,10 @@ class Drive {
     }
   }
 
-  void show(Instant now) { display_.show(now, run_.take_news()); }
+  void show(Instant now) { display_.show(now, run_.drain_updates()); }
 
   void take_signals() {
-    for (const int number : signals_.take()) {
+    for (const int number : signals_.drain()) {
       if (kill_at_ != Instant::never()) {
         machine_.signal(SIGKILL);
         continue;

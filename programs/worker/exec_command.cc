@@ -27,24 +27,24 @@ namespace quorate::cli {
 namespace {
 
 using runner::Machine;
-using runner::TaskNews;
+using runner::TaskUpdate;
 
 constexpr int kTimedOut = 124;  // as timeout(1) says it
 constexpr int kNotRun = 125;    // the command did not run, or nobody knows how it ended
 constexpr int kBySignal = 128;
 constexpr Duration kKeepCommand = Duration::seconds(600);  // the run, after its end
 constexpr Duration kWaitForCommand = Duration::seconds(5);
-constexpr Duration kOutageMost = Duration::seconds(60);  // of the cluster
+constexpr Duration kOutageMax = Duration::seconds(60);  // of the cluster
 // After this time without a worker, the command says what it waits for.
 constexpr Duration kSilence = Duration::seconds(1);
-constexpr Duration kGlance = Duration::millis(10);
+constexpr Duration kShortPoll = Duration::millis(10);
 // A command that ends so soon needs no news but that of its end.
 constexpr Duration kShort = Duration::millis(30);
 // The cluster cancels the command if its client has been gone for so long.
-constexpr Duration kClusterAbsenceMost = Duration::seconds(300);
+constexpr Duration kClusterAbsenceMax = Duration::seconds(300);
 constexpr Duration kRenewCommand = Duration::seconds(60);
 // A cluster that does not respond for so long is not told that the command is cancelled.
-constexpr Duration kCancelCommandPatience = Duration::seconds(1);
+constexpr Duration kCancelCommandTimeout = Duration::seconds(1);
 
 constexpr Flag kExecFlags[] = {
     {"--needs", "NAME=N,...", "what the command needs, such as cpu=2,memory=4g,gpu=1"},
@@ -103,7 +103,7 @@ class Watcher {
 
  private:
   void cancel(client::Options options) {
-    options.timeout = kCancelCommandPatience;
+    options.timeout = kCancelCommandTimeout;
     const Status status = tasks::Calls(options).cancel(run_, "interrupted");
     if (!status.ok() && status.code() != Code::kNotFound) {
       constexpr std::string_view kWhy =
@@ -129,7 +129,7 @@ class Watcher {
         signal_ = number;
         cancel(options);
       } else if (run_.time_limit != Duration()) {
-        (void)calls.limit(run_, Machine::now() - began + kClusterAbsenceMost).ok();
+        (void)calls.limit(run_, Machine::now() - began + kClusterAbsenceMax).ok();
       }
     }
   }
@@ -172,20 +172,20 @@ class Conversation {
     Instant heard_at = began_;
     for (uint64_t after = 0;;) {
       // While there is output to read, the cluster is only asked whether the command still runs.
-      const bool is_running = newest_.state == TaskNews::State::kRunning;
+      const bool is_running = newest_.state == TaskUpdate::State::kRunning;
       const bool is_reading = is_running && (attempt_ != newest_.attempt || can_read());
       const bool is_first = !std::exchange(has_asked_, true);
       const Duration pause =
           is_running ? kWaitForCommand : std::min(has_said_ ? kWaitForCommand : kSilence, left());
       const Result<tasks::RunEvents> events =
           is_first ? calls_.ends(remote_.run, after, kShort)
-                   : calls_.events(remote_.run, after, is_reading ? kGlance : pause);
+                   : calls_.events(remote_.run, after, is_reading ? kShortPoll : pause);
       if (!events.ok()) {
         const bool may_pass = row_of(events.status().code()).retry != Retry::kNo;
         if (watcher_.signal() != 0) {
           return kBySignal + watcher_.signal();
         }
-        if (!may_pass || Machine::now() - heard_at > kOutageMost) {
+        if (!may_pass || Machine::now() - heard_at > kOutageMax) {
           return fail(events.status().message());
         }
         continue;  // the command goes on meanwhile
@@ -196,17 +196,17 @@ class Conversation {
         newest_ = events->tasks[at];
         address_ = events->addresses[at];
       }
-      if (newest_.state == TaskNews::State::kEnded || events->has_ended) {
+      if (newest_.state == TaskUpdate::State::kEnded || events->has_ended) {
         return end();
       }
-      if (newest_.state == TaskNews::State::kRunning) {
+      if (newest_.state == TaskUpdate::State::kRunning) {
         // A command that has just begun may end before a connection to its worker is worth it.
         if (events->tasks.empty()) {
           copy_output();
         }
       } else if (left() == Duration()) {
         (void)calls_.cancel(remote_.run, "no worker in time").ok();
-        const Result<runner::TaskNews> last = calls_.details(remote_.run, 1);
+        const Result<runner::TaskUpdate> last = calls_.details(remote_.run, 1);
         return fail(
             last.ok() && !last->worker.empty()
                 ? last->worker +
@@ -227,7 +227,7 @@ class Conversation {
     for (;;) {
       Status status = calls_.submit(remote_.run, 1, {remote_.task}, true);
       if (status.code() != Code::kUnknownOutcome || watcher_.signal() != 0 ||
-          Machine::now() - began_ > kOutageMost) {
+          Machine::now() - began_ > kOutageMax) {
         return status;
       }
     }
@@ -244,7 +244,7 @@ class Conversation {
   [[nodiscard]] Duration left() const {
     return remote_.wait && newest_.attempt.empty()
                ? std::max(Duration(), began_ + *remote_.wait - Machine::now())
-               : kClusterAbsenceMost;
+               : kClusterAbsenceMax;
   }
 
   void say_what_is_missing() {
@@ -279,7 +279,7 @@ class Conversation {
     if (shown >= newest_.output_size) {
       return;
     }
-    const Result<runner::TaskNews> details = calls_.details(remote_.run, 1);
+    const Result<runner::TaskUpdate> details = calls_.details(remote_.run, 1);
     const tasks::Rest rest = tasks::rest_of_output(
         details.ok() && details->report ? details->report->output : std::string(),
         newest_.output_size, shown);
@@ -329,7 +329,7 @@ class Conversation {
   const Instant began_ = Machine::now();
   Watcher watcher_;
   tasks::LiveOutput live_;
-  TaskNews newest_;
+  TaskUpdate newest_;
   std::string address_;          // of its worker
   std::string attempt_;          // whose output was read
   Read read_ = Read::kNotThere;  // how far its output was read
@@ -345,7 +345,7 @@ Result<Remote> remote_of(const Arguments& arguments) {
   remote.run.name = "exec-" + remote.key.substr(0, 16);
   remote.run.pool = arguments.value("--pool").value_or("default");
   remote.run.keep = kKeepCommand;
-  remote.run.time_limit = kClusterAbsenceMost;
+  remote.run.time_limit = kClusterAbsenceMax;
   tasks::Shared shared;
   std::error_code error;
   const std::string here = std::filesystem::current_path(error).string();

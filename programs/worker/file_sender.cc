@@ -21,11 +21,11 @@ constexpr Duration kForSessions = Duration::seconds(5);
 constexpr int kWaitsForSessions = 8;
 constexpr Duration kForFiles = Duration::seconds(30);
 constexpr size_t kMessageBytes = 4 * 1024 * 1024;
-constexpr int kTriesMost = 20;
+constexpr int kTriesMax = 20;
 constexpr Duration kPause = Duration::millis(300);
-constexpr Duration kBetweenLooks = Duration::seconds(5);
+constexpr Duration kResendInterval = Duration::seconds(5);
 // A worker may copy a large project before it responds.
-constexpr Duration kPatience = Duration::seconds(120);
+constexpr Duration kWorkerTimeout = Duration::seconds(120);
 
 }  // namespace
 
@@ -119,7 +119,7 @@ bool FileSender::ends_within(Duration time) {
 void FileSender::serve_one(const std::string& address, const std::string& run) {
   Status status = send(address, run);
   // The worker may not have looked at the task yet: then it does not know the key.
-  for (int tries = 1; !status.ok() && tries < kTriesMost && !ends_within(kPause); ++tries) {
+  for (int tries = 1; !status.ok() && tries < kTriesMax && !ends_within(kPause); ++tries) {
     status = send(address, run);
   }
   if (!status.ok()) {
@@ -127,7 +127,7 @@ void FileSender::serve_one(const std::string& address, const std::string& run) {
     problems_.push_back("Cannot send the files to a worker: " + status.message());
   }
   // A worker that was started again has no files, and maybe its old address.
-  while (!ends_within(kBetweenLooks)) {
+  while (!ends_within(kResendInterval)) {
     (void)send(address, run).ok();
   }
 }
@@ -148,7 +148,8 @@ void FileSender::forget(const Files& files) {
 }
 
 Status FileSender::send(const std::string& address, const std::string& run) {
-  const Result<KeyedStream> worker = KeyedStream::connect(address, run, key_, kPatience, &hangup_);
+  const Result<KeyedStream> worker =
+      KeyedStream::connect(address, run, key_, kWorkerTimeout, &hangup_);
   RETURN_IF_ERROR(worker);
   const Result<std::string> wish = worker->ask("wanted");
   if (!wish.ok() || *wish != "yes") {
@@ -191,8 +192,8 @@ Status FileSender::send_contents(const KeyedStream& worker, const Files& files,
     const runner::Descriptor content(open(file.path.c_str(), O_RDONLY | O_CLOEXEC));
     std::string bytes(std::min<uint64_t>(file.size, kMessageBytes), '\0');
     for (uint64_t offset = 0; offset == 0 || offset < file.size;) {
-      const uint64_t most = std::min<uint64_t>(bytes.size(), file.size - offset);
-      const ssize_t count = pread(content.get(), bytes.data(), most, static_cast<off_t>(offset));
+      const uint64_t max = std::min<uint64_t>(bytes.size(), file.size - offset);
+      const ssize_t count = pread(content.get(), bytes.data(), max, static_cast<off_t>(offset));
       if (count < 0 || (count == 0 && file.size > 0)) {
         return Status(Code::kUnavailable, file.path + " has changed");
       }

@@ -44,8 +44,8 @@ std::string cluster_suite(const std::string& suite) {
   if (space != std::string::npos) {
     name += " " + fs::path(suite.substr(space + 1)).lexically_relative(here).string();
   }
-  constexpr size_t kNameBytesMost = 255;
-  return name.substr(0, kNameBytesMost);
+  constexpr size_t kNameBytesMax = 255;
+  return name.substr(0, kNameBytesMax);
 }
 
 }  // namespace quorate::cli

@@ -39,25 +39,25 @@ constexpr size_t kTasksPerCall = 1'000;
 constexpr size_t kBytesPerCall = 4 * 1024 * 1024;
 constexpr Duration kKeep = Duration::seconds(24 * 3'600);
 // The cluster may elect a leader meanwhile.
-constexpr Duration kPatience = Duration::seconds(60);
-constexpr Duration kNoticeAfter = Duration::seconds(1);
+constexpr Duration kClusterTimeout = Duration::seconds(60);
+constexpr Duration kWarnAfter = Duration::seconds(1);
 // Cancelled tests may report for so long.
 constexpr Duration kForCancel = Duration::seconds(5);
 // A cluster that does not respond for so long is not told that the run is cancelled.
-constexpr Duration kCancelPatience = Duration::seconds(1);
+constexpr Duration kCancelTimeout = Duration::seconds(1);
 // Tests that pytest has found are submitted together after this.
 constexpr Duration kGather = Duration::millis(50);
 
-client::Options patient(client::Options options) {
-  options.timeout = std::max(options.timeout, kPatience);
+client::Options with_timeouts(client::Options options) {
+  options.timeout = std::max(options.timeout, kClusterTimeout);
   return options;
 }
 
 // Tells the person once what this process waits for.
-client::Options with_notice(client::Options options) {
+client::Options with_retry_warning(client::Options options) {
   options.on_retry = [has_said = false](const Status& last, Duration since) mutable {
-    if (since > kNoticeAfter && !std::exchange(has_said, true)) {
-      std::cerr << "quorate: waiting for up to " << kPatience.millis() / 1'000
+    if (since > kWarnAfter && !std::exchange(has_said, true)) {
+      std::cerr << "quorate: waiting for up to " << kClusterTimeout.millis() / 1'000
                 << " s: " << last.message() << "\n";
     }
   };
@@ -69,7 +69,7 @@ class FleetDrive {
   FleetDrive(runner::Tracker& tracker, Terminal& terminal, const FleetOptions& options)
       : tracker_(tracker),
         options_(options),
-        client_(patient(options.client)),
+        client_(with_timeouts(options.client)),
         key_(client::new_idempotency_key()),
         began_(Machine::now()),
         display_(tracker, terminal, began_),
@@ -77,10 +77,10 @@ class FleetDrive {
         machine_(machine_options(),
                  [this](const Event& event) {
                    if (lister_) {
-                     lister_->take(event);
+                     lister_->handle_event(event);
                    }
                  }),
-        calls_(with_notice(client_), runner::Signals::has_any) {}
+        calls_(with_retry_warning(client_), runner::Signals::has_any) {}
 
   FleetRun go() {
     if (options_.pytest) {
@@ -150,7 +150,7 @@ class FleetDrive {
     run_.shared = to_json(shared);
     run_.retries = options_.test.retries;
     run_.failures_max = options_.test.failures_max;
-    run_.time_limit = kAbsenceMost;
+    run_.time_limit = kAbsenceMax;
     run_.keep = kKeep;
     follower_ = std::make_unique<RunFollower>(client_, run_, key_, wake_.get(), files_);
   }
@@ -192,7 +192,7 @@ class FleetDrive {
         return false;
       }
       for (const runner::WorkerState& worker : *workers) {
-        cpu_most_ = std::max(cpu_most_, worker.slots);
+        cpu_max_ = std::max(cpu_max_, worker.slots);
       }
       const bool has_workers = !workers->empty();
       (void)tracker_.take_workers(std::move(*workers), Machine::now());
@@ -225,7 +225,7 @@ class FleetDrive {
         return;
       }
     } else {
-      FleetPlan plan = plan_tasks(*options_.found, options_.test, cpu_most_);
+      FleetPlan plan = plan_tasks(*options_.found, options_.test, cpu_max_);
       for (auto& [name, report] : plan.refused) {
         tracker_.add_result(name, std::move(report));
       }
@@ -347,11 +347,11 @@ class FleetDrive {
       const std::vector<std::string> tests = exit_of(tracker_) == TestExit::kPassed
                                                  ? controller_->find_unconfirmed(tracker_.ledger())
                                                  : std::vector<std::string>();
-      if (!tests.empty() && repetitions == runner::kRepetitionsMost) {
+      if (!tests.empty() && repetitions == runner::kRepetitionsMax) {
         tracker_.add_result(std::string(runner::kPytestSession),
                             runner::loss_of_session(tests.size()));
       }
-      if (tests.empty() || repetitions == runner::kRepetitionsMost) {
+      if (tests.empty() || repetitions == runner::kRepetitionsMax) {
         send({}, true);
         return;
       }
@@ -370,31 +370,31 @@ class FleetDrive {
     std::string text;
     uint64_t count = 0;
     (void)!read(wake_.get(), &count, sizeof(count));
-    FleetNews news = follower_->take();
-    tracker_.take(news.tasks, now);
-    has_ended_ = has_ended_ || news.has_ended;
+    FleetUpdates updates = follower_->drain_updates();
+    tracker_.record_progress(updates.tasks, now);
+    has_ended_ = has_ended_ || updates.has_ended;
     for (const std::string& problem : files_.take_problems()) {
       text += problem + "\n";
     }
-    text += news.unfit;
+    text += updates.unfit;
     if (const Status refusal = files_.refusal(); !refusal.ok() && exit_ == TestExit::kPassed) {
       cancel("the files cannot be sent", TestExit::kInfrastructure);
       text += "The workers might miss tests: " + refusal.message() +
               ". To run the tests here: --local\n";
     }
-    if (news.has_no_worker && !has_ended_ && exit_ == TestExit::kPassed) {
+    if (updates.has_no_worker && !has_ended_ && exit_ == TestExit::kPassed) {
       cancel("no worker can run the tests", TestExit::kInfrastructure);
       text += "No worker of the pool can run these tests. To run them here: --local\n";
     }
-    if (news.workers) {
-      for (const auto& [worker, tests] : tracker_.take_workers(std::move(*news.workers), now)) {
+    if (updates.workers) {
+      for (const auto& [worker, tests] : tracker_.take_workers(std::move(*updates.workers), now)) {
         text += display_.screen().lost(worker, tests);
       }
     }
-    if (!news.failure.ok()) {
-      fail(news.failure);
+    if (!updates.failure.ok()) {
+      fail(updates.failure);
     }
-    display_.show(now, tracker_.take_news(), std::move(text));
+    display_.show(now, tracker_.drain_updates(), std::move(text));
     take_signals();
     keep_deadline(now);
   }
@@ -408,7 +408,7 @@ class FleetDrive {
   }
 
   void take_signals() {
-    for (const int number : signals_.take()) {
+    for (const int number : signals_.drain()) {
       if (exit_ == TestExit::kInterrupted) {
         give_up_at_ = Machine::now();
         continue;
@@ -429,11 +429,11 @@ class FleetDrive {
 
   bool cancel_in_cluster(const std::string& reason) {
     client::Options options = client_;
-    options.timeout = kCancelPatience;
+    options.timeout = kCancelTimeout;
     const Status status = tasks::Calls(options, runner::Signals::has_any).cancel(run_, reason);
     if (!status.ok() && status.code() != Code::kNotFound && !runner::Signals::has_any()) {
       display_.print("The cluster does not respond. It will cancel the run itself within " +
-                     std::to_string(kAbsenceMost.millis() / 60'000) + " minutes.\n");
+                     std::to_string(kAbsenceMax.millis() / 60'000) + " minutes.\n");
     }
     return status.ok();
   }
@@ -494,8 +494,8 @@ class FleetDrive {
     if (exit_ != TestExit::kPassed || next_position_ == 1) {
       return;
     }
-    follower_->look_at_workers(calls_);
-    std::string text = follower_->take().unfit;
+    follower_->poll_workers(calls_);
+    std::string text = follower_->drain_updates().unfit;
     if (!options_.test.collect.empty()) {
       std::error_code error;
       tasks::Collector collector(fs::current_path(error), options_.test.collect);
@@ -516,7 +516,7 @@ class FleetDrive {
     if (controller_->failure()) {
       tracker_.add_result(std::string(runner::kPytestSession), *controller_->failure());
     }
-    display_.show(Machine::now(), tracker_.take_news(), "");
+    display_.show(Machine::now(), tracker_.drain_updates(), "");
   }
 
   void end_lister() {
@@ -551,7 +551,7 @@ class FleetDrive {
   std::unique_ptr<RunFollower> follower_;
   uint64_t next_position_ = 1;
   bool may_exist_ = false;  // the cluster may know the run
-  uint32_t cpu_most_ = 1;
+  uint32_t cpu_max_ = 1;
   Instant submitted_at_;
   Instant deadline_ =
       options_.test.deadline == Duration() ? Instant::never() : began_ + options_.test.deadline;

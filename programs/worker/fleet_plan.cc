@@ -16,10 +16,10 @@ using runner::Test;
 using runner::TestId;
 
 // Bytes of a name that the cluster accepts, as a family or a lock.
-constexpr size_t kNameBytesMost = 255;
+constexpr size_t kNameBytesMax = 255;
 
 std::string short_name(const std::string& name) {
-  return name.size() <= kNameBytesMost ? name : name.substr(name.size() - kNameBytesMost);
+  return name.size() <= kNameBytesMax ? name : name.substr(name.size() - kNameBytesMax);
 }
 
 // The tests that share fixtures, directly or through others: each list is one task.
@@ -38,10 +38,10 @@ std::vector<std::vector<TestId>> group_by_fixtures(const std::vector<Test>& test
 
 class Planner {
  public:
-  Planner(const Found& found, const TestOptions& options, uint32_t cpu_most)
+  Planner(const Found& found, const TestOptions& options, uint32_t cpu_max)
       : found_(found),
         options_(options),
-        cpu_most_(std::max(cpu_most, 1U)),
+        cpu_max_(std::max(cpu_max, 1U)),
         groups_(group_by_fixtures(found.tests)),
         group_of_(found.tests.size()) {
     for (size_t group = 0; group < groups_.size(); ++group) {
@@ -119,7 +119,7 @@ class Planner {
   }
 
   void add_needs(const Test& test, tasks::NewTask& task) const {
-    task.cpu = std::max<uint64_t>(task.cpu, std::min(test.slots, cpu_most_));
+    task.cpu = std::max<uint64_t>(task.cpu, std::min(test.slots, cpu_max_));
     task.is_alone = task.is_alone || test.is_serial;
     for (const std::string& lock : test.locks) {
       const std::string name = short_name(lock);
@@ -192,7 +192,7 @@ class Planner {
       numbers.emplace(id, static_cast<TestId>(numbers.size()));
     }
     Duration expected;
-    task.task.cpu = std::min<uint64_t>((cpu_most_ + 1) / 2, ids.size());
+    task.task.cpu = std::min<uint64_t>((cpu_max_ + 1) / 2, ids.size());
     for (const TestId id : ids) {
       Test test = found_.tests[id];
       add_needs(test, task.task);
@@ -222,15 +222,15 @@ class Planner {
 
   const Found& found_;
   const TestOptions& options_;
-  const uint32_t cpu_most_;
+  const uint32_t cpu_max_;
   const std::vector<std::vector<TestId>> groups_;
   std::vector<size_t> group_of_;
 };
 
 }  // namespace
 
-FleetPlan plan_tasks(const Found& found, const TestOptions& options, uint32_t cpu_most) {
-  return Planner(found, options, cpu_most).plan();
+FleetPlan plan_tasks(const Found& found, const TestOptions& options, uint32_t cpu_max) {
+  return Planner(found, options, cpu_max).plan();
 }
 
 std::vector<FleetTask> plan_pytest(const std::string& file, const std::vector<std::string>& tests,

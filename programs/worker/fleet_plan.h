@@ -27,9 +27,9 @@ struct FleetPlan {
   std::vector<std::pair<std::string, runner::Report>> refused;
 };
 
-// `cpu_most`: of the largest worker. No test may need more.
+// `cpu_max`: of the largest worker. No test may need more.
 [[nodiscard]] FleetPlan plan_tasks(const runner::Found& found, const TestOptions& options,
-                                   uint32_t cpu_most);
+                                   uint32_t cpu_max);
 
 // Tests of one file of pytest. Those with the same group never run at the same time.
 [[nodiscard]] std::vector<FleetTask> plan_pytest(const std::string& file,

@@ -11,7 +11,7 @@
 namespace quorate::cli {
 
 Result<std::string> read_given_input() {
-  std::string input(kGivenInputMost + 1, '\0');
+  std::string input(kGivenInputMax + 1, '\0');
   size_t size = 0;
   while (size < input.size()) {
     const ssize_t count = read(STDIN_FILENO, input.data() + size, input.size() - size);

@@ -9,9 +9,9 @@
 namespace quorate::cli {
 
 // The command, its variables and this must fit into one task.
-inline constexpr size_t kGivenInputMost = size_t{128} * 1024;
+inline constexpr size_t kGivenInputMax = size_t{128} * 1024;
 
-// Reads standard input to its end. Refuses more than kGivenInputMost bytes.
+// Reads standard input to its end. Refuses more than kGivenInputMax bytes.
 [[nodiscard]] Result<std::string> read_given_input();
 
 // True if the caller has given this process an input that nobody has read: `date | quorate exec`.

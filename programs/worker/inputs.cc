@@ -21,12 +21,12 @@ namespace {
 namespace fs = std::filesystem;
 using runner::Machine;
 
-constexpr Duration kUnusedMost = Duration::seconds(600);
-constexpr int kChangesMost = 20;
+constexpr Duration kUnusedTimeMax = Duration::seconds(600);
+constexpr int kChangesMax = 20;
 constexpr int kContentMode = 0600;
 constexpr size_t kReadPieceBytes = 1024 * 1024;
 // Digests that are remembered as right. Beyond it the files are read again.
-constexpr size_t kVerifiedMost = 100'000;
+constexpr size_t kVerifiedMax = 100'000;
 
 // Returns false and sets errno if the bytes were not written.
 bool write_at(const std::string& path, uint64_t offset, std::string_view bytes) {
@@ -91,7 +91,7 @@ void Inputs::forget_unused(const std::set<std::string>& busy) {
   const Instant now = Machine::now();
   for (auto at = runs_.begin(); at != runs_.end();) {
     at->second.used_at = busy.contains(at->first) ? now : at->second.used_at;
-    if (now - at->second.used_at < kUnusedMost) {
+    if (now - at->second.used_at < kUnusedTimeMax) {
       ++at;
       continue;
     }
@@ -117,7 +117,7 @@ bool Inputs::has_contents(const std::string& digest) {
   if (tasks::digest_of_file(path_of(digest)) != digest) {
     return false;
   }
-  if (verified_.size() >= kVerifiedMost) {
+  if (verified_.size() >= kVerifiedMax) {
     verified_.clear();
   }
   verified_.insert(digest);
@@ -278,7 +278,7 @@ Status Inputs::refuse_changed(const std::string& name, std::string_view digest) 
   {
     const std::lock_guard lock(mutex_);
     const auto run = runs_.find(name);
-    is_hopeless = run != runs_.end() && ++run->second.changes >= kChangesMost;
+    is_hopeless = run != runs_.end() && ++run->second.changes >= kChangesMax;
   }
   if (is_hopeless) {
     set_view(name, changed);

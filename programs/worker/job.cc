@@ -54,9 +54,10 @@ bool Job::is_one_command() const {
          !payload.has_many_results() && payload.retries == 0;
 }
 
-std::optional<runner::Process> Job::take() {
+std::optional<runner::Process> Job::next_process() {
   is_running_ = is_running_ || command_.has_value();
-  std::optional<runner::Process> process = run_ ? run_->take() : std::exchange(command_, {});
+  std::optional<runner::Process> process =
+      run_ ? run_->next_process() : std::exchange(command_, {});
   if (process) {
     process->separates_errors = separates_errors();
   }
@@ -214,14 +215,15 @@ void Job::add_group(const Task& task) {
 }
 
 bool Job::forget(const std::string& attempt) {
-  bool is_news = false;  // the cluster also names attempts whose results have just arrived there
+  bool has_changed =
+      false;  // the cluster also names attempts whose results have just arrived there
   for (Task& task : tasks_) {
     if (!task.is_reported && task.lease.attempt == attempt) {
-      task.is_reported = task.is_forgotten = is_news = true;
+      task.is_reported = task.is_forgotten = has_changed = true;
     }
   }
-  return is_news && std::all_of(tasks_.begin(), tasks_.end(),
-                                [](const Task& task) { return task.is_reported; });
+  return has_changed && std::all_of(tasks_.begin(), tasks_.end(),
+                                    [](const Task& task) { return task.is_reported; });
 }
 
 std::vector<std::string> Job::forgotten() const {

@@ -8,8 +8,8 @@
 // uses on a single machine. So a crash in a process with several tests means the same everywhere:
 // one test has crashed, and the others run again.
 //
-// A job has no input and output of its own: take() returns the next process, and handle() receives
-// its events.
+// A job has no input and output of its own: next_process() returns the next process, and handle()
+// receives its events.
 #pragma once
 
 #include <cstdint>
@@ -31,7 +31,7 @@ class Job {
       const std::vector<std::string>& environment);
 
   // Returns nothing if no process can start now.
-  [[nodiscard]] std::optional<runner::Process> take();
+  [[nodiscard]] std::optional<runner::Process> next_process();
   void handle(const runner::Event& event);
   // Returns the ended processes whose descendants no test needs any more.
   [[nodiscard]] std::vector<uint32_t> take_released();

@@ -15,7 +15,7 @@ namespace quorate::worker {
 namespace {
 
 // A longer file is rewritten with the open entries only.
-constexpr uint64_t kSizeMost = 4 * 1024 * 1024;
+constexpr uint64_t kSizeMax = 4 * 1024 * 1024;
 constexpr int kJournalMode = 0600;
 constexpr uint32_t kJournalFormat = 1;
 constexpr std::string_view kFormatWord = "format ";
@@ -110,7 +110,7 @@ void Journal::finish(const std::vector<std::string>& attempts) {
     lines.append(kDone).append(attempt).append("\n");
   }
   append(lines);
-  if (size_ > kSizeMost) {
+  if (size_ > kSizeMax) {
     // If there is no room for a new file, the old one continues to grow.
     size_ = rewrite().ok() ? size_ : 0;
   }

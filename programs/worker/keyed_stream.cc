@@ -61,10 +61,10 @@ Status unreachable(const std::string& address, const std::string& why) {
   return Status(Code::kUnavailable, "cannot connect to " + address + ": " + why);
 }
 
-void set_patience(int socket, Duration patience) {
-  const timeval most = {patience.millis() / 1'000, patience.millis() % 1'000 * 1'000};
+void set_socket_timeout(int socket, Duration timeout) {
+  const timeval time_value = {timeout.millis() / 1'000, timeout.millis() % 1'000 * 1'000};
   for (const int option : {SO_RCVTIMEO, SO_SNDTIMEO}) {  // the second one also limits connect()
-    (void)setsockopt(socket, SOL_SOCKET, option, &most, sizeof(most));
+    (void)setsockopt(socket, SOL_SOCKET, option, &time_value, sizeof(time_value));
   }
   const int on = 1;
   (void)setsockopt(socket, IPPROTO_TCP, TCP_NODELAY, &on, sizeof(on));
@@ -77,7 +77,7 @@ struct Connected {
 };
 
 // `address`: host:port, with brackets around an address of IPv6.
-Result<Connected> connect_to(const std::string& address, Duration patience,
+Result<Connected> connect_to(const std::string& address, Duration timeout,
                              const std::function<std::shared_ptr<void>(int)>& announce) {
   const size_t colon = std::min(address.rfind(':'), address.size());
   std::string host = address.substr(0, colon);
@@ -96,7 +96,7 @@ Result<Connected> connect_to(const std::string& address, Duration patience,
   for (const addrinfo* each = found; each != nullptr; each = each->ai_next) {
     runner::Descriptor made(
         socket(each->ai_family, each->ai_socktype | SOCK_CLOEXEC, each->ai_protocol));
-    set_patience(made.get(), patience);
+    set_socket_timeout(made.get(), timeout);
     std::shared_ptr<void> hangup = announce(made.get());
     if (connect(made.get(), each->ai_addr, each->ai_addrlen) == 0) {
       return Connected{std::move(made), std::move(hangup)};
@@ -138,9 +138,8 @@ std::shared_ptr<void> Hangup::add(int socket) {
 }
 
 Result<KeyedStream> KeyedStream::connect(const std::string& address, const std::string& run,
-                                         const std::string& key, Duration patience,
-                                         Hangup* hangup) {
-  Result<Connected> made = connect_to(address, patience, [hangup](int socket) {
+                                         const std::string& key, Duration timeout, Hangup* hangup) {
+  Result<Connected> made = connect_to(address, timeout, [hangup](int socket) {
     return hangup == nullptr ? nullptr : hangup->add(socket);
   });
   RETURN_IF_ERROR(made);

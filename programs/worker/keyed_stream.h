@@ -58,10 +58,10 @@ class Hangup {
 class KeyedStream {
  public:
   // `address`: host:port of a worker. `run`: the number of the run, by which it knows the key. All
-  // waits end after `patience` at the latest, or by `hangup`, which must outlive the connection.
+  // waits end after `timeout` at the latest, or by `hangup`, which must outlive the connection.
   [[nodiscard]] static Result<KeyedStream> connect(const std::string& address,
                                                    const std::string& run, const std::string& key,
-                                                   Duration patience, Hangup* hangup = nullptr);
+                                                   Duration timeout, Hangup* hangup = nullptr);
   // Returns false if the other side has gone.
   [[nodiscard]] bool send(std::string_view message) const;
   // Nothing comes any more: unavailable. Nothing came for too long: timeout.

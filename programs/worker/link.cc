@@ -22,9 +22,9 @@ constexpr Duration kTakeWait = Duration::seconds(20);
 constexpr Duration kBeatWithTasks = Duration::millis(500);  // the cluster may want to stop one
 constexpr int kBeatsPerLease = 3;
 constexpr Duration kPause = Duration::millis(200);  // after a call that failed
-constexpr size_t kReportMost = 1'000;
-constexpr size_t kReportBytesMost = 4 * 1024 * 1024;
-constexpr int kReplacedMost = 3;
+constexpr size_t kReportMax = 1'000;
+constexpr size_t kReportBytesMax = 4 * 1024 * 1024;
+constexpr int kReplacedMax = 3;
 constexpr Duration kReplacedTogether = Duration::seconds(30);
 
 std::chrono::nanoseconds in_nanos(Duration duration) {
@@ -89,9 +89,9 @@ void Link::wake_up() const {
   (void)!write(wake_, &one, sizeof(one));
 }
 
-News Link::take_news() {
+LinkUpdates Link::drain_updates() {
   const std::lock_guard lock(mutex_);
-  return std::exchange(news_, {});
+  return std::exchange(updates_, {});
 }
 
 std::vector<std::string> Link::held() const {
@@ -189,7 +189,7 @@ bool Link::was_replaced() {
   }
   replaced_ = now - replaced_at_ > kReplacedTogether ? 1 : replaced_ + 1;
   replaced_at_ = now;
-  if (replaced_ < kReplacedMost) {
+  if (replaced_ < kReplacedMax) {
     return false;
   }
   failure_ =
@@ -230,7 +230,7 @@ void Link::take_all() {
   });
   uint64_t number = 0;
   uint64_t instance = 0;
-  std::optional<uint64_t> last;  // nothing: take() must compare what both sides know
+  std::optional<uint64_t> last;  // nothing: lease_tasks() must compare what both sides know
   while (true) {
     {
       const std::lock_guard lock(mutex_);
@@ -242,10 +242,10 @@ void Link::take_all() {
     }
     Result<tasks::Taken> taken =
         last ? calls.next(offer_, instance, *last, kTakeWait)
-             : calls.take(offer_, instance, ++number, held(), Calls::Want::kAll);
+             : calls.lease_tasks(offer_, instance, ++number, held(), Calls::Want::kAll);
     if (!taken.ok()) {
       last.reset();
-      // A response that got lost is no trouble: take() gives its tasks back.
+      // A response that got lost is no trouble: lease_tasks() gives its tasks back.
       if (taken.status().code() != Code::kUnknownOutcome &&
           !handle_trouble(calls, instance, taken.status())) {
         pause(kPause);
@@ -266,7 +266,7 @@ void Link::accept(tasks::Taken taken) {
   });
   stopped_.clear();  // later responses do not have them any more
   if (!taken.leases.empty()) {
-    news_.taken.push_back(std::move(taken));
+    updates_.taken.push_back(std::move(taken));
     wake_up();
     changed_.notify_all();
   }
@@ -282,7 +282,7 @@ void Link::take_no_more(uint64_t number) {
       instance = instance_;
     }
     const Result<tasks::Taken> taken =
-        calls.take(offer_, instance, number++, held(), Calls::Want::kNone);
+        calls.lease_tasks(offer_, instance, number++, held(), Calls::Want::kNone);
     if (taken.ok() || !may_pass(taken.status())) {
       return;
     }
@@ -298,7 +298,7 @@ void Link::take_orders(const tasks::verbs::Beaten& beaten, const std::vector<std
     const bool is_known =
         std::binary_search(held.begin(), held.end(), attempt) || held_.contains(attempt);
     if (is_known) {
-      news_.stop.push_back(attempt);
+      updates_.stop.push_back(attempt);
     } else if (stopped_.insert(attempt).second) {
       unknown.push_back(attempt);
     }
@@ -356,7 +356,7 @@ void Link::report_all() {
     }
     std::vector<TaskResult> batch;
     size_t bytes = 0;
-    while (!results_.empty() && batch.size() < kReportMost && bytes < kReportBytesMost) {
+    while (!results_.empty() && batch.size() < kReportMax && bytes < kReportBytesMax) {
       bytes += results_.front().output.size() + results_.front().message.size();
       batch.push_back(std::move(results_.front()));
       results_.pop_front();

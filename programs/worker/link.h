@@ -23,7 +23,7 @@
 
 namespace quorate::worker {
 
-struct News {
+struct LinkUpdates {
   std::vector<tasks::Taken> taken;
   std::vector<std::string> stop;  // attempts that do not count any more
 };
@@ -39,7 +39,7 @@ class Link {
 
   // Registers the worker and begins. Fails only if the cluster refuses it.
   [[nodiscard]] Status start();
-  [[nodiscard]] News take_news();
+  [[nodiscard]] LinkUpdates drain_updates();
   // The attempts run from now on.
   void begin(const std::vector<std::string>& attempts);
   void report(std::vector<tasks::TaskResult> results);
@@ -91,7 +91,7 @@ class Link {
   std::condition_variable changed_;      // a task came, or the end
   std::condition_variable has_results_;  // or refusals, or the end
   Journal journal_;
-  News news_;
+  LinkUpdates updates_;
   std::set<std::string> held_;     // from the lease until its result is acknowledged
   std::set<std::string> stopped_;  // before they arrived here; they must not begin
   std::deque<tasks::TaskResult> results_;

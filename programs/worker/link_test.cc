@@ -154,7 +154,7 @@ class Links : public ::testing::Test {
     node_.plan("next", R"({"last":9,"tasks":[)" + tasks + "]}");
     std::vector<std::string> passed;
     EXPECT_TRUE(comes([&] {
-      for (const tasks::Taken& taken : link_->take_news().taken) {
+      for (const tasks::Taken& taken : link_->drain_updates().taken) {
         for (const tasks::Lease& each : taken.leases) {
           passed.push_back(each.attempt);
         }
@@ -225,7 +225,7 @@ TEST_F(Links, an_attempt_that_does_not_count_any_more_is_stopped) {
   ASSERT_EQ(start(), Status());
   (void)lease({"3-1-7"});
   node_.plan("beat", R"({"stop":["3-1-7"]})");
-  EXPECT_TRUE(comes([this] { return link_->take_news().stop == Attempts{"3-1-7"}; }));
+  EXPECT_TRUE(comes([this] { return link_->drain_updates().stop == Attempts{"3-1-7"}; }));
 }
 
 TEST_F(Links, a_worker_that_the_cluster_has_forgotten_registers_again) {

@@ -10,7 +10,7 @@ namespace quorate::tasks {
 namespace {
 
 constexpr size_t kHeadBytes = 5;
-constexpr Duration kSilenceMost = Duration::seconds(3);
+constexpr Duration kSilenceMax = Duration::seconds(3);
 constexpr std::string_view kCutBegin = "\n[... ";
 constexpr std::string_view kCutEnd = " bytes left out ...]\n";
 
@@ -85,7 +85,7 @@ LiveOutput::Read LiveOutput::read(const std::string& address, const std::string&
     frames_ = {};
   }
   const Result<KeyedStream> worker =
-      KeyedStream::connect(address, run_of(attempt), key_, kSilenceMost);
+      KeyedStream::connect(address, run_of(attempt), key_, kSilenceMax);
   if (!worker.ok()) {  // the worker forgets the key with the output
     return worker.status().code() == Code::kNotFound ? Read::kNotThere : Read::kUnreachable;
   }

@@ -56,10 +56,10 @@ Status wrong(std::string_view flag, std::string_view expected) {
   return Status(Code::kInvalidArgument, std::string(flag) + " must be " + std::string(expected));
 }
 
-Status read_count(std::string_view flag, const std::string& text, uint32_t most, uint32_t& count) {
+Status read_count(std::string_view flag, const std::string& text, uint32_t max, uint32_t& count) {
   uint32_t number = 0;
-  if (!read_whole(text, number) || number > most) {
-    return wrong(flag, "a number up to " + std::to_string(most));
+  if (!read_whole(text, number) || number > max) {
+    return wrong(flag, "a number up to " + std::to_string(max));
   }
   count = number;
   return Status::success();

@@ -20,10 +20,10 @@
 namespace quorate::worker {
 namespace {
 
-constexpr int kReadersMost = 64;
-constexpr size_t kStrangersMost = 64;
-constexpr timeval kSocketPatience = {10, 0};  // of a reader that neither sends nor receives
-constexpr int kLookMillis = 200;
+constexpr int kReadersMax = 64;
+constexpr size_t kStrangersMax = 64;
+constexpr timeval kSocketTimeout = {10, 0};  // of a reader that neither sends nor receives
+constexpr int kPollTimeoutMillis = 200;
 constexpr Duration kForRest = Duration::seconds(30);
 constexpr std::string_view kOutput = "output ";
 constexpr std::string_view kList = "list ";
@@ -103,7 +103,7 @@ Result<std::unique_ptr<OutputServer>> OutputServer::start(const std::string& add
     const int on = 1;
     (void)setsockopt(listener.get(), SOL_SOCKET, SO_REUSEADDR, &on, sizeof(on));
     if (bind(listener.get(), each->ai_addr, each->ai_addrlen) == 0 &&
-        listen(listener.get(), kReadersMost) == 0) {
+        listen(listener.get(), kReadersMax) == 0) {
       const std::string port = name_of(listener.get()).second;
       const std::string host = address.substr(0, address.rfind(':'));
       return std::unique_ptr<OutputServer>(
@@ -137,7 +137,7 @@ OutputServer::~OutputServer() {
 void OutputServer::accept_all() {
   while (!ends_) {
     pollfd wait = {listener_.get(), POLLIN, 0};
-    if (poll(&wait, 1, kLookMillis) <= 0) {
+    if (poll(&wait, 1, kPollTimeoutMillis) <= 0) {
       continue;
     }
     runner::Descriptor connection(accept4(listener_.get(), nullptr, nullptr, SOCK_CLOEXEC));
@@ -157,7 +157,7 @@ void OutputServer::accept_all() {
 // ones keep nobody out.
 uint64_t OutputServer::add_stranger(int socket) {
   const std::lock_guard lock(mutex_);
-  if (strangers_.size() >= kStrangersMost) {
+  if (strangers_.size() >= kStrangersMax) {
     (void)shutdown(strangers_.begin()->second.get(), SHUT_RDWR);
     strangers_.erase(strangers_.begin());
   }
@@ -176,8 +176,7 @@ std::string OutputServer::key_of(const std::string& run) const {
 
 void OutputServer::serve(runner::Descriptor connection, uint64_t number) {
   for (const int option : {SO_RCVTIMEO, SO_SNDTIMEO}) {
-    (void)setsockopt(connection.get(), SOL_SOCKET, option, &kSocketPatience,
-                     sizeof(kSocketPatience));
+    (void)setsockopt(connection.get(), SOL_SOCKET, option, &kSocketTimeout, sizeof(kSocketTimeout));
   }
   const Result<tasks::KeyedStream> client = keyed_.accept(std::move(connection));
   {
@@ -187,7 +186,7 @@ void OutputServer::serve(runner::Descriptor connection, uint64_t number) {
   if (!client.ok()) {
     return;
   }
-  if (++readers_ <= kReadersMost) {  // otherwise the client loses the connection, and comes back
+  if (++readers_ <= kReadersMax) {  // otherwise the client loses the connection, and comes back
     serve(*client);
   }
   --readers_;
@@ -240,7 +239,7 @@ Result<std::string> OutputServer::respond(const std::string& run, std::string_vi
   }
   if (request.starts_with(kText)) {
     return std::string(tasks::kPieceMark) +
-           sessions_.take(run, std::string(request.substr(kText.size())));
+           sessions_.extract_text(run, std::string(request.substr(kText.size())));
   }
   if (request == "end") {
     return "ended " + sessions_.end(run);

@@ -15,11 +15,11 @@ namespace {
 namespace fs = std::filesystem;
 
 constexpr size_t kPieceBytes = 256 * 1024;
-constexpr auto kWaitMost = std::chrono::milliseconds(200);
+constexpr auto kWaitMax = std::chrono::milliseconds(200);
 // A single task may use this share of the room.
 constexpr uint64_t kShare = 4;
 // The folder is looked through when so many shares of its room are new.
-constexpr uint64_t kLooks = 16;
+constexpr uint64_t kScansPerCapacity = 16;
 constexpr int kOnlyForOwner = 0600;
 
 }  // namespace
@@ -87,7 +87,7 @@ void Outputs::close(const std::string& batch) {
     open_.erase(found);
     changed_.notify_all();
   }
-  if (closed_bytes_ > bytes_max_ / kLooks) {
+  if (closed_bytes_ > bytes_max_ / kScansPerCapacity) {
     make_room();
   }
 }
@@ -128,7 +128,7 @@ std::optional<Outputs::Piece> Outputs::read(const std::string& batch, const std:
       const auto found = open_.find(batch);
       return found != open_.end() && found->second.path == path && found->second.size <= from;
     };
-    changed_.wait_for(lock, kWaitMost, [&] { return !is_waiting(); });
+    changed_.wait_for(lock, kWaitMax, [&] { return !is_waiting(); });
     const auto found = open_.find(batch);
     if (found != open_.end() && found->second.path != path) {
       return std::nullopt;

@@ -13,7 +13,7 @@ namespace {
 
 using runner::PastResult;
 
-constexpr size_t kSlowestMost = 20;
+constexpr size_t kSlowestMax = 20;
 
 std::string padded(std::string text, size_t width) {
   text.resize(std::max(text.size(), width), ' ');
@@ -65,7 +65,7 @@ Result<TestExit> show_results(const runner::Store& store, const std::vector<std:
     std::stable_sort(results.begin(), results.end(), [](const PastResult& a, const PastResult& b) {
       return a.duration > b.duration;
     });
-    results.resize(std::min(results.size(), kSlowestMost));
+    results.resize(std::min(results.size(), kSlowestMax));
   }
   std::cout << "run " << run->id << ", " << run->date << ", quorate test";
   for (const std::string& word : run->words) {

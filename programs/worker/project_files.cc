@@ -137,7 +137,7 @@ Result<std::vector<std::string>> own_files(const fs::path& top, const ProjectPar
 }
 
 Status ask_about(const std::vector<std::string>& files) {
-  constexpr size_t kNamesMost = 8;
+  constexpr size_t kNamesMax = 8;
   std::map<std::string, std::vector<std::string>> by_folder;
   for (const std::string& file : files) {
     by_folder[file.substr(0, file.find('/'))].push_back(file);
@@ -145,14 +145,14 @@ Status ask_about(const std::vector<std::string>& files) {
   std::string names;
   size_t count = 0;
   for (const auto& [folder, inner] : by_folder) {
-    if (++count <= kNamesMost) {
+    if (++count <= kNamesMax) {
       names += (names.empty() ? "" : ", ") + inner.front() +
                (inner.size() > 1 ? " and " + std::to_string(inner.size() - 1) + " more in " + folder
                                  : "");
     }
   }
   return Status(Code::kInvalidArgument,
-                "they do not get " + names + (count > kNamesMost ? " and others" : "") +
+                "they do not get " + names + (count > kNamesMax ? " and others" : "") +
                     ". Git ignores these files, or the set-up keeps their name. Say in "
                     R"(quorate-test.json which ones tests need: {"send": [GLOB], "omit": [GLOB]})");
 }

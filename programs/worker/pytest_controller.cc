@@ -25,7 +25,7 @@ PytestController::PytestController(Options options, runner::Signals& signals, Di
     : options_(std::move(options)),
       signals_(signals),
       display_(display),
-      machine_(machine_options(), [this](const runner::Event& event) { take(event); }) {}
+      machine_(machine_options(), [this](const runner::Event& event) { handle_event(event); }) {}
 
 runner::MachineOptions PytestController::machine_options() {
   runner::MachineOptions machine;
@@ -41,7 +41,7 @@ runner::MachineOptions PytestController::machine_options() {
   return machine;
 }
 
-void PytestController::take(const runner::Event& event) {
+void PytestController::handle_event(const runner::Event& event) {
   if (event.type == runner::Event::Type::kFiles && event.names.size() == 2) {
     variable_ = "QUORATE_PYTEST_START=" + event.names[0];
     root_ = event.names[1];
@@ -112,7 +112,7 @@ std::optional<TestExit> PytestController::close(const runner::Ledger& ledger) {
 void PytestController::wait(const std::function<bool()>& is_done) {
   while (!ended_ && !stopped_ && !is_done()) {
     machine_.turn(options_.deadline);
-    const bool is_interrupted = !signals_.take().empty();
+    const bool is_interrupted = !signals_.drain().empty();
     if (is_interrupted || runner::Machine::now() >= options_.deadline) {
       machine_.signal(SIGKILL);
       display_.print(is_interrupted ? "Stopping pytest.\n"

@@ -48,7 +48,7 @@ class PytestController {
 
  private:
   [[nodiscard]] runner::MachineOptions machine_options();
-  void take(const runner::Event& event);
+  void handle_event(const runner::Event& event);
   void write_results(const runner::Ledger& ledger);
   void wait(const std::function<bool()>& is_done);
   void print_output();

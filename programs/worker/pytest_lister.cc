@@ -18,7 +18,7 @@ PytestLister::PytestLister(runner::Machine& machine, const runner::Command& comm
   machine_.open_pytest(0, command_);
 }
 
-void PytestLister::take(const Event& event) {
+void PytestLister::handle_event(const Event& event) {
   switch (event.type) {
     case Event::Type::kFiles: take_files(event.names); break;
     case Event::Type::kResult:

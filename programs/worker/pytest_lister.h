@@ -20,7 +20,7 @@ class PytestLister {
                const runner::Store& store);
 
   // Handles an event of the machine.
-  void take(const runner::Event& event);
+  void handle_event(const runner::Event& event);
 
   // Returns what was found since the last call: tasks, and tests whose results are known already.
   [[nodiscard]] std::vector<FleetTask> take_tasks() { return std::exchange(tasks_, {}); }

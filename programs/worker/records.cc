@@ -22,7 +22,7 @@ namespace {
 // This is the first line if anything was left out.
 constexpr std::string_view kPartial = "partial\n";
 constexpr size_t kShortTextBytes = 500;
-constexpr size_t kExplainedMost = 20;  // failures that keep short texts in any case
+constexpr size_t kExplainedMax = 20;  // failures that keep short texts in any case
 
 json::object attempt_object(const runner::Attempt& attempt, size_t text_bytes_max) {
   const runner::Report& report = attempt.report;
@@ -74,10 +74,10 @@ std::string lines_of(std::span<const runner::Record> records, size_t text_bytes_
 
 bool is_bad(const runner::Record& record) { return !record.is_done || record.has_failed(); }
 
-void drop_most_texts(std::vector<runner::Record>& records) {
+void drop_long_texts(std::vector<runner::Record>& records) {
   size_t failures = 0;
   for (runner::Record& record : records) {
-    if (is_bad(record) && ++failures <= kExplainedMost) {
+    if (is_bad(record) && ++failures <= kExplainedMax) {
       continue;
     }
     for (runner::Attempt& attempt : record.attempts) {
@@ -110,10 +110,10 @@ std::string pack_records(std::vector<runner::Record> records, std::string* whole
   if (whole != nullptr) {
     *whole = std::move(lines);
   }
-  for (size_t most = kPackedBytesMax / 8; !packed && most >= kShortTextBytes; most /= 4) {
-    packed = pack_whole(std::string(kPartial) + lines_of(records, most));
+  for (size_t max = kPackedBytesMax / 8; !packed && max >= kShortTextBytes; max /= 4) {
+    packed = pack_whole(std::string(kPartial) + lines_of(records, max));
   }
-  drop_most_texts(records);
+  drop_long_texts(records);
   packed = packed ? packed : pack_whole(std::string(kPartial) + lines_of(records, kShortTextBytes));
   std::stable_partition(records.begin(), records.end(), is_bad);
   const std::span<const runner::Record> all = records;

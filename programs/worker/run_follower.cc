@@ -15,12 +15,12 @@
 namespace quorate::cli {
 
 using runner::Machine;
-using runner::TaskNews;
+using runner::TaskUpdate;
 
 namespace {
 
 constexpr Duration kWait = Duration::seconds(10);
-constexpr auto kBetweenLooks = std::chrono::seconds(1);  // at the workers
+constexpr auto kWorkerPollInterval = std::chrono::seconds(1);  // at the workers
 constexpr Duration kRenewal = Duration::seconds(60);
 constexpr Duration kForText = Duration::seconds(5);
 
@@ -61,15 +61,15 @@ void RunFollower::expect_many_results(runner::TaskPosition task) {
   with_many_results_.insert(task);
 }
 
-FleetNews RunFollower::take() {
+FleetUpdates RunFollower::drain_updates() {
   const std::lock_guard lock(mutex_);
-  return std::exchange(news_, {});
+  return std::exchange(updates_, {});
 }
 
-void RunFollower::add(std::vector<TaskNews> tasks, bool has_ended) {
+void RunFollower::add(std::vector<TaskUpdate> tasks, bool has_ended) {
   const std::lock_guard lock(mutex_);
-  std::move(tasks.begin(), tasks.end(), std::back_inserter(news_.tasks));
-  news_.has_ended = news_.has_ended || has_ended;
+  std::move(tasks.begin(), tasks.end(), std::back_inserter(updates_.tasks));
+  updates_.has_ended = updates_.has_ended || has_ended;
   const uint64_t one = 1;
   (void)!write(wake_, &one, sizeof(one));
 }
@@ -77,7 +77,7 @@ void RunFollower::add(std::vector<TaskNews> tasks, bool has_ended) {
 void RunFollower::fail(const Status& status) {
   {
     const std::lock_guard lock(mutex_);
-    news_.failure = status;
+    updates_.failure = status;
   }
   add({}, false);
 }
@@ -104,8 +104,8 @@ void RunFollower::follow_tasks() {
     heard_at = Machine::now();
     after = events->last;
     for (size_t at = 0; at < events->tasks.size(); ++at) {
-      TaskNews& each = events->tasks[at];
-      if (each.state != TaskNews::State::kWaiting && !each.attempt.empty()) {
+      TaskUpdate& each = events->tasks[at];
+      if (each.state != TaskUpdate::State::kWaiting && !each.attempt.empty()) {
         files_.serve(events->addresses[at], each.attempt);
       }
       complete(calls, each, events->addresses[at]);
@@ -118,35 +118,35 @@ void RunFollower::follow_tasks() {
 }
 
 // The list of events has no output. It is only needed for a few tasks.
-void RunFollower::complete(tasks::Calls& calls, TaskNews& news, const std::string& address) {
-  if (news.state != TaskNews::State::kEnded || !news.report) {
+void RunFollower::complete(tasks::Calls& calls, TaskUpdate& update, const std::string& address) {
+  if (update.state != TaskUpdate::State::kEnded || !update.report) {
     return;
   }
   bool has_many_results = false;
   {
     const std::lock_guard lock(mutex_);
-    has_many_results = with_many_results_.contains(news.task);
+    has_many_results = with_many_results_.contains(update.task);
   }
-  if (!has_many_results && !news.is_flaky && !is_failure(news.report->outcome)) {
+  if (!has_many_results && !update.is_flaky && !is_failure(update.report->outcome)) {
     return;
   }
-  Result<TaskNews> details = calls.details(run_, news.task);
+  Result<TaskUpdate> details = calls.details(run_, update.task);
   if (!details.ok() || !details->report) {
     return;  // the verdict counts, even if nobody can explain it
   }
-  news = std::move(*details);
+  update = std::move(*details);
   if (has_many_results) {
     const std::string whole =
-        tasks::is_partial(news.report->output)
-            ? fetch_text(address, tasks::run_of(news.attempt), key_, news.attempt)
+        tasks::is_partial(update.report->output)
+            ? fetch_text(address, tasks::run_of(update.attempt), key_, update.attempt)
             : "";
-    news.records = tasks::unpack_records(whole.empty() ? news.report->output : whole);
-    news.has_records = !news.records.empty() || news.report->output.empty();
+    update.records = tasks::unpack_records(whole.empty() ? update.report->output : whole);
+    update.has_records = !update.records.empty() || update.report->output.empty();
   }
 }
 
-void RunFollower::look_at_workers(tasks::Calls& calls) {
-  const std::lock_guard looking(looking_);
+void RunFollower::poll_workers(tasks::Calls& calls) {
+  const std::lock_guard polling(poll_mutex_);
   Result<std::vector<runner::WorkerState>> workers = calls.workers(run_.pool);
   const auto run = calls.info(run_);
   if (!workers.ok()) {
@@ -174,9 +174,9 @@ void RunFollower::look_at_workers(tasks::Calls& calls) {
   }
   {
     const std::lock_guard lock(mutex_);
-    news_.unfit += text;
-    news_.has_no_worker = left > 0 && left == workers->size();
-    news_.workers = std::move(*workers);
+    updates_.unfit += text;
+    updates_.has_no_worker = left > 0 && left == workers->size();
+    updates_.workers = std::move(*workers);
   }
   add({}, false);
 }
@@ -190,13 +190,13 @@ void RunFollower::follow_workers() {
   std::unique_lock lock(mutex_);
   while (!ends_) {
     lock.unlock();
-    look_at_workers(calls);
+    poll_workers(calls);
     const Instant now = Machine::now();
-    if (now - renewed_at > kRenewal && calls.limit(run_, now - began + kAbsenceMost).ok()) {
+    if (now - renewed_at > kRenewal && calls.limit(run_, now - began + kAbsenceMax).ok()) {
       renewed_at = now;
     }
     lock.lock();
-    changed_.wait_for(lock, kBetweenLooks, [this] { return ends_; });
+    changed_.wait_for(lock, kWorkerPollInterval, [this] { return ends_; });
   }
 }
 

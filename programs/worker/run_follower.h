@@ -17,8 +17,8 @@
 
 namespace quorate::cli {
 
-struct FleetNews {
-  std::vector<runner::TaskNews> tasks;
+struct FleetUpdates {
+  std::vector<runner::TaskUpdate> tasks;
   std::optional<std::vector<runner::WorkerState>> workers;
   std::string unfit;           // lines about workers that have left the run, with their errors
   bool has_no_worker = false;  // all have left it
@@ -42,15 +42,15 @@ class RunFollower {
   // is submitted.
   void expect_many_results(runner::TaskPosition task);
   // Adds the state of the workers to the news. A thread does this from time to time.
-  void look_at_workers(tasks::Calls& calls);
-  [[nodiscard]] FleetNews take();
+  void poll_workers(tasks::Calls& calls);
+  [[nodiscard]] FleetUpdates drain_updates();
 
  private:
   [[nodiscard]] bool has_ended();
   void follow_tasks();
   void follow_workers();
-  void complete(tasks::Calls& calls, runner::TaskNews& news, const std::string& address);
-  void add(std::vector<runner::TaskNews> tasks, bool has_ended);
+  void complete(tasks::Calls& calls, runner::TaskUpdate& update, const std::string& address);
+  void add(std::vector<runner::TaskUpdate> tasks, bool has_ended);
   void fail(const Status& status);
 
   const client::Options options_;
@@ -58,17 +58,17 @@ class RunFollower {
   const std::string key_;
   const int wake_;
   tasks::FileSender& files_;
-  std::mutex looking_;           // of unfit_; taken before the other
+  std::mutex poll_mutex_;        // of unfit_; taken before the other
   std::set<std::string> unfit_;  // what the news have said
   std::mutex mutex_;             // of everything below
   std::condition_variable changed_;
-  FleetNews news_;
+  FleetUpdates updates_;
   std::set<runner::TaskPosition> with_many_results_;
   bool ends_ = false;
   std::vector<std::thread> threads_;
 };
 
 // A run is cancelled when its client has been gone for so long.
-inline constexpr Duration kAbsenceMost = Duration::seconds(600);
+inline constexpr Duration kAbsenceMax = Duration::seconds(600);
 
 }  // namespace quorate::cli

@@ -11,9 +11,9 @@
 namespace quorate::worker {
 namespace {
 
-constexpr auto kEndMost = std::chrono::seconds(30);
+constexpr auto kExitTimeout = std::chrono::seconds(30);
 // Sessions whose client has not asked for their end, because it was killed.
-constexpr size_t kSessionsMost = 1'000;
+constexpr size_t kSessionsMax = 1'000;
 // The logs of a session must fit into one message of a KeyedStream.
 constexpr size_t kSessionLogBytesMax = 60 * 1024 * 1024;
 constexpr size_t kAllLogBytesMax = 4 * kSessionLogBytesMax;
@@ -22,7 +22,7 @@ constexpr size_t kAllLogBytesMax = 4 * kSessionLogBytesMax;
 
 void Sessions::begin(const std::string& run, const std::string& key, int wake) {
   const std::lock_guard lock(mutex_);
-  if (sessions_.size() >= kSessionsMost && !sessions_.contains(run)) {
+  if (sessions_.size() >= kSessionsMax && !sessions_.contains(run)) {
     sessions_.erase(std::min_element(
         sessions_.begin(), sessions_.end(),
         [](const auto& a, const auto& b) { return a.second.number < b.second.number; }));
@@ -63,7 +63,7 @@ void Sessions::keep(const std::string& run, const std::string& name, std::string
   }
 }
 
-std::string Sessions::take(const std::string& run, const std::string& name) {
+std::string Sessions::extract_text(const std::string& run, const std::string& name) {
   const std::lock_guard lock(mutex_);
   const auto found = sessions_.find(run);
   if (found == sessions_.end()) {
@@ -129,7 +129,7 @@ std::string Sessions::end(const std::string& run) {
     const uint64_t one = 1;
     (void)!write(found->second.wake, &one, sizeof(one));
   }
-  changed_.wait_for(lock, kEndMost, [&] {
+  changed_.wait_for(lock, kExitTimeout, [&] {
     const auto session = sessions_.find(run);
     return is_closed_ || session == sessions_.end() || !session->second.must_end;
   });

@@ -36,7 +36,7 @@ class Sessions {
   // Empty if the run has no session here.
   [[nodiscard]] std::string key_of(const std::string& run) const;
   // Empty if there is no such text.
-  [[nodiscard]] std::string take(const std::string& run, const std::string& name);
+  [[nodiscard]] std::string extract_text(const std::string& run, const std::string& name);
   // Returns a line with the logs of the processes, separated by spaces, and then their errors.
   [[nodiscard]] std::string end(const std::string& run);
 

@@ -8,7 +8,7 @@
 namespace quorate::worker {
 namespace {
 
-constexpr Duration kSetupMost = Duration::seconds(3'600);
+constexpr Duration kSetupTimeout = Duration::seconds(3'600);
 
 // A process does this work, because copying an environment takes seconds and the worker must not
 // wait. An entry gets its name when it is complete and on disk, and loses it before it is removed.
@@ -104,7 +104,7 @@ runner::Command setup_command(const tasks::Shared& shared, const Inputs::Found& 
   command.words = runner::joined(runner::joined(command.words, files.words),
                                  {setup.folder, "sh", "-c", setup.command});
   command.environment = shared.environment;
-  command.time_limit = kSetupMost;
+  command.time_limit = kSetupTimeout;
   return command;
 }
 

@@ -131,13 +131,13 @@ std::string file_of(std::string_view test) { return std::string(test.substr(0, t
 
 using Tests = std::vector<std::pair<std::string, const History*>>;
 
-// Divides the recorded tests of a long file into parts of at most `most`. The last part takes what
+// Divides the recorded tests of a long file into parts of at most `max`. The last part takes what
 // is left, so that a new test is in one of them.
-std::vector<FilePart> divide(const std::string& file, const Tests& tests, Duration most) {
+std::vector<FilePart> divide(const std::string& file, const Tests& tests, Duration max) {
   std::vector<FilePart> parts = {{file, {}, false, {}, 0, {}}};
   std::set<std::string> groups;
   for (const auto& [name, history] : tests) {
-    if (parts.back().expected > Duration() && parts.back().expected + history->mean > most) {
+    if (parts.back().expected > Duration() && parts.back().expected + history->mean > max) {
       parts.push_back({file, {}, false, {}, 0, {}});
     }
     FilePart& part = parts.back();
@@ -305,10 +305,10 @@ std::vector<FilePart> plan_files(const std::vector<std::string>& files, const Te
     known[file_of(name)].emplace_back(name, &history);
     total = total + history.mean;
   }
-  const Duration most = options.divides ? total / (kSharesPerSlot * options.slots) : total;
+  const Duration max = options.divides ? total / (kSharesPerSlot * options.slots) : total;
   std::vector<FilePart> parts;
   for (const std::string& file : files_of_shard(files, options)) {
-    const std::vector<FilePart> more = divide(file, known[file], most);
+    const std::vector<FilePart> more = divide(file, known[file], max);
     parts.insert(parts.end(), more.begin(), more.end());
   }
   return parts;

@@ -105,8 +105,8 @@ TEST(packed, everything_fits_and_short_texts_stay_readable) {
   EXPECT_NE(unpack(packed).find(" bytes left out ...]"), std::string::npos);
   EXPECT_TRUE(unpack(packed).starts_with(noise.substr(0, 1'000)));
   EXPECT_TRUE(unpack(packed).ends_with(noise.substr(noise.size() - 1'000)));
-  const std::string looks_packed = "\x1f\x8b is how gzip begins";
-  EXPECT_EQ(unpack(pack(looks_packed)), looks_packed);
+  const std::string seems_packed = "\x1f\x8b is how gzip begins";
+  EXPECT_EQ(unpack(pack(seems_packed)), seems_packed);
   EXPECT_LT(unpack(packed.substr(0, 100)).size(), 200U) << "a cut text gives what there is";
 }
 
@@ -186,22 +186,22 @@ client::Received<T> read_json(const std::string& text) {
   return *client::received<T>(client::parse_body(text, "the test"));
 }
 
-runner::TaskNews task_in(const std::string& text) {
-  return news_of(read_json<verbs::TaskView>(text));
+runner::TaskUpdate task_in(const std::string& text) {
+  return update_of(read_json<verbs::TaskView>(text));
 }
 
 TEST(reading, a_task_that_failed_on_one_worker_and_passed_on_another) {
-  const runner::TaskNews news = task_in(R"({"task": 17, "name": "a", "state": "ended",
+  const runner::TaskUpdate update = task_in(R"({"task": 17, "name": "a", "state": "ended",
       "flaky": true, "tries": 3, "sequence": 99, "worker": "b", "attempt": "3-17-90",
       "verdict": "passed", "duration_ms": 12, "code": 0, "others": [
         {"attempt": "3-17-50", "verdict": "failed", "message": "x.cc:1: why", "worker": "a"},
         {"attempt": "3-17-60", "verdict": "lost", "worker": "c"},
         {"attempt": "3-17-70", "verdict": "failed", "worker": "d", "superseded": true}]})");
-  EXPECT_EQ(news.state, runner::TaskNews::State::kEnded);
-  EXPECT_EQ(news.report->duration, Duration::millis(12));
-  ASSERT_EQ(news.failures.size(), 1U) << "neither a lost worker nor a late result is a failure";
-  EXPECT_EQ(news.failures[0].worker, "a");
-  EXPECT_EQ(news.failures[0].report.place, "x.cc:1");
+  EXPECT_EQ(update.state, runner::TaskUpdate::State::kEnded);
+  EXPECT_EQ(update.report->duration, Duration::millis(12));
+  ASSERT_EQ(update.failures.size(), 1U) << "neither a lost worker nor a late result is a failure";
+  EXPECT_EQ(update.failures[0].worker, "a");
+  EXPECT_EQ(update.failures[0].report.place, "x.cc:1");
   EXPECT_FALSE(task_in(R"({"state": "ended", "verdict": "cancelled"})").report);
   EXPECT_TRUE(is_failure(task_in(R"({"state": "ended", "verdict": "not_run"})").report->outcome));
 }

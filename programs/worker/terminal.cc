@@ -32,19 +32,19 @@ Terminal::Terminal(int descriptor) : descriptor_(descriptor) {}
 
 Terminal::~Terminal() { draw("", ""); }
 
-runner::Look Terminal::look() const {
+runner::TerminalInfo Terminal::info() const {
   const char* const kind = std::getenv("TERM");
   const char* const colours = std::getenv("NO_COLOR");
-  runner::Look look;
-  look.is_terminal =
+  runner::TerminalInfo info;
+  info.is_terminal =
       isatty(descriptor_) == 1 && kind != nullptr && std::string_view(kind) != "dumb";
-  look.has_colours = look.is_terminal && (colours == nullptr || *colours == '\0');
+  info.has_colours = info.is_terminal && (colours == nullptr || *colours == '\0');
   winsize size = {};
-  if (look.is_terminal && ioctl(descriptor_, TIOCGWINSZ, &size) == 0 && size.ws_col > 0) {
-    look.width = size.ws_col;
-    look.height = size.ws_row;
+  if (info.is_terminal && ioctl(descriptor_, TIOCGWINSZ, &size) == 0 && size.ws_col > 0) {
+    info.width = size.ws_col;
+    info.height = size.ws_row;
   }
-  return look;
+  return info;
 }
 
 void Terminal::draw(std::string_view text, const std::string& area) {

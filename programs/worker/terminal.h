@@ -22,7 +22,7 @@ class Terminal {
   Terminal& operator=(const Terminal&) = delete;
 
   // The present properties of the terminal, which may have been resized.
-  [[nodiscard]] runner::Look look() const;
+  [[nodiscard]] runner::TerminalInfo info() const;
   // Writes `text`, which must end with a line end, above the area, and redraws the area, in one
   // call.
   void draw(std::string_view text, const std::string& area);

@@ -223,9 +223,9 @@ int finish(const runner::Progress& run, const Driven& driven, const TestOptions&
   // Errors of the cache folder are not fatal: without it, everything works but is slower.
   const Status learned = store.learn(suite_of(options), records);
   const bool has_passed_before = recall(options, records);
-  const bool looks_passed = std::ranges::all_of(
+  const bool seems_passed = std::ranges::all_of(
       records, [](const runner::Record& each) { return each.is_done && !each.has_failed(); });
-  if (options.tool == "pytest" && driven.exit != TestExit::kPassed && looks_passed) {
+  if (options.tool == "pytest" && driven.exit != TestExit::kPassed && seems_passed) {
     records.push_back({std::string(runner::kPytestSession), {}, false});  // stopped in its checks
   }
   const Status kept = store.add_run({facts.id,

@@ -34,12 +34,12 @@ using runner::Process;
 // Processes that the cluster wants to stop get SIGINT, and after this SIGKILL.
 constexpr Duration kGrace = Duration::seconds(3);
 // A pytest process without a file ends after this. Until then it keeps the fixtures of its session.
-constexpr Duration kPytestIdleMost = Duration::seconds(10);
-constexpr Duration kPytestEndMost = Duration::seconds(25);
-constexpr Duration kLookMost = Duration::seconds(1);
+constexpr Duration kPytestIdleMax = Duration::seconds(10);
+constexpr Duration kPytestExitTimeout = Duration::seconds(25);
+constexpr Duration kPollIntervalMax = Duration::seconds(1);
 // A client that is silent for so long sends no files any more.
-constexpr Duration kSilenceMost = Duration::seconds(60);
-constexpr Duration kLookForFiles = Duration::millis(50);
+constexpr Duration kSilenceMax = Duration::seconds(60);
+constexpr Duration kFilePollInterval = Duration::millis(50);
 constexpr std::string_view kRunOfPytest = "quorate-";  // and its number
 constexpr std::string_view kMark = "QUORATE_WORKER_MARK=";
 
@@ -103,13 +103,13 @@ class Worker {
   Status run() {
     RETURN_IF_ERROR(link_.start());
     while (!drains_ || !link_.is_clear() || !pytests_.empty()) {
-      machine_.turn(next_look());
-      take_news();
+      machine_.turn(next_wakeup());
+      handle_updates();
       start_waiting();
       for (auto& [batch, active] : jobs_) {
         advance(active);
       }
-      machine_.settle(Fixtures::kNotOfSession);
+      machine_.end_fixtures(Fixtures::kNotOfSession);
       end_jobs();
       end_idle_pytest();
       take_signals();
@@ -150,8 +150,8 @@ class Worker {
     return machine;
   }
 
-  [[nodiscard]] Instant next_look() const {
-    Instant next = Machine::now() + (waiting_.empty() ? kLookMost : kLookForFiles);
+  [[nodiscard]] Instant next_wakeup() const {
+    Instant next = Machine::now() + (waiting_.empty() ? kPollIntervalMax : kFilePollInterval);
     for (const auto& [batch, active] : jobs_) {
       next = std::min(next, active.kill_at);
     }
@@ -160,11 +160,11 @@ class Worker {
 
   // ---- jobs -------------------------------------------------------------------------------------
 
-  void take_news() {
+  void handle_updates() {
     uint64_t count = 0;
     (void)!read(wake_.get(), &count, sizeof(count));
-    News news = link_.take_news();
-    for (tasks::Taken& taken : news.taken) {
+    LinkUpdates updates = link_.drain_updates();
+    for (tasks::Taken& taken : updates.taken) {
       std::map<std::string, std::vector<tasks::Lease>> batches;
       for (tasks::Lease& lease : taken.leases) {
         batches[runner::batch_of(lease.attempt)].push_back(std::move(lease));
@@ -173,7 +173,7 @@ class Worker {
         start_job(taken.shared[batch.substr(0, batch.find('-'))], std::move(leases));
       }
     }
-    for (const std::string& attempt : news.stop) {
+    for (const std::string& attempt : updates.stop) {
       stop(attempt);
     }
   }
@@ -219,7 +219,7 @@ class Worker {
         }
       } else if (files.state == Inputs::State::kFailed) {
         refuse(each.leases, files.error);
-      } else if (files.silence > kSilenceMost) {
+      } else if (files.silence > kSilenceMax) {
         refuse(each.leases, "the client does not send the files of " + each.shared.folder);
       } else {
         still.push_back(std::move(each));
@@ -299,13 +299,13 @@ class Worker {
       if (!resources_.can_hold(job.resources())) {
         job.refuse("this worker has not enough resources for RESOURCE_GROUPS");
       }
-      auto taken = resources_.take(job.resources());
+      auto taken = resources_.allocate(job.resources());
       if (!taken && !job.is_over()) {
         return;  // another job will release them
       }
       active.resources = taken.value_or(std::vector<runner::GroupAllocation>());
     }
-    while (std::optional<Process> process = job.take()) {
+    while (std::optional<Process> process = job.next_process()) {
       if (!active.resources.empty()) {
         const std::vector<std::string> lines = runner::resource_environment(active.resources);
         process->command.environment.insert(process->command.environment.end(), lines.begin(),
@@ -464,12 +464,11 @@ class Worker {
       PytestSlot& pytest = at->second;
       const bool is_gone = !machine_.has_process(at->first);
       if (!is_gone && !pytest.is_busy && !pytest.is_ending &&
-          (now - pytest.idle_since > kPytestIdleMost || is_last ||
-           sessions_.must_end(pytest.run))) {
+          (now - pytest.idle_since > kPytestIdleMax || is_last || sessions_.must_end(pytest.run))) {
         machine_.quit(at->first);
         pytest.is_ending = true;
         pytest.idle_since = now;
-      } else if (!is_gone && pytest.is_ending && now - pytest.idle_since > kPytestEndMost) {
+      } else if (!is_gone && pytest.is_ending && now - pytest.idle_since > kPytestExitTimeout) {
         machine_.signal(at->first, SIGKILL);
       }
       if (!is_gone) {
@@ -517,7 +516,7 @@ class Worker {
         active.kill_at = now + kGrace;
       }
     }
-    for (const int number : signals_.take()) {
+    for (const int number : signals_.drain()) {
       if (std::exchange(drains_, true)) {
         machine_.signal(SIGKILL);
         link_.leave();

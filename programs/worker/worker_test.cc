@@ -62,14 +62,14 @@ std::string outcomes(const std::vector<TaskResult>& results) {
 
 TEST(job, a_crash_in_a_batch_marks_one_test_and_the_rest_runs_again) {
   Job job({}, {gtest_case(1), gtest_case(2), gtest_case(3)}, {});
-  const std::optional<Process> first = job.take();
+  const std::optional<Process> first = job.next_process();
   ASSERT_TRUE(first && first->kind == Kind::kGtest);
   EXPECT_EQ(first->names, (std::vector<std::string>{"s.t1", "s.t2", "s.t3"}));
-  EXPECT_FALSE(job.take());
+  EXPECT_FALSE(job.next_process());
   finish(job, *first, {"s.t1"}, "s.t2");
   EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-1-50 passed; 3-2-50 crashed; ");
   EXPECT_FALSE(job.is_over());
-  const std::optional<Process> rest = job.take();
+  const std::optional<Process> rest = job.next_process();
   ASSERT_TRUE(rest);
   EXPECT_EQ(rest->names, std::vector<std::string>{"s.t3"});
   finish(job, *rest, {"s.t3"});
@@ -80,7 +80,7 @@ TEST(job, a_crash_in_a_batch_marks_one_test_and_the_rest_runs_again) {
 
 TEST(job, a_payload_that_makes_no_sense_fails_its_task_alone) {
   Job job({}, {lease(1, "make"), lease(2, R"({"command": ["true"]})")}, {});
-  const std::optional<Process> process = job.take();
+  const std::optional<Process> process = job.next_process();
   ASSERT_TRUE(process && process->kind == Kind::kCommand);
   finish(job, *process, {""});
   const std::vector<TaskResult> results = job.take_results({}, 7);
@@ -98,7 +98,7 @@ struct End {
 
 TaskResult result_of_first(Job job, const End& end) {
   const Instant now = Instant() + Duration::seconds(5);
-  const uint32_t id = job.take().value().id;
+  const uint32_t id = job.next_process().value().id;
   if (end.result) {
     Event result = {Event::Type::kResult, id, now};
     result.report.outcome = *end.result;
@@ -108,7 +108,7 @@ TaskResult result_of_first(Job job, const End& end) {
     job.handle(result);
   }
   EXPECT_TRUE(job.take_results(now, 0).empty()) << "the process has not ended";
-  EXPECT_FALSE(job.take() || job.is_over());
+  EXPECT_FALSE(job.next_process() || job.is_over());
   Event ended = {Event::Type::kEnded, id, now};
   ended.report.outcome = end.said;
   ended.ending = end.ending;
@@ -145,7 +145,7 @@ TEST(job, one_command_that_is_refused_or_stopped_does_not_start) {
   Job stopped({}, {lease(1, R"({"command": ["a"]})")}, {});
   stopped.interrupt();
   for (Job* const job : {&refused, &stopped}) {
-    EXPECT_FALSE(job->take());
+    EXPECT_FALSE(job->next_process());
     EXPECT_TRUE(job->is_over());
     EXPECT_EQ(outcomes(job->take_results({}, 0)), "3-1-50 failed; ");
   }
@@ -154,7 +154,7 @@ TEST(job, one_command_that_is_refused_or_stopped_does_not_start) {
 TEST(job, a_task_without_a_program_to_run_fails) {
   for (const char* payload : {R"({"file": "test_a.py"})", R"({"group": [{"name": "a"}]})"}) {
     Job job({}, {lease(1, payload)}, {});
-    EXPECT_FALSE(job.take()) << payload;
+    EXPECT_FALSE(job.next_process()) << payload;
     EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-1-50 failed; ") << payload;
   }
 }
@@ -165,7 +165,7 @@ TEST(job, a_process_gets_what_the_run_shares_and_what_its_task_adds) {
   shared.environment = {"A=run", "B=run"};
   Job job(shared, {lease(1, R"({"command": ["a"], "folder": "sub", "environment": {"A": "own"}})")},
           {"W=1"});
-  const std::optional<Process> process = job.take();
+  const std::optional<Process> process = job.next_process();
   ASSERT_TRUE(process);
   EXPECT_EQ(process->command.folder, "/src/sub");
   const runner::Environment environment = environment_of(process->command, {{"B", "worker"}});
@@ -180,13 +180,13 @@ TEST(job, a_group_has_one_verdict_and_the_results_of_all_its_tests) {
       {"name": "a", "command": ["a"], "needs": [0]},
       {"name": "b", "command": ["b"], "needs": [0]}]})")},
           {});
-  std::optional<Process> setup = job.take();
+  std::optional<Process> setup = job.next_process();
   ASSERT_TRUE(setup);
-  EXPECT_FALSE(job.take()) << "the others need the setup";
+  EXPECT_FALSE(job.next_process()) << "the others need the setup";
   EXPECT_TRUE(setup->keeps_descendants);
   finish(job, *setup, {""});
-  const std::optional<Process> a = job.take();
-  const std::optional<Process> b = job.take();
+  const std::optional<Process> a = job.next_process();
+  const std::optional<Process> b = job.next_process();
   ASSERT_TRUE(a && b);
   finish(job, *a, {""});
   finish(job, *b, {}, "");
@@ -205,7 +205,7 @@ TEST(job, tests_of_pytest_are_reported_one_by_one) {
           {lease(1, R"({"file": "t.py", "test": "t.py::a"})"),
            lease(2, R"({"file": "t.py", "test": "t.py::gone"})")},
           {});
-  const std::optional<Process> process = job.take();
+  const std::optional<Process> process = job.next_process();
   ASSERT_TRUE(process && process->kind == Kind::kPytest);
   EXPECT_EQ(process->names, (std::vector<std::string>{"t.py::a", "t.py::gone"}));
   job.handle({Event::Type::kBegun, process->id, {}});
@@ -218,7 +218,7 @@ TEST(job, tests_of_pytest_are_reported_one_by_one) {
 
 TEST(job, a_result_that_nobody_wants_is_not_reported) {
   Job job({}, {gtest_case(1), gtest_case(2)}, {});
-  const std::optional<Process> process = job.take();
+  const std::optional<Process> process = job.next_process();
   EXPECT_FALSE(job.forget("3-1-50")) << "the other test still counts";
   EXPECT_TRUE(job.forget("3-2-50"));
   job.interrupt();

@@ -20,8 +20,8 @@ namespace quorate {
 class Buffer {
  public:
   Buffer() = default;
-  [[nodiscard]] static Buffer copy(std::string_view bytes) { return take(std::string(bytes)); }
-  [[nodiscard]] static Buffer take(std::string bytes) {
+  [[nodiscard]] static Buffer copy(std::string_view bytes) { return build(std::string(bytes)); }
+  [[nodiscard]] static Buffer build(std::string bytes) {
     Buffer buffer;
     if (!bytes.empty()) {
       buffer.block_ = new Block{1, std::move(bytes)};
@@ -40,7 +40,7 @@ class Buffer {
   }
   ~Buffer() { release(); }
 
-  // Before: offset + size <= this->size(). The slice keeps the whole block alive.
+  // REQUIRES: offset + size <= this->size(). The slice keeps the whole block alive.
   [[nodiscard]] Buffer slice(size_t offset, size_t size) const {
     ASSERT(offset <= view_.size() && size <= view_.size() - offset);
     Buffer part(*this);

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Caller: the sender of a request and its rights over names that begin with a prefix, per service.
 //
-// An edge creates one from credentials (listener/gate.h) and passes it on with each command; the typed
-// Apis of the services (service/*/api.h) check it for every name that a command uses. Without a
-// Caller, everything is allowed: the process itself makes the call, or access is not controlled.
+// An edge creates one from credentials (listener/gate.h) and passes it on with each command; the
+// typed Apis of the services (service/*/api.h) check it for every name that a command uses. Without
+// a Caller, everything is allowed: the process itself makes the call, or access is not controlled.
 #pragma once
 
 #include <cstdint>

@@ -181,9 +181,9 @@ class Reader {
 
  private:
   [[gnu::noinline]] uint64_t long_varint() {
-    const size_t most = std::min<size_t>(in_.size(), 10);
+    const size_t max = std::min<size_t>(in_.size(), 10);
     uint64_t value = 0;
-    for (size_t at = 0; at < most; ++at) {
+    for (size_t at = 0; at < max; ++at) {
       const auto byte = static_cast<uint8_t>(in_[at]);
       value |= static_cast<uint64_t>(byte & 0x7f) << (7 * at);
       if (byte < 0x80) {

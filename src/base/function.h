@@ -36,11 +36,11 @@ class UniqueFunction<R(Args...)> {
     }
   }
 
-  UniqueFunction(UniqueFunction&& other) noexcept { take(other); }
+  UniqueFunction(UniqueFunction&& other) noexcept { move_from(other); }
   UniqueFunction& operator=(UniqueFunction&& other) noexcept {
     if (this != &other) {
       reset();
-      take(other);
+      move_from(other);
     }
     return *this;
   }
@@ -91,7 +91,7 @@ class UniqueFunction<R(Args...)> {
       [](void* from, void* to) { *static_cast<Held**>(to) = *static_cast<Held**>(from); },
       [](void* at) { delete *static_cast<Held**>(at); }};
 
-  void take(UniqueFunction& other) {
+  void move_from(UniqueFunction& other) {
     if (other.table_ != nullptr) {
       other.table_->move(&other.storage_, &storage_);
       table_ = std::exchange(other.table_, nullptr);

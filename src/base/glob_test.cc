@@ -65,14 +65,14 @@ TEST(glob, long_patterns_are_no_different) {
     std::string text;
     std::string pattern;
     for (uint64_t left = 20 + prng.below(120); left > 0; --left) {
-      text += prng.chance(1, 9) ? 'b' : 'a';
-      if (!prng.chance(1, 60)) {
-        pattern += prng.chance(1, 30) ? '?' : text.back();
+      text += prng.bernoulli(1, 9) ? 'b' : 'a';
+      if (!prng.bernoulli(1, 60)) {
+        pattern += prng.bernoulli(1, 30) ? '?' : text.back();
       } else if (pattern.empty() || std::count(pattern.begin(), pattern.end(), '*') < 3) {
         pattern += '*';
       }
     }
-    if (prng.chance(1, 2)) {
+    if (prng.bernoulli(1, 2)) {
       text[prng.below(text.size())] = 'b';
     }
     const bool expected = matches_slowly(pattern, text);

@@ -13,8 +13,8 @@ namespace quorate {
 inline constexpr uint32_t kSlots = 16384;
 
 // Divides the slots in order and as evenly as possible: the share that contains a slot, and the
-// first slot of a share (kSlots after the last one). Before: slot < kSlots, and no more shares than
-// slots.
+// first slot of a share (kSlots after the last one). REQUIRES: slot < kSlots, and no more shares
+// than slots.
 [[nodiscard]] constexpr uint32_t share_of_slot(uint32_t slot, uint32_t shares) {
   return static_cast<uint32_t>(uint64_t{slot} * shares / kSlots);
 }

@@ -58,9 +58,9 @@ class Histogram {
   [[nodiscard]] uint64_t max() const { return max_; }
   [[nodiscard]] uint64_t mean() const { return count_ == 0 ? 0 : sum_ / count_; }
   // The value that `parts_per_million` of all values do not exceed, interpolated inside its bucket;
-  // 0 for an empty histogram. Before: parts_per_million <= 1'000'000.
+  // 0 for an empty histogram. REQUIRES: parts_per_million <= 1'000'000.
   [[nodiscard]] uint64_t quantile(uint32_t parts_per_million) const;
-  // The exact number of values below 2^bits. Before: kSubBits <= bits <= kValueBits.
+  // The exact number of values below 2^bits. REQUIRES: kSubBits <= bits <= kValueBits.
   [[nodiscard]] uint64_t count_below_power(int bits) const;
 
  private:

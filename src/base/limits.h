@@ -121,7 +121,7 @@ inline constexpr size_t kRedisPatternBytesMax = 4 * 1024;
 // executed speculatively instead, so that it can yield.
 inline constexpr uint64_t kRedisReadStepsMax = 80'000;
 // The time of one tried command, during which its group serves nobody else.
-inline constexpr int64_t kTrialMillisMax = 5'000;
+inline constexpr int64_t kSpeculationMillisMax = 5'000;
 // Indexes of a keyspace: each write updates all of them.
 inline constexpr size_t kKvIndexesMax = 16;
 // The size of a field's path, and of its value in an index; a longer value is not indexed.

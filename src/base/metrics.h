@@ -49,7 +49,7 @@ enum class Unit : uint8_t { kNanos, kPlain };
 
 class Metrics {
  public:
-  // Before: the name and label names are [a-zA-Z_][a-zA-Z0-9_]*, and the name was never used with
+  // REQUIRES: the name and label names are [a-zA-Z_][a-zA-Z0-9_]*, and the name was never used with
   // another kind. The first help text stays.
   Counter& counter(std::string_view name, std::string_view help, const Labels& labels = {});
   Gauge& gauge(std::string_view name, std::string_view help, const Labels& labels = {});

@@ -38,7 +38,7 @@ class Prng {
     return result;
   }
 
-  // Uniform in [0, bound). Before: bound > 0. The bias is below 2^-32 for bounds under 2^32.
+  // Uniform in [0, bound). REQUIRES: bound > 0. The bias is below 2^-32 for bounds under 2^32.
   constexpr uint64_t below(uint64_t bound) {
     ASSERT(bound > 0);
     return static_cast<uint64_t>((static_cast<unsigned __int128>(next()) * bound) >> 64);
@@ -49,7 +49,7 @@ class Prng {
     return low + static_cast<int64_t>(below(static_cast<uint64_t>(high - low) + 1));
   }
   // True `parts` times in `whole`.
-  constexpr bool chance(uint64_t parts, uint64_t whole) { return below(whole) < parts; }
+  constexpr bool bernoulli(uint64_t parts, uint64_t whole) { return below(whole) < parts; }
   // An independent stream, so that one consumer's draws do not shift another's.
   constexpr Prng fork() { return Prng(next()); }
 

@@ -24,12 +24,12 @@ constexpr std::array<int8_t, 256> kBase64Values = make_base64_values();
 
 // The number of bytes at the start that need no special handling. Values have megabytes, nearly all
 // of which are plain, and checking eight bytes at a time takes a tenth of the time.
-template <class NeedsLook>
-size_t plain_run(std::string_view text, NeedsLook needs_look) {
+template <class IsSpecial>
+size_t plain_run(std::string_view text, IsSpecial is_special) {
   size_t at = 0;
   for (uint64_t word = 0; at + sizeof(word) <= text.size(); at += sizeof(word)) {
     std::memcpy(&word, text.data() + at, sizeof(word));
-    if (needs_look(word)) {
+    if (is_special(word)) {
       break;
     }
   }

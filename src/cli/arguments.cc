@@ -115,12 +115,12 @@ Result<Duration> parse_span(std::string_view text, std::string_view flag,
                    [text](const auto& each) { return text.ends_with(each.first); });
   int64_t count = 0;
   const bool is_whole = read_whole(text.substr(0, text.size() - unit->first.size()), count);
-  if (is_whole && count > limits.most.millis() / unit->second) {
+  if (is_whole && count > limits.max.millis() / unit->second) {
     return Status(Code::kInvalidArgument, std::string(flag) + " must be at most " +
-                                              std::to_string(limits.most.millis() / 86'400'000) +
+                                              std::to_string(limits.max.millis() / 86'400'000) +
                                               "d");
   }
-  if (!is_whole || count < 0 || Duration::millis(count * unit->second) < limits.least) {
+  if (!is_whole || count < 0 || Duration::millis(count * unit->second) < limits.min) {
     return Status(Code::kInvalidArgument,
                   std::string(flag) + " must be a duration such as 1500ms, 30s or 10m");
   }

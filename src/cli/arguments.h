@@ -40,8 +40,8 @@ struct Arguments {
 [[nodiscard]] std::string describe_flags(std::span<const Flag> flags);
 
 struct SpanLimits {
-  Duration least = {};
-  Duration most = Duration::seconds(int64_t{36'500} * 86'400);  // safe to add to any time
+  Duration min = {};
+  Duration max = Duration::seconds(int64_t{36'500} * 86'400);  // safe to add to any time
 };
 // Parses "1500ms", "30s", "10m", "2h", "7d", or a number of seconds. Errors name the flag.
 [[nodiscard]] Result<Duration> parse_span(std::string_view text, std::string_view flag,

@@ -8,8 +8,8 @@
 #include <string>
 #include <string_view>
 
-#include "cli/session.h"
 #include "cli/client/json_bytes.h"
+#include "cli/session.h"
 
 namespace quorate::cli {
 

@@ -9,11 +9,11 @@
 #include <thread>
 
 #include "base/text.h"
+#include "cli/client/other_nodes.h"
 #include "cli/files.h"
 #include "cli/requests.h"
 #include "cli/verb_commands.h"
 #include "cli/wrap.h"
-#include "cli/client/other_nodes.h"
 
 namespace quorate::cli {
 namespace {
@@ -143,12 +143,13 @@ constexpr std::pair<std::string_view, std::string_view> kSynonyms[] = {
 
 // Says once what a command waits for. If all addresses refuse the connection, it does so at once,
 // because a few more seconds rarely help.
-std::function<void(const Status&, Duration)> notice_of(const client::Options& options, Io& io) {
+std::function<void(const Status&, Duration)> retry_reporter(const client::Options& options,
+                                                            Io& io) {
   return [&io, said = false, refused = size_t{0}, nodes = options.nodes.size(),
-          most = options.timeout](const Status& last, Duration since) mutable {
+          max = options.timeout](const Status& last, Duration since) mutable {
     refused += last.reason() == Reason::kCannotConnect ? 1 : 0;
     if (!said && (since >= kSilence || refused >= nodes)) {
-      io.error("waiting for up to " + shown_span(static_cast<uint64_t>(most.millis())) + ": " +
+      io.error("waiting for up to " + shown_span(static_cast<uint64_t>(max.millis())) + ": " +
                last.message() + "\n");
       said = true;
     }
@@ -197,7 +198,7 @@ Exit run_found(std::string_view group, const Command& command,
   if (!options.ok()) {
     return wrong_usage(options.status().message(), see, io);
   }
-  options->on_retry = notice_of(*options, io);
+  options->on_retry = retry_reporter(*options, io);
   Session session(std::move(*arguments), *options, see, io);
   return command.verb != nullptr ? run_verb(*command.verb, session) : command.run(session);
 }
@@ -262,7 +263,7 @@ Result<client::Options> read_client_options(const Arguments& arguments) {
     }
   }
   if (const auto text = arguments.value("--timeout")) {
-    const Result<Duration> timeout = parse_span(*text, "--timeout", {.least = Duration::millis(1)});
+    const Result<Duration> timeout = parse_span(*text, "--timeout", {.min = Duration::millis(1)});
     RETURN_IF_ERROR(timeout);
     options.timeout = *timeout;
   }
@@ -289,7 +290,7 @@ Exit exit_of(Code code) {
   }
 }
 
-bool Patience::wait() const {
+bool RetryTimer::wait() const {
   std::this_thread::sleep_for(std::chrono::milliseconds(100));
   return std::chrono::steady_clock::now() < end_;
 }
@@ -318,7 +319,7 @@ client::HttpClient Session::client_for(Duration wait) const {
   client::Options options = options_;
   options.timeout = wait + options.timeout;
   options.try_timeout = wait + options.try_timeout;
-  options.on_retry = notice_of(options, io_);
+  options.on_retry = retry_reporter(options, io_);
   return client::HttpClient(std::move(options));
 }
 

@@ -36,10 +36,10 @@ struct Io {
 };
 
 // Limits how long a command retries, and pauses between its attempts.
-class Patience {
+class RetryTimer {
  public:
-  explicit Patience(Duration most)
-      : end_(std::chrono::steady_clock::now() + std::chrono::nanoseconds(most.nanos())) {}
+  explicit RetryTimer(Duration timeout)
+      : end_(std::chrono::steady_clock::now() + std::chrono::nanoseconds(timeout.nanos())) {}
   // Sleeps for a while; returns false when the time is over.
   [[nodiscard]] bool wait() const;
 
@@ -71,7 +71,7 @@ class Session {
   // A client for calls that the cluster may hold for so long before it responds. The limits of the
   // options are for the time beyond the wait.
   [[nodiscard]] client::HttpClient client_for(Duration wait) const;
-  [[nodiscard]] Patience patience() const { return Patience(options_.timeout); }
+  [[nodiscard]] RetryTimer retry_timer() const { return RetryTimer(options_.timeout); }
   // Prints the error and returns the exit code.
   Exit fail(const Status& status);
   // The command line is wrong, and no request was sent.

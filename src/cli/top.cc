@@ -26,7 +26,7 @@ using SteadyTime = std::chrono::steady_clock::time_point;
 
 constexpr Duration kAskTimeout = Duration::millis(900);
 
-struct Look {
+struct Sample {
   bool answered = false;
   SteadyTime at;
   MetricSums metrics;
@@ -36,13 +36,13 @@ struct Node {
   uint64_t id = 0;
   std::string http;
   std::string state;
-  Look before;
-  Look now;
+  Sample before;
+  Sample now;
 };
 
-double sum(const Look& look, std::string_view name) {
-  const auto at = look.metrics.find(name);
-  return at == look.metrics.end() ? 0 : at->second;
+double sum(const Sample& sample, std::string_view name) {
+  const auto at = sample.metrics.find(name);
+  return at == sample.metrics.end() ? 0 : at->second;
 }
 
 // The rate of a counter per second. Zero before the second look, and after a restart, which resets
@@ -141,7 +141,7 @@ class Top {
   explicit Top(Session& session) : session_(session) {}
 
   // Returns false if no node answered; `problem` has the reason.
-  [[nodiscard]] bool look(Status& problem) {
+  [[nodiscard]] bool refresh(Status& problem) {
     const Result<client::Answer> answer = session_.call({.target = "/cluster/status"});
     if (!answer.ok()) {
       problem = answer.status();
@@ -317,7 +317,7 @@ Result<uint64_t> positive(const Arguments& arguments, std::string_view flag, uin
 Exit run_top(Session& session) {
   const Result<Duration> interval =
       parse_span(session.arguments().value("--interval").value_or("1s"), "--interval",
-                 {.least = Duration::millis(100), .most = Duration::seconds(86'400)});
+                 {.min = Duration::millis(100), .max = Duration::seconds(86'400)});
   const Result<uint64_t> count = positive(session.arguments(), "--count", UINT64_MAX);
   if (!interval.ok() || !count.ok()) {
     return session.usage_error((interval.ok() ? count.status() : interval.status()).message());
@@ -325,13 +325,13 @@ Exit run_top(Session& session) {
   Top top(session);
   const bool screen = session.io().out_is_terminal && !session.json();
   // The first look has no rates yet, so it is not shown.
-  for (uint64_t shown = 0, looks = 0; shown < *count; ++looks) {
+  for (uint64_t shown = 0, polls = 0; shown < *count; ++polls) {
     Status problem;
-    const bool seen = top.look(problem);
-    if (!seen && looks == 0) {
+    const bool seen = top.refresh(problem);
+    if (!seen && polls == 0) {
       return session.fail(problem);
     }
-    if (looks > 0) {
+    if (polls > 0) {
       const std::string page = !seen            ? "no node answers: " + problem.message() + "\n"
                                : session.json() ? top.as_json()
                                                 : top.page(session.io().out_width());

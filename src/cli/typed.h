@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// The typed client (src/cli/client/verbs.h) for commands that are more than one verb, or that show an
-// answer in their own way. All other commands come from verb_commands.h.
+// The typed client (src/cli/client/verbs.h) for commands that are more than one verb, or that show
+// an answer in their own way. All other commands come from verb_commands.h.
 #pragma once
 
 #include <initializer_list>
 #include <string>
 #include <string_view>
 
-#include "cli/session.h"
 #include "cli/client/verbs.h"
+#include "cli/session.h"
 
 namespace quorate::cli {
 

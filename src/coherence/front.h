@@ -16,9 +16,9 @@ namespace quorate::coherence {
 
 // A linearizable query whose answer this node may cache.
 struct Read {
-  state::Query query;  // its mode does not matter
-  LineId line;           // as the machine names it for this query
-  uint32_t region = 0;   // whose room the answer takes
+  state::Query query;   // its mode does not matter
+  LineId line;          // as the machine names it for this query
+  uint32_t region = 0;  // whose room the answer takes
 };
 
 class Front {

@@ -78,7 +78,7 @@ Holder::Miss Holder::miss(const Asked& asked, ReaderId reader, Instant now) {
   return {id, true};
 }
 
-Holder::Request Holder::take(RequestId id) {
+Holder::Request Holder::extract_request(RequestId id) {
   const auto found = requests_.find(id);
   ASSERT(found != requests_.end(), "a request ends once");
   Request request = std::move(found->second);
@@ -92,7 +92,7 @@ Holder::Request Holder::take(RequestId id) {
 
 Holder::Filled Holder::filled(RequestId id, NodeId home, const Fill& fill, std::string_view answer,
                               Instant now) {
-  const Request request = take(id);
+  const Request request = extract_request(id);
   region_of(request.region).counts.messages += home == self_ ? 0 : kMessagesEach;
   Filled result{request.first, request.later};
   if (fill.keep) {
@@ -120,7 +120,7 @@ Holder::Filled Holder::filled(RequestId id, NodeId home, const Fill& fill, std::
 }
 
 Holder::Filled Holder::failed(RequestId id) {
-  const Request request = take(id);
+  const Request request = extract_request(id);
   return {request.first, request.later};
 }
 

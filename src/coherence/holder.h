@@ -115,7 +115,7 @@ class Holder {
   [[nodiscard]] uint32_t lease_of(NodeId home);
   [[nodiscard]] uint32_t scope_of(uint32_t lease, GroupId group);
   void keep(const Request& request, uint32_t scope, Duration left, std::string_view answer);
-  [[nodiscard]] Request take(RequestId id);
+  [[nodiscard]] Request extract_request(RequestId id);
   void make_void(LineId line);
   void make_void(GroupId group);
   void erase(LineId id);

@@ -103,7 +103,7 @@ Home::Ticket Home::open(GroupId id, Write write, Instant now) {
   }
   const Ticket ticket = write.ticket;
   group.writes.push_back(std::move(write));
-  settle(id, now);
+  resolve_writes(id, now);
   if (group_at(id) == nullptr) {
     return ticket;  // it was the last drop of a group that this node has lost
   }
@@ -120,7 +120,7 @@ bool Home::may_propose(GroupId id, Ticket ticket, Instant now) {
   if (ticket == 0) {
     return true;
   }
-  settle(id, now);
+  resolve_writes(id, now);
   Group& group = *group_at(id);
   const bool is_free =
       find(group, ticket).owed == 0 || MUTANT(cache_writes_are_proposed_at_once);  // [5]
@@ -184,7 +184,7 @@ void Home::drop_all(GroupId id, Instant now) {
 }
 
 // Holders whose lease has ended are not waited for.
-void Home::settle(GroupId id, Instant now) {
+void Home::resolve_writes(GroupId id, Instant now) {
   Group& group = *group_at(id);
   for (Write& write : group.writes) {
     for_each_place(write.owed, [&](size_t place) {
@@ -289,7 +289,7 @@ void Home::note_waits(size_t place) {
 }
 
 bool Home::may_renew(GroupId id, size_t place, Instant now, Leadership& leadership) {
-  settle(id, now);
+  resolve_writes(id, now);
   const Group* const group = group_at(id);
   if (group == nullptr || (group->anybody & bit_of(place)) == 0) {
     return true;
@@ -302,7 +302,7 @@ bool Home::may_renew(GroupId id, size_t place, Instant now, Leadership& leadersh
     if ((write.owed & bit_of(place)) != 0) {
       send(id, write, place);
       may = may &&
-            (now - write.begun < options_.patience || MUTANT(cache_debtors_get_leases));  // [12]
+            (now - write.begun < options_.ack_timeout || MUTANT(cache_debtors_get_leases));  // [12]
     }
   }
   const bool is_home = group->leads && leadership.is_certain(id);

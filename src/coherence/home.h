@@ -34,7 +34,7 @@ class Home {
   struct Options {
     Duration lease = Duration::millis(150);
     // A holder that owes an acknowledgement for longer gets no further lease.
-    Duration patience = Duration::millis(50);
+    Duration ack_timeout = Duration::millis(50);
     // The limit for one group; beyond it all holders drop the group's lines, and it begins again.
     size_t lines_max = 1'000'000;
     // After so long without a new line the holders drop the group, so that it may rest.
@@ -71,7 +71,7 @@ class Home {
 
   // ---- reads ----------------------------------------------------------------------------------
   // The reader is about to receive an answer from committed state. The session in which it may keep
-  // the answer, or nothing. Before: watches(group), and the leadership is certain.
+  // the answer, or nothing. REQUIRES: watches(group), and the leadership is certain.
   [[nodiscard]] std::optional<uint64_t> keep(GroupId group, LineId line, NodeId reader,
                                              Instant now);
 
@@ -130,7 +130,7 @@ class Home {
   [[nodiscard]] Ticket open(GroupId id, Write write, Instant now);
   static void close(Group& group, const Write& write);
   void drop_all(GroupId id, Instant now);
-  void settle(GroupId id, Instant now);
+  void resolve_writes(GroupId id, Instant now);
   static void settled(Group& group, Write& write, size_t place);
   void give_up(size_t place);
   void end_drops(GroupId id);

@@ -274,7 +274,7 @@ void HomeStore::remember(GroupId id, const HomeRequest& request, const HomeAnswe
   }
 }
 
-// Before: the item stands in no queue.
+// REQUIRES: the item stands in no queue.
 void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, Stamp now) {
   if (request.claims()) {
     item.claim = number;
@@ -434,11 +434,10 @@ std::vector<HomeStore::UnsavedRegion> HomeStore::unsaved_regions() const {
   return regions;
 }
 
-std::vector<HomeStore::Unsaved> HomeStore::take_unsaved(uint32_t region, Stamp before,
-                                                        size_t most) {
+std::vector<HomeStore::Unsaved> HomeStore::take_unsaved(uint32_t region, Stamp before, size_t max) {
   std::vector<Unsaved> writes;
   const auto room = rooms_.find(region);
-  while (room != rooms_.end() && writes.size() < most && room->second.dirty.oldest() != nullptr) {
+  while (room != rooms_.end() && writes.size() < max && room->second.dirty.oldest() != nullptr) {
     Item& item = static_cast<Item&>(*room->second.dirty.oldest());
     if (item.dirty_since > before && handed_over_ == 0) {
       break;

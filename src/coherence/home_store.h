@@ -65,7 +65,7 @@ class HomeStore {
   // Writes of the group that are not saved yet.
   [[nodiscard]] uint64_t unsaved(GroupId group) const;
 
-  // The views of answers are good until the next change. Before: serves(group).
+  // The views of answers are good until the next change. REQUIRES: serves(group).
   [[nodiscard]] HomeAnswer get(GroupId group, const HomeRequest& request, Stamp now);
   enum class Readiness : uint8_t { kReady, kRefused, kBusy, kUnsavable };
   // Checks whether a change may be applied now. kBusy: another client has to finish first.
@@ -91,9 +91,9 @@ class HomeStore {
   // region accepts them until the next home has accessed it.
   [[nodiscard]] std::vector<Unsaved> take_orphans() { return std::exchange(orphans_, {}); }
   [[nodiscard]] bool has_unsaved() const { return dirty_ != 0 || !orphans_.empty(); }
-  // Returns at most `most` unsaved writes of a region that are older than `before`, oldest first.
+  // Returns at most `max` unsaved writes of a region that are older than `before`, oldest first.
   // Each is returned once, until saved() reports its result.
-  [[nodiscard]] std::vector<Unsaved> take_unsaved(uint32_t region, Stamp before, size_t most);
+  [[nodiscard]] std::vector<Unsaved> take_unsaved(uint32_t region, Stamp before, size_t max);
   // A write that was not saved is returned again. While the store refuses one, for the reason
   // `why`, the region accepts no values for further keys: they would only be lost.
   void saved(const Unsaved& write, Saving outcome, std::string_view why = {});

@@ -216,19 +216,19 @@ TEST_F(HomeStoreTest, arbitrary_changes_keep_the_counts) {
                     .ttl = Duration::millis(static_cast<int64_t>(prng.below(50))),
                     .condition = static_cast<Condition>(prng.below(3)),
                     .number = number,
-                    .waits = prng.chance(1, 2)};
+                    .waits = prng.bernoulli(1, 2)};
     const bool writes = request.verb == Verb::kPut || request.verb == Verb::kRemove;
-    request.unsaved_of = writes && prng.chance(1, 3) ? "r" : "";
+    request.unsaved_of = writes && prng.bernoulli(1, 3) ? "r" : "";
     (void)say(request);
     store.was_given(kHomeGroup, {.region = 7, .key = key});
-    if (prng.chance(1, 10)) {
+    if (prng.bernoulli(1, 10)) {
       for (HomeStore::Unsaved& write : store.take_unsaved(7, now, 3)) {
         saving.push_back(std::move(write));
       }
     }
-    if (!saving.empty() && prng.chance(1, 4)) {
+    if (!saving.empty() && prng.bernoulli(1, 4)) {
       store.saved(saving.back(),
-                  prng.chance(3, 4) ? HomeStore::Saving::kSaved : HomeStore::Saving::kFailed);
+                  prng.bernoulli(3, 4) ? HomeStore::Saving::kSaved : HomeStore::Saving::kFailed);
       saving.pop_back();
     }
     now = now + Duration::millis(1);

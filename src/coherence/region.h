@@ -43,7 +43,8 @@ class Region {
     const bool is_known = scope.at < by_scope_.size() && by_scope_[scope.at].number == scope.number;
     return is_known ? by_scope_[scope.at].lines : 0;
   }
-  // The line to give up next; null while there is room. Before: it is removed before the next call.
+  // The line to give up next; null while there is room. REQUIRES: it is removed before the next
+  // call.
   [[nodiscard]] Line* victim();
 
   [[nodiscard]] RegionStats stats() const;

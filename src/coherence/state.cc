@@ -74,7 +74,7 @@ Result<State::Command> State::decode_command(std::string_view bytes) {
   return Command{Duration::micros(static_cast<int64_t>(number))};
 }
 
-State::Answer State::apply(const Command& command, const state::Moment&) {
+State::Answer State::apply(const Command& command, const state::ApplyContext&) {
   lease_ = std::max(lease_, command.lease);
   if (command.place.has_value() && *command.place > place_of(command.region)) {
     places_[command.region] = *command.place;

@@ -72,7 +72,7 @@ class State {
   // Zero while the values of the region are in the log.
   [[nodiscard]] uint64_t epoch_of(uint64_t region) const;
 
-  [[nodiscard]] Answer apply(const Command& command, const state::Moment&);
+  [[nodiscard]] Answer apply(const Command& command, const state::ApplyContext&);
   [[nodiscard]] Answer query(const Query&, Stamp) const { return {}; }
   [[nodiscard]] Stamp next_due() const { return Stamp::never(); }
   [[nodiscard]] std::string due_command(Stamp) const { return {}; }

@@ -23,10 +23,13 @@ class SteadyClock final : public Clock {
  public:
   static constexpr int64_t kSlewShare = 8;
   // How often it looks at the machine's wall clock; a look costs as much as a read of a key.
-  static constexpr Duration kLookEvery = Duration::micros(100);
+  static constexpr Duration kWallReadInterval = Duration::micros(100);
 
   explicit SteadyClock(const Clock& real)
-      : real_(real), asked_(real.now()), looked_(asked_), offset_(offset_of(real.wall(), asked_)) {}
+      : real_(real),
+        asked_(real.now()),
+        wall_read_at_(asked_),
+        offset_(offset_of(real.wall(), asked_)) {}
 
   [[nodiscard]] Instant now() const override { return real_.now(); }
   [[nodiscard]] Stamp wall() const override { return wall_at(real_.now()); }
@@ -34,9 +37,9 @@ class SteadyClock final : public Clock {
   [[nodiscard]] Stamp wall_at(Instant now) const {
     now = std::max(now, asked_);
     asked_ = now;
-    if (now - looked_ >= kLookEvery) {
-      const Duration reach = (now - looked_) / kSlewShare;
-      looked_ = now;
+    if (now - wall_read_at_ >= kWallReadInterval) {
+      const Duration reach = (now - wall_read_at_) / kSlewShare;
+      wall_read_at_ = now;
       const Duration off = offset_of(real_.wall(), now) + correction_ - offset_;
       offset_ = offset_ + std::clamp(off, Duration() - reach, reach);
     }
@@ -62,7 +65,7 @@ class SteadyClock final : public Clock {
 
   const Clock& real_;
   mutable Instant asked_;
-  mutable Instant looked_;
+  mutable Instant wall_read_at_;
   mutable Duration offset_;  // wall() minus now()
   Duration correction_;
 };

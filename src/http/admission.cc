@@ -41,7 +41,7 @@ Response refusal(const Status& status) {
   return response;
 }
 
-std::string deed_of(std::string_view method, std::string_view target) {
+std::string action_of(std::string_view method, std::string_view target) {
   return std::string(method).append(" ").append(target.substr(0, target.find('?')));
 }
 
@@ -81,7 +81,7 @@ void Connection::admit_sender() {
 void Connection::turn_away(const Status& status) {
   Response response = refusal(status);
   const auto& head = parser_->get();
-  shared_->options.gate->note("", peer(), deed_of(head.method_string(), head.target()),
+  shared_->options.gate->note("", peer(), action_of(head.method_string(), head.target()),
                               std::to_string(response.status));
   fail(std::move(response));
 }
@@ -144,7 +144,7 @@ void Connection::note(const LiveExchange& exchange, int status) {
   const Request& request = exchange.request();
   const CallerRef& caller = request.caller;
   shared_->options.gate->note(caller == nullptr ? "" : caller->name(), request.peer,
-                              deed_of(name_of(request.method), request.target),
+                              action_of(name_of(request.method), request.target),
                               std::to_string(status));
 }
 

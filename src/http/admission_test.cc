@@ -21,9 +21,9 @@ class TestGate final : public listener::Gate {
       done(Status(Code::kUnauthenticated, "wrong credentials"));
     }
   }
-  void note(std::string_view, std::string_view, std::string_view deed,
+  void note(std::string_view, std::string_view, std::string_view action,
             std::string_view outcome) override {
-    notes.append(deed).append(" ").append(outcome).append("\n");
+    notes.append(action).append(" ").append(outcome).append("\n");
   }
   [[nodiscard]] Status may_change() const override { return changes; }
 
@@ -67,11 +67,11 @@ TEST_F(HttpAdmission, who_is_known_sends_large_bodies) {
   const uint16_t port = start();
   // "Basic" of ann:late.
   for (const std::string who : {"Bearer right", "Basic YW5uOmxhdGU="}) {
-    Client patient(port);
-    patient.send(head(90'000, "Authorization: " + who + "\r\nExpect: 100-continue\r\n"));
-    EXPECT_TRUE(patient.read_until("\r\n\r\n").starts_with("HTTP/1.1 100 ")) << who;
-    patient.send(std::string(90'000, 'b'));
-    EXPECT_EQ(count(patient.read_all(), "b"), 90'000u) << who;
+    Client waiting_client(port);
+    waiting_client.send(head(90'000, "Authorization: " + who + "\r\nExpect: 100-continue\r\n"));
+    EXPECT_TRUE(waiting_client.read_until("\r\n\r\n").starts_with("HTTP/1.1 100 ")) << who;
+    waiting_client.send(std::string(90'000, 'b'));
+    EXPECT_EQ(count(waiting_client.read_all(), "b"), 90'000u) << who;
     Client hasty(port);
     hasty.send(head(90'000, "Authorization: " + who + "\r\n") + std::string(90'000, 'b'));
     EXPECT_EQ(count(hasty.read_all(), "b"), 90'000u) << who;
@@ -110,7 +110,7 @@ TEST_F(HttpAdmission, unfinished_requests_have_a_budget_together) {
   Client second(port);
   std::string answer;
   // Waits until the server has read enough of the first request.
-  const Instant end = clock_.now() + Duration::seconds(kPatience.count());
+  const Instant end = clock_.now() + Duration::seconds(kWaitTimeout.count());
   while (!answer.starts_with("HTTP/1.1 503 ") && clock_.now() < end) {
     Client asking(port);
     asking.send(head(90'000) + half + std::string(10'000, 'b'));

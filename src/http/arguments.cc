@@ -34,7 +34,7 @@ constexpr std::array<UnitRow, 6> kUnits = {
     {{"ms", 1}, {"s", 1'000}, {"m", 60'000}, {"h", 3'600'000}, {"d", 86'400'000}, {"", 1'000}}};
 
 constexpr Duration kTimeoutDefault = Duration::seconds(10);
-constexpr Duration kTimeoutMost = Duration::seconds(300);
+constexpr Duration kTimeoutMax = Duration::seconds(300);
 constexpr size_t kIdempotencyKeyBytesMax = 256;
 constexpr uint64_t kIdempotencyAgeMillisMax = 24 * 3'600 * 1'000;
 
@@ -67,7 +67,7 @@ constexpr size_t kJsonValuesMax = 250'000;
 // If an object has two fields with one name, the parser keeps one of them silently. These functions
 // find such a name.
 
-// Returns the closing quote of a string in valid JSON. Before: `at` is its opening quote.
+// Returns the closing quote of a string in valid JSON. REQUIRES: `at` is its opening quote.
 size_t end_of_string(std::string_view text, size_t at) {
   // A quote is escaped if an odd number of backslashes stands before it.
   do {
@@ -352,7 +352,7 @@ Result<Duration> read_timeout(const Request& request) {
   }
   const Result<Duration> timeout = parse_duration(*text, "timeout");
   RETURN_IF_ERROR(timeout);
-  if (*timeout == Duration() || *timeout > kTimeoutMost) {
+  if (*timeout == Duration() || *timeout > kTimeoutMax) {
     return wrong_field("timeout", "more than nothing and at most 300s");
   }
   return timeout;
@@ -410,8 +410,7 @@ Result<verb::Fence> read_fence(const Request& request) {
   if (*number > UINT32_MAX) {
     return wrong_field("fence_domain", "a smaller number");
   }
-  fence = {verb::DomainId(static_cast<uint32_t>(*number)), text->substr(0, split),
-           Token(*token)};
+  fence = {verb::DomainId(static_cast<uint32_t>(*number)), text->substr(0, split), Token(*token)};
   RETURN_IF_ERROR(verb::check(fence));
   return fence;
 }

@@ -102,8 +102,7 @@ Result<AccessAdmin::Grants> read_grants(const json::object& object) {
 void write_grant(const meta::Grant& grant, JsonWriter& json) {
   json.begin_object();
   if (grant.service != state::ServiceId::kNode) {
-    json.field("service",
-               verb::kNamesOf<state::ServiceId>[static_cast<size_t>(grant.service)]);
+    json.field("service", verb::kNamesOf<state::ServiceId>[static_cast<size_t>(grant.service)]);
   }
   if (!grant.scope.empty()) {
     json.field("scope", grant.scope);

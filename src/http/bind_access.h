@@ -48,8 +48,7 @@ class AccessAdmin {
                             UniqueFunction<void(Result<std::string>)> done) = 0;
   // Creates a user or token of a backup, whose hash is known and not its secret. Returns
   // kAlreadyExists if a different one has the name.
-  virtual void restore(const meta::Principal& principal,
-                       UniqueFunction<void(Status)> done) = 0;
+  virtual void restore(const meta::Principal& principal, UniqueFunction<void(Status)> done) = 0;
   virtual void remove(Kind kind, const std::string& name, UniqueFunction<void(Status)> done) = 0;
   [[nodiscard]] virtual AuditHead audit() = 0;
 };

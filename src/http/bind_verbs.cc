@@ -164,8 +164,7 @@ std::string example_of_answer(const VerbInfo& verb) {
 Result<verb::CallOptions> read_options(const Request& request, const VerbInfo& verb) {
   const Result<CallOptions> call = read_call_options(request);
   RETURN_IF_ERROR(call);
-  verb::CallOptions options = {
-      .timeout = call->timeout, .caller = call->caller, .key = call->key};
+  verb::CallOptions options = {.timeout = call->timeout, .caller = call->caller, .key = call->key};
   if (verb.can_be_fenced) {
     const Result<verb::Fence> fence = read_fence(request);
     RETURN_IF_ERROR(fence);

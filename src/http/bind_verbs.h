@@ -13,8 +13,8 @@
 
 #include <string_view>
 
-#include "http/router.h"
 #include "env/clock.h"
+#include "http/router.h"
 #include "verb/any_api.h"
 
 namespace quorate::http {
@@ -31,7 +31,7 @@ void bind_verbs(const verb::AnyApi& api, const env::Clock& clock, Router& router
 
 // The options of a call as a request has them; `verb` says which of them there are.
 [[nodiscard]] Result<verb::CallOptions> read_options(const Request& request,
-                                                        const verb::VerbInfo& verb);
+                                                     const verb::VerbInfo& verb);
 // Responds with an answer, or with what went wrong. The second form makes the `done` of a typed
 // call.
 void send_answer(const Result<verb::Printable>& answer, const state::Origin& origin, Stamp now,

@@ -195,7 +195,8 @@ bool Connection::after_head() {
 
 // Returns false if there is no room for it.
 bool Connection::begin_body() {
-  if (parser_->content_length().value_or(0) > shared_->input()->room() + listener::ByteBudget::kFreeBytes) {
+  if (parser_->content_length().value_or(0) >
+      shared_->input()->room() + listener::ByteBudget::kFreeBytes) {
     fail(503, Code::kResourceExhausted, kFull);
     return false;
   }
@@ -325,7 +326,7 @@ Connection::Room Connection::plan_room() {
   const size_t wanted = !is(State::kBody) ? kInputBytesIdle
                         : is_large()      ? kInputBytesBody
                                           : kInputBytesSmallBody;
-  return {.wanted = wanted, .kept_max = wanted, .most = room_max()};
+  return {.wanted = wanted, .kept_max = wanted, .max = room_max()};
 }
 
 // The client will send no more data. Its earlier requests are still answered.

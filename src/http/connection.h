@@ -13,9 +13,9 @@
 #include <optional>
 #include <string>
 
-#include "listener/connection.h"
 #include "http/exchange.h"
 #include "http/server.h"
+#include "listener/connection.h"
 
 namespace quorate::http {
 

@@ -265,7 +265,7 @@ bool Unpacker::step() {
   return decoder_ == nullptr;
 }
 
-Result<std::string> Unpacker::take() {
+Result<std::string> Unpacker::release_body() {
   ASSERT(decoder_ == nullptr);
   return failure_.ok() ? Result<std::string>(std::move(body_)) : Result<std::string>(failure_);
 }
@@ -274,7 +274,7 @@ Result<std::string> unpack(Coding coding, std::string_view packed, size_t bytes_
   Unpacker unpacker(coding, packed, bytes_max);
   while (!unpacker.step()) {
   }
-  return unpacker.take();
+  return unpacker.release_body();
 }
 
 }  // namespace quorate::http

@@ -38,7 +38,7 @@ inline constexpr std::string_view kCodingsTaken = "gzip, zstd";
 // formats demand, consecutive members or frames form one body.
 class Unpacker {
  public:
-  // Before: `packed` stays valid and unchanged until the end.
+  // REQUIRES: `packed` stays valid and unchanged until the end.
   Unpacker(Coding coding, std::string_view packed, size_t bytes_max);
   ~Unpacker();
   // Returns true after the last step.
@@ -46,7 +46,7 @@ class Unpacker {
   [[nodiscard]] size_t size() const { return body_.size(); }
   // Call this after the last step. Returns kTooLarge if the body has more than `bytes_max` bytes,
   // and kInvalidArgument if `packed` is incomplete or damaged.
-  [[nodiscard]] Result<std::string> take();
+  [[nodiscard]] Result<std::string> release_body();
 
  private:
   class Decoder;

@@ -74,8 +74,8 @@ class LiveStream final : public BodyStream {
 }  // namespace
 
 LiveExchange::LiveExchange(const std::shared_ptr<Connection>& connection,
-                           Connection::Message message, std::string_view peer, listener::ByteShare share,
-                           Instant begun)
+                           Connection::Message message, std::string_view peer,
+                           listener::ByteShare share, Instant begun)
     : connection_(connection),
       message_(std::move(message)),
       peer_(peer),
@@ -122,7 +122,7 @@ std::optional<Status> LiveExchange::decode_body(size_t bytes_max) {
   if (!is_over) {
     return std::nullopt;
   }
-  Result<std::string> body = unpacker_->take();
+  Result<std::string> body = unpacker_->release_body();
   unpacker_.reset();
   RETURN_IF_ERROR(body);
   message_.body() = std::move(*body);

@@ -29,7 +29,7 @@ class LiveExchange final : public Exchange, public std::enable_shared_from_this<
   [[nodiscard]] std::optional<Status> decode_body(size_t bytes_max);
   void set_caller(CallerRef caller) { request_.caller = std::move(caller); }
   // Updates the caller of a long stream. Its writer finds the present rights in the request, and
-  // checks them again. A deleted user has none. Before: the gate gave it a caller.
+  // checks them again. A deleted user has none. REQUIRES: the gate gave it a caller.
   void admit_again(listener::Gate& gate);
   // True if handling the body may keep the loop busy for milliseconds.
   [[nodiscard]] bool is_long_work() const;

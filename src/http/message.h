@@ -37,7 +37,7 @@ struct Request {
   // The first of that name, whatever its case.
   [[nodiscard]] std::optional<std::string_view> header(std::string_view name) const;
   [[nodiscard]] std::optional<std::string_view> query_value(std::string_view name) const;
-  // Before: the route's pattern names it.
+  // REQUIRES: the route's pattern names it.
   [[nodiscard]] const std::string& parameter(std::string_view name) const;
 };
 

@@ -106,7 +106,7 @@ Router::Match Router::find(Method method, const Target& target) {
   Match match;
   match.allowed.reserve(8);
   int best = -1;
-  const auto look_at = [&](const std::vector<Route*>& routes) {
+  const auto match_routes = [&](const std::vector<Route*>& routes) {
     for (Route* const route : routes) {
       const int literals = count_literals(*route, target.segments);
       if (literals < 0 || literals < best) {
@@ -127,9 +127,9 @@ Router::Match Router::find(Method method, const Target& target) {
   const auto of_service =
       target.segments.size() < 2 ? by_service_.end() : by_service_.find(target.segments[1]);
   if (of_service != by_service_.end()) {
-    look_at(of_service->second);
+    match_routes(of_service->second);
   }
-  look_at(others_);
+  match_routes(others_);
   if (match.route != nullptr) {
     read_parameters(match.route->segments, target.segments, match);
   }

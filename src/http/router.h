@@ -87,7 +87,7 @@ class Router {
     bool bad_encoding = false;
   };
 
-  // Before: no row has the same method and pattern, and the server has not started yet.
+  // REQUIRES: no row has the same method and pattern, and the server has not started yet.
   void add(const RouteText& text, Handler handler);
   // A HEAD request uses the row of GET, unless that changes anything.
   [[nodiscard]] Match find(Method method, const Target& target);

@@ -57,7 +57,7 @@ Server::Shared::Shared(boost::asio::io_context& loop, const env::Clock& clock, R
 }
 
 std::shared_ptr<listener::Connection> Server::Shared::make(std::unique_ptr<Stream> stream,
-                                                       listener::Connection::Origin origin) {
+                                                           listener::Connection::Origin origin) {
   return std::make_shared<Connection>(std::static_pointer_cast<Shared>(shared_from_this()),
                                       std::move(stream), origin);
 }
@@ -120,7 +120,9 @@ void Server::set_end_of_turn(UniqueFunction<void(UniqueFunction<void()>)> at_end
   shared_->set_end_of_turn(std::move(at_end_of_turn));
 }
 
-Result<uint16_t> Server::listen(const listener::ListenOptions& options) { return shared_->listen(options); }
+Result<uint16_t> Server::listen(const listener::ListenOptions& options) {
+  return shared_->listen(options);
+}
 void Server::drain(UniqueFunction<void()> done) { shared_->drain(std::move(done)); }
 size_t Server::connections() const { return shared_->size(); }
 

@@ -26,12 +26,12 @@
 #include "base/metrics.h"
 #include "base/status.h"
 #include "base/time.h"
-#include "listener/byte_budget.h"
-#include "listener/gate.h"
+#include "env/clock.h"
 #include "http/hosts.h"
 #include "http/router.h"
+#include "listener/byte_budget.h"
+#include "listener/gate.h"
 #include "listener/listener.h"
-#include "env/clock.h"
 
 namespace quorate::http {
 
@@ -45,12 +45,12 @@ struct ServerOptions {
   size_t body_bytes_max = limits::kRequestBytesMax;
   size_t input_bytes_max = listener::ByteBudget::kBytesMax;   // of requests, over all connections
   size_t output_bytes_max = listener::ByteBudget::kBytesMax;  // of responses, likewise
-  Duration idle_timeout = Duration::seconds(75);    // between two requests
+  Duration idle_timeout = Duration::seconds(75);              // between two requests
   Duration header_timeout = Duration::seconds(10);  // from its first byte to the end of a head
   Duration body_timeout = Duration::seconds(60);    // for the whole body
   Duration write_timeout = Duration::seconds(60);   // without any progress of the reader
   Duration stream_ping = Duration::seconds(15);     // comment lines that keep proxies patient
-  listener::Gate* gate = nullptr;                             // null: access is not controlled
+  listener::Gate* gate = nullptr;                   // null: access is not controlled
   // The allowed host names of requests if there is no gate. None: any name.
   std::optional<Hosts> hosts;
   // Returns the identity of the cluster, or an empty text while this node does not know it.
@@ -67,7 +67,7 @@ class Server {
   Server& operator=(const Server&) = delete;
 
   // Answers that had to wait are held until `at_end_of_turn` calls back, and are then sent
-  // together; without this, that is the loop's next turn. Before: there are no connections.
+  // together; without this, that is the loop's next turn. REQUIRES: there are no connections.
   void set_end_of_turn(UniqueFunction<void(UniqueFunction<void()>)> at_end_of_turn);
   // Returns the port. May be called for several addresses.
   [[nodiscard]] Result<uint16_t> listen(const listener::ListenOptions& options);

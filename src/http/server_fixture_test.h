@@ -31,7 +31,7 @@ class RealClock final : public env::Clock {
 };
 
 // Long enough for any response on any machine. Only tests of timeouts use a shorter one.
-inline constexpr std::chrono::seconds kPatience(30);
+inline constexpr std::chrono::seconds kWaitTimeout(30);
 
 // A blocking client that waits so long for any response.
 class Client {
@@ -83,7 +83,7 @@ class Client {
  private:
   bool more() {
     pollfd waiting{fd_, POLLIN, 0};
-    if (poll(&waiting, 1, static_cast<int>(std::chrono::milliseconds(kPatience).count())) != 1) {
+    if (poll(&waiting, 1, static_cast<int>(std::chrono::milliseconds(kWaitTimeout).count())) != 1) {
       return false;
     }
     char bytes[65536];

@@ -151,7 +151,7 @@ TEST_F(HttpServer, a_reader_that_never_reads_is_cut_off) {
     greedy.send("GET /large HTTP/1.1\r\nHost: a\r\n\r\n");
   }
   size_t left = 1;
-  const Instant end = clock_.now() + Duration::seconds(kPatience.count());
+  const Instant end = clock_.now() + Duration::seconds(kWaitTimeout.count());
   while (left > 0 && clock_.now() < end) {
     std::this_thread::sleep_for(std::chrono::milliseconds(20));
     run([&] { left = server_->connections(); });

@@ -218,7 +218,7 @@ TEST_F(HttpServer, events_flow_until_the_client_leaves) {
     run([this] { EXPECT_TRUE(stream_->write(sse_event("tick", "2", "two"))); });
     client.read_until("data: two\n\n");
   }
-  EXPECT_EQ(gone_.get_future().wait_for(kPatience), std::future_status::ready);
+  EXPECT_EQ(gone_.get_future().wait_for(kWaitTimeout), std::future_status::ready);
   run([this] { EXPECT_FALSE(stream_->write("x")); });
 }
 
@@ -271,7 +271,7 @@ TEST_F(HttpServer, draining_finishes_what_is_under_way) {
   const std::string answer = busy.read_until("at last");
   EXPECT_NE(answer.find("Connection: close"), std::string::npos);
   busy.end();
-  EXPECT_EQ(drained.get_future().wait_for(kPatience), std::future_status::ready);
+  EXPECT_EQ(drained.get_future().wait_for(kWaitTimeout), std::future_status::ready);
 }
 
 TEST_F(HttpServer, a_handler_hears_that_its_client_has_left) {
@@ -283,7 +283,7 @@ TEST_F(HttpServer, a_handler_hears_that_its_client_has_left) {
       run([&] { held = !held_.empty(); });
     }
   }
-  EXPECT_EQ(gone_.get_future().wait_for(kPatience), std::future_status::ready);
+  EXPECT_EQ(gone_.get_future().wait_for(kWaitTimeout), std::future_status::ready);
 }
 
 // While it waits the client may send more; that is read, but not taken before the answer.
@@ -313,7 +313,7 @@ TEST_F(HttpServer, draining_ends_what_would_wait_for_long) {
   run([&] { server_->drain([&drained] { drained.set_value(); }); });
   EXPECT_NE(busy.read_until("given up").find("HTTP/1.1 503 "), std::string::npos);
   busy.end();
-  EXPECT_EQ(drained.get_future().wait_for(kPatience), std::future_status::ready);
+  EXPECT_EQ(drained.get_future().wait_for(kWaitTimeout), std::future_status::ready);
 }
 
 TEST_F(HttpServer, an_answer_after_the_client_has_gone_is_harmless) {

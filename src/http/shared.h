@@ -7,8 +7,8 @@
 #include <string>
 #include <unordered_map>
 
-#include "listener/connections.h"
 #include "http/server.h"
+#include "listener/connections.h"
 
 namespace quorate::http {
 
@@ -21,8 +21,8 @@ struct Server::Shared final : listener::Connections {
   Shared(boost::asio::io_context& loop, const env::Clock& clock, Router& table,
          const ServerOptions& limit, Metrics* registry);
 
-  [[nodiscard]] std::shared_ptr<listener::Connection> make(std::unique_ptr<Stream> stream,
-                                                       listener::Connection::Origin origin) override;
+  [[nodiscard]] std::shared_ptr<listener::Connection> make(
+      std::unique_ptr<Stream> stream, listener::Connection::Origin origin) override;
   void on_sweep() override;
   // Runs work that may take long: one such task at a time, and other connections are served in
   // between.

@@ -5,9 +5,9 @@
 
 #include <span>
 
-#include "http/routes.h"
 #include "env/clock.h"
 #include "env/timer.h"
+#include "http/routes.h"
 #include "verb/any_api.h"
 
 namespace quorate::http {

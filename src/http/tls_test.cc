@@ -153,9 +153,9 @@ TEST_F(HttpsServer, a_client_that_speaks_no_tls_hears_so_in_the_clear_and_nothin
 
 TEST_F(HttpsServer, says_which_file_is_wrong) {
   const listener::TlsFiles wrong[] = {{directory_ + "/none.pem", key_, ""},
-                            {certificate_, "", ""},
-                            {certificate_, certificate_, ""},
-                            {certificate_, key_, directory_ + "/none.pem"}};
+                                      {certificate_, "", ""},
+                                      {certificate_, certificate_, ""},
+                                      {certificate_, key_, directory_ + "/none.pem"}};
   for (const listener::TlsFiles& files : wrong) {
     const auto loaded = listener::Tls::load(files);
     ASSERT_FALSE(loaded.ok());

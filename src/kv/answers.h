@@ -117,7 +117,7 @@ struct Ran {  // run
   Revision revision = {};            // of the group, afterwards
   std::string_view replies = {};     // in RESP
   std::vector<uint64_t> sizes = {};  // of the reply of each command that has run
-  bool is_holding = false;           // see Run::holder
+  bool has_unacked_pop = false;      // see Run::pop_id
   uint64_t timeout_millis = 0;       // of kBlocked; 0: for ever
   std::string_view again = {};       // of kBlocked: the encoded command to repeat; empty: the same
   static void fields(auto& self, auto& io) {
@@ -127,7 +127,7 @@ struct Ran {  // run
     io("revision", self.revision);
     io("replies", self.replies);
     io("sizes", self.sizes);
-    io("is_holding", self.is_holding);
+    io("is_holding", self.has_unacked_pop);
     if (self.end == End::kBlocked) {
       io("timeout_millis", self.timeout_millis);
       io("again", self.again);
@@ -174,6 +174,5 @@ void encode(const Written& written, std::string& out);
 }  // namespace quorate::kv
 
 template <>
-inline constexpr std::array<std::string_view, 4>
-    quorate::verb::kNamesOf<quorate::kv::Ran::End> = {"done", "blocked", "writes",
-                                                                  "too_long"};
+inline constexpr std::array<std::string_view, 4> quorate::verb::kNamesOf<quorate::kv::Ran::End> = {
+    "done", "blocked", "writes", "too_long"};

@@ -64,12 +64,12 @@ void gather(Proposer& proposer, Checked<Verb> query, const ReadOptions& options,
   begin_routed(options.routing, body);
   encode(Query(*query), body);
   verb::gather(proposer,
-                  {.group = part.group,
-                   .service = ServiceId::kKv,
-                   .mode = options.mode,
-                   .body = body,
-                   .timeout = options.timeout},
-                  all, part.at);
+               {.group = part.group,
+                .service = ServiceId::kKv,
+                .mode = options.mode,
+                .body = body,
+                .timeout = options.timeout},
+               all, part.at);
 }
 
 // Decodes the answer of one part; a refusal becomes the failure of the whole.
@@ -546,8 +546,8 @@ void Api::define(KeyspaceId keyspace, const std::vector<GroupId>& partitions) {
   }
 }
 
-void Api::settle(GroupId group, const Command& command, const WriteOptions& options,
-                 DoneOf<SetKeyspace> done) {
+void Api::send_control(GroupId group, const Command& command, const WriteOptions& options,
+                       DoneOf<SetKeyspace> done) {
   if (const Status status = check(command); !status.ok()) {
     return done(status, {});
   }
@@ -564,14 +564,14 @@ GroupId Api::only_group_of(KeyspaceId keyspace) const {
   if (keyspace.none() && !home_.none()) {
     return home_;
   }
-  const auto found = partitions_.find(home_of(keyspace));
+  const auto found = partitions_.find(parent_keyspace(keyspace));
   const size_t count = found == partitions_.end() ? proposer_.groups() : found->second.size();
   return count == 1 ? group_of_slot(keyspace, 0) : GroupId();
 }
 
 // The slots are divided into as many ranges as there are partitions.
 GroupId Api::group_of_slot(KeyspaceId keyspace, uint16_t slot) const {
-  const auto found = partitions_.find(home_of(keyspace));
+  const auto found = partitions_.find(parent_keyspace(keyspace));
   return found == partitions_.end() ? proposer_.group_of_slot(slot)
                                     : found->second[slot * found->second.size() / kSlots];
 }
@@ -580,7 +580,7 @@ std::vector<GroupId> Api::groups_of(KeyspaceId keyspace, const Range& range) con
   if (has_whole_tag(range.begin) && range.end == prefix_end(range.begin)) {
     return {group_of(keyspace, range.begin)};
   }
-  if (const auto found = partitions_.find(home_of(keyspace)); found != partitions_.end()) {
+  if (const auto found = partitions_.find(parent_keyspace(keyspace)); found != partitions_.end()) {
     const std::set<GroupId> distinct(found->second.begin(), found->second.end());
     return {distinct.begin(), distinct.end()};
   }

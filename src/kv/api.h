@@ -116,8 +116,8 @@ class Api {
 
   // --- Commands of Redis ---------------------------------------------------------------------
 
-  // Checks the rights for the keys of one command, and refuses internal ones. Before: the arguments
-  // have its arity.
+  // Checks the rights for the keys of one command, and refuses internal ones. REQUIRES: the
+  // arguments have its arity.
   [[nodiscard]] static Status permit(const Caller* caller, KeyspaceId keyspace,
                                      const redis::Command& command, redis::Arguments arguments);
   // The rights and the partition for a Run in the group of this slot; it has views of the caller.
@@ -131,7 +131,7 @@ class Api {
       propose(group, *checked, options, std::forward<F>(done));
     }
   }
-  void look(GroupId group, const Run& query, const ReadOptions& options, DoneOf<Run> done);
+  void run_query(GroupId group, const Run& query, const ReadOptions& options, DoneOf<Run> done);
   void listen(GroupId group, const Listen& query, DoneOf<Listen> done);
 
   // --- Several keys --------------------------------------------------------------------------
@@ -181,8 +181,8 @@ class Api {
   // by slot. Must come before any other call that names the keyspace.
   void define(KeyspaceId keyspace, const std::vector<GroupId>& partitions);
   // Sends a SetKeyspace, SetCompression, DropKeyspace, Release or Forget to one group.
-  void settle(GroupId group, const Command& command, const WriteOptions& options,
-              DoneOf<SetKeyspace> done);
+  void send_control(GroupId group, const Command& command, const WriteOptions& options,
+                    DoneOf<SetKeyspace> done);
 
   [[nodiscard]] GroupId group_of(KeyspaceId keyspace, std::string_view key) const {
     return keyspace.none() ? group_of(key) : group_in(keyspace, key);

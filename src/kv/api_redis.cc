@@ -35,7 +35,7 @@ Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Comma
 
 redis::Access Api::access_of(const Caller* caller, KeyspaceId keyspace, uint16_t slot,
                              bool with_grants) const {
-  const auto found = partitions_.find(home_of(keyspace));
+  const auto found = partitions_.find(parent_keyspace(keyspace));
   const auto shares =
       found == partitions_.end() ? proposer_.groups() : static_cast<uint32_t>(found->second.size());
   const uint32_t share = share_of_slot(slot, shares);
@@ -67,7 +67,7 @@ void Api::propose_request(GroupId group, const Request& request, const WriteOpti
       });
 }
 
-void Api::look(GroupId group, const Run& query, const ReadOptions& options, DoneOf<Run> done) {
+void Api::run_query(GroupId group, const Run& query, const ReadOptions& options, DoneOf<Run> done) {
   if (const auto checked = admit(query, nullptr, done)) {
     ask(group, *checked, options, std::move(done));
   }

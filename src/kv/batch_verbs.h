@@ -153,7 +153,7 @@ struct Txn {
   std::vector<Compare> compares = {};
   std::vector<Op> then = {};
   std::vector<Op> otherwise = {};
-  [[nodiscard]] Fault error() const;
+  [[nodiscard]] FieldError error() const;
   void need(auto& needs) const {
     for (const Compare& compare : compares) {
       needs.name(rights::kRead, keyspace, compare.key);
@@ -237,7 +237,7 @@ struct CreateIndex {
   std::string_view index = {};
   std::string_view path = {};
   bool unique = false;
-  [[nodiscard]] Fault error() const;
+  [[nodiscard]] FieldError error() const;
   void need(auto& needs) const { needs.range(rights::kAdmin, keyspace, "", ""); }
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
@@ -269,11 +269,11 @@ struct DropIndex {
 };
 
 // Does at most `limit` steps of the work that other commands left behind; proposed by the leader.
-struct Tend {
+struct Cleanup {
   using Answer = Settled;
   uint64_t limit = 0;
   static void fields(auto& self, auto& io) { io("limit", self.limit); }
-  bool operator==(const Tend&) const = default;
+  bool operator==(const Cleanup&) const = default;
 };
 
 // Removes what has ended by `through`; proposed by the leader.

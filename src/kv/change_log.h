@@ -38,7 +38,7 @@ class ChangeLog {
   void append(History::Entry&& entry) {
     entry.change.revision = ++revision_;
     entry.at = at_;
-    if (is_trying_) {
+    if (is_speculating_) {
       return;
     }
     const Change::Kind kind = entry.change.kind;
@@ -52,9 +52,9 @@ class ChangeLog {
   void note(KeyspaceId keyspace, const Change& change, Stamp expires = Stamp::never()) {
     append({.keyspace = keyspace, .change = change, .expires = expires});
   }
-  void add_news() { ++news_; }
+  void bump_wake_count() { ++wake_count_; }
   // The changes of a trial get revisions, but stay out of the history. They must be undone.
-  void set_trying(bool is_trying) { is_trying_ = is_trying; }
+  void set_speculating(bool is_speculating) { is_speculating_ = is_speculating; }
   void return_to(const Mark& mark) {
     revision_ = mark.revision;
     history_.return_to(mark.history);
@@ -75,14 +75,14 @@ class ChangeLog {
   // The time of the current command.
   [[nodiscard]] Stamp at() const { return at_; }
   // Grows with each message, and each change that a blocked client may wait for. It is not state.
-  [[nodiscard]] uint64_t news() const { return news_; }
-  [[nodiscard]] bool is_trying() const { return is_trying_; }
+  [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
+  [[nodiscard]] bool is_speculating() const { return is_speculating_; }
 
  private:
   Revision revision_;
   Stamp at_;
-  uint64_t news_ = 0;
-  bool is_trying_ = false;
+  uint64_t wake_count_ = 0;
+  bool is_speculating_ = false;
   History history_;
   History messages_;
 };

@@ -34,12 +34,12 @@ TEST(kv_change_log, the_changes_of_a_trial_never_reach_the_history) {
   ChangeLog log;
   log.note({}, {.key = "a"});
   const ChangeLog::Mark mark = log.mark();
-  log.set_trying(true);
+  log.set_speculating(true);
   log.note({}, {.key = "b"});
   EXPECT_EQ(log.revision(), Revision(2));
   EXPECT_EQ(logged_keys(log), "a1@0 ");
   log.return_to(mark);
-  log.set_trying(false);
+  log.set_speculating(false);
   log.note({}, {.key = "c"});
   EXPECT_EQ(logged_keys(log), "a1@0 c2@0 ");
 }

@@ -9,9 +9,9 @@
 #include <string>
 #include <vector>
 
-#include "meta/state.h"
 #include "kv/founded_test.h"
 #include "kv/state.h"
+#include "meta/state.h"
 #include "state/group_machine.h"
 #include "state/listeners_test.h"
 #include "state/registry.h"
@@ -46,7 +46,7 @@ class Cluster final : public NotifyingProposer, public AnswerSink {
                .sequence = command.sequence,
                .key = command.key,
                .body = command.body});
-    const std::string payload = batch.take();
+    const std::string payload = batch.build();
     ASSERT_TRUE(machine(command.group).apply(payload, {now, ++index}, this).ok());
     done(status_, answer_, {command.group, index, {}, NodeId(1)});
   }

@@ -16,8 +16,8 @@
 namespace quorate::kv {
 namespace {
 
-constexpr Fault invalid(std::string_view text) { return {Code::kInvalidArgument, text}; }
-constexpr Fault too_large(std::string_view text) { return {Code::kTooLarge, text}; }
+constexpr FieldError invalid(std::string_view text) { return {Code::kInvalidArgument, text}; }
+constexpr FieldError too_large(std::string_view text) { return {Code::kTooLarge, text}; }
 
 // True if the bytes are commands of Redis, and `accepts` returns true for the words of each.
 template <class Accepts>
@@ -69,7 +69,7 @@ bool decode(std::string_view bytes, Put& put) {
   if (reader.u8() != position_of<Put, Command>()) {
     return false;
   }
-  FromBytes(reader).take(put);
+  FromBytes(reader).decode_into(put);
   return reader.done() && Fits::fits(put, kAnyValue);
 }
 
@@ -100,27 +100,27 @@ Answer decode_answer(std::string_view bytes) { return read_answer<Answer>(bytes)
 
 // ---- limits -------------------------------------------------------------------------------------
 
-Fault Lifetime::fault_of_end() const {
+FieldError Lifetime::expiry_error() const {
   if (kind_ == Kind::kFor) {
     return micros_ > 0 && micros_ <= limits::kTtlMillisMax * 1'000
-               ? Fault()
+               ? FieldError()
                : invalid("a TTL must be positive and at most a hundred years");
   }
   return micros_ >= 0 && micros_ <= kUntilMicrosMax
-             ? Fault()
+             ? FieldError()
              : invalid("the expiry time must lie between the years 1970 and 9999");
 }
 
-Fault SetRange::error() const {
+FieldError SetRange::error() const {
   return offset <= limits::kValueBytesMax && value.size() <= limits::kValueBytesMax - offset
-             ? Fault()
+             ? FieldError()
              : too_large("a value must have at most 8 MiB");
 }
 
 // Each command checks its own words when it runs.
-Fault Run::error() const {
+FieldError Run::error() const {
   return commands.size() + otherwise.size() + answer.size() <= limits::kRequestBytesMax
-             ? Fault()
+             ? FieldError()
              : too_large("the commands are over the limit of a request");
 }
 
@@ -130,11 +130,11 @@ bool Run::may_grow() const {
     const redis::Command* const command = redis::find_command(words, error);
     return command == nullptr || !redis::may_grow(*command);
   };
-  return !(is_tried && must_not_grow) &&
+  return !(is_speculative && must_not_grow) &&
          (!all_commands(commands, is_harmless) || !all_commands(otherwise, is_harmless));
 }
 
-Fault Txn::error() const {
+FieldError Txn::error() const {
   const size_t size = compares.size() + then.size() + otherwise.size();
   if (size == 0) {
     return invalid("the batch must not be empty");
@@ -153,15 +153,15 @@ Fault Txn::error() const {
   return {};
 }
 
-Fault RateLimit::error() const {
+FieldError RateLimit::error() const {
   if (period <= Duration()) {
     return invalid("the period must be positive and at most a hundred years");
   }
-  return cost <= burst ? Fault() : invalid("'cost' must not be larger than 'burst'");
+  return cost <= burst ? FieldError() : invalid("'cost' must not be larger than 'burst'");
 }
 
-Fault CreateIndex::error() const {
-  return check_path(path).ok() ? Fault()
+FieldError CreateIndex::error() const {
+  return check_path(path).ok() ? FieldError()
                                : invalid("'path' must be names of fields with dots between them");
 }
 
@@ -172,8 +172,8 @@ Stamp Lifetime::end(Stamp at, Stamp current) const {
     case Kind::kUntil: return Stamp::from_micros(micros_);
     case Kind::kFor: break;
   }
-  const int64_t most = Stamp::never().micros() - 1 - micros_;
-  return Stamp::from_micros(std::min(at.micros(), most) + micros_);
+  const int64_t max = Stamp::never().micros() - 1 - micros_;
+  return Stamp::from_micros(std::min(at.micros(), max) + micros_);
 }
 
 // ---- ranges -------------------------------------------------------------------------------------

@@ -43,7 +43,7 @@ struct Fenced {
 };
 
 using Command = std::variant<Put, PutMany, DeleteRange, Run, RateLimit, ExpireDue, SetKeyspace,
-                             DropKeyspace, Tend, SetCompression, CreateIndex, DropIndex, Fenced,
+                             DropKeyspace, Cleanup, SetCompression, CreateIndex, DropIndex, Fenced,
                              Release, Sweep, Forget, Evict>;
 
 // The writes that clients request, but the machine does not know. The Api sends each of them as a

@@ -37,7 +37,7 @@ std::vector<Command> commands() {
           {Condition::Kind::kVersion, 9, {}},
           false},
       Put{space, "k", "", Lifetime::keep(), {Condition::Kind::kAbsent, 0, {}}, false},
-      kv::Run{.is_tried = true,
+      kv::Run{.is_speculative = true,
               .keyspace = space,
               .seed = 9,
               .commands = "\1\4ping",
@@ -49,7 +49,7 @@ std::vector<Command> commands() {
                            {"k", Compare::What::kModified, Compare::Relation::kGreater, 5, {}},
                            {"k", Compare::What::kEnds, Compare::Relation::kLess, 1u << 30, {}}},
               .otherwise = "\1\4ping"},
-      kv::Run{.kind = kv::Run::Kind::kBlocking, .holder = "h"},
+      kv::Run{.kind = kv::Run::Kind::kBlocking, .pop_id = "h"},
       kv::Run{
           .kind = kv::Run::Kind::kEffects, .digest = 7, .at = Stamp::from_micros(8), .answer = "a"},
       Release{{"a", "b"}, true},
@@ -66,7 +66,7 @@ std::vector<Command> commands() {
       CreateIndex{space, "mails", "user.mail", true},
       DropIndex{space, "mails"},
       DropKeyspace{space},
-      Tend{99},
+      Cleanup{99},
       Fenced{{DomainId(3), "report", Token(1u << 20)},
              Put{space, "k", "v", {}, {Condition::Kind::kVersion, 9, {}}, true}},
       Fenced{{DomainId(), "r", Token(1)}, kv::Run{.keyspace = space, .commands = "\2\3del\1k"}},
@@ -180,7 +180,7 @@ TEST(kv_codec, records_of_all_releases_are_read) {
   const std::string packed(200, 'a');
   expect_image<State>(
       {SetKeyspace{space, 3, 1'000, 1u << 20}, SetCompression{space, 4, 64},
-       CreateIndex{space, "mails", "mail", true}, Tend{99},
+       CreateIndex{space, "mails", "mail", true}, Cleanup{99},
        Put{space, "j", R"({"mail":"a@b"})", Lifetime::lasting(Duration::seconds(5))},
        Put{space, "p", packed}, Put{.key = "k", .value = "v"},
        RateLimit{space, "n", 10, 3, Duration::seconds(60), 2},
@@ -202,33 +202,33 @@ TEST(kv_codec, any_bytes_do_no_harm_and_are_the_same_to_every_replica) {
   uint64_t applied = 0;
   for (int round = 0; round < 100'000; ++round) {
     std::string bytes = noise(prng);
-    if (prng.chance(1, 2)) {
+    if (prng.bernoulli(1, 2)) {
       const std::vector<Command> all = commands();
       bytes = bytes_of(all[prng.below(all.size())]);
       bytes[prng.below(bytes.size())] = static_cast<char>(prng.below(256));
     }
     (void)decode_answer(bytes);
-    const Moment moment{Stamp::from_micros(round), Index(static_cast<uint64_t>(round) + 1)};
+    const ApplyContext context{Stamp::from_micros(round), Index(static_cast<uint64_t>(round) + 1)};
     std::string answer;
     std::string expected;
     for (int step = 0; step < 3; ++step) {
       heard.prefetch_self(step);
     }
     heard.prefetch_more(heard.prefetch(bytes));
-    heard.apply(bytes, moment, &answer);
-    unheard.apply(bytes, moment, nullptr);
+    heard.apply(bytes, context, &answer);
+    unheard.apply(bytes, context, nullptr);
     const Result<Command> command = decode_command(bytes);
     Put put;
     const bool is_put = command.ok() && std::holds_alternative<Put>(*command);
     ASSERT_EQ(decode(bytes, put), is_put);
     if (command.ok()) {
       ASSERT_TRUE(!is_put || put == std::get<Put>(*command));
-      encode(state.apply(*command, moment), expected);
+      encode(state.apply(*command, context), expected);
       ASSERT_EQ(answer, expected);
       ++applied;
     }
     if (const Result<Query> query = decode_query(bytes); query.ok()) {
-      (void)state.query(*query, moment.at);
+      (void)state.query(*query, context.at);
     }
   }
   EXPECT_GT(applied, 1'000u);

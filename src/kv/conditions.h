@@ -38,11 +38,13 @@ class Lifetime {
       io("micros", self.micros_);
     }
   }
-  [[nodiscard]] Fault error() const { return kind_ >= Kind::kFor ? fault_of_end() : Fault(); }
+  [[nodiscard]] FieldError error() const {
+    return kind_ >= Kind::kFor ? expiry_error() : FieldError();
+  }
   bool operator==(const Lifetime&) const = default;
 
  private:
-  [[nodiscard]] Fault fault_of_end() const;
+  [[nodiscard]] FieldError expiry_error() const;
 
   Kind kind_ = Kind::kForever;
   int64_t micros_ = 0;

@@ -32,7 +32,7 @@ bool takes_sign(std::string_view field) { return field == "by"; }
 
 // ---- plain fields -------------------------------------------------------------------------------
 
-void Form::take(Field field, std::string_view& text) {
+void Form::read_field(Field field, std::string_view& text) {
   // A value may be empty, but a client must say so.
   field.is_required =
       field.rule.min > 0 || &field.rule == &kNewValue || &field.rule == &CreateIndex::kField;
@@ -41,7 +41,7 @@ void Form::take(Field field, std::string_view& text) {
   }
 }
 
-void Form::take(Field field, uint64_t& number) {
+void Form::read_field(Field field, uint64_t& number) {
   field.is_required = &field.rule == &SetRange::kOffset;
   number = field.rule.preset == 0 ? number : field.rule.preset;
   if (!field.rule.internal) {
@@ -49,11 +49,11 @@ void Form::take(Field field, uint64_t& number) {
   }
 }
 
-void Form::take(const Field& field, int64_t& number) {
+void Form::read_field(const Field& field, int64_t& number) {
   number = static_cast<int64_t>(source_.number(field).value_or(static_cast<uint64_t>(number)));
 }
 
-void Form::take(const Field& field, bool& flag) {
+void Form::read_field(const Field& field, bool& flag) {
   if (field.rule.internal) {
     return;
   }
@@ -61,11 +61,11 @@ void Form::take(const Field& field, bool& flag) {
                                          : source_.flag(field).value_or(flag);
 }
 
-void Form::take(const Field& field, Duration& duration) {
+void Form::read_field(const Field& field, Duration& duration) {
   duration = source_.duration(field).value_or(duration);
 }
 
-void Form::take(const Field& field, Touch::When& when) {
+void Form::read_field(const Field& field, Touch::When& when) {
   const auto& names = kNamesOf<Touch::When>;
   const auto* const found = std::ranges::find(names, source_.text(field).value_or("always"));
   refuse_if(found == names.end(),
@@ -73,14 +73,14 @@ void Form::take(const Field& field, Touch::When& when) {
   when = static_cast<Touch::When>(found - names.begin());
 }
 
-void Form::take(Field field, std::vector<std::string_view>& keys) {
+void Form::read_field(Field field, std::vector<std::string_view>& keys) {
   field.is_required = true;
   source_.list(field, [&keys](FieldSource& item) {
     keys.push_back(item.text({"", kKeyName}).value_or(""));
   });
 }
 
-void Form::take(Field field, std::vector<PutMany::Item>& items) {
+void Form::read_field(Field field, std::vector<PutMany::Item>& items) {
   field.is_required = true;
   source_.list(field, [this, &items](FieldSource& item) {
     items.push_back(Form(item, keyspace_, texts_).read<PutMany::Item>());
@@ -89,7 +89,7 @@ void Form::take(Field field, std::vector<PutMany::Item>& items) {
 
 // ---- parts that have another form for clients ---------------------------------------------------
 
-void Form::take(const Field& field, Lifetime& lifetime) {
+void Form::read_field(const Field& field, Lifetime& lifetime) {
   const std::optional<Duration> ttl = source_.duration({"ttl", kTtl});
   lifetime = ttl ? Lifetime::lasting(*ttl) : lifetime;
   if (&field.rule == &kTtlOrKeep) {
@@ -110,7 +110,7 @@ void Form::take(const Field& field, Lifetime& lifetime) {
   }
 }
 
-void Form::take(const Field& field, Condition& condition) {
+void Form::read_field(const Field& field, Condition& condition) {
   using Kind = Condition::Kind;
   const auto set = [&](const Condition& given) {
     refuse_if(condition.kind != Kind::kNone, "give one condition only");
@@ -133,7 +133,7 @@ void Form::take(const Field& field, Condition& condition) {
   }
 }
 
-void Form::take(const Field&, Range& range) {
+void Form::read_field(const Field&, Range& range) {
   const auto prefix = source_.text({"prefix", kRangePrefix});
   const auto start = source_.text({"start", kRangeStart});
   const auto end = source_.text({"end", kRangeEnd});

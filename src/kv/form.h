@@ -43,22 +43,22 @@ class Form {
 
   template <class T>
   void operator()(std::string_view name, T& value, const Rule& rule = kAnyValue) {
-    take({.name = name, .rule = rule}, value);
+    read_field({.name = name, .rule = rule}, value);
   }
 
  private:
-  void take(const Field&, KeyspaceId& keyspace) const { keyspace = keyspace_; }
-  void take(Field field, std::string_view& text);
-  void take(Field field, uint64_t& number);
-  void take(const Field& field, int64_t& number);
-  void take(const Field& field, bool& flag);
-  void take(const Field& field, Duration& duration);
-  void take(const Field& field, Touch::When& when);
-  void take(const Field& field, Lifetime& lifetime);
-  void take(const Field& field, Condition& condition);
-  void take(const Field& field, Range& range);
-  void take(Field field, std::vector<std::string_view>& keys);
-  void take(Field field, std::vector<PutMany::Item>& items);
+  void read_field(const Field&, KeyspaceId& keyspace) const { keyspace = keyspace_; }
+  void read_field(Field field, std::string_view& text);
+  void read_field(Field field, uint64_t& number);
+  void read_field(const Field& field, int64_t& number);
+  void read_field(const Field& field, bool& flag);
+  void read_field(const Field& field, Duration& duration);
+  void read_field(const Field& field, Touch::When& when);
+  void read_field(const Field& field, Lifetime& lifetime);
+  void read_field(const Field& field, Condition& condition);
+  void read_field(const Field& field, Range& range);
+  void read_field(Field field, std::vector<std::string_view>& keys);
+  void read_field(Field field, std::vector<PutMany::Item>& items);
 
   // These read the fields that clients give besides the declared ones.
   static void complete(const auto&) {}

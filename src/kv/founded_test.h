@@ -7,8 +7,8 @@
 
 #include "base/assert.h"
 #include "base/hash.h"
-#include "meta/state.h"
 #include "kv/commands.h"
+#include "meta/state.h"
 #include "state/machines_test.h"
 
 namespace quorate::kv {
@@ -40,9 +40,9 @@ inline void found(Machines& machines, Stamp now) {
 }
 
 // Proposes the background work of the leaders until none is left.
-inline void tend(Proposer& proposer) {
+inline void run_cleanup(Proposer& proposer) {
   std::string body;
-  encode(Command(Tend{1'000}), body);
+  encode(Command(Cleanup{1'000}), body);
   for (uint32_t id = 1; id <= kTestGroups; ++id) {
     state::Command command;
     command.group = GroupId(id);

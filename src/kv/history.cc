@@ -242,11 +242,11 @@ void History::open(Entry& entry, std::deque<std::string>& unpacked) {
 
 void History::read(const Changes& query, ChangeList& list,
                    std::deque<std::string>& unpacked) const {
-  const uint64_t most = bounded(query.limit, limits::kScanItemsMax);
+  const uint64_t max = bounded(query.limit, limits::kScanItemsMax);
   PageRoom room(query.bytes_max);
   list.through = query.after;
   visit(query.after, [&](Entry& entry) {
-    if (list.changes.size() == most) {
+    if (list.changes.size() == max) {
       return false;
     }
     Change& change = entry.change;
@@ -255,7 +255,7 @@ void History::read(const Changes& query, ChangeList& list,
       change.value = change.type == redis::Type::kString ? change.value : std::string_view();
       open(entry, unpacked);
       unpack_into(entry.packed.previous, change.previous, unpacked);
-      if (!room.take(change.key.size() + change.value.size() + change.previous.size())) {
+      if (!room.try_reserve(change.key.size() + change.value.size() + change.previous.size())) {
         return false;
       }
       list.changes.push_back(change);

@@ -41,7 +41,7 @@ class PageRoom {
  public:
   // 0 means the largest page.
   explicit PageRoom(uint64_t bytes_max) : bytes_max_(bounded(bytes_max, limits::kScanBytesMax)) {}
-  [[nodiscard]] bool take(uint64_t bytes) {
+  [[nodiscard]] bool try_reserve(uint64_t bytes) {
     if (taken_ > 0 && taken_ + bytes > bytes_max_) {
       return false;
     }
@@ -86,7 +86,7 @@ class History {
     countable_left_ = kCommandCountedMax;
     begins_ = true;
   }
-  // Before: revisions grow. They may leave out the changes that this history is not for.
+  // REQUIRES: revisions grow. They may leave out the changes that this history is not for.
   void append(const Entry& entry);
   // A position to which the history can return, if a command is undone.
   struct Mark {
@@ -106,12 +106,12 @@ class History {
   // The revision of the last change, or begin() if there is none.
   [[nodiscard]] Revision end() const { return end_; }
 
-  // Before: begin() <= query.after. `list.through` is the position for the next call. The views are
-  // valid until the next change, and as long as `unpacked`.
+  // REQUIRES: begin() <= query.after. `list.through` is the position for the next call. The views
+  // are valid until the next change, and as long as `unpacked`.
   void read(const Changes& query, ChangeList& list, std::deque<std::string>& unpacked) const;
 
   // Visits every change after a revision, of all keyspaces, until `see` returns false. Values are
-  // as they were stored, perhaps compressed. Before: begin() <= after.
+  // as they were stored, perhaps compressed. REQUIRES: begin() <= after.
   void visit(Revision after, const std::function<bool(Entry& entry)>& see) const;
   // Decompresses the values of an entry; the result is valid as long as `unpacked`.
   static void open(Entry& entry, std::deque<std::string>& unpacked);

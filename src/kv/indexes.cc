@@ -257,7 +257,7 @@ void SecondaryIndexes::put_definition(KeyspaceId keyspace, const Index& index) {
 // ---- by steps ----------------------------------------------------------------------------------
 
 // An index whose building finds a value twice is cleared, and stays as a failed one.
-bool SecondaryIndexes::tend(KeyspaceId keyspace, Stamp at, uint64_t& left) {
+bool SecondaryIndexes::maintain(KeyspaceId keyspace, Stamp at, uint64_t& left) {
   for (size_t number = 0; number < of(keyspace).size();) {
     Index& index = changeable(keyspace)[number];
     if (index.record.stage == Stage::kBuilding && !build(keyspace, index, at, left)) {

@@ -42,7 +42,7 @@ class SecondaryIndexes {
   void drop_all(KeyspaceId keyspace);
   void forget(KeyspaceId keyspace, std::string_view table_key);
   // Builds and clears for at most `left` steps. Returns true if the keyspace has no work left.
-  [[nodiscard]] bool tend(KeyspaceId keyspace, Stamp at, uint64_t& left);
+  [[nodiscard]] bool maintain(KeyspaceId keyspace, Stamp at, uint64_t& left);
 
   // A key changes between these two calls, because its old value may be a view of the table. The
   // value of an absent key or a collection is empty. plan() returns the bytes that it has parsed.
@@ -66,7 +66,7 @@ class SecondaryIndexes {
   [[nodiscard]] Status check_unique(KeyspaceId keyspace, std::string_view key,
                                     std::string_view value, Stamp at) const;
   [[nodiscard]] Status check_unique(const PutMany& command, Stamp at) const;
-  // Before: the keyspace was not dropped.
+  // REQUIRES: the keyspace was not dropped.
   void check_invariants(KeyspaceId keyspace) const;
 
  private:

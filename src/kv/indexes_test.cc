@@ -21,7 +21,7 @@ class KvIndexes : public ::testing::Test {
               {KeyHeader(Revision(1), Revision(1), 1, expires).view(), value});
     indexes.write_planned();
   }
-  bool tend(uint64_t steps) { return indexes.tend(kShop, {}, steps); }
+  bool maintain(uint64_t steps) { return indexes.maintain(kShop, {}, steps); }
 
   const CreateIndex by_n{.keyspace = kShop, .index = "n", .path = "n", .unique = true};
   Table table;
@@ -43,10 +43,10 @@ TEST_F(KvIndexes, building_misses_no_write_behind_its_cursor) {
   set("b", R"({"n":1})");
   set("c", R"({"n":2})");
   ASSERT_TRUE(*indexes.create(by_n, true));
-  EXPECT_FALSE(tend(1));
+  EXPECT_FALSE(maintain(1));
   EXPECT_EQ(indexes.find_ready(kShop, "n").status().code(), Code::kPreconditionFailed);
   set("a", R"({"n":3})");
-  EXPECT_TRUE(tend(10));
+  EXPECT_TRUE(maintain(10));
   EXPECT_EQ((*indexes.find_ready(kShop, "n"))->entries, 3u);
 }
 
@@ -54,7 +54,7 @@ TEST_F(KvIndexes, an_index_that_is_not_unique_fails_and_names_the_key) {
   set("a", R"({"n":1})");
   set("b", R"({"n":1})");
   ASSERT_TRUE(*indexes.create(by_n, true));
-  EXPECT_TRUE(tend(10));
+  EXPECT_TRUE(maintain(10));
   EXPECT_EQ(indexes.of(kShop)[0].record.stage, IndexStage::kFailed);
   EXPECT_EQ(indexes.of(kShop)[0].record.cursor, "b");
 }
@@ -66,7 +66,7 @@ TEST_F(KvIndexes, a_name_is_taken_until_the_last_entry_is_gone) {
   EXPECT_TRUE(indexes.drop({kShop, "n"}));
   EXPECT_FALSE(indexes.drop({kShop, "n"}));
   EXPECT_EQ(indexes.create(by_n, true).status().code(), Code::kAlreadyExists);
-  EXPECT_TRUE(tend(1));
+  EXPECT_TRUE(maintain(1));
   EXPECT_TRUE(indexes.empty());
   EXPECT_EQ(table.size(), 1u);
 }

@@ -19,7 +19,7 @@ int hex_value(char c) {
   return lower >= 'a' && lower <= 'f' ? lower - 'a' + 10 : -1;
 }
 
-// Before: four hex digits stand at `at`.
+// REQUIRES: four hex digits stand at `at`.
 uint32_t code_unit(std::string_view text, size_t at) {
   uint32_t unit = 0;
   for (size_t end = at + 4; at < end; ++at) {
@@ -74,9 +74,9 @@ class Walk {
     const size_t dot = path.find('.');
     const std::string_view name = path.substr(0, dot);
     const std::string_view rest = dot == std::string_view::npos ? "" : path.substr(dot + 1);
-    (void)take('{');
+    (void)consume('{');
     skip_blanks();
-    if (take('}')) {
+    if (consume('}')) {
       return true;
     }
     do {
@@ -91,7 +91,7 @@ class Walk {
         found_ = {};
       }
       skip_blanks();
-      if (!take(':')) {
+      if (!consume(':')) {
         return false;
       }
       skip_blanks();
@@ -99,14 +99,14 @@ class Walk {
         return false;
       }
       skip_blanks();
-    } while (take(','));
-    return take('}');
+    } while (consume(','));
+    return consume('}');
   }
 
   bool array(size_t depth) {
-    (void)take('[');
+    (void)consume('[');
     skip_blanks();
-    if (take(']')) {
+    if (consume(']')) {
       return true;
     }
     do {
@@ -115,8 +115,8 @@ class Walk {
         return false;
       }
       skip_blanks();
-    } while (take(','));
-    return take(']');
+    } while (consume(','));
+    return consume(']');
   }
 
   bool scalar() {
@@ -143,7 +143,7 @@ class Walk {
   }
 
   bool string(std::string_view& text) {
-    if (!take('"')) {
+    if (!consume('"')) {
       return false;
     }
     size_t at = 0;
@@ -184,15 +184,15 @@ class Walk {
 
   bool number(std::string_view& text) {
     const std::string_view all = left_;
-    (void)take('-');
-    if (!take('0') && !digits()) {
+    (void)consume('-');
+    if (!consume('0') && !digits()) {
       return false;
     }
-    if (take('.') && !digits()) {
+    if (consume('.') && !digits()) {
       return false;
     }
-    if (take('e') || take('E')) {
-      (void)(take('+') || take('-'));
+    if (consume('e') || consume('E')) {
+      (void)(consume('+') || consume('-'));
       if (!digits()) {
         return false;
       }
@@ -216,7 +216,7 @@ class Walk {
     return is_it;
   }
 
-  bool take(char c) {
+  bool consume(char c) {
     const bool is_it = !left_.empty() && left_.front() == c;
     left_.remove_prefix(is_it ? 1 : 0);
     return is_it;

@@ -24,7 +24,7 @@ struct JsonScalar {
 // most limits::kJsonDepthMax. If a name occurs twice, the last one counts.
 [[nodiscard]] JsonScalar find_field(std::string_view json, std::string_view path);
 
-// Resolves escapes to UTF-8; half a surrogate pair becomes U+FFFD. Before: `text` is that of a
+// Resolves escapes to UTF-8; half a surrogate pair becomes U+FFFD. REQUIRES: `text` is that of a
 // string from find_field() or parse_scalar().
 [[nodiscard]] std::string unescape(std::string_view text);
 

@@ -13,63 +13,63 @@ namespace quorate::kv {
 
 // ---- one key ------------------------------------------------------------------------------------
 
-Answer KeyCommands::run(const Put& command, const Moment& moment) {
+Answer KeyCommands::run(const Put& command, const ApplyContext& context) {
   Written written;
-  RETURN_IF_ERROR(put(command, moment, written));
+  RETURN_IF_ERROR(put(command, context, written));
   return written;
 }
 
-Status KeyCommands::put(const Put& command, const Moment& moment, Written& written) {
-  Spot spot(command.keyspace, command.key);
-  RETURN_IF_ERROR(find_if(spot, command.condition, command.with_previous, moment.at));
-  RETURN_IF_ERROR(keys_.check_write(spot, command.value, moment.at));
-  if (command.with_previous && spot.item.found()) {
-    written.previous = spot.item;
-    written.previous.value = previous_.assign(spot.item.value);
+Status KeyCommands::put(const Put& command, const ApplyContext& context, Written& written) {
+  KeyHandle handle(command.keyspace, command.key);
+  RETURN_IF_ERROR(find_if(handle, command.condition, command.with_previous, context.at));
+  RETURN_IF_ERROR(keys_.check_write(handle, command.value, context.at));
+  if (command.with_previous && handle.item.found()) {
+    written.previous = handle.item;
+    written.previous.value = previous_.assign(handle.item.value);
   }
   // The revision is read before the write, because its notifications have revisions of their own.
   written.revision = revision().next();
-  written.version = spot.item.version + 1;
+  written.version = handle.item.version + 1;
   written.value_bytes = command.value.size();
-  write(spot, command.value, command.lifetime, moment.at);
+  write(handle, command.value, command.lifetime, context.at);
   return Status::success();
 }
 
 // Finds a key for a write with a condition. A compressed value is only opened if it is needed.
-inline Status KeyCommands::find_if(Spot& spot, const Condition& condition, bool with_previous,
-                                   Stamp at) {
-  keys_.find(spot, at);
-  if (with_previous && spot.item.is_collection()) {
+inline Status KeyCommands::find_if(KeyHandle& handle, const Condition& condition,
+                                   bool with_previous, Stamp at) {
+  keys_.find(handle, at);
+  if (with_previous && handle.item.is_collection()) {
     return Status(Reason::kWrongType);
   }
   if (with_previous || condition.kind == Condition::Kind::kValue) {
-    keys_.open(spot);
+    keys_.open(handle);
   }
   return condition.kind == Condition::Kind::kNone ? Status::success()
-                                                  : condition.check(spot.item.as_redis_key());
+                                                  : condition.check(handle.item.as_redis_key());
 }
 
 // Sends the notifications that a SET of Redis would send.
-inline void KeyCommands::write(Spot& spot, std::string_view value, const Lifetime& lifetime,
+inline void KeyCommands::write(KeyHandle& handle, std::string_view value, const Lifetime& lifetime,
                                Stamp at) {
-  keys_.write(spot, value, lifetime.end(at, spot.item.expires));
+  keys_.write(handle, value, lifetime.end(at, handle.item.expires));
   if (!keys_.has_listeners()) {
     return;
   }
-  if (!spot.item.found()) {
-    keys_.notify(redis::Event::kNew, "new", spot);
+  if (!handle.item.found()) {
+    keys_.notify(redis::Event::kNew, "new", handle);
   }
-  keys_.notify(redis::Event::kString, "set", spot);
+  keys_.notify(redis::Event::kString, "set", handle);
   if (lifetime.kind() >= Lifetime::Kind::kFor) {
-    keys_.notify(redis::Event::kGeneric, "expire", spot);
+    keys_.notify(redis::Event::kGeneric, "expire", handle);
   }
 }
 
 // ---- many keys ----------------------------------------------------------------------------------
 
-Answer KeyCommands::run(const PutMany& command, const Moment& moment) {
-  RETURN_IF_ERROR(check_work(command, moment.at));
-  RETURN_IF_ERROR(check_many(command, moment.at));
+Answer KeyCommands::run(const PutMany& command, const ApplyContext& context) {
+  RETURN_IF_ERROR(check_work(command, context.at));
+  RETURN_IF_ERROR(check_many(command, context.at));
   // Each key is in memory that no other one has touched, so several are prefetched at a time.
   constexpr size_t kFar = 8;
   constexpr size_t kNear = 4;
@@ -84,9 +84,9 @@ Answer KeyCommands::run(const PutMany& command, const Moment& moment) {
       keys_.table().prefetch_entry(hashes[(at + kNear) % kFar]);
     }
     const PutMany::Item& item = command.items[at];
-    Spot spot(command.keyspace, item.key);
-    keys_.find(spot, moment.at);
-    write(spot, item.value, item.lifetime, moment.at);
+    KeyHandle handle(command.keyspace, item.key);
+    keys_.find(handle, context.at);
+    write(handle, item.value, item.lifetime, context.at);
   }
   return Stored{.count = command.items.size(), .revision = revision()};
 }
@@ -99,7 +99,7 @@ Status KeyCommands::check_many(const PutMany& command, Stamp at) {
   const bool is_limited = keys_.spaces().has_quota(command.keyspace);
   const bool surely_fits = keys_.table().bytes() + limits::kRequestBytesMax <= limits::kKvBytesMax;
   // Without a condition or a limit nearby, all keys count as new, which saves their lookups.
-  const bool looks = command.if_all_absent || is_limited || !surely_fits;
+  const bool needs_lookup = command.if_all_absent || is_limited || !surely_fits;
   std::set<std::string_view> seen;
   for (size_t at_item = command.items.size(); at_item > 0; --at_item) {
     const PutMany::Item& item = command.items[at_item - 1];
@@ -108,19 +108,19 @@ Status KeyCommands::check_many(const PutMany& command, Stamp at) {
     }
     ++keys;
     bytes += static_cast<int64_t>(item.key.size() + item.value.size());
-    if (!looks) {
+    if (!needs_lookup) {
       continue;
     }
-    Spot spot(command.keyspace, item.key);
-    keys_.find(spot, at);
-    if (!spot.item.found()) {
+    KeyHandle handle(command.keyspace, item.key);
+    keys_.find(handle, at);
+    if (!handle.item.found()) {
       continue;
     }
     if (command.if_all_absent) {
       return Status(Code::kAlreadyExists, "one of the keys exists");
     }
     --keys;
-    bytes -= static_cast<int64_t>(item.key.size() + spot.item.value_bytes);
+    bytes -= static_cast<int64_t>(item.key.size() + handle.item.value_bytes);
   }
   RETURN_IF_ERROR(keys_.spaces().check_room(command.keyspace, keys, bytes));
   return keys_.indexes().check_unique(command, at);
@@ -159,8 +159,8 @@ Status KeyCommands::check_work(const PutMany& command, Stamp at) const {
                                                             : Status::success();
 }
 
-Answer KeyCommands::run(const DeleteRange& command, const Moment& moment) {
-  const uint64_t most = bounded(command.limit, limits::kBatchItemsMax);
+Answer KeyCommands::run(const DeleteRange& command, const ApplyContext& context) {
+  const uint64_t max = bounded(command.limit, limits::kBatchItemsMax);
   const TableKey begin(command.keyspace, RecordKind::kKey, command.range.begin);
   Removed removed;
   for (uint64_t passed = 0;; ++passed) {
@@ -173,16 +173,16 @@ Answer KeyCommands::run(const DeleteRange& command, const Moment& moment) {
     if (!command.range.end.empty() && name >= command.range.end) {
       break;
     }
-    if (passed == most || keys_.must_stop()) {
+    if (passed == max || keys_.must_stop()) {
       removed.more = true;
       break;
     }
-    Spot spot(command.keyspace, name);
-    keys_.find(spot, moment.at);
-    if (spot.item.found()) {
-      keys_.remove(spot, Change::Kind::kDelete);
+    KeyHandle handle(command.keyspace, name);
+    keys_.find(handle, context.at);
+    if (handle.item.found()) {
+      keys_.remove(handle, Change::Kind::kDelete);
       if (!command.is_flush) {
-        keys_.notify(redis::Event::kGeneric, "del", spot);
+        keys_.notify(redis::Event::kGeneric, "del", handle);
       }
       ++removed.count;
     }
@@ -191,11 +191,11 @@ Answer KeyCommands::run(const DeleteRange& command, const Moment& moment) {
   return removed;
 }
 
-Answer KeyCommands::run(const ExpireDue& command, const Moment& moment) {
-  const Stamp through = std::min(command.through, moment.at);
-  const uint64_t most = std::min<uint64_t>(command.limit, limits::kExpireItemsMax);
+Answer KeyCommands::run(const ExpireDue& command, const ApplyContext& context) {
+  const Stamp through = std::min(command.through, context.at);
+  const uint64_t max = std::min<uint64_t>(command.limit, limits::kExpireItemsMax);
   Expired expired;
-  while (expired.count < most && keys_.next_expiry() != Stamp::never() && !keys_.must_stop() &&
+  while (expired.count < max && keys_.next_expiry() != Stamp::never() && !keys_.must_stop() &&
          (keys_.next_expiry() <= through || MUTANT(ttl_ignores_stamp_order))) {
     keys_.expire_first();
     ++expired.count;

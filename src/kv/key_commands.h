@@ -25,21 +25,21 @@ class KeyCommands {
       std::string().swap(previous_);
     }
   }
-  // The same as run(), without the variant. Before: `written` is empty.
-  [[nodiscard]] Status put(const Put& command, const Moment& moment, Written& written);
-  Answer run(const Put& command, const Moment& moment);
-  Answer run(const PutMany& command, const Moment& moment);
-  Answer run(const DeleteRange& command, const Moment& moment);
-  Answer run(const ExpireDue& command, const Moment& moment);
+  // The same as run(), without the variant. REQUIRES: `written` is empty.
+  [[nodiscard]] Status put(const Put& command, const ApplyContext& context, Written& written);
+  Answer run(const Put& command, const ApplyContext& context);
+  Answer run(const PutMany& command, const ApplyContext& context);
+  Answer run(const DeleteRange& command, const ApplyContext& context);
+  Answer run(const ExpireDue& command, const ApplyContext& context);
 
   [[nodiscard]] size_t memory_bytes() const { return previous_.size(); }
 
  private:
-  [[nodiscard]] Status find_if(Spot& spot, const Condition& condition, bool with_previous,
+  [[nodiscard]] Status find_if(KeyHandle& handle, const Condition& condition, bool with_previous,
                                Stamp at);
   [[nodiscard]] Status check_many(const PutMany& command, Stamp at);
   [[nodiscard]] Status check_work(const PutMany& command, Stamp at) const;
-  void write(Spot& spot, std::string_view value, const Lifetime& lifetime, Stamp at);
+  void write(KeyHandle& handle, std::string_view value, const Lifetime& lifetime, Stamp at);
   [[nodiscard]] Revision revision() const { return keys_.log().revision(); }
 
   Keys& keys_;

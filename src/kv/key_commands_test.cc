@@ -51,10 +51,10 @@ TEST_F(KvKeyCommands, a_batch_beyond_the_quota_writes_nothing) {
 
 TEST_F(KvKeyCommands, a_bucket_is_forgotten_when_it_is_full_again) {
   const RateLimit take{.keyspace = kShop, .name = "b"};
-  EXPECT_TRUE(std::get<Rated>(take_tokens(keys, take, moment.at)).allowed);
-  EXPECT_FALSE(std::get<Rated>(take_tokens(keys, take, moment.at)).allowed);
-  moment.at = keys.next_expiry();
-  EXPECT_EQ(std::get<Expired>(run(ExpireDue{moment.at, 10})).count, 1u);
+  EXPECT_TRUE(std::get<Rated>(take_tokens(keys, take, context.at)).allowed);
+  EXPECT_FALSE(std::get<Rated>(take_tokens(keys, take, context.at)).allowed);
+  context.at = keys.next_expiry();
+  EXPECT_EQ(std::get<Expired>(run(ExpireDue{context.at, 10})).count, 1u);
   EXPECT_EQ(table.size(), 0u);
 }
 

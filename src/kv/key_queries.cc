@@ -26,13 +26,13 @@ bool trim_for(const Trail& query, History::Entry& entry) {
   Change& change = entry.change;
   const bool is_row = is_of_row(change);
   const bool is_message = change.kind >= Change::Kind::kMessage;
-  if (query.is_news && !is_message) {
+  if (query.is_feed && !is_message) {
     change.value = {};
     entry.packed.value = 0;
-  } else if (!query.is_news && (is_message || (is_row && is_subscription(change.key)))) {
+  } else if (!query.is_feed && (is_message || (is_row && is_subscription(change.key)))) {
     change = {.kind = Change::Kind::kMessage, .revision = change.revision};
   }
-  return !query.is_news || !is_row;
+  return !query.is_feed || !is_row;
 }
 
 Dumped::Entry dumped_row(std::string_view key, std::optional<std::string_view> value) {
@@ -104,9 +104,9 @@ Answer KeyQueries::answer(const Scan& scan, Stamp now) const {
   page.revision = revision();
   // The random key may have expired. Those are few, because they are removed soon.
   constexpr uint64_t kTries = 16;
-  for (uint64_t tried = 0; scan.chance != 0 && tried < kTries; ++tried) {
+  for (uint64_t attempted = 0; scan.random != 0 && attempted < kTries; ++attempted) {
     const Table::Cursor any =
-        keys_.table().any_between(begin.view(), limit_key, scan.chance + tried);
+        keys_.table().any_between(begin.view(), limit_key, scan.random + attempted);
     const KeyRecord record = any.valid() ? key_record_of(any.record()) : KeyRecord();
     if (record.item.found() && !has_expired(record.item, now)) {
       page.items.push_back(shown(record, scan.with_values));
@@ -115,15 +115,14 @@ Answer KeyQueries::answer(const Scan& scan, Stamp now) const {
     }
   }
   size_t bytes = 0;
-  size_t looked_at = 0;
+  size_t scanned = 0;
   Table::Cursor at =
       scan.backwards ? keys_.table().before(limit_key) : keys_.table().at_or_after(begin.view());
   while (at.valid() && at.key() >= begin.view() && at.key() < limit_key) {
-    if (page.items.size() == items_max || bytes >= bytes_max ||
-        looked_at == limits::kScanItemsMax) {
+    if (page.items.size() == items_max || bytes >= bytes_max || scanned == limits::kScanItemsMax) {
       return page;
     }
-    ++looked_at;
+    ++scanned;
     page.resume = at.key().substr(begin.prefix().size());
     const KeyRecord record = key_record_of(at.record());
     if (!has_expired(record.item, now)) {
@@ -164,14 +163,14 @@ Answer KeyQueries::answer(const Changes& query, Stamp) const {
 Answer KeyQueries::answer(const Trail& query, Stamp now) const {
   const History& source = query.only_messages ? keys_.log().messages() : history();
   RETURN_IF_ERROR(check_position(source, query.after));
-  const uint64_t most = bounded(query.limit, limits::kScanItemsMax);
+  const uint64_t max = bounded(query.limit, limits::kScanItemsMax);
   Trailed trailed{.through = query.after, .revision = revision(), .at = now};
   PageRoom room(query.bytes_max);
   source.visit(query.after, [&](History::Entry& entry) {
     if (!trailed.entries.empty()) {
       trailed.entries.back().has_more = !entry.begins;
     }
-    if (trailed.entries.size() == most) {
+    if (trailed.entries.size() == max) {
       return false;
     }
     if (!trim_for(query, entry)) {
@@ -179,7 +178,8 @@ Answer KeyQueries::answer(const Trail& query, Stamp now) const {
       return true;
     }
     History::open(entry, unpacked_);
-    if (!room.take(entry.change.key.size() + entry.change.value.size() + kItemOverheadBytes)) {
+    if (!room.try_reserve(entry.change.key.size() + entry.change.value.size() +
+                          kItemOverheadBytes)) {
       return false;
     }
     entry.change.previous = {};
@@ -210,7 +210,7 @@ bool KeyQueries::dump_changes(Stamp now, uint64_t bytes_max, Dumped& dumped) con
           is_row ? dumped_row(change.key, keys_.table().find(change.key))
                  : Dumped::Entry{entry.keyspace, change.key,
                                  dumped_item(keys_.read(entry.keyspace, change.key, now))};
-      fitted = room.take(change.key.size() + present.item.value.size() + kItemOverheadBytes);
+      fitted = room.try_reserve(change.key.size() + present.item.value.size() + kItemOverheadBytes);
       if (!fitted) {
         return false;
       }
@@ -238,14 +238,14 @@ Answer KeyQueries::answer(const Dump& query, Stamp now) const {
     return dumped;
   }
   PageRoom room(query.bytes_max);  // of its own, so that many changes do not hold up the keys
-  size_t looked_at = 0;
+  size_t scanned = 0;
   Table::Cursor at =
       query.is_behind ? keys_.table().at_or_after(query.after) : keys_.table().first();
   if (query.is_behind && at.valid() && at.key() == query.after) {
     at.next();
   }
-  for (; at.valid() && looked_at < limits::kScanItemsMax; at.next()) {
-    ++looked_at;
+  for (; at.valid() && scanned < limits::kScanItemsMax; at.next()) {
+    ++scanned;
     const TableKeyParts parts = parts_of(at.key());
     const KeyRecord record =
         parts.kind == RecordKind::kKey ? key_record_of(at.record()) : KeyRecord();
@@ -254,7 +254,7 @@ Answer KeyQueries::answer(const Dump& query, Stamp now) const {
       const Dumped::Entry entry =
           is_row ? dumped_row(at.key(), at.record())
                  : Dumped::Entry{parts.keyspace, parts.name, dumped_item(record)};
-      if (!room.take(entry.key.size() + entry.item.value.size() + kItemOverheadBytes)) {
+      if (!room.try_reserve(entry.key.size() + entry.item.value.size() + kItemOverheadBytes)) {
         break;
       }
       dumped.entries.push_back(entry);
@@ -305,16 +305,16 @@ Answer KeyQueries::answer(const Find& query, Stamp now) const {
   Hits hits;
   hits.revision = revision();
   size_t bytes = 0;
-  size_t looked_at = 0;
+  size_t scanned = 0;
   Table::Cursor at = query.backwards ? keys_.table().before(end) : keys_.table().at_or_after(begin);
   if (!query.after.empty() && !query.backwards && at.valid() && at.key() == begin) {
     at.next();
   }
   while (at.valid() && at.key() >= begin && at.key() < end) {
-    if (hits.hits.size() == items_max || bytes >= bytes_max || looked_at == limits::kScanItemsMax) {
+    if (hits.hits.size() == items_max || bytes >= bytes_max || scanned == limits::kScanItemsMax) {
       return hits;
     }
-    ++looked_at;
+    ++scanned;
     hits.resume = at.key().substr(prefix.size());
     Hit hit{.place = hits.resume, .item = {}};
     const std::string_view key = hit.place.substr(ordered_size(hit.place));

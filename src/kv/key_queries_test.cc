@@ -18,8 +18,8 @@ class KvKeyQueries : public KvParts {
 TEST_F(KvKeyQueries, a_decompressed_value_is_valid_for_one_more_get) {
   set("a", std::string(5'000, 'a'));
   set("b", std::string(5'000, 'b'));
-  const Item first = queries.get(kShop, "a", moment.at);
-  const Item other = queries.get(kShop, "b", moment.at);
+  const Item first = queries.get(kShop, "a", context.at);
+  const Item other = queries.get(kShop, "b", context.at);
   EXPECT_EQ(first.value, std::string(5'000, 'a'));
   EXPECT_EQ(other.value, std::string(5'000, 'b'));
 }
@@ -44,8 +44,8 @@ TEST_F(KvKeyQueries, changes_and_trails_must_begin_inside_the_history) {
                                     {5u, Code::kOk},
                                     {6u, Code::kOk},
                                     {7u, Code::kInvalidArgument}}) {
-    EXPECT_EQ(refusal_of(queries.answer(Changes{.after = Revision(after)}, moment.at)), code);
-    EXPECT_EQ(refusal_of(queries.answer(Trail{.after = Revision(after)}, moment.at)), code);
+    EXPECT_EQ(refusal_of(queries.answer(Changes{.after = Revision(after)}, context.at)), code);
+    EXPECT_EQ(refusal_of(queries.answer(Trail{.after = Revision(after)}, context.at)), code);
   }
 }
 

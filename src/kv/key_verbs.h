@@ -164,7 +164,7 @@ struct SetRange {
   std::string_view key = {};
   uint64_t offset = 0;
   std::string_view value = {};
-  [[nodiscard]] Fault error() const;
+  [[nodiscard]] FieldError error() const;
   static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("key", self.key, kKeyName);
@@ -204,7 +204,7 @@ struct RateLimit {
   uint64_t tokens = 1;
   Duration period = Duration::seconds(1);
   uint64_t cost = 1;
-  [[nodiscard]] Fault error() const;
+  [[nodiscard]] FieldError error() const;
   static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("name", self.name, kName);

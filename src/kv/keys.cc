@@ -38,9 +38,9 @@ Stamp expiry_of(std::string_view table_key, std::string_view record) {
 
 // Reads of the group wait until an entry is applied completely, so its commands share a limit of
 // work.
-bool Keys::begin(const Moment& moment) {
-  if (moment.index != entry_) {
-    entry_ = moment.index;
+bool Keys::begin(const ApplyContext& context) {
+  if (context.index != entry_) {
+    entry_ = context.index;
     work_ = 0;
     steps_ = 0;
     log_.begin_entry();
@@ -48,7 +48,7 @@ bool Keys::begin(const Moment& moment) {
   if (work_ >= limits::kKvEntryWorkBytesMax) {
     return false;
   }
-  log_.begin_command(moment.at);
+  log_.begin_command(context.at);
   return true;
 }
 
@@ -67,30 +67,30 @@ KeyRecord Keys::read(KeyspaceId keyspace, std::string_view key, Stamp now) const
 }
 
 // An expired key is removed first, so that the following write finds nothing.
-void Keys::find(Spot& spot, Stamp at) {
+void Keys::find(KeyHandle& handle, Stamp at) {
   if (spaces_.has_any_quota() && due_.next() <= at) {
-    make_room(spot.keyspace, at);
+    make_room(handle.keyspace, at);
   }
-  if (locate(spot) && has_expired(spot.item, at)) {
-    remove(spot, Change::Kind::kExpire);
+  if (locate(handle) && has_expired(handle.item, at)) {
+    remove(handle, Change::Kind::kExpire);
   }
 }
 
 // Returns true if the table has a record for the spot, perhaps an expired one.
-bool Keys::locate(Spot& spot) {
-  spot.place = table_.locate(spot.key.view());
-  if (!spot.place.found()) {
+bool Keys::locate(KeyHandle& handle) {
+  handle.place = table_.locate(handle.key.view());
+  if (!handle.place.found()) {
     return false;
   }
-  const bool is_record = parse_key_record(table_.record(spot.place), spot);
+  const bool is_record = parse_key_record(table_.record(handle.place), handle);
   ASSERT(is_record);
   return true;
 }
 
-void Keys::open(Spot& spot) {
-  if (spot.is_packed && spot.unpacked.empty()) {
-    work_ += spot.item.value_bytes;
-    spot.item = opened(spot, spot.unpacked);
+void Keys::open(KeyHandle& handle) {
+  if (handle.is_packed && handle.unpacked.empty()) {
+    work_ += handle.item.value_bytes;
+    handle.item = opened(handle, handle.unpacked);
   }
 }
 
@@ -105,13 +105,13 @@ void Keys::make_room(KeyspaceId keyspace, Stamp at) {
   }
 }
 
-Status Keys::check_write(const Spot& spot, std::string_view value, Stamp at) const {
-  const bool is_new = !spot.item.found();
-  const int64_t grown = static_cast<int64_t>(value.size() + (is_new ? spot.name.size() : 0)) -
-                        static_cast<int64_t>(spot.item.value_bytes);
-  Status status = spaces_.check_room(spot.keyspace, is_new ? 1 : 0, grown);
+Status Keys::check_write(const KeyHandle& handle, std::string_view value, Stamp at) const {
+  const bool is_new = !handle.item.found();
+  const int64_t grown = static_cast<int64_t>(value.size() + (is_new ? handle.name.size() : 0)) -
+                        static_cast<int64_t>(handle.item.value_bytes);
+  Status status = spaces_.check_room(handle.keyspace, is_new ? 1 : 0, grown);
   if (!indexes_.empty() && status.ok()) {
-    status = indexes_.check_unique(spot.keyspace, spot.name, value, at);
+    status = indexes_.check_unique(handle.keyspace, handle.name, value, at);
   }
   return status;
 }
@@ -119,53 +119,53 @@ Status Keys::check_write(const Spot& spot, std::string_view value, Stamp at) con
 // ---- writing ------------------------------------------------------------------------------------
 
 // All that needs the old value comes before table_.put(), which may move or overwrite it.
-void Keys::write(Spot& spot, std::string_view value, Stamp expires, redis::Type type) {
-  const Item& before = spot.item;
+void Keys::write(KeyHandle& handle, std::string_view value, Stamp expires, redis::Type type) {
+  const Item& before = handle.item;
   const bool is_string = type == redis::Type::kString;
   redis::Head head;
   const bool is_valid = is_string || redis::parse_head(value, head);
   ASSERT(is_valid);
-  const redis::Head old_head = head_of(spot);
+  const redis::Head old_head = head_of(handle);
   // A blocked client waits for a new collection, or for the next entry of a stream.
   if (!is_string && (type == redis::Type::kStream || type != before.type)) {
-    log_.add_news();
+    log_.bump_wake_count();
   }
-  work_ += value.size() + spot.stored.size() / kRemovedPerWork;
+  work_ += value.size() + handle.stored.size() / kRemovedPerWork;
   const uint64_t version = before.version + 1;
-  const bool is_packed = is_string && packs(spot.keyspace, value);
+  const bool is_packed = is_string && packs(handle.keyspace, value);
   const std::string_view stored = is_packed ? stored_ : value;
-  log_.append({.keyspace = spot.keyspace,
+  log_.append({.keyspace = handle.keyspace,
                .change = {.kind = Change::Kind::kPut,
-                          .key = spot.name,
+                          .key = handle.name,
                           .value = stored,
                           .version = version,
-                          .previous = before.is_collection() ? std::string_view() : spot.stored,
+                          .previous = before.is_collection() ? std::string_view() : handle.stored,
                           .had_previous = before.found() && !before.is_collection(),
                           .type = type},
-               .packed = {is_packed ? value.size() : 0, spot.is_packed ? before.value_bytes : 0},
+               .packed = {is_packed ? value.size() : 0, handle.is_packed ? before.value_bytes : 0},
                .expires = expires});
-  set_due(spot.key.view(), before.expires, expires);
-  const size_t name_bytes = before.found() ? 0 : spot.name.size();
+  set_due(handle.key.view(), before.expires, expires);
+  const size_t name_bytes = before.found() ? 0 : handle.name.size();
   const auto grown =
       static_cast<int64_t>(name_bytes + value.size() + head.bytes - before.value_bytes);
-  const auto saved = static_cast<int64_t>(value.size() - stored.size()) - spot.saved();
+  const auto saved = static_cast<int64_t>(value.size() - stored.size()) - handle.saved();
   const int64_t ending = has_end(expires) - has_end(before.expires);
-  spaces_.count(spot.keyspace, {before.found() ? 0 : 1, grown, saved, ending});
+  spaces_.count(handle.keyspace, {before.found() ? 0 : 1, grown, saved, ending});
   const Revision revision = log_.revision();
   KeyHeader header(before.found() ? before.created : revision, revision, version, expires);
   if (is_packed) {
     header.set_packed(value.size());
   }
   header.set_type(type);
-  const bool is_indexed = plan_entries(spot, is_string ? value : std::string_view());
-  table_.put(spot.place, {header.view(), stored});
+  const bool is_indexed = plan_entries(handle, is_string ? value : std::string_view());
+  table_.put(handle.place, {header.view(), stored});
   if (is_indexed) {
     indexes_.write_planned();
   }
   if (old_head.id != head.id) {
     rows_.drop(old_head);
   }
-  rows_.eviction().note_use(spot.key.view(), log_.at());
+  rows_.eviction().note_use(handle.key.view(), log_.at());
 }
 
 // Returns true if the value should be compressed; then stored_ holds the result.
@@ -179,33 +179,33 @@ bool Keys::packs(KeyspaceId keyspace, std::string_view value) {
 }
 
 // Returns false if the keyspace has no index.
-bool Keys::plan_entries(Spot& spot, std::string_view value) {
-  if (indexes_.empty() || indexes_.of(spot.keyspace).empty()) {
+bool Keys::plan_entries(KeyHandle& handle, std::string_view value) {
+  if (indexes_.empty() || indexes_.of(handle.keyspace).empty()) {
     return false;
   }
-  open(spot);
-  work_ += kIndexingWork * indexes_.plan(spot.keyspace, spot.name, spot.item.value, value);
+  open(handle);
+  work_ += kIndexingWork * indexes_.plan(handle.keyspace, handle.name, handle.item.value, value);
   return true;
 }
 
-void Keys::remove(Spot& spot, Change::Kind kind, bool keeps_rows) {
-  ASSERT(spot.place.found());
-  const redis::Head head = head_of(spot);
-  const bool was_string = !spot.item.is_collection();
-  if (spot.item.type == redis::Type::kStream) {
-    log_.add_news();  // a reader of a group that is gone must stop waiting
+void Keys::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
+  ASSERT(handle.place.found());
+  const redis::Head head = head_of(handle);
+  const bool was_string = !handle.item.is_collection();
+  if (handle.item.type == redis::Type::kStream) {
+    log_.bump_wake_count();  // a reader of a group that is gone must stop waiting
   }
-  work_ += spot.stored.size() / kRemovedPerWork;
-  log_.append({.keyspace = spot.keyspace,
+  work_ += handle.stored.size() / kRemovedPerWork;
+  log_.append({.keyspace = handle.keyspace,
                .change = {.kind = kind,
-                          .key = spot.name,
-                          .previous = was_string ? spot.stored : std::string_view(),
+                          .key = handle.name,
+                          .previous = was_string ? handle.stored : std::string_view(),
                           .had_previous = was_string},
-               .packed = {0, spot.is_packed ? spot.item.value_bytes : 0}});
-  set_due(spot.key.view(), spot.item.expires, Stamp::never());
-  spaces_.count(spot.keyspace, amount_of(spot.name, spot, -1));
-  const bool is_indexed = plan_entries(spot, {});
-  table_.erase(spot.place);
+               .packed = {0, handle.is_packed ? handle.item.value_bytes : 0}});
+  set_due(handle.key.view(), handle.item.expires, Stamp::never());
+  spaces_.count(handle.keyspace, amount_of(handle.name, handle, -1));
+  const bool is_indexed = plan_entries(handle, {});
+  table_.erase(handle.place);
   if (is_indexed) {
     indexes_.write_planned();
   }
@@ -213,32 +213,32 @@ void Keys::remove(Spot& spot, Change::Kind kind, bool keeps_rows) {
     rows_.drop(head);
   }
   if (kind == Change::Kind::kExpire) {
-    notify(redis::Event::kExpired, "expired", spot);
+    notify(redis::Event::kExpired, "expired", handle);
   }
-  spot.item = {};
-  spot.stored = {};
-  spot.is_packed = false;
-  spot.unpacked.clear();
-  spot.place = table_.locate(spot.key.view());
+  handle.item = {};
+  handle.stored = {};
+  handle.is_packed = false;
+  handle.unpacked.clear();
+  handle.place = table_.locate(handle.key.view());
 }
 
-void Keys::touch(Spot& spot, Stamp expires) {
-  const Item& item = spot.item;
+void Keys::touch(KeyHandle& handle, Stamp expires) {
+  const Item& item = handle.item;
   if (item.expires == expires) {
     return;
   }
-  work_ += spot.stored.size();
-  stored_.assign(spot.stored);  // the record is replaced as a whole
-  set_due(spot.key.view(), item.expires, expires);
-  spaces_.count(spot.keyspace, {.expiring = has_end(expires) - has_end(item.expires)});
+  work_ += handle.stored.size();
+  stored_.assign(handle.stored);  // the record is replaced as a whole
+  set_due(handle.key.view(), item.expires, expires);
+  spaces_.count(handle.keyspace, {.expiring = has_end(expires) - has_end(item.expires)});
   KeyHeader header(item.created, item.modified, item.version, expires);
-  if (spot.is_packed) {
+  if (handle.is_packed) {
     header.set_packed(item.value_bytes);
   }
   header.set_type(item.type);
-  table_.put(spot.place, {header.view(), stored_});
-  log_.note(spot.keyspace,
-            {.kind = Change::Kind::kTouch, .key = spot.name, .version = item.version}, expires);
+  table_.put(handle.place, {header.view(), stored_});
+  log_.note(handle.keyspace,
+            {.kind = Change::Kind::kTouch, .key = handle.name, .version = item.version}, expires);
 }
 
 void Keys::put_expiring(const Table::Place& place, std::string_view record, Stamp before,
@@ -249,10 +249,10 @@ void Keys::put_expiring(const Table::Place& place, std::string_view record, Stam
 
 void Keys::erase(std::string_view table_key, Change::Kind kind) {
   if (const TableKeyParts parts = parts_of(table_key); parts.kind == RecordKind::kKey) {
-    Spot spot(parts.keyspace, parts.name);
-    const bool is_there = locate(spot);
+    KeyHandle handle(parts.keyspace, parts.name);
+    const bool is_there = locate(handle);
     ASSERT(is_there);
-    remove(spot, kind);
+    remove(handle, kind);
     return;
   }
   const Table::Place place = table_.locate(table_key);

@@ -36,11 +36,11 @@ inline constexpr uint64_t kRemovedPerWork = 8;
 inline constexpr uint64_t kWorkPerStep = 64;
 
 // A key and its record; an expired key has none. A compressed value is empty until open().
-struct Spot : KeyRecord {
-  Spot(KeyspaceId space, std::string_view called)
+struct KeyHandle : KeyRecord {
+  KeyHandle(KeyspaceId space, std::string_view called)
       : keyspace(space), name(called), key(space, RecordKind::kKey, called) {}
-  Spot(const Spot&) = delete;
-  Spot& operator=(const Spot&) = delete;
+  KeyHandle(const KeyHandle&) = delete;
+  KeyHandle& operator=(const KeyHandle&) = delete;
   KeyspaceId keyspace;
   std::string_view name;
   TableKey key;
@@ -55,7 +55,8 @@ class Keys {
    public:
     virtual ~Publisher() = default;
     // Returns its work in steps.
-    virtual uint64_t publish(redis::Event event, std::string_view name, const Spot& spot) = 0;
+    virtual uint64_t publish(redis::Event event, std::string_view name,
+                             const KeyHandle& handle) = 0;
   };
 
   Keys(Table& table, ChangeLog& log, Rows& rows, Spaces& spaces, SecondaryIndexes& indexes)
@@ -63,32 +64,32 @@ class Keys {
   void set_publisher(Publisher* publisher) { publisher_ = publisher; }
 
   // Begins a command. Returns false if the commands of its entry have used up their work.
-  [[nodiscard]] bool begin(const Moment& moment);
+  [[nodiscard]] bool begin(const ApplyContext& context);
   // The next command counts as the first one of its entry.
   void end_entry() { entry_ = {}; }
   void add_steps(uint64_t steps) { steps_ += steps; }
 
   // Fills the spot for a write. open() adds the value if it is compressed.
-  void find(Spot& spot, Stamp at);
-  void open(Spot& spot);
-  // Before: `value` does not point into the table. After: the spot has the previous version and
+  void find(KeyHandle& handle, Stamp at);
+  void open(KeyHandle& handle);
+  // REQUIRES: `value` does not point into the table. After: the spot has the previous version and
   // times of the key, and its views and its place are invalid.
-  void write(Spot& spot, std::string_view value, Stamp expires,
+  void write(KeyHandle& handle, std::string_view value, Stamp expires,
              redis::Type type = redis::Type::kString);
-  // Before: the key is found. After: the spot is empty.
-  void remove(Spot& spot, Change::Kind kind, bool keeps_rows = false);
-  // Sets the expiry time. Before: the key is found, and the time is in the future.
-  void touch(Spot& spot, Stamp expires);
+  // REQUIRES: the key is found. After: the spot is empty.
+  void remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows = false);
+  // Sets the expiry time. REQUIRES: the key is found, and the time is in the future.
+  void touch(KeyHandle& handle, Stamp expires);
   // Writes a bucket or a fence, which expires at `after` instead of `before`.
   void put_expiring(const Table::Place& place, std::string_view record, Stamp before, Stamp after);
   // Removes a key, expired or not, with a change of this kind; or a bucket, a fence or a record of
-  // an index. Before: it exists, and `table_key` does not point into the table.
+  // an index. REQUIRES: it exists, and `table_key` does not point into the table.
   void erase(std::string_view table_key, Change::Kind kind);
-  // Before: next_expiry() is not never.
+  // REQUIRES: next_expiry() is not never.
   void expire_first();
-  void notify(redis::Event event, std::string_view name, const Spot& spot) {
+  void notify(redis::Event event, std::string_view name, const KeyHandle& handle) {
     if (has_listeners()) {
-      work_ += kWorkPerStep * publisher_->publish(event, name, spot);
+      work_ += kWorkPerStep * publisher_->publish(event, name, handle);
     }
   }
 
@@ -101,7 +102,7 @@ class Keys {
   // The record is empty if the key does not exist or has expired.
   [[nodiscard]] KeyRecord read(KeyspaceId keyspace, std::string_view key, Stamp now) const;
   // Checks the quota and every unique index.
-  [[nodiscard]] Status check_write(const Spot& spot, std::string_view value, Stamp at) const;
+  [[nodiscard]] Status check_write(const KeyHandle& handle, std::string_view value, Stamp at) const;
   [[nodiscard]] bool has_listeners() const {
     return !rows_.listeners().empty() && publisher_ != nullptr;
   }
@@ -122,10 +123,10 @@ class Keys {
   [[nodiscard]] size_t memory_bytes() const { return due_.memory_bytes() + stored_.capacity(); }
 
  private:
-  [[nodiscard]] bool locate(Spot& spot);
+  [[nodiscard]] bool locate(KeyHandle& handle);
   void make_room(KeyspaceId keyspace, Stamp at);
   [[nodiscard]] bool packs(KeyspaceId keyspace, std::string_view value);
-  [[nodiscard]] bool plan_entries(Spot& spot, std::string_view value);
+  [[nodiscard]] bool plan_entries(KeyHandle& handle, std::string_view value);
   void set_due(std::string_view table_key, Stamp before, Stamp after);
 
   Table& table_;

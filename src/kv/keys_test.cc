@@ -14,10 +14,10 @@ using KvKeys = KvParts;
 
 TEST_F(KvKeys, a_write_removes_an_expired_key_with_a_change_of_its_own) {
   set("a", "old", second(101));
-  moment.at = second(101);
+  context.at = second(101);
   EXPECT_EQ(value_of("a"), "(none)");
   set("a", "new");
-  const Item item = keys.read(kShop, "a", moment.at).item;
+  const Item item = keys.read(kShop, "a", context.at).item;
   EXPECT_EQ(item.created, Revision(3));
   EXPECT_EQ(item.version, 1u);
   EXPECT_EQ(keys.next_expiry(), Stamp::never());
@@ -26,10 +26,10 @@ TEST_F(KvKeys, a_write_removes_an_expired_key_with_a_change_of_its_own) {
 TEST_F(KvKeys, a_compressed_value_counts_with_its_original_size_and_survives_a_touch) {
   const std::string value(5'000, 'x');
   set("a", value);
-  Spot spot(kShop, "a");
-  keys.find(spot, next().at);
-  EXPECT_TRUE(spot.is_packed);
-  keys.touch(spot, second(200));
+  KeyHandle handle(kShop, "a");
+  keys.find(handle, next().at);
+  EXPECT_TRUE(handle.is_packed);
+  keys.touch(handle, second(200));
   EXPECT_EQ(value_of("a"), value);
   EXPECT_EQ(spaces.usage(kShop).bytes, 5'001u);
   EXPECT_EQ(keys.next_expiry(), second(200));
@@ -38,11 +38,11 @@ TEST_F(KvKeys, a_compressed_value_counts_with_its_original_size_and_survives_a_t
 TEST_F(KvKeys, expired_keys_make_room_in_a_keyspace_with_a_quota) {
   spaces.put(kShop, {.keys_max = 1});
   set("a", "1", second(101));
-  Spot spot(kShop, "b");
-  keys.find(spot, moment.at);
-  EXPECT_EQ(keys.check_write(spot, "2", moment.at).code(), Code::kQuotaExceeded);
-  keys.find(spot, second(101));
-  EXPECT_TRUE(keys.check_write(spot, "2", second(101)).ok());
+  KeyHandle handle(kShop, "b");
+  keys.find(handle, context.at);
+  EXPECT_EQ(keys.check_write(handle, "2", context.at).code(), Code::kQuotaExceeded);
+  keys.find(handle, second(101));
+  EXPECT_TRUE(keys.check_write(handle, "2", second(101)).ok());
 }
 
 TEST_F(KvKeys, records_expire_in_the_order_of_their_times) {
@@ -60,10 +60,10 @@ TEST_F(KvKeys, records_expire_in_the_order_of_their_times) {
 TEST_F(KvKeys, the_commands_of_an_entry_share_their_work) {
   const std::string value(limits::kValueBytesMax, 'x');
   next();
-  while (keys.begin(moment)) {
-    Spot spot(kShop, "a");
-    keys.find(spot, moment.at);
-    keys.write(spot, value, Stamp::never());
+  while (keys.begin(context)) {
+    KeyHandle handle(kShop, "a");
+    keys.find(handle, context.at);
+    keys.write(handle, value, Stamp::never());
   }
   EXPECT_GE(keys.work(), limits::kKvEntryWorkBytesMax);
   next();

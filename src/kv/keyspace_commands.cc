@@ -10,7 +10,7 @@ namespace quorate::kv {
 
 // The same settings may come repeatedly and late, because a client repeats them until every group
 // has answered.
-Answer KeyspaceCommands::run(const SetKeyspace& command, const Moment&) {
+Answer KeyspaceCommands::run(const SetKeyspace& command, const ApplyContext&) {
   RETURN_IF_ERROR(spaces_.check_lives(command.keyspace));
   SpaceRecord record = spaces_.record(command.keyspace);
   if (command.revision <= record.revision) {
@@ -19,11 +19,11 @@ Answer KeyspaceCommands::run(const SetKeyspace& command, const Moment&) {
   record.revision = command.revision;
   record.keys_max = command.keys_max;
   record.bytes_max = command.bytes_max;
-  return settle(command.keyspace, record, command.revision);
+  return store_settings(command.keyspace, record, command.revision);
 }
 
 // This applies to values that are written from now on; existing ones stay as they are.
-Answer KeyspaceCommands::run(const SetCompression& command, const Moment&) {
+Answer KeyspaceCommands::run(const SetCompression& command, const ApplyContext&) {
   RETURN_IF_ERROR(spaces_.check_lives(command.keyspace));
   SpaceRecord record = spaces_.record(command.keyspace);
   if (command.revision <= record.compress_revision) {
@@ -31,10 +31,11 @@ Answer KeyspaceCommands::run(const SetCompression& command, const Moment&) {
   }
   record.compress_revision = command.revision;
   record.compress_above = command.above;
-  return settle(command.keyspace, record, command.revision);
+  return store_settings(command.keyspace, record, command.revision);
 }
 
-Answer KeyspaceCommands::settle(KeyspaceId keyspace, const SpaceRecord& record, uint64_t revision) {
+Answer KeyspaceCommands::store_settings(KeyspaceId keyspace, const SpaceRecord& record,
+                                        uint64_t revision) {
   spaces_.put(keyspace, record);
   log_.note(keyspace, {.kind = Change::Kind::kSettle, .version = revision});
   return Settled{1};
@@ -42,7 +43,7 @@ Answer KeyspaceCommands::settle(KeyspaceId keyspace, const SpaceRecord& record, 
 
 // The record of a dropped keyspace stays for ever: a few bytes that refuse writes which were still
 // on their way.
-Answer KeyspaceCommands::run(const DropKeyspace& command, const Moment&) {
+Answer KeyspaceCommands::run(const DropKeyspace& command, const ApplyContext&) {
   SpaceRecord record = spaces_.record(command.keyspace);
   if (record.fate != SpaceRecord::Fate::kLives) {
     return Settled{};
@@ -50,13 +51,13 @@ Answer KeyspaceCommands::run(const DropKeyspace& command, const Moment&) {
   record.fate = SpaceRecord::Fate::kIsRemoved;
   spaces_.put(command.keyspace, record);
   indexes_.drop_all(command.keyspace);
-  tending_.insert(command.keyspace);
-  rows_.drop_shelves(command.keyspace);
+  needs_cleanup_.insert(command.keyspace);
+  rows_.drop_meta_rows(command.keyspace);
   log_.note(command.keyspace, {.kind = Change::Kind::kDrop});
   return Settled{1};
 }
 
-Answer KeyspaceCommands::run(const CreateIndex& command, const Moment&) {
+Answer KeyspaceCommands::run(const CreateIndex& command, const ApplyContext&) {
   RETURN_IF_ERROR(spaces_.check_lives(command.keyspace));
   const Result<bool> is_new = indexes_.create(command, spaces_.usage(command.keyspace).keys > 0);
   RETURN_IF_ERROR(is_new);
@@ -64,7 +65,7 @@ Answer KeyspaceCommands::run(const CreateIndex& command, const Moment&) {
     return Settled{};
   }
   if (indexes_.has_work(command.keyspace)) {
-    tending_.insert(command.keyspace);
+    needs_cleanup_.insert(command.keyspace);
   }
   log_.note(command.keyspace, {.kind = Change::Kind::kIndex,
                                .key = command.index,
@@ -73,32 +74,33 @@ Answer KeyspaceCommands::run(const CreateIndex& command, const Moment&) {
   return Settled{1};
 }
 
-Answer KeyspaceCommands::run(const DropIndex& command, const Moment&) {
+Answer KeyspaceCommands::run(const DropIndex& command, const ApplyContext&) {
   if (!indexes_.drop(command)) {
     return Settled{};
   }
-  tending_.insert(command.keyspace);
+  needs_cleanup_.insert(command.keyspace);
   log_.note(command.keyspace, {.kind = Change::Kind::kUnindex, .key = command.index});
   return Settled{1};
 }
 
 // ---- by steps -----------------------------------------------------------------------------------
 
-Answer KeyspaceCommands::run(const Tend& command, const Moment& moment) {
-  const uint64_t most = std::min<uint64_t>(command.limit, limits::kExpireItemsMax);
-  uint64_t left = most;
-  while (left > 0 && !tending_.empty() && !keys_.must_stop()) {
-    const KeyspaceId keyspace = *tending_.begin();
+Answer KeyspaceCommands::run(const Cleanup& command, const ApplyContext& context) {
+  const uint64_t max = std::min<uint64_t>(command.limit, limits::kExpireItemsMax);
+  uint64_t left = max;
+  while (left > 0 && !needs_cleanup_.empty() && !keys_.must_stop()) {
+    const KeyspaceId keyspace = *needs_cleanup_.begin();
     const bool is_dropped = spaces_.record(keyspace).fate == SpaceRecord::Fate::kIsRemoved;
-    if (is_dropped ? tend_dropped(keyspace, left) : indexes_.tend(keyspace, moment.at, left)) {
-      tending_.erase(keyspace);
+    if (is_dropped ? clean_up_dropped(keyspace, left)
+                   : indexes_.maintain(keyspace, context.at, left)) {
+      needs_cleanup_.erase(keyspace);
     }
   }
-  return Settled{most - left};
+  return Settled{max - left};
 }
 
 // Removes keys, buckets, fences and indexes of a keyspace; returns true if none is left.
-bool KeyspaceCommands::tend_dropped(KeyspaceId keyspace, uint64_t& left) {
+bool KeyspaceCommands::clean_up_dropped(KeyspaceId keyspace, uint64_t& left) {
   const TableKey begins[] = {{keyspace, RecordKind::kKey, {}},
                              {keyspace, RecordKind::kBucket, {}},
                              {keyspace, RecordKind::kSpace, {&kMark, 1}},

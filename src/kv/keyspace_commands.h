@@ -2,7 +2,8 @@
 // KeyspaceCommands: the commands on whole keyspaces: settings, indexes and removal. Long work is
 // left to Tend, which the leader proposes until none is left. None of them can be undone.
 //
-//   1. tending_ has exactly the keyspaces that are being removed, or have an index with work left.
+//   1. needs_cleanup_ has exactly the keyspaces that are being removed, or have an index with work
+//   left.
 #pragma once
 
 #include <cstdint>
@@ -20,21 +21,21 @@ class KeyspaceCommands {
                    SecondaryIndexes& indexes)
       : keys_(keys), log_(log), rows_(rows), spaces_(spaces), indexes_(indexes) {}
 
-  Answer run(const SetKeyspace& command, const Moment& moment);
-  Answer run(const SetCompression& command, const Moment& moment);
-  Answer run(const DropKeyspace& command, const Moment& moment);
-  Answer run(const CreateIndex& command, const Moment& moment);
-  Answer run(const DropIndex& command, const Moment& moment);
-  Answer run(const Tend& command, const Moment& moment);
+  Answer run(const SetKeyspace& command, const ApplyContext& context);
+  Answer run(const SetCompression& command, const ApplyContext& context);
+  Answer run(const DropKeyspace& command, const ApplyContext& context);
+  Answer run(const CreateIndex& command, const ApplyContext& context);
+  Answer run(const DropIndex& command, const ApplyContext& context);
+  Answer run(const Cleanup& command, const ApplyContext& context);
   // Must be called when the other parts were cleared or restored.
-  void find_work() { tending_ = with_work(); }
+  void find_work() { needs_cleanup_ = with_work(); }
 
-  [[nodiscard]] bool has_work() const { return !tending_.empty(); }
-  void check_invariants() const { ASSERT(tending_ == with_work()); }
+  [[nodiscard]] bool has_work() const { return !needs_cleanup_.empty(); }
+  void check_invariants() const { ASSERT(needs_cleanup_ == with_work()); }
 
  private:
-  Answer settle(KeyspaceId keyspace, const SpaceRecord& record, uint64_t revision);
-  [[nodiscard]] bool tend_dropped(KeyspaceId keyspace, uint64_t& left);
+  Answer store_settings(KeyspaceId keyspace, const SpaceRecord& record, uint64_t revision);
+  [[nodiscard]] bool clean_up_dropped(KeyspaceId keyspace, uint64_t& left);
   [[nodiscard]] std::set<KeyspaceId> with_work() const;
 
   Keys& keys_;
@@ -42,7 +43,7 @@ class KeyspaceCommands {
   Rows& rows_;
   Spaces& spaces_;
   SecondaryIndexes& indexes_;
-  std::set<KeyspaceId> tending_;
+  std::set<KeyspaceId> needs_cleanup_;
 };
 
 }  // namespace quorate::kv

@@ -37,7 +37,7 @@ TEST_F(KvKeyspaceCommands, a_dropped_keyspace_goes_in_steps_and_leaves_its_recor
   // The steps are the key, the definition, the entry, and the record of the keyspace.
   for (int step = 0; step < 4; ++step) {
     EXPECT_TRUE(commands.has_work());
-    EXPECT_EQ(steps_of(Tend{1}), 1u);
+    EXPECT_EQ(steps_of(Cleanup{1}), 1u);
     keys.check_invariants();
   }
   EXPECT_FALSE(commands.has_work());
@@ -50,7 +50,7 @@ TEST_F(KvKeyspaceCommands, work_is_found_again_after_a_restore) {
   ASSERT_TRUE(*indexes.create({.keyspace = kShop, .index = "n", .path = "n"}, true));
   commands.find_work();
   EXPECT_TRUE(commands.has_work());
-  EXPECT_EQ(steps_of(Tend{10}), 1u);
+  EXPECT_EQ(steps_of(Cleanup{10}), 1u);
   EXPECT_FALSE(commands.has_work());
 }
 

@@ -182,7 +182,7 @@ void Keyspaces::enter(const Keyspace& found, const Shared& done) {
       api_.define(found.id, found.partitions);
       (*done)({}, found);
       return;
-    case KeyspaceSettings::Stage::kSettling: settle(found, done); return;
+    case KeyspaceSettings::Stage::kSettling: apply_settings(found, done); return;
     case KeyspaceSettings::Stage::kDropping: break;
   }
   (*done)(no_such(found.name), {});
@@ -191,8 +191,9 @@ void Keyspaces::enter(const Keyspace& found, const Shared& done) {
 void Keyspaces::find(const std::string& name, Done<Keyspace> done) {
   if (const redis::Db db = database_named(name); db != 0) {
     return find(name_of_database(0), [name, db, done = std::move(done)](
-                                         const Status& status, const Keyspace& home) mutable {
-      done(status, {.name = name, .id = keyspace_of(KeyspaceId(), db), .settings = home.settings});
+                                         const Status& status, const Keyspace& parent) mutable {
+      done(status,
+           {.name = name, .id = keyspace_of(KeyspaceId(), db), .settings = parent.settings});
     });
   }
   meta_.query(meta::GetObject{ServiceId::kKv, name}, {},
@@ -283,7 +284,7 @@ void Keyspaces::create_object(const Creation& creation, const Shared& done) {
         if (!created.ok()) {
           (*done)(created.status(), {});
         } else {
-          settle(*created, done);
+          apply_settings(*created, done);
         }
       },
       Duration::seconds(10), creation.key);
@@ -305,7 +306,7 @@ void Keyspaces::change(const std::string& name, const Wishes& wishes, Done<Keysp
     apply_wishes(wishes, settings);
     write_down(found, settings, [this, shared](const Status& written, const Keyspace& changed) {
       if (written.ok()) {
-        settle(changed, shared);
+        apply_settings(changed, shared);
       } else {
         (*shared)(written, {});
       }
@@ -333,7 +334,7 @@ void Keyspaces::write_down(const Keyspace& keyspace, const KeyspaceSettings& set
   meta_.apply(change, std::move(finish));
 }
 
-void Keyspaces::settle(const Keyspace& keyspace, const Shared& done) {
+void Keyspaces::apply_settings(const Keyspace& keyspace, const Shared& done) {
   api_.define(keyspace.id, keyspace.partitions);
   const size_t groups = api_.groups_of(keyspace.id, {}).size();
   const SetKeyspace command{.keyspace = keyspace.id,
@@ -444,7 +445,7 @@ void Keyspaces::tell_groups(const Keyspace& keyspace, const Command& command,
   join->left = groups.size();
   join->done = std::move(done);
   for (const GroupId group : groups) {
-    api_.settle(group, command, {}, [join](const Result<Settled>& settled, const Origin&) {
+    api_.send_control(group, command, {}, [join](const Result<Settled>& settled, const Origin&) {
       if (!settled.ok() && join->failure.ok()) {
         join->failure = settled.status();
       }

@@ -24,8 +24,8 @@
 #include "base/function.h"
 #include "base/limits.h"
 #include "base/time.h"
-#include "meta/api.h"
 #include "kv/api.h"
+#include "meta/api.h"
 
 namespace quorate::kv {
 
@@ -108,7 +108,7 @@ class Keyspaces {
 
   [[nodiscard]] std::optional<Keyspace> find_here(const std::string& name) const;
   void enter(const Keyspace& found, const Shared& done);
-  void settle(const Keyspace& keyspace, const Shared& done);
+  void apply_settings(const Keyspace& keyspace, const Shared& done);
   void finish_settling(const Keyspace& keyspace, const Shared& done);
   void begin_drop(const Keyspace& keyspace, const Shared& done);
   void finish_drop(const Keyspace& keyspace, const Shared& done);

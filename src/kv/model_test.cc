@@ -47,8 +47,8 @@ class Story {
  private:
   std::string_view key() { return texts_.emplace_back("key" + std::to_string(prng_.below(60))); }
   std::string_view value() {
-    const size_t size = prng_.chance(1, 100) ? 9'000 : prng_.below(50);
-    if (prng_.chance(1, 2)) {
+    const size_t size = prng_.bernoulli(1, 100) ? 9'000 : prng_.below(50);
+    if (prng_.bernoulli(1, 2)) {
       return texts_.emplace_back("{\"a\":" + std::to_string(prng_.between(-5, 5)) +
                                  ",\"b\":{\"c\":\"" + std::to_string(prng_.below(90)) + "\"}}");
     }
@@ -69,15 +69,15 @@ class Story {
   Command command() {
     texts_.clear();
     const KeyspaceId space(static_cast<uint32_t>(prng_.below(3)));
-    if (prng_.chance(1, 50)) {
-      return prng_.chance(1, 3) ? index_command() : space_command();
+    if (prng_.bernoulli(1, 50)) {
+      return prng_.bernoulli(1, 3) ? index_command() : space_command();
     }
-    if (prng_.chance(1, 8)) {
-      return Fenced{{DomainId(), prng_.chance(1, 2) ? "l" : "m", Token(1 + prng_.below(40))},
+    if (prng_.bernoulli(1, 8)) {
+      return Fenced{{DomainId(), prng_.bernoulli(1, 2) ? "l" : "m", Token(1 + prng_.below(40))},
                     Put{space, key(), value(), lifetime()}};
     }
     switch (prng_.below(12)) {
-      case 0: return run_of(Delete{space, key(), {}, prng_.chance(1, 2)});
+      case 0: return run_of(Delete{space, key(), {}, prng_.bernoulli(1, 2)});
       case 1:
         return run_of(Touch{space, key(), lifetime(), static_cast<Touch::When>(prng_.below(5))});
       case 2: return run_of(Increment{space, key(), prng_.between(-9, 9), lifetime()});
@@ -85,7 +85,7 @@ class Story {
       case 4: return run_of(SetRange{space, key(), prng_.below(100), value()});
       case 5:
         return PutMany{space,
-                       prng_.chance(1, 4),
+                       prng_.bernoulli(1, 4),
                        {{key(), value(), lifetime()}, {key(), value(), lifetime()}}};
       case 6: return run_of(DeleteMany{space, {key(), key()}});
       case 7:
@@ -102,17 +102,17 @@ class Story {
                           {Delete{space, key()}}});
       case 9: return ExpireDue{now_, 1 + prng_.below(5)};
       case 10: return DeleteRange{space, {key(), {}}, prng_.below(3)};
-      default: return Put{space, key(), value(), lifetime(), {}, prng_.chance(1, 3)};
+      default: return Put{space, key(), value(), lifetime(), {}, prng_.bernoulli(1, 3)};
     }
   }
 
   Command index_command() {
     const KeyspaceId space(static_cast<uint32_t>(prng_.below(6)));
-    const std::string_view index = prng_.chance(1, 2) ? "first" : "second";
+    const std::string_view index = prng_.bernoulli(1, 2) ? "first" : "second";
     switch (prng_.below(6)) {
       case 0: return DropIndex{space, index};
       case 1:
-      case 2: return Tend{1 + prng_.below(30)};
+      case 2: return Cleanup{1 + prng_.below(30)};
       case 3: return CreateIndex{space, index, "b.c", true};
       default: return CreateIndex{space, index, "a", false};
     }
@@ -126,7 +126,7 @@ class Story {
       case 4:
         return SetCompression{KeyspaceId(static_cast<uint32_t>(prng_.below(4))), ++revision_,
                               prng_.below(3) * 16};
-      case 1: return Tend{1 + prng_.below(5)};
+      case 1: return Cleanup{1 + prng_.below(5)};
       case 2: return PutMany{space, false, {{key(), value(), lifetime()}, {key(), value()}}};
       default:
         return SetKeyspace{KeyspaceId(static_cast<uint32_t>(prng_.below(4))), ++revision_,
@@ -176,7 +176,7 @@ TEST(kv_model, replicas_agree_also_through_snapshots_taken_under_change) {
       follower->apply(body, {story.now(), Index(index)}, &other_answer);
       ASSERT_EQ(answer, other_answer) << "seed " << seed << " index " << index;
       ASSERT_EQ(leader->digest(), follower->digest()) << "seed " << seed << " index " << index;
-      if (source == nullptr && prng.chance(1, 100)) {
+      if (source == nullptr && prng.bernoulli(1, 100)) {
         digest_then = leader->digest();
         image.clear();
         source = leader->freeze();
@@ -188,7 +188,7 @@ TEST(kv_model, replicas_agree_also_through_snapshots_taken_under_change) {
         ASSERT_EQ(restored->digest(), digest_then) << "seed " << seed << " index " << index;
         restored->check_invariants();
       }
-      if (source == nullptr && prng.chance(1, 200)) {
+      if (source == nullptr && prng.bernoulli(1, 200)) {
         std::unique_ptr<Hosted> fresh = make(index);
         ASSERT_TRUE(restore(*fresh, image_of(*follower)).ok());
         follower = std::move(fresh);
@@ -407,7 +407,7 @@ class Archivist {
         ASSERT_EQ(entry.change.revision, ++after_);
         ASSERT_LE(at_, entry.at);
         at_ = entry.at;
-        take(entry);
+        apply_change(entry);
       }
       ASSERT_EQ(trailed.through, after_);
       revision = trailed.revision;
@@ -425,7 +425,7 @@ class Archivist {
   }
 
  private:
-  void take(const Trailed::Entry& entry) {
+  void apply_change(const Trailed::Entry& entry) {
     auto& keys = items_[entry.keyspace];
     const std::string key(entry.change.key);
     if (entry.change.kind == Change::Kind::kPut) {

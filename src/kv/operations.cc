@@ -135,7 +135,7 @@ class MapReader {
 Operations::Operations(const Request& request) {
   std::visit(
       [this](const auto& verb) {
-        run_.keyspace = home_of(verb.keyspace);
+        run_.keyspace = parent_keyspace(verb.keyspace);
         run_.db = db_of(verb.keyspace);
         add(verb);
       },

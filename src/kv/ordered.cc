@@ -29,7 +29,7 @@ struct Number {
   int64_t exponent = 0;  // 0.DDD * 10^exponent
 };
 
-// Before: `text` is a JSON number. False if the exponent is out of reach.
+// REQUIRES: `text` is a JSON number. False if the exponent is out of reach.
 bool take_apart(std::string_view text, Number& number) {
   number.is_negative = text.front() == '-';
   text.remove_prefix(number.is_negative ? 1 : 0);

@@ -29,7 +29,7 @@ namespace quorate::kv {
 [[nodiscard]] size_t ordered_size(std::string_view bytes);
 
 // The least bytes behind all values of the kind that `ordered` is of: numbers, strings, booleans,
-// null. Before: it is an encoding.
+// null. REQUIRES: it is an encoding.
 [[nodiscard]] std::string end_of_kind(std::string_view ordered);
 // The least bytes that a value of its kind may have.
 [[nodiscard]] std::string begin_of_kind(std::string_view ordered);

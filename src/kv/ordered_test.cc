@@ -97,9 +97,9 @@ TEST(ordered, what_does_not_fit_is_none) {
   EXPECT_FALSE(ordered("1e-30002").has_value());
   EXPECT_FALSE(ordered("[1]").has_value());
   EXPECT_FALSE(ordered("1 2").has_value());
-  const std::string most(limits::kKvIndexedBytesMax - 3, 'x');
-  EXPECT_TRUE(ordered('"' + most + '"').has_value());
-  EXPECT_FALSE(ordered('"' + most + "x\"").has_value());
+  const std::string longest(limits::kKvIndexedBytesMax - 3, 'x');
+  EXPECT_TRUE(ordered('"' + longest + '"').has_value());
+  EXPECT_FALSE(ordered('"' + longest + "x\"").has_value());
   EXPECT_FALSE(ordered('"' + std::string(100'000, 'x') + '"').has_value());
 }
 
@@ -125,7 +125,7 @@ TEST(ordered, any_bytes_do_no_harm) {
   for (int round = 0; round < 100'000; ++round) {
     std::string bytes(prng.below(12), 0);
     for (char& byte : bytes) {
-      byte = static_cast<char>(prng.chance(1, 2) ? prng.below(0x50) : 0xff - prng.below(16));
+      byte = static_cast<char>(prng.bernoulli(1, 2) ? prng.below(0x50) : 0xff - prng.below(16));
     }
     ASSERT_LE(ordered_size(bytes), bytes.size());
   }

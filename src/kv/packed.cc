@@ -20,7 +20,7 @@ constexpr size_t kInToken = 15;  // from here on a count goes on behind the toke
 constexpr unsigned kTableBitsMin = 8;
 constexpr unsigned kTableBitsMax = 13;
 // After so many literals in a row the search takes larger steps, to skip data that does not repeat.
-constexpr unsigned kPatienceBits = 6;
+constexpr unsigned kSkipShift = 6;
 
 uint32_t word_at(std::string_view bytes, size_t at) {
   uint32_t word = 0;
@@ -43,7 +43,7 @@ class Encoder {
     while (at + kLastMatchBefore <= value_.size()) {
       const size_t source = find(at);
       if (source == at) {
-        at += 1 + ((at - begin_) >> kPatienceBits);
+        at += 1 + ((at - begin_) >> kSkipShift);
         continue;
       }
       const size_t length = match_length(source, at);
@@ -118,7 +118,7 @@ class Decoder {
 
   bool run() {
     while (!in_.empty()) {
-      const auto token = static_cast<uint8_t>(take());
+      const auto token = static_cast<uint8_t>(read_byte());
       const size_t literals = read_more(token >> 4);
       if (literals > in_.size() || literals > left()) {
         return false;
@@ -138,7 +138,7 @@ class Decoder {
  private:
   [[nodiscard]] size_t left() const { return end_ - out_.size(); }
 
-  char take() {
+  char read_byte() {
     const char byte = in_.front();
     in_.remove_prefix(1);
     return byte;
@@ -151,7 +151,7 @@ class Decoder {
     }
     uint8_t byte = 255;
     while (byte == 255 && !in_.empty() && count <= end_) {
-      byte = static_cast<uint8_t>(take());
+      byte = static_cast<uint8_t>(read_byte());
       count += byte;
     }
     return count;
@@ -161,8 +161,8 @@ class Decoder {
     if (in_.size() < 2) {
       return false;
     }
-    size_t distance = static_cast<uint8_t>(take());
-    distance |= static_cast<size_t>(static_cast<uint8_t>(take())) << 8;
+    size_t distance = static_cast<uint8_t>(read_byte());
+    distance |= static_cast<size_t>(static_cast<uint8_t>(read_byte())) << 8;
     const size_t length = read_more(in_token) + kMatchBytesMin;
     if (distance == 0 || distance > out_.size() - base_ || length > left()) {
       return false;

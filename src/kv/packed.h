@@ -25,7 +25,7 @@ namespace quorate::kv {
 [[nodiscard]] bool pack(std::string_view value, std::string& packed);
 
 // Appends the value of `size` bytes. Returns false if `packed` is not a block of exactly that size;
-// then `value` may have grown, by no more than `size`. Before: `size` is within the limit of a
+// then `value` may have grown, by no more than `size`. REQUIRES: `size` is within the limit of a
 // value, since the memory is allocated first.
 [[nodiscard]] bool unpack(std::string_view packed, size_t size, std::string& value);
 

@@ -27,7 +27,7 @@ std::string text_of(Prng& prng, size_t size) {
                                                   "},",        "lorem",    "a",      "  ", "\n"};
   std::string text;
   while (text.size() < size) {
-    if (prng.chance(1, 8)) {
+    if (prng.bernoulli(1, 8)) {
       text.push_back(static_cast<char>(prng.below(256)));
     }
     text += kWords[prng.below(kWords.size())];
@@ -122,7 +122,7 @@ TEST(packed, any_bytes_do_no_harm) {
   ASSERT_TRUE(pack(text_of(prng, 500), packed));
   for (int round = 0; round < 200'000; ++round) {
     std::string bytes = packed;
-    if (prng.chance(1, 2)) {
+    if (prng.bernoulli(1, 2)) {
       bytes = noise_of(prng, prng.below(40));
     } else {
       bytes[prng.below(bytes.size())] = static_cast<char>(prng.below(256));

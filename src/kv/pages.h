@@ -10,8 +10,8 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "redis/store.h"
 #include "kv/ordered.h"
+#include "redis/store.h"
 #include "verb/rules.h"
 
 namespace quorate::kv {

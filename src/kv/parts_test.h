@@ -20,18 +20,18 @@ class KvParts : public ::testing::Test {
 
   static Stamp second(int64_t number) { return Stamp() + Duration::seconds(number); }
   // Begins a command in an entry of its own.
-  const Moment& next() {
-    ++moment.index;
-    EXPECT_TRUE(keys.begin(moment));
-    return moment;
+  const ApplyContext& next() {
+    ++context.index;
+    EXPECT_TRUE(keys.begin(context));
+    return context;
   }
   void set(std::string_view key, std::string_view value, Stamp expires = Stamp::never()) {
-    Spot spot(kShop, key);
-    keys.find(spot, next().at);
-    keys.write(spot, value, expires);
+    KeyHandle handle(kShop, key);
+    keys.find(handle, next().at);
+    keys.write(handle, value, expires);
   }
   std::string value_of(std::string_view key) const {
-    const KeyRecord record = keys.read(kShop, key, moment.at);
+    const KeyRecord record = keys.read(kShop, key, context.at);
     std::string unpacked;
     return record.item.found() ? std::string(opened(record, unpacked).value) : "(none)";
   }
@@ -40,7 +40,7 @@ class KvParts : public ::testing::Test {
     return status == nullptr ? Code::kOk : status->code();
   }
 
-  Moment moment{second(100), {}};
+  ApplyContext context{second(100), {}};
   Table table;
   ChangeLog log;
   Rows rows{table, log};

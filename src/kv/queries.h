@@ -112,7 +112,7 @@ struct Scan {
   uint64_t bytes_max = 0;  // of the answer; 0: the greatest page
   // If not 0, the answer has one random key of the range, each with the same probability, and
   // cannot be resumed.
-  uint64_t chance = 0;
+  uint64_t random = 0;
   void need(auto& needs) const { needs.range(rights::kRead, keyspace, range.begin, range.end); }
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
@@ -121,7 +121,7 @@ struct Scan {
     io("with_values", self.with_values, kUnlessKeysOnly);
     io("limit", self.limit, kPageLimit);
     io("bytes_max", self.bytes_max, kPageBytes);
-    io("chance", self.chance, kNotForClients);
+    io("chance", self.random, kNotForClients);
   }
   bool operator==(const Scan&) const = default;
 };
@@ -192,14 +192,14 @@ struct Trail {
   uint64_t limit = 0;      // changes; 0: the greatest page
   uint64_t bytes_max = 0;  // as of Changes
   // For the Redis clients of a node instead: changes of keys without their values, ...
-  bool is_news = false;
+  bool is_feed = false;
   // ... or, with both flags, the changes of ChangeLog::messages().
   bool only_messages = false;
   static void fields(auto& self, auto& io) {
     io("after", self.after);
     io("limit", self.limit);
     io("bytes_max", self.bytes_max);
-    io("is_news", self.is_news);
+    io("is_news", self.is_feed);
     io("only_messages", self.only_messages);
   }
   bool operator==(const Trail&) const = default;

@@ -107,7 +107,7 @@ struct TableKeyParts {
          !parts.name.empty() && parts.name.size() <= name_bytes_max;
 }
 
-// Before: `key` was made by TableKey.
+// REQUIRES: `key` was made by TableKey.
 [[nodiscard]] inline TableKeyParts parts_of(std::string_view key) {
   TableKeyParts parts;
   const bool is_key = parse_key(key, parts);
@@ -205,7 +205,7 @@ struct KeyRecord {
   return is_valid && is_head && !record.is_packed && item.type <= redis::Type::kStream;
 }
 
-// Before: `bytes` consist of a KeyHeader and a value.
+// REQUIRES: `bytes` consist of a KeyHeader and a value.
 [[nodiscard]] inline KeyRecord key_record_of(std::string_view bytes) {
   KeyRecord record;
   const bool is_record = parse_key_record(bytes, record);
@@ -274,7 +274,7 @@ struct Bucket {
   return reader.done();
 }
 
-// Before: `record` was made by encode_bucket().
+// REQUIRES: `record` was made by encode_bucket().
 [[nodiscard]] inline Bucket bucket_of(std::string_view record) {
   Bucket bucket;
   const bool is_bucket = parse_bucket(record, bucket);

@@ -5,8 +5,8 @@
 #include <string>
 #include <vector>
 
-#include "redis/lua/lua.h"
 #include "kv/state.h"
+#include "redis/lua/lua.h"
 
 namespace quorate::kv {
 namespace {
@@ -17,9 +17,9 @@ class KvBudget : public ::testing::Test {
   static constexpr redis::Budget kMemory{.memory_bytes = 256 * 1024};
   static constexpr auto kAtomic = kv::Run::Kind::kAtomic;
 
-  class CountingBreath final : public Breath {
+  class CountingBreath final : public Yielder {
    public:
-    bool breathe() override { return ++count > 0; }
+    bool maybe_yield() override { return ++count > 0; }
     uint64_t count = 0;
   };
 
@@ -59,17 +59,18 @@ class KvBudget : public ::testing::Test {
     std::string body;
     kv::encode(run, body);
     index = shares_entry ? index : index.next();
-    const Moment moment{.at = Stamp::from_millis(1'000), .index = index, .breath = &breath};
-    if (run.is_tried) {
-      Tried tried;
-      leader->begin_trial();
-      leader->try_out(body, moment, tried);
-      leader->end_trial(nullptr);
-      body = tried.command;
+    const ApplyContext context{
+        .at = Stamp::from_millis(1'000), .index = index, .yielder = &yielder};
+    if (run.is_speculative) {
+      SpeculationResult result;
+      leader->begin_speculation();
+      leader->speculate(body, context, result);
+      leader->end_speculation(nullptr);
+      body = result.command;
     }
     std::string bytes;
-    EXPECT_TRUE(leader->apply(body, moment, &bytes));
-    EXPECT_TRUE(follower->apply(body, {.at = moment.at, .index = index}, nullptr));
+    EXPECT_TRUE(leader->apply(body, context, &bytes));
+    EXPECT_TRUE(follower->apply(body, {.at = context.at, .index = index}, nullptr));
     EXPECT_EQ(leader->digest(), follower->digest());
     const Answer answer = decode_answer(bytes);
     if (const auto* const status = std::get_if<Status>(&answer)) {
@@ -90,7 +91,7 @@ class KvBudget : public ::testing::Test {
 
   std::optional<HostedMachine<State>> leader;
   std::optional<HostedMachine<State>> follower;
-  CountingBreath breath;
+  CountingBreath yielder;
   Index index;
   bool shares_entry = false;
 };
@@ -120,7 +121,7 @@ TEST_F(KvBudget, the_commands_of_a_transaction_or_a_script_share_the_steps) {
   expect_refusal("work", "set a 1" + times(10, ";lcs text text len"), {.kind = kAtomic});
   const std::string script =
       "redis.call('set','a',1)for\ti=1,10\tdo\tredis.pcall('lcs','text','text')end";
-  expect_refusal("work", "eval " + script + " 0", {.is_tried = true});
+  expect_refusal("work", "eval " + script + " 0", {.is_speculative = true});
 }
 
 TEST_F(KvBudget, undo_records_count_although_the_state_does_not_grow) {
@@ -176,11 +177,11 @@ TEST_F(KvBudget, an_entry_takes_no_run_after_a_long_one) {
 TEST_F(KvBudget, a_sort_pauses_although_its_comparisons_are_charged_in_advance) {
   start({});
   run("rpush l" + numbered(4'096, " "));
-  breath.count = 0;
+  yielder.count = 0;
   run("sort l by nosort limit 0 0");
-  const uint64_t unsorted = std::exchange(breath.count, 0);
+  const uint64_t unsorted = std::exchange(yielder.count, 0);
   run("sort l alpha desc limit 0 0");
-  EXPECT_GT(breath.count, unsorted + 50);
+  EXPECT_GT(yielder.count, unsorted + 50);
 }
 
 }  // namespace

@@ -7,81 +7,81 @@
 
 #include "base/mutant.h"
 #include "base/prng.h"
-#include "redis/messages.h"
 #include "kv/redis_part.h"
+#include "redis/messages.h"
 
 namespace quorate::kv {
 namespace {
 
-constexpr Duration kHoldTime = Duration::seconds(10);
+constexpr Duration kUnackedPopTimeout = Duration::seconds(10);
 // The leader compares so many keys for each that it evicts.
 constexpr uint64_t kSamples = 5;
 
 }  // namespace
 
-Answer RedisPart::run(const Sweep& command, const Moment&) {
+Answer RedisPart::run(const Sweep& command, const ApplyContext&) {
   return Settled{rows_.sweep(std::min<uint64_t>(command.limit, limits::kExpireItemsMax))};
 }
 
 // ---- holds --------------------------------------------------------------------------------------
 
-void RedisPart::hold(const Run& run, redis::Db db, std::string_view command) {
+void RedisPart::add_unacked_pop(const Run& run, redis::Db db, std::string_view command) {
   if (redis::setting_of(RedisStore(*this, run.keyspace, {}), redis::kPopsSetting) == "once") {
     return;
   }
-  const Stamp end = Lifetime::lasting(kHoldTime).end(log_.at(), {});
-  rows_.hold({end, run.keyspace, db, run.holder, command});
-  is_holding_ = true;
+  const Stamp end = Lifetime::lasting(kUnackedPopTimeout).end(log_.at(), {});
+  rows_.unacked({end, run.keyspace, db, run.pop_id, command});
+  has_unacked_pop_ = true;
 }
 
-Answer RedisPart::run(const Release& command, const Moment& moment) {
+Answer RedisPart::run(const Release& command, const ApplyContext& context) {
   std::string record;
-  for (const std::string_view holder : command.holders) {
+  for (const std::string_view pop_id : command.pop_ids) {
     if (command.gives_back && is_entry_full()) {
       break;  // the leader gives the other holds back when they expire
     }
-    Rows::Hold hold;
-    if (rows_.take_hold(holder, record, hold) && command.gives_back &&
+    Rows::UnackedPop unacked;
+    if (rows_.remove_unacked_pop(pop_id, record, unacked) && command.gives_back &&
         !MUTANT(holds_are_not_given_back)) {
-      give_back(hold, moment);
+      give_back(unacked, context);
     }
   }
-  return Settled{command.holders.size()};
+  return Settled{command.pop_ids.size()};
 }
 
 // An element is lost if its key has got another type meanwhile, as it would have been in the list.
 // A quota does not stop it.
-void RedisPart::give_back(const Rows::Hold& hold, const Moment& moment) {
-  if (keys_.spaces().check_room(hold.keyspace, 0, 0).code() == Code::kNotFound) {
+void RedisPart::give_back(const Rows::UnackedPop& unacked, const ApplyContext& context) {
+  if (keys_.spaces().check_room(unacked.keyspace, 0, 0).code() == Code::kNotFound) {
     return;  // the keyspace was dropped
   }
-  breath_ = moment.breath;
-  RedisStore store(*this, hold.keyspace, moment.at);
+  yielder_ = context.yielder;
+  RedisStore store(*this, unacked.keyspace, context.at);
   const redis::Access access;
   redis::Session session{.view = store,
                          .store = &store,
                          .access = access,
-                         .now = moment.at,
-                         .db = hold.db,
-                         .breath = moment.breath};
-  run_quietly(session, hold.command);
+                         .now = context.at,
+                         .db = unacked.db,
+                         .yielder = context.yielder};
+  run_quietly(session, unacked.command);
 }
 
 // ---- listeners ----------------------------------------------------------------------------------
 
-Answer RedisPart::run(const Forget& command, const Moment&) {
+Answer RedisPart::run(const Forget& command, const ApplyContext&) {
   const uint64_t count = rows_.unsubscribe(command.listener);
   if (count > 0) {
-    log_.add_news();
+    log_.bump_wake_count();
     log_.note({}, {.kind = Change::Kind::kForgotten, .version = command.listener});
   }
   return Settled{count};
 }
 
-uint64_t RedisPart::publish(redis::Event event, std::string_view name, const Spot& spot) {
-  RedisStore store(*this, home_of(spot.keyspace), log_.at());
+uint64_t RedisPart::publish(redis::Event event, std::string_view name, const KeyHandle& handle) {
+  RedisStore store(*this, parent_keyspace(handle.keyspace), log_.at());
   uint64_t steps = 0;
-  redis::notify(store, event, name, {db_of(spot.keyspace), spot.name},
+  redis::notify(store, event, name, {db_of(handle.keyspace), handle.name},
                 [&steps](uint64_t more) { steps += more; });
   return steps;
 }
@@ -89,38 +89,38 @@ uint64_t RedisPart::publish(redis::Event event, std::string_view name, const Spo
 // ---- eviction -----------------------------------------------------------------------------------
 
 // A key that was written since the leader chose it goes, too: a cache may lose any key.
-Answer RedisPart::run(const Evict& command, const Moment& moment) {
+Answer RedisPart::run(const Evict& command, const ApplyContext& context) {
   Settled settled;
   for (const std::string_view key : command.keys) {
-    Spot spot(command.keyspace, key);
-    keys_.find(spot, moment.at);
-    const KeyspaceId home = home_of(command.keyspace);
-    if (spot.item.found() &&
-        rows_.eviction().may_evict(home, spot.item.expires == Stamp::never() ? 0 : 1)) {
-      keys_.remove(spot, Change::Kind::kDelete);
-      keys_.notify(redis::Event::kEvicted, "evicted", spot);
+    KeyHandle handle(command.keyspace, key);
+    keys_.find(handle, context.at);
+    const KeyspaceId parent = parent_keyspace(command.keyspace);
+    if (handle.item.found() &&
+        rows_.eviction().may_evict(parent, handle.item.expires == Stamp::never() ? 0 : 1)) {
+      keys_.remove(handle, Change::Kind::kDelete);
+      keys_.notify(redis::Event::kEvicted, "evicted", handle);
       ++settled.steps;
     }
   }
   return settled;
 }
 
-bool RedisPart::must_evict(KeyspaceId home) const {
-  const Amount used = keys_.spaces().against_quota(home);
-  return rows_.eviction().may_evict(home, used.expiring) &&
-         keys_.spaces().is_over_quota(home, used);
+bool RedisPart::must_evict(KeyspaceId parent) const {
+  const Amount used = keys_.spaces().against_quota(parent);
+  return rows_.eviction().may_evict(parent, used.expiring) &&
+         keys_.spaces().is_over_quota(parent, used);
 }
 
 // Takes the database of a random key, and the worst of some samples from it. The choice is not
 // state: only this replica knows which keys it has served.
-std::string RedisPart::choose_victims(KeyspaceId home, Stamp now) const {
-  const std::string& policy = rows_.eviction().policies().at(home);
+std::string RedisPart::choose_victims(KeyspaceId parent, Stamp now) const {
+  const std::string& policy = rows_.eviction().policies().at(parent);
   const bool is_volatile = policy.starts_with("volatile");
-  Amount used = keys_.spaces().against_quota(home);
-  uint64_t chance = mix64(log_.revision().value() + static_cast<uint64_t>(now.micros()));
-  Evict evict{home};
-  uint64_t place = chance % static_cast<uint64_t>(is_volatile ? used.expiring : used.keys);
-  for (redis::Db db = 0;; evict.keyspace = keyspace_of(home, ++db)) {
+  Amount used = keys_.spaces().against_quota(parent);
+  uint64_t random = mix64(log_.revision().value() + static_cast<uint64_t>(now.micros()));
+  Evict evict{parent};
+  uint64_t place = random % static_cast<uint64_t>(is_volatile ? used.expiring : used.keys);
+  for (redis::Db db = 0;; evict.keyspace = keyspace_of(parent, ++db)) {
     const Usage usage = keys_.spaces().usage(evict.keyspace);
     if (place < (is_volatile ? usage.expiring : usage.keys)) {
       break;
@@ -130,11 +130,11 @@ std::string RedisPart::choose_victims(KeyspaceId home, Stamp now) const {
   const TableKey begin(evict.keyspace, RecordKind::kKey, {});
   const std::string end = prefix_end(begin.view());
   // If few keys expire, a sample may have none.
-  for (size_t left = limits::kExpireItemsMax; left > 0 && keys_.spaces().is_over_quota(home, used);
-       --left) {
+  for (size_t left = limits::kExpireItemsMax;
+       left > 0 && keys_.spaces().is_over_quota(parent, used); --left) {
     std::tuple<int64_t, std::string_view, uint64_t> worst{INT64_MAX, {}, 0};
     for (uint64_t sample = 0; sample < kSamples; ++sample) {
-      const Table::Cursor any = keys_.table().any_between(begin.view(), end, ++chance);
+      const Table::Cursor any = keys_.table().any_between(begin.view(), end, ++random);
       const Item item = key_record_of(any.record()).item;
       const std::string_view name = any.key().substr(begin.view().size());
       const int64_t age = rows_.eviction().age_of(any.key(), now);
@@ -168,13 +168,13 @@ Stamp RedisPart::next_due() const {
                         std::ranges::any_of(rows_.eviction().policies(), [this](const auto& it) {
                           return must_evict(it.first);
                         });
-  return has_work ? Stamp() : rows_.next_hold_end();
+  return has_work ? Stamp() : rows_.next_pop_expiry();
 }
 
 DueStep RedisPart::due_step(Stamp now, const Heard& heard, uint64_t sweep_items) const {
-  DueStep step{.pause = std::min(rows_.next_hold_end(), now + kListenerSilenceMax) - now};
-  Release release{.holders = rows_.expired_holders(now), .gives_back = true};
-  if (!release.holders.empty()) {
+  DueStep step{.pause = std::min(rows_.next_pop_expiry(), now + kListenerSilenceMax) - now};
+  Release release{.pop_ids = rows_.expired_pop_ids(now), .gives_back = true};
+  if (!release.pop_ids.empty()) {
     kv::encode(Command(std::move(release)), step.command);
     return step;
   }

@@ -17,9 +17,9 @@
 #include <string>
 #include <vector>
 
-#include "redis/interpreter.h"
 #include "kv/keys.h"
 #include "kv/undo.h"
+#include "redis/interpreter.h"
 
 namespace quorate::kv {
 
@@ -45,19 +45,19 @@ class RedisPart final : private Keys::Publisher {
   [[nodiscard]] static Effort effort_of(std::string_view command);
   [[nodiscard]] redis::Outcome read(const Run& run, redis::Arguments words, Stamp now,
                                     redis::Reply& reply);
-  [[nodiscard]] Answer run(const Run& command, const Moment& moment);
-  [[nodiscard]] Answer look(const Run& query, Stamp now);
-  void begin_trial();
+  [[nodiscard]] Answer run(const Run& command, const ApplyContext& context);
+  [[nodiscard]] Answer run_query(const Run& query, Stamp now);
+  void begin_speculation();
   // `apply` applies any command to the machine.
-  void try_out(std::string_view bytes, const Moment& moment, Tried& tried,
-               const std::function<Answer(const Command&)>& apply);
-  void end_trial(Breath* breath);
+  void speculate(std::string_view bytes, const ApplyContext& context, SpeculationResult& result,
+                 const std::function<Answer(const Command&)>& apply);
+  void end_speculation(Yielder* yielder);
 
   // ---- chores: redis_chores.cc ------------------------------------------------------------------
-  [[nodiscard]] Answer run(const Release& command, const Moment& moment);
-  [[nodiscard]] Answer run(const Sweep& command, const Moment& moment);
-  [[nodiscard]] Answer run(const Forget& command, const Moment& moment);
-  [[nodiscard]] Answer run(const Evict& command, const Moment& moment);
+  [[nodiscard]] Answer run(const Release& command, const ApplyContext& context);
+  [[nodiscard]] Answer run(const Sweep& command, const ApplyContext& context);
+  [[nodiscard]] Answer run(const Forget& command, const ApplyContext& context);
+  [[nodiscard]] Answer run(const Evict& command, const ApplyContext& context);
   [[nodiscard]] Stamp next_due() const;
   // `sweep_items` is the size of a step that erases garbage.
   [[nodiscard]] DueStep due_step(Stamp now, const Heard& heard, uint64_t sweep_items) const;
@@ -75,14 +75,14 @@ class RedisPart final : private Keys::Publisher {
   [[nodiscard]] uint64_t decompressed_by_compares(const Run& run, Stamp now) const;
   [[nodiscard]] bool conditions_hold(const Run& run, Stamp now) const;
   [[nodiscard]] redis::Outcome step(redis::Session& session, redis::Reply& reply);
-  [[nodiscard]] Answer replay(const Run& effects, const Moment& moment);
+  [[nodiscard]] Answer replay(const Run& effects, const ApplyContext& context);
   void run_quietly(redis::Session& session, std::string_view commands);
 
-  void hold(const Run& run, redis::Db db, std::string_view command);
-  void give_back(const Rows::Hold& hold, const Moment& moment);
-  uint64_t publish(redis::Event event, std::string_view name, const Spot& spot) override;
-  [[nodiscard]] bool must_evict(KeyspaceId home) const;
-  [[nodiscard]] std::string choose_victims(KeyspaceId home, Stamp now) const;
+  void add_unacked_pop(const Run& run, redis::Db db, std::string_view command);
+  void give_back(const Rows::UnackedPop& unacked, const ApplyContext& context);
+  uint64_t publish(redis::Event event, std::string_view name, const KeyHandle& handle) override;
+  [[nodiscard]] bool must_evict(KeyspaceId parent) const;
+  [[nodiscard]] std::string choose_victims(KeyspaceId parent, Stamp now) const;
 
   Keys& keys_;
   ChangeLog& log_;
@@ -92,8 +92,8 @@ class RedisPart final : private Keys::Publisher {
   const redis::Budget budget_;
   std::unique_ptr<redis::Interpreter> interpreter_;
 
-  Breath* breath_ = nullptr;  // of the current command
-  bool is_holding_ = false;   // the current command
+  Yielder* yielder_ = nullptr;    // of the current command
+  bool has_unacked_pop_ = false;  // the current command
   std::vector<std::string_view> words_;
   std::string replies_;
   std::string again_;
@@ -106,13 +106,13 @@ class RedisPart final : private Keys::Publisher {
 class RedisStore final : public redis::Store {
  public:
   // A store without `run` holds nothing, and has no quota.
-  RedisStore(RedisPart& part, KeyspaceId home, Stamp now, const Run* run = nullptr)
-      : part_(part), keys_(part.keys_), home_(home), now_(now), run_(run) {}
+  RedisStore(RedisPart& part, KeyspaceId parent, Stamp now, const Run* run = nullptr)
+      : part_(part), keys_(part.keys_), parent_(parent), now_(now), run_(run) {}
 
   [[nodiscard]] redis::Key find(redis::Address at, bool with_value) const override;
   [[nodiscard]] const Table& table() const override { return keys_.table(); }
   [[nodiscard]] std::string keys_prefix(redis::Db db) const override;
-  [[nodiscard]] uint32_t keyspace() const override { return home_.value(); }
+  [[nodiscard]] uint32_t keyspace() const override { return parent_.value(); }
   [[nodiscard]] uint64_t revision() const override { return part_.log_.revision().value(); }
   [[nodiscard]] bool has_listeners() const override { return keys_.has_listeners(); }
 
@@ -122,7 +122,7 @@ class RedisStore final : public redis::Store {
   void put_row(const Table::Place& place, std::string_view value) override;
   void erase_row(const Table::Place& place) override;
   void emit(std::string_view channel, std::string_view message, bool is_sharded) override;
-  void hold(redis::Db db, std::string_view command) override;
+  void add_unacked_pop(redis::Db db, std::string_view command) override;
   void begin() override;
   [[nodiscard]] Status commit() override;
   void undo() override;
@@ -130,8 +130,8 @@ class RedisStore final : public redis::Store {
 
  private:
   // A spot that keeps its name when the table changes.
-  struct OwnSpot : Spot {
-    OwnSpot(RedisStore& store, redis::Address at);
+  struct OwnKeyHandle : KeyHandle {
+    OwnKeyHandle(RedisStore& store, redis::Address at);
   };
 
   [[nodiscard]] bool has_quota() const {
@@ -144,7 +144,7 @@ class RedisStore final : public redis::Store {
 
   RedisPart& part_;
   Keys& keys_;
-  const KeyspaceId home_;
+  const KeyspaceId parent_;
   const Stamp now_;
   const Run* const run_;
   size_t depth_ = 0;    // of the changes that have begun

@@ -6,8 +6,8 @@
 #include <string>
 #include <vector>
 
-#include "redis/messages.h"
 #include "kv/parts_test.h"
+#include "redis/messages.h"
 
 namespace quorate::kv {
 namespace {
@@ -31,8 +31,8 @@ class KvRedisPart : public KvParts {
     class Silent final : public Heard {
       [[nodiscard]] Duration silence_of(ServiceId, std::string_view) const override { return {}; }
     };
-    ASSERT_LE(part.next_due(), moment.at);
-    const std::string bytes = part.due_step(moment.at, Silent(), 100).command;
+    ASSERT_LE(part.next_due(), context.at);
+    const std::string bytes = part.due_step(context.at, Silent(), 100).command;
     EXPECT_EQ(refusal_of(part.run(std::get<V>(*decode_command(bytes)), next())), Code::kOk);
   }
 
@@ -42,7 +42,8 @@ class KvRedisPart : public KvParts {
 TEST_F(KvRedisPart, a_query_ends_at_the_first_write) {
   set("a", "1");
   const std::string commands = encoded_words({"GET", "a"}) + encoded_words({"DEL", "a"});
-  const auto ran = std::get<Ran>(part.look({.keyspace = kShop, .commands = commands}, moment.at));
+  const auto ran =
+      std::get<Ran>(part.run_query({.keyspace = kShop, .commands = commands}, context.at));
   EXPECT_EQ(ran.replies, "$1\r\n1\r\n");
   EXPECT_EQ(ran.end, Ran::End::kWrites);
   EXPECT_EQ(value_of("a"), "1");
@@ -50,17 +51,17 @@ TEST_F(KvRedisPart, a_query_ends_at_the_first_write) {
 
 TEST_F(KvRedisPart, a_popped_element_comes_back_unless_it_is_released) {
   EXPECT_EQ(reply_to({"RPUSH", "l", "x"}), ":1\r\n");
-  reply_to({"BLPOP", "l", "0"}, {.kind = kv::Run::Kind::kBlocking, .holder = "connection"});
+  reply_to({"BLPOP", "l", "0"}, {.kind = kv::Run::Kind::kBlocking, .pop_id = "connection"});
   EXPECT_EQ(reply_to({"LLEN", "l"}), ":0\r\n");
-  moment.at = part.next_due();
+  context.at = part.next_due();
   run_due<Release>();
   EXPECT_EQ(reply_to({"LLEN", "l"}), ":1\r\n");
   EXPECT_EQ(part.next_due(), Stamp::never());
 }
 
 TEST_F(KvRedisPart, the_leader_evicts_down_to_the_quota) {
-  const std::string setting = redis::shelves_prefix(kShop.value()) +
-                              static_cast<char>(redis::Shelf::kSettings) +
+  const std::string setting = redis::meta_rows_prefix(kShop.value()) +
+                              static_cast<char>(redis::MetaRows::kSettings) +
                               std::string(redis::kPolicySetting);
   rows.put(table.locate(setting), "allkeys-random");
   spaces.put(kShop, {.keys_max = 2});

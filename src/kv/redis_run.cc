@@ -15,7 +15,7 @@ namespace {
 // A pipeline ends behind the command whose reply passes this.
 constexpr size_t kPipelineReplyBytes = 1024 * 1024;
 // Effects and replies go into one command of the log.
-constexpr size_t kTriedBytesMax = limits::kRequestBytesMax - 256 * 1024;
+constexpr size_t kSpeculationBytesMax = limits::kRequestBytesMax - 256 * 1024;
 // A buffer that has grown beyond this is not kept for the next command.
 constexpr size_t kKeptBufferBytes = 2 * kPipelineReplyBytes;
 // A pipeline goes on in another Run after so much work, so that its node can refuse it.
@@ -40,7 +40,8 @@ void reuse(std::string& buffer) {
 bool can_be_undone(const Command& command) {
   return !std::holds_alternative<SetKeyspace>(command) &&
          !std::holds_alternative<SetCompression>(command) &&
-         !std::holds_alternative<DropKeyspace>(command) && !std::holds_alternative<Tend>(command) &&
+         !std::holds_alternative<DropKeyspace>(command) &&
+         !std::holds_alternative<Cleanup>(command) &&
          !std::holds_alternative<CreateIndex>(command) &&
          !std::holds_alternative<DropIndex>(command);
 }
@@ -48,15 +49,16 @@ bool can_be_undone(const Command& command) {
 Answer answer_of(Result<Ran> ran) { return ran.ok() ? Answer(std::move(*ran)) : ran.status(); }
 
 // Stops a script whose effects do not fit into the log, besides what the node's Breath stops.
-class TrialBreath final : public Breath {
+class SpeculationYielder final : public Yielder {
  public:
-  TrialBreath(Breath* outer, const std::string& effects) : outer_(outer), effects_(effects) {}
-  bool breathe() override {
-    return (outer_ == nullptr || outer_->breathe()) && effects_.size() <= kTriedBytesMax;
+  SpeculationYielder(Yielder* outer, const std::string& effects)
+      : outer_(outer), effects_(effects) {}
+  bool maybe_yield() override {
+    return (outer_ == nullptr || outer_->maybe_yield()) && effects_.size() <= kSpeculationBytesMax;
   }
 
  private:
-  Breath* const outer_;
+  Yielder* const outer_;
   const std::string& effects_;
 };
 
@@ -97,13 +99,15 @@ Effort RedisPart::effort_of(std::string_view command) {
   const size_t position =
       command.size() < 2 ? 0 : static_cast<uint8_t>(command.front()) & verb_tag::kPositionMask;
   if (position == position_of<Run, Command>()) {
-    return command[1] != 0 ? Effort::kTried : Effort::kLong;
+    return command[1] != 0 ? Effort::kSpeculative : Effort::kLong;
   }
   if (position == position_of<Fenced, Command>()) {
     const Result<Command> decoded = decode_command(command);
     const Run* const run =
         decoded.ok() ? std::get_if<Run>(&std::get<Fenced>(*decoded).op) : nullptr;
-    return run == nullptr ? Effort::kShort : run->is_tried ? Effort::kTried : Effort::kLong;
+    return run == nullptr        ? Effort::kShort
+           : run->is_speculative ? Effort::kSpeculative
+                                 : Effort::kLong;
   }
   return position == position_of<Release, Command>() ? Effort::kLong : Effort::kShort;
 }
@@ -122,7 +126,7 @@ redis::Outcome RedisPart::read(const Run& run, redis::Arguments words, Stamp now
 
 // ---- runs ---------------------------------------------------------------------------------------
 
-Answer RedisPart::look(const Run& query, Stamp now) {
+Answer RedisPart::run_query(const Run& query, Stamp now) {
   if (query.kind == Run::Kind::kEffects) {
     return Status(Code::kInvalidArgument, "effects are no query");
   }
@@ -132,37 +136,37 @@ Answer RedisPart::look(const Run& query, Stamp now) {
   return answer_of(perform(query, session));
 }
 
-Answer RedisPart::run(const Run& command, const Moment& moment) {
+Answer RedisPart::run(const Run& command, const ApplyContext& context) {
   if (is_entry_full()) {
     return Status(Reason::kOverloaded);
   }
-  breath_ = moment.breath;
+  yielder_ = context.yielder;
   if (command.kind == Run::Kind::kEffects) {
-    return replay(command, moment);
+    return replay(command, context);
   }
-  const bool is_tried = log_.is_trying() && command.is_tried;
+  const bool is_speculative = log_.is_speculating() && command.is_speculative;
   digest_ = keys_.digest();
   RETURN_IF_ERROR(keys_.spaces().check_lives(command.keyspace));
-  RedisStore store(*this, command.keyspace, moment.at, &command);
+  RedisStore store(*this, command.keyspace, context.at, &command);
   redis::Session session{.view = store,
                          .store = &store,
                          .access = command.access,
-                         .now = moment.at,
-                         .breath = moment.breath,
+                         .now = context.at,
+                         .yielder = context.yielder,
                          .steps_max = budget_.steps,
                          .memory_bytes_max = budget_.memory_bytes};
   const bool is_atomic = command.kind == Run::Kind::kAtomic;
-  if (!is_tried && !is_atomic) {
+  if (!is_speculative && !is_atomic) {
     Result<Ran> ran = perform(command, session);
     keys_.add_steps(session.steps);
     return answer_of(std::move(ran));
   }
-  TrialBreath breath(moment.breath, effects_);
-  if (is_tried) {
+  SpeculationYielder yielder(context.yielder, effects_);
+  if (is_speculative) {
     if (interpreter_ == nullptr && make_interpreter_ != nullptr) {
       interpreter_ = make_interpreter_();
     }
-    session.breath = &breath;
+    session.yielder = &yielder;
     session.interpreter = interpreter_.get();
     session.effects = &effects_;
   }
@@ -177,12 +181,12 @@ Answer RedisPart::run(const Run& command, const Moment& moment) {
       return std::move(*ran);
     }
   }
-  undo_.undo(breath_);
+  undo_.undo(yielder_);
   effects_.clear();
   if (!refusal.ok()) {
     return refusal.saying(refusal.message() + "; the transaction was undone");
   }
-  return is_tried && interpreter_ == nullptr
+  return is_speculative && interpreter_ == nullptr
              ? Status(Code::kInvalidArgument, "this node runs no scripts")
              : Status(
                    Code::kTooLarge,
@@ -225,7 +229,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   session.db = std::min<redis::Db>(run.db, session.view.databases() - 1);
   session.seed = run.seed;
   session.may_block = run.kind == Run::Kind::kBlocking && session.effects == nullptr;
-  is_holding_ = false;
+  has_unacked_pop_ = false;
   const uint64_t decompressed_bytes = decompressed_by_compares(run, session.now);
   if (decompressed_bytes > limits::kKvWorkBytesMax) {
     return Status(Code::kTooLarge, "the conditions compare more than 64 MiB of compressed values");
@@ -286,7 +290,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   ran.db = session.db;
   ran.revision = log_.revision();
   ran.replies = replies_;
-  ran.is_holding = is_holding_;
+  ran.has_unacked_pop = has_unacked_pop_;
   return ran;
 }
 
@@ -300,11 +304,11 @@ redis::Outcome RedisPart::step(redis::Session& session, redis::Reply& reply) {
   const redis::Db effects_db = session.effects_db;
   undo_.begin();
   const redis::Outcome outcome = redis::execute(session, words_, reply);
-  if (effects_.size() + replies_.size() <= kTriedBytesMax) {
+  if (effects_.size() + replies_.size() <= kSpeculationBytesMax) {
     undo_.end();
     return outcome;
   }
-  undo_.undo(breath_);
+  undo_.undo(yielder_);
   effects_.resize(effects);
   session.effects_db = effects_db;
   reply.return_to(mark);
@@ -312,17 +316,17 @@ redis::Outcome RedisPart::step(redis::Session& session, redis::Reply& reply) {
   return redis::Outcome::kStopped;
 }
 
-Answer RedisPart::replay(const Run& effects, const Moment& moment) {
-  const bool is_same = effects.digest == keys_.digest() && effects.at == moment.at;
+Answer RedisPart::replay(const Run& effects, const ApplyContext& context) {
+  const bool is_same = effects.digest == keys_.digest() && effects.at == context.at;
   if (!is_same) {
     return Status(Code::kUnavailable, "another command came between the trial and the log");
   }
-  RedisStore store(*this, effects.keyspace, moment.at);  // the trial has checked the quota
+  RedisStore store(*this, effects.keyspace, context.at);  // the trial has checked the quota
   redis::Session session{.view = store,
                          .store = &store,
                          .access = effects.access,
-                         .now = moment.at,
-                         .breath = moment.breath};
+                         .now = context.at,
+                         .yielder = context.yielder};
   run_quietly(session, effects.commands);
   return kv::decode_answer(effects.answer);
 }
@@ -341,16 +345,17 @@ void RedisPart::run_quietly(redis::Session& session, std::string_view commands) 
 
 // ---- trials -------------------------------------------------------------------------------------
 
-void RedisPart::begin_trial() {
+void RedisPart::begin_speculation() {
   ASSERT(undo_.is_idle());
   undo_.begin();
-  log_.set_trying(true);
+  log_.set_speculating(true);
 }
 
-void RedisPart::try_out(std::string_view bytes, const Moment& moment, Tried& tried,
-                        const std::function<Answer(const Command&)>& apply) {
+void RedisPart::speculate(std::string_view bytes, const ApplyContext& context,
+                          SpeculationResult& result,
+                          const std::function<Answer(const Command&)>& apply) {
   const Result<Command> command = decode_command(bytes);
-  if (effort_of(bytes) != Effort::kTried) {
+  if (effort_of(bytes) != Effort::kSpeculative) {
     if (command.ok() && can_be_undone(*command)) {
       (void)apply(*command);
     }
@@ -359,41 +364,41 @@ void RedisPart::try_out(std::string_view bytes, const Moment& moment, Tried& tri
   const uint64_t before = digest_ = keys_.digest();
   reuse(effects_);
   const Answer answer = command.ok() ? apply(*command) : Answer(command.status());
-  tried = {.changes = keys_.digest() != before};
-  kv::encode(answer, tried.answer);
+  result = {.changes = keys_.digest() != before};
+  kv::encode(answer, result.answer);
   Run effects{.kind = Run::Kind::kEffects,
               .commands = effects_,
               .digest = digest_,
-              .at = moment.at,
-              .answer = tried.answer};
+              .at = context.at,
+              .answer = result.answer};
   if (command.ok()) {
     const auto* const fenced = std::get_if<Fenced>(&*command);
     effects.keyspace =
         (fenced == nullptr ? std::get<Run>(*command) : std::get<Run>(fenced->op)).keyspace;
-    if (fenced != nullptr && tried.changes) {
-      begin_fenced(fenced->fence, tried.command);
+    if (fenced != nullptr && result.changes) {
+      begin_fenced(fenced->fence, result.command);
     }
   }
-  kv::encode(effects, tried.command);
+  kv::encode(effects, result.command);
 }
 
-void RedisPart::end_trial(Breath* breath) {
-  breath_ = breath;
-  undo_.undo(breath_);
-  log_.set_trying(false);
+void RedisPart::end_speculation(Yielder* yielder) {
+  yielder_ = yielder;
+  undo_.undo(yielder_);
+  log_.set_speculating(false);
   keys_.end_entry();  // so that the work of the trial does not count for the entry
 }
 
 // ---- the store ----------------------------------------------------------------------------------
 
-RedisStore::OwnSpot::OwnSpot(RedisStore& store, redis::Address at)
-    : Spot(keyspace_of(store.home_, at.db), at.key) {
+RedisStore::OwnKeyHandle::OwnKeyHandle(RedisStore& store, redis::Address at)
+    : KeyHandle(keyspace_of(store.parent_, at.db), at.key) {
   name = key.view().substr(key.prefix().size());
   store.keys_.find(*this, store.now_);
 }
 
 redis::Key RedisStore::find(redis::Address at, bool with_value) const {
-  const KeyRecord record = keys_.read(keyspace_of(home_, at.db), at.key, now_);
+  const KeyRecord record = keys_.read(keyspace_of(parent_, at.db), at.key, now_);
   redis::Key key = record.item.as_redis_key();
   if (!record.is_packed) {
     key.value = record.stored;
@@ -405,57 +410,59 @@ redis::Key RedisStore::find(redis::Address at, bool with_value) const {
 }
 
 std::string RedisStore::keys_prefix(redis::Db db) const {
-  return std::string(TableKey(keyspace_of(home_, db), RecordKind::kKey, {}).view());
+  return std::string(TableKey(keyspace_of(parent_, db), RecordKind::kKey, {}).view());
 }
 
 Status RedisStore::put(redis::Address at, const redis::Key& key) {
   part_.copied_.assign(key.value);
-  OwnSpot spot(*this, at);
+  OwnKeyHandle handle(*this, at);
   if (key.type == redis::Type::kString && !keys_.indexes().empty()) {
-    RETURN_IF_ERROR(keys_.indexes().check_unique(spot.keyspace, spot.name, part_.copied_, now_));
+    RETURN_IF_ERROR(
+        keys_.indexes().check_unique(handle.keyspace, handle.name, part_.copied_, now_));
   }
-  keys_.write(spot, part_.copied_, key.expires, key.type);
+  keys_.write(handle, part_.copied_, key.expires, key.type);
   return Status::success();
 }
 
 void RedisStore::remove(redis::Address at, bool keeps_rows) {
-  OwnSpot spot(*this, at);
-  keys_.remove(spot, Change::Kind::kDelete, keeps_rows);
+  OwnKeyHandle handle(*this, at);
+  keys_.remove(handle, Change::Kind::kDelete, keeps_rows);
 }
 
 void RedisStore::expire(redis::Address at, Stamp expires) {
-  OwnSpot spot(*this, at);
-  keys_.touch(spot, expires);
+  OwnKeyHandle handle(*this, at);
+  keys_.touch(handle, expires);
 }
 
 void RedisStore::put_row(const Table::Place& place, std::string_view value) {
-  part_.log_.note(home_, {.kind = Change::Kind::kRow, .key = place.key(), .value = value});
+  part_.log_.note(parent_, {.kind = Change::Kind::kRow, .key = place.key(), .value = value});
   written_bytes_ += value.size();
   part_.rows_.put(place, part_.copied_.assign(value));
 }
 
 void RedisStore::erase_row(const Table::Place& place) {
-  part_.log_.note(home_, {.kind = Change::Kind::kUnrow, .key = place.key()});
+  part_.log_.note(parent_, {.kind = Change::Kind::kUnrow, .key = place.key()});
   part_.rows_.erase(place);
 }
 
 void RedisStore::emit(std::string_view channel, std::string_view message, bool is_sharded) {
   written_bytes_ += channel.size() + message.size();
-  part_.log_.add_news();
-  part_.log_.note(home_, {.kind = is_sharded ? Change::Kind::kShardMessage : Change::Kind::kMessage,
-                          .key = channel,
-                          .value = message});
+  part_.log_.bump_wake_count();
+  part_.log_.note(parent_,
+                  {.kind = is_sharded ? Change::Kind::kShardMessage : Change::Kind::kMessage,
+                   .key = channel,
+                   .value = message});
 }
 
-void RedisStore::hold(redis::Db db, std::string_view command) {
-  if (run_ != nullptr && !run_->holder.empty()) {
-    part_.hold(*run_, db, command);
+void RedisStore::add_unacked_pop(redis::Db db, std::string_view command) {
+  if (run_ != nullptr && !run_->pop_id.empty()) {
+    part_.add_unacked_pop(*run_, db, command);
   }
 }
 
 void RedisStore::begin() {
   if (depth_++ == 0) {
-    used_before_ = has_quota() ? keys_.spaces().against_quota(home_) : Amount();
+    used_before_ = has_quota() ? keys_.spaces().against_quota(parent_) : Amount();
     table_bytes_before_ = keys_.table().bytes();
     table_memory_bytes_before_ = table_memory_bytes();
     journal_bytes_before_ = part_.undo_.journal().bytes();
@@ -466,7 +473,7 @@ void RedisStore::begin() {
 
 void RedisStore::undo() {
   --depth_;
-  part_.undo_.undo(part_.breath_);
+  part_.undo_.undo(part_.yielder_);
   collected_work_ = work();
 }
 
@@ -501,17 +508,17 @@ Status RedisStore::commit() {
 }
 
 Status RedisStore::check_growth() const {
-  const Amount used = has_quota() ? keys_.spaces().against_quota(home_) : Amount();
+  const Amount used = has_quota() ? keys_.spaces().against_quota(parent_) : Amount();
   const int64_t bytes = used.bytes - used_before_.bytes;
   if (bytes > 0 && run_->must_not_grow) {
     return Status(Code::kQuotaExceeded, std::string(row_of(Reason::kShortOfMemory).message),
                   Reason::kShortOfMemory);
   }
   if (const bool has_more_keys = used.keys > used_before_.keys; has_more_keys || bytes > 0) {
-    RETURN_IF_ERROR(keys_.spaces().check_room(home_, has_more_keys ? 1 : 0, bytes, true));
+    RETURN_IF_ERROR(keys_.spaces().check_room(parent_, has_more_keys ? 1 : 0, bytes, true));
   }
   // A pop makes the table larger by its hold, and must be possible in a full group.
-  if (!part_.is_holding_ &&
+  if (!part_.has_unacked_pop_ &&
       keys_.table().bytes() > std::max(table_bytes_before_, limits::kKvBytesMax)) {
     return group_is_full();
   }

@@ -124,31 +124,32 @@ TEST_F(KvRedis, a_transaction_that_copies_too_much_is_undone_and_a_pipeline_paus
 
 TEST_F(KvRedis, effects_that_meet_another_state_or_stamp_do_nothing) {
   const std::string script = encoded({"eval", "return redis.call('incr', 'n')", "0"});
-  const Moment moment{.at = rig_.now, .index = Index(1'000)};
-  Tried tried;
-  rig_.leader.begin_trial();
-  rig_.leader.try_out(bytes_of(Put{.key = "n", .value = "6"}), moment, tried);
-  rig_.leader.try_out(bytes_of(kv::Run{.is_tried = true, .commands = script}), moment, tried);
-  rig_.leader.end_trial(nullptr);
-  EXPECT_TRUE(tried.changes);
+  const ApplyContext context{.at = rig_.now, .index = Index(1'000)};
+  SpeculationResult result;
+  rig_.leader.begin_speculation();
+  rig_.leader.speculate(bytes_of(Put{.key = "n", .value = "6"}), context, result);
+  rig_.leader.speculate(bytes_of(kv::Run{.is_speculative = true, .commands = script}), context,
+                        result);
+  rig_.leader.end_speculation(nullptr);
+  EXPECT_TRUE(result.changes);
   EXPECT_EQ(state().digest(), 0u);
-  EXPECT_EQ(code_of(rig_.apply(tried.command)), Code::kUnavailable);
+  EXPECT_EQ(code_of(rig_.apply(result.command)), Code::kUnavailable);
   rig_.apply(bytes_of(Put{.key = "n", .value = "6"}));
-  rig_.now = moment.at + Duration::micros(1);
-  EXPECT_EQ(code_of(rig_.apply(tried.command)), Code::kUnavailable);
-  rig_.now = moment.at;
-  EXPECT_EQ(rig_.apply(tried.command), tried.answer);
+  rig_.now = context.at + Duration::micros(1);
+  EXPECT_EQ(code_of(rig_.apply(result.command)), Code::kUnavailable);
+  rig_.now = context.at;
+  EXPECT_EQ(rig_.apply(result.command), result.answer);
   EXPECT_EQ(rig_("get n"), "7");
 }
 
 TEST_F(KvRedis, a_popped_element_goes_back_unless_its_hold_is_released) {
   rig_("rpush l a b c");
-  rig_.holder = "connection-one--1";
+  rig_.pop_id = "connection-one--1";
   EXPECT_EQ(rig_("blpop l 0"), "*2 l a");
-  rig_.holder = "connection-one--2";
+  rig_.pop_id = "connection-one--2";
   EXPECT_EQ(rig_("blpop l 0"), "*2 l b");
   rig_.apply(bytes_of(Release{{"connection-one--1"}}));
-  rig_.holder = "connection-two--1";
+  rig_.pop_id = "connection-two--1";
   EXPECT_EQ(rig_("blpop l 0"), "*2 l c");
   rig_.apply(bytes_of(Release{{"connection-two--1"}}));
   EXPECT_EQ(restored_digest(), state().digest());
@@ -158,7 +159,7 @@ TEST_F(KvRedis, a_popped_element_goes_back_unless_its_hold_is_released) {
   EXPECT_EQ(rig_("lrange l 0 -1"), "*1 b");
   rig_("_set pops once");
   EXPECT_EQ(rig_("blpop l 0"), "*2 l b");
-  EXPECT_FALSE(rig_.last.is_holding);
+  EXPECT_FALSE(rig_.last.has_unacked_pop);
 }
 
 TEST_F(KvRedis, the_subscriptions_of_a_silent_listener_go) {
@@ -191,7 +192,7 @@ TEST_F(KvRedis, messages_outlast_large_writes_but_not_an_undo) {
   rig_("set other value");
   ASSERT_GT(state().history().begin(), first);
 
-  const Trail query{.after = before, .is_news = true, .only_messages = true};
+  const Trail query{.after = before, .is_feed = true, .only_messages = true};
   const auto trailed = std::get<Trailed>(state().query(query, rig_.now));
   ASSERT_EQ(trailed.entries.size(), 2u);
   EXPECT_EQ(trailed.entries[0].change.value, "first");

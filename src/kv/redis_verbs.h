@@ -8,28 +8,28 @@
 #include <string_view>
 #include <vector>
 
-#include "redis/call.h"
 #include "kv/batch_verbs.h"
+#include "redis/call.h"
 
 namespace quorate::kv {
 
 // The databases 1 to 15 of the default keyspace are the last keyspaces. They live in its groups,
 // and share its rights, quota, scripts and channels.
 inline constexpr uint32_t kBeforeDatabases = limits::kKeyspacesMax + 1 - redis::kDatabases;
-[[nodiscard]] constexpr KeyspaceId keyspace_of(KeyspaceId home, redis::Db db) {
-  return db == 0 ? home : KeyspaceId(kBeforeDatabases + db);
+[[nodiscard]] constexpr KeyspaceId keyspace_of(KeyspaceId parent, redis::Db db) {
+  return db == 0 ? parent : KeyspaceId(kBeforeDatabases + db);
 }
 [[nodiscard]] constexpr redis::Db db_of(KeyspaceId keyspace) {
   return static_cast<redis::Db>(std::max(keyspace.value(), kBeforeDatabases) - kBeforeDatabases);
 }
-[[nodiscard]] constexpr KeyspaceId home_of(KeyspaceId keyspace) {
+[[nodiscard]] constexpr KeyspaceId parent_keyspace(KeyspaceId keyspace) {
   return db_of(keyspace) == 0 ? keyspace : KeyspaceId();
 }
 
-inline constexpr Rule kHomeKeyspace = {.max = kBeforeDatabases};
+inline constexpr Rule kParentKeyspace = {.max = kBeforeDatabases};
 inline constexpr Rule kDbNumber = {.max = redis::kDatabases - 1};
-inline constexpr Rule kHolder = {.max = 32};
-inline constexpr Rule kHolders = {.max = limits::kExpireItemsMax, .each = &kHolder};
+inline constexpr Rule kPopId = {.max = 32};
+inline constexpr Rule kPopIds = {.max = limits::kExpireItemsMax, .each = &kPopId};
 
 // One command, a transaction, or the commands of a pipeline, with nothing between them.
 struct Run {
@@ -55,8 +55,8 @@ struct Run {
     }
     bool operator==(const Watched&) const = default;
   };
-  // It has a command with the flag kTried, or is a read that was too long.
-  bool is_tried = false;
+  // It has a command with the flag kSpeculative, or is a read that was too long.
+  bool is_speculative = false;
   Kind kind = Kind::kPipeline;
   KeyspaceId keyspace = {};
   redis::Db db = 0;
@@ -71,19 +71,19 @@ struct Run {
   std::vector<Compare> compares = {};
   std::string_view otherwise = {};
   // A blocking Run names its connection. What it pops is held until Release, or the next pop.
-  std::string_view holder = {};
+  std::string_view pop_id = {};
   // Effects run only if they meet the state and the stamp of their trial, and have this
   // answer.
   uint64_t digest = 0;
   Stamp at = {};
   std::string_view answer = {};
 
-  [[nodiscard]] Fault error() const;
+  [[nodiscard]] FieldError error() const;
   [[nodiscard]] bool may_grow() const;
   static void fields(auto& self, auto& io) {
-    io("is_tried", self.is_tried);
+    io("is_tried", self.is_speculative);
     io("kind", self.kind);
-    io("keyspace", self.keyspace, kHomeKeyspace);
+    io("keyspace", self.keyspace, kParentKeyspace);
     io("db", self.db, kDbNumber);
     io("commands", self.commands);
     if (self.kind == Kind::kEffects) {
@@ -95,7 +95,7 @@ struct Run {
     io("is_resp3", self.is_resp3);
     io("seed", self.seed);
     io("access", self.access);
-    if (self.is_tried) {
+    if (self.is_speculative) {
       io("must_not_grow", self.must_not_grow);
     }
     if (self.kind == Kind::kAtomic) {
@@ -103,7 +103,7 @@ struct Run {
       io("compares", self.compares, kTxnPart);
       io("otherwise", self.otherwise);
     } else if (self.kind == Kind::kBlocking) {
-      io("holder", self.holder, kHolder);
+      io("holder", self.pop_id, kPopId);
     }
   }
   bool operator==(const Run&) const = default;
@@ -112,10 +112,10 @@ struct Run {
 // Ends the holds of connections: their clients have the responses, or will never get them.
 struct Release {
   using Answer = Settled;
-  std::vector<std::string_view> holders = {};
+  std::vector<std::string_view> pop_ids = {};
   bool gives_back = false;
   static void fields(auto& self, auto& io) {
-    io("holders", self.holders, kHolders);
+    io("holders", self.pop_ids, kPopIds);
     io("gives_back", self.gives_back);
   }
   bool operator==(const Release&) const = default;
@@ -166,6 +166,5 @@ using Query =
 }  // namespace quorate::kv
 
 template <>
-inline constexpr std::array<std::string_view, 4>
-    quorate::verb::kNamesOf<quorate::kv::Run::Kind> = {"pipeline", "atomic", "blocking",
-                                                                   "effects"};
+inline constexpr std::array<std::string_view, 4> quorate::verb::kNamesOf<quorate::kv::Run::Kind> = {
+    "pipeline", "atomic", "blocking", "effects"};

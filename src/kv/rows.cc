@@ -11,34 +11,35 @@ namespace quorate::kv {
 namespace {
 
 constexpr char kGarbage[] = {static_cast<char>(RecordKind::kChore), 'g', 0};
-constexpr char kHold[] = {static_cast<char>(RecordKind::kChore), 'h', 0};
+constexpr char kUnackedPopPrefix[] = {static_cast<char>(RecordKind::kChore), 'h', 0};
 // The rows of a smaller collection are erased with its key.
 constexpr uint64_t kRowsErasedAtOnce = 16;
 // A holder is a connection, and the number of its pop.
 constexpr size_t kConnectionBytes = 16;
 constexpr size_t kUseSlots = 1 << 20;
-constexpr size_t kShelfAt = 2 + sizeof(uint32_t);
+constexpr size_t kMetaKindAt = 2 + sizeof(uint32_t);
 
-bool parse_hold(std::string_view record, Rows::Hold& hold) {
+bool parse_unacked_pop(std::string_view record, Rows::UnackedPop& unacked) {
   Reader reader(record);
-  hold = {reader.stamp(), reader.id<KeyspaceId>(), reader.u8(), reader.bytes(), reader.rest()};
-  return reader.ok() && hold.end != Stamp::never() && hold.keyspace.value() <= kBeforeDatabases &&
-         hold.db < (hold.keyspace.none() ? redis::kDatabases : 1);
+  unacked = {reader.stamp(), reader.id<KeyspaceId>(), reader.u8(), reader.bytes(), reader.rest()};
+  return reader.ok() && unacked.end != Stamp::never() &&
+         unacked.keyspace.value() <= kBeforeDatabases &&
+         unacked.db < (unacked.keyspace.none() ? redis::kDatabases : 1);
 }
 
-std::string hold_key(std::string_view holder) {
-  return kHold + std::string(holder.substr(0, kConnectionBytes));
+std::string unacked_pop_key(std::string_view pop_id) {
+  return kUnackedPopPrefix + std::string(pop_id.substr(0, kConnectionBytes));
 }
 
-bool is_on_shelf(std::string_view key, redis::Shelf shelf) {
-  return key.size() > kShelfAt && key[0] == redis::kRowMark && key[1] == 0 &&
-         key[kShelfAt] == static_cast<char>(shelf);
+bool is_meta_row(std::string_view key, redis::MetaRows meta_rows) {
+  return key.size() > kMetaKindAt && key[0] == redis::kRowMark && key[1] == 0 &&
+         key[kMetaKindAt] == static_cast<char>(meta_rows);
 }
 
 }  // namespace
 
 bool is_subscription(std::string_view table_key) {
-  return is_on_shelf(table_key, redis::Shelf::kSubscriptions);
+  return is_meta_row(table_key, redis::MetaRows::kSubscriptions);
 }
 
 void Rows::put(const Table::Place& place, std::string_view record) {
@@ -61,13 +62,13 @@ bool Rows::derive(std::string_view key, std::string_view record, int64_t sign) {
     return key.size() > 4 && key[2] == redis::kRowMark;
   }
   if (key.front() != redis::kRowMark) {
-    Hold hold;
-    if (!parse_hold(record, hold) || key != hold_key(hold.holder)) {
+    UnackedPop unacked;
+    if (!parse_unacked_pop(record, unacked) || key != unacked_pop_key(unacked.pop_id)) {
       return false;
     }
-    sign > 0 ? holds_.add(hold.end, key) : holds_.remove(hold.end, key);
+    sign > 0 ? unacked_pops_.add(unacked.end, key) : unacked_pops_.remove(unacked.end, key);
   } else if (is_subscription(key)) {
-    if (key.size() < kShelfAt + sizeof(uint64_t)) {
+    if (key.size() < kMetaKindAt + sizeof(uint64_t)) {
       return false;
     }
     const auto listener = listeners_.try_emplace(redis::listener_of(key)).first;
@@ -78,8 +79,8 @@ bool Rows::derive(std::string_view key, std::string_view record, int64_t sign) {
     } else if (rows.empty()) {
       listeners_.erase(listener);
     }
-  } else if (is_on_shelf(key, redis::Shelf::kSettings) &&
-             key.substr(kShelfAt + 1) == redis::kPolicySetting && record != "noeviction") {
+  } else if (is_meta_row(key, redis::MetaRows::kSettings) &&
+             key.substr(kMetaKindAt + 1) == redis::kPolicySetting && record != "noeviction") {
     const KeyspaceId keyspace(
         static_cast<uint32_t>(redis::read_big_endian(key.substr(2), sizeof(uint32_t))));
     sign > 0 ? eviction_.add_policy(keyspace, record) : eviction_.remove_policy(keyspace);
@@ -89,7 +90,7 @@ bool Rows::derive(std::string_view key, std::string_view record, int64_t sign) {
 
 void Rows::clear() {
   garbage_ = 0;
-  holds_.clear();
+  unacked_pops_.clear();
   listeners_.clear();
   eviction_.clear();
 }
@@ -102,8 +103,8 @@ void Rows::drop(const redis::Head& head) {
   }
 }
 
-void Rows::drop_shelves(KeyspaceId keyspace) {
-  drop_prefix(redis::shelves_prefix(keyspace.value()), 0);
+void Rows::drop_meta_rows(KeyspaceId keyspace) {
+  drop_prefix(redis::meta_rows_prefix(keyspace.value()), 0);
 }
 
 void Rows::drop_prefix(const std::string& prefix, uint64_t at_once) {
@@ -127,8 +128,8 @@ bool Rows::erase_rows(std::string_view prefix, uint64_t& left) {
   }
 }
 
-uint64_t Rows::sweep(uint64_t most) {
-  uint64_t left = most;
+uint64_t Rows::sweep(uint64_t max) {
+  uint64_t left = max;
   while (garbage_ > 0 && left > 0) {
     const std::string key(table_.at_or_after(kGarbage).key());
     if (erase_rows(std::string_view(key).substr(2), left)) {
@@ -136,42 +137,42 @@ uint64_t Rows::sweep(uint64_t most) {
       left -= left > 0 ? 1 : 0;
     }
   }
-  return most - left;
+  return max - left;
 }
 
 // ---- holds and listeners ------------------------------------------------------------------------
 
-void Rows::hold(const Hold& hold) {
+void Rows::unacked(const UnackedPop& unacked) {
   std::string record;
   Writer writer(record);
-  writer.stamp(hold.end);
-  writer.id(hold.keyspace);
-  writer.u8(hold.db);
-  writer.bytes(hold.holder);
-  writer.raw(hold.command);
-  put(hold_key(hold.holder), record);
+  writer.stamp(unacked.end);
+  writer.id(unacked.keyspace);
+  writer.u8(unacked.db);
+  writer.bytes(unacked.pop_id);
+  writer.raw(unacked.command);
+  put(unacked_pop_key(unacked.pop_id), record);
 }
 
 // The record may belong to a later pop of the same connection, which must stay.
-bool Rows::take_hold(std::string_view holder, std::string& record, Hold& hold) {
-  const std::string key = hold_key(holder);
+bool Rows::remove_unacked_pop(std::string_view pop_id, std::string& record, UnackedPop& unacked) {
+  const std::string key = unacked_pop_key(pop_id);
   record = table_.find(key).value_or("");
-  if (!parse_hold(record, hold) || hold.holder != holder) {
+  if (!parse_unacked_pop(record, unacked) || unacked.pop_id != pop_id) {
     return false;
   }
   erase(key);
   return true;
 }
 
-std::vector<std::string_view> Rows::expired_holders(Stamp now) const {
-  std::vector<std::string_view> holders;
-  (void)holds_.walk(now, [&](Stamp, std::string_view key) {
-    Hold hold;
-    (void)parse_hold(*table_.find(key), hold);
-    holders.push_back(hold.holder);
-    return holders.size() < limits::kExpireItemsMax;
+std::vector<std::string_view> Rows::expired_pop_ids(Stamp now) const {
+  std::vector<std::string_view> pop_ids;
+  (void)unacked_pops_.walk(now, [&](Stamp, std::string_view key) {
+    UnackedPop unacked;
+    (void)parse_unacked_pop(*table_.find(key), unacked);
+    pop_ids.push_back(unacked.pop_id);
+    return pop_ids.size() < limits::kExpireItemsMax;
   });
-  return holders;
+  return pop_ids;
 }
 
 uint64_t Rows::subscriptions_of(uint64_t listener) const {
@@ -188,11 +189,11 @@ uint64_t Rows::unsubscribe(uint64_t listener) {
 }
 
 void Rows::check_invariants() const {
-  holds_.check_invariants();
+  unacked_pops_.check_invariants();
   std::set<std::string> owned;
   std::set<std::string> with_rows;
   uint64_t garbage = 0;
-  uint64_t holds = 0;
+  uint64_t unacked_pops = 0;
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
     const RecordKind kind = parts_of(at.key()).kind;
     if (kind == RecordKind::kKey) {
@@ -206,12 +207,12 @@ void Rows::check_invariants() const {
       ASSERT(is_new, "the rows of a key are garbage");
       ++garbage;
     } else if (kind == RecordKind::kChore) {
-      ++holds;
+      ++unacked_pops;
     }
   }
   ASSERT(std::includes(owned.begin(), owned.end(), with_rows.begin(), with_rows.end()),
          "rows belong to no key");
-  ASSERT(garbage == garbage_ && holds == holds_.size());
+  ASSERT(garbage == garbage_ && unacked_pops == unacked_pops_.size());
 }
 
 // ---- eviction -----------------------------------------------------------------------------------

@@ -44,7 +44,7 @@ class Eviction {
   [[nodiscard]] const std::map<KeyspaceId, std::string>& policies() const { return policies_; }
   // True if the leader may make room in a keyspace with so many keys that expire.
   [[nodiscard]] bool may_evict(KeyspaceId keyspace, int64_t expiring) const;
-  // The time since the last use of a key, in steps of 4 ms. Before: there is a policy.
+  // The time since the last use of a key, in steps of 4 ms. REQUIRES: there is a policy.
   [[nodiscard]] uint32_t age_of(std::string_view table_key, Stamp now) const {
     return tick_of(now) - used_at_[slot_of(table_key)];
   }
@@ -63,11 +63,11 @@ class Eviction {
 class Rows {
  public:
   // An element that was popped for a client, which may not have received it yet.
-  struct Hold {
+  struct UnackedPop {
     Stamp end;
     KeyspaceId keyspace;
     redis::Db db = 0;
-    std::string_view holder;
+    std::string_view pop_id;
     std::string_view command;
   };
   struct Listener {
@@ -81,13 +81,14 @@ class Rows {
   void erase(const Table::Place& place);
   // The rows of a small collection are erased at once. Others become garbage, like shelves.
   void drop(const redis::Head& head);
-  void drop_shelves(KeyspaceId keyspace);
+  void drop_meta_rows(KeyspaceId keyspace);
   // Erases garbage in at most so many steps, and returns their number.
-  [[nodiscard]] uint64_t sweep(uint64_t most);
+  [[nodiscard]] uint64_t sweep(uint64_t max);
   // Replaces the hold of the same connection.
-  void hold(const Hold& hold);
-  // Erases the hold of a holder; returns false if it has none. `hold` views `record`.
-  [[nodiscard]] bool take_hold(std::string_view holder, std::string& record, Hold& hold);
+  void unacked(const UnackedPop& unacked);
+  // Erases the hold of a holder; returns false if it has none. `unacked` views `record`.
+  [[nodiscard]] bool remove_unacked_pop(std::string_view pop_id, std::string& record,
+                                        UnackedPop& unacked);
   // Erases up to kExpireItemsMax subscriptions, and returns their number.
   [[nodiscard]] uint64_t unsubscribe(uint64_t listener);
   // See Keys::derive().
@@ -95,15 +96,15 @@ class Rows {
   void clear();
 
   [[nodiscard]] bool has_garbage() const { return garbage_ > 0; }
-  [[nodiscard]] Stamp next_hold_end() const { return holds_.next(); }
+  [[nodiscard]] Stamp next_pop_expiry() const { return unacked_pops_.next(); }
   // The holders of up to kExpireItemsMax holds that have expired.
-  [[nodiscard]] std::vector<std::string_view> expired_holders(Stamp now) const;
+  [[nodiscard]] std::vector<std::string_view> expired_pop_ids(Stamp now) const;
   [[nodiscard]] const std::map<uint64_t, Listener>& listeners() const { return listeners_; }
   [[nodiscard]] uint64_t subscriptions_of(uint64_t listener) const;
   [[nodiscard]] const Eviction& eviction() const { return eviction_; }
   void check_invariants() const;
   [[nodiscard]] size_t memory_bytes() const {
-    return holds_.memory_bytes() + eviction_.memory_bytes();
+    return unacked_pops_.memory_bytes() + eviction_.memory_bytes();
   }
 
  private:
@@ -118,7 +119,7 @@ class Rows {
   uint64_t garbage_ = 0;
   std::map<uint64_t, Listener> listeners_;
   Eviction eviction_;
-  Due holds_;
+  Due unacked_pops_;
 };
 
 }  // namespace quorate::kv

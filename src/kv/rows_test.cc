@@ -20,8 +20,8 @@ class KvRows : public ::testing::Test {
       put(redis::rows_prefix(id) + std::to_string(row));
     }
   }
-  static std::string on_shelf(redis::Shelf shelf, std::string_view name) {
-    return redis::shelves_prefix(7) + static_cast<char>(shelf) + std::string(name);
+  static std::string meta_row_key(redis::MetaRows meta_rows, std::string_view name) {
+    return redis::meta_rows_prefix(7) + static_cast<char>(meta_rows) + std::string(name);
   }
 
   Table table;
@@ -46,20 +46,20 @@ TEST_F(KvRows, a_small_collection_goes_at_once_and_a_large_one_in_steps) {
 TEST_F(KvRows, a_connection_has_only_the_hold_of_its_last_pop) {
   const std::string first = std::string(16, 'c') + "1";
   const std::string later = std::string(16, 'c') + "2";
-  rows.hold({.end = Stamp::from_micros(10), .keyspace = {}, .holder = first, .command = "one"});
-  rows.hold({.end = Stamp::from_micros(20), .keyspace = {}, .holder = later, .command = "two"});
-  EXPECT_TRUE(rows.expired_holders(Stamp::from_micros(19)).empty());
-  EXPECT_EQ(rows.expired_holders(Stamp::from_micros(20)), std::vector<std::string_view>{later});
+  rows.unacked({.end = Stamp::from_micros(10), .keyspace = {}, .pop_id = first, .command = "one"});
+  rows.unacked({.end = Stamp::from_micros(20), .keyspace = {}, .pop_id = later, .command = "two"});
+  EXPECT_TRUE(rows.expired_pop_ids(Stamp::from_micros(19)).empty());
+  EXPECT_EQ(rows.expired_pop_ids(Stamp::from_micros(20)), std::vector<std::string_view>{later});
   std::string record;
-  Rows::Hold hold;
-  EXPECT_FALSE(rows.take_hold(first, record, hold));
-  ASSERT_TRUE(rows.take_hold(later, record, hold));
-  EXPECT_EQ(hold.command, "two");
-  EXPECT_EQ(rows.next_hold_end(), Stamp::never());
+  Rows::UnackedPop unacked;
+  EXPECT_FALSE(rows.remove_unacked_pop(first, record, unacked));
+  ASSERT_TRUE(rows.remove_unacked_pop(later, record, unacked));
+  EXPECT_EQ(unacked.command, "two");
+  EXPECT_EQ(rows.next_pop_expiry(), Stamp::never());
 }
 
 TEST_F(KvRows, a_listener_is_known_while_it_has_a_subscription) {
-  const std::string key = on_shelf(redis::Shelf::kSubscriptions, "cnews12345678");
+  const std::string key = meta_row_key(redis::MetaRows::kSubscriptions, "cnews12345678");
   const uint64_t listener = redis::listener_of(key);
   log.begin_command(Stamp::from_micros(5));
   put(key);
@@ -70,7 +70,7 @@ TEST_F(KvRows, a_listener_is_known_while_it_has_a_subscription) {
 }
 
 TEST_F(KvRows, eviction_follows_the_setting_on_the_shelf) {
-  const std::string key = on_shelf(redis::Shelf::kSettings, redis::kPolicySetting);
+  const std::string key = meta_row_key(redis::MetaRows::kSettings, redis::kPolicySetting);
   const Eviction& eviction = rows.eviction();
   put(key, "volatile-lru");
   EXPECT_FALSE(eviction.may_evict(KeyspaceId(7), 0));

@@ -7,9 +7,9 @@
 #include <vector>
 
 #include "base/time.h"
-#include "redis/wire/part.h"
 #include "kv/answers.h"
 #include "kv/ordered.h"
+#include "redis/wire/part.h"
 
 namespace quorate::kv {
 

@@ -97,14 +97,16 @@ std::vector<KeyspaceId> Spaces::being_removed() const {
   return found;
 }
 
-bool Spaces::has_quota(KeyspaceId keyspace) const { return is_limited(record(home_of(keyspace))); }
+bool Spaces::has_quota(KeyspaceId keyspace) const {
+  return is_limited(record(parent_keyspace(keyspace)));
+}
 
 Status Spaces::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, bool has_grown) const {
   const uint64_t grown = bytes > 0 ? static_cast<uint64_t>(bytes) : 0;
   if (table_.bytes() + (has_grown ? 0 : grown) > limits::kKvBytesMax) {
     return group_is_full();
   }
-  const auto found = spaces_.find(home_of(keyspace));
+  const auto found = spaces_.find(parent_keyspace(keyspace));
   if (found == spaces_.end() || !found->second.has_record) {
     return Status::success();
   }

@@ -23,13 +23,13 @@ State::State(const Options& options)
       log_(options.history_bytes_max),
       redis_(std::make_unique<RedisPart>(
           keys_, log_, rows_, undo_, RedisPart::Options{options.make_interpreter, options.budget})),
-      tend_items_(options.tend_items) {}
+      cleanup_items_(options.cleanup_items) {}
 
 State::~State() = default;
 
 // A command that is refused here may be repeated at once: it then comes with another entry.
-bool State::begin(const Moment& moment) {
-  if (!keys_.begin(moment)) {
+bool State::begin(const ApplyContext& context) {
+  if (!keys_.begin(context)) {
     return false;
   }
   key_commands_.begin();
@@ -37,47 +37,48 @@ bool State::begin(const Moment& moment) {
 }
 
 template <class V>
-Answer State::run(const V& command, const Moment& moment) {
+Answer State::run(const V& command, const ApplyContext& context) {
   if constexpr (std::is_same_v<V, Fenced>) {
     // The token is recorded before the command runs: its holder is the newest, whatever the result
     // of the command.
     const KeyspaceId keyspace = std::visit([](const auto& op) { return op.keyspace; }, command.op);
-    RETURN_IF_ERROR(pass_fence(keys_, keyspace, command.fence, moment.at));
-    return std::visit([&](const auto& op) { return run(op, moment); }, command.op);
+    RETURN_IF_ERROR(pass_fence(keys_, keyspace, command.fence, context.at));
+    return std::visit([&](const auto& op) { return run(op, context); }, command.op);
   } else if constexpr (std::is_same_v<V, RateLimit>) {
-    return take_tokens(keys_, command, moment.at);
+    return take_tokens(keys_, command, context.at);
   } else if constexpr (std::is_same_v<V, Run> || std::is_same_v<V, Release>) {
     // These may pause, so their work does not block the loop and does not count.
     const uint64_t work = table_.work();
-    Answer answer = redis_->run(command, moment);
+    Answer answer = redis_->run(command, context);
     paused_work_ += table_.work() - work;
     return answer;
-  } else if constexpr (requires { redis_->run(command, moment); }) {
-    return redis_->run(command, moment);
-  } else if constexpr (requires { keyspace_commands_.run(command, moment); }) {
-    return keyspace_commands_.run(command, moment);
+  } else if constexpr (requires { redis_->run(command, context); }) {
+    return redis_->run(command, context);
+  } else if constexpr (requires { keyspace_commands_.run(command, context); }) {
+    return keyspace_commands_.run(command, context);
   } else {
-    return key_commands_.run(command, moment);
+    return key_commands_.run(command, context);
   }
 }
 
-Answer State::apply(const Command& command, const Moment& moment) {
-  if (!begin(moment)) {
+Answer State::apply(const Command& command, const ApplyContext& context) {
+  if (!begin(context)) {
     return Status(Reason::kOverloaded);
   }
-  return std::visit([&](const auto& fields) { return run(fields, moment); }, command);
+  return std::visit([&](const auto& fields) { return run(fields, context); }, command);
 }
 
 // A Put is applied without the variants of all commands, because creating, moving and destroying
 // those costs as much as the table.
-bool State::apply_quickly(std::string_view bytes, const Moment& moment, std::string* answer) {
+bool State::apply_quickly(std::string_view bytes, const ApplyContext& context,
+                          std::string* answer) {
   Put put;
   if (!decode(bytes, put)) {
     return false;
   }
   Written written;
   const Status refusal =
-      begin(moment) ? key_commands_.put(put, moment, written) : Status(Reason::kOverloaded);
+      begin(context) ? key_commands_.put(put, context, written) : Status(Reason::kOverloaded);
   if (answer != nullptr) {
     refusal.ok() ? kv::encode(written, *answer) : encode_status(refusal, *answer);
   }
@@ -88,7 +89,7 @@ Answer State::query(const Query& query, Stamp now) const {
   queries_.begin();
   const auto answer = [&]<class V>(const V& fields) -> Answer {
     if constexpr (std::is_same_v<V, Run>) {
-      return redis_->look(fields, now);
+      return redis_->run_query(fields, now);
     } else if constexpr (std::is_same_v<V, Listen>) {
       return Settled{rows_.subscriptions_of(fields.listener)};
     } else {
@@ -107,13 +108,15 @@ redis::Outcome State::read(const Run& run, redis::Arguments words, Stamp now,
 
 Effort State::effort_of(std::string_view command) { return RedisPart::effort_of(command); }
 
-void State::begin_trial() { redis_->begin_trial(); }
+void State::begin_speculation() { redis_->begin_speculation(); }
 
-void State::try_out(std::string_view command, const Moment& moment, Tried& tried) {
-  redis_->try_out(command, moment, tried, [&](const Command& it) { return apply(it, moment); });
+void State::speculate(std::string_view command, const ApplyContext& context,
+                      SpeculationResult& result) {
+  redis_->speculate(command, context, result,
+                    [&](const Command& it) { return apply(it, context); });
 }
 
-void State::end_trial(Breath* breath) { redis_->end_trial(breath); }
+void State::end_speculation(Yielder* yielder) { redis_->end_speculation(yielder); }
 
 void State::subjects(const Query& query, std::vector<std::string>& out) const {
   if (const auto* const listen = std::get_if<Listen>(&query)) {
@@ -144,9 +147,9 @@ DueStep State::due_step(Stamp now, const Heard& heard) const {
     kv::encode(kv::Command(ExpireDue{now, limits::kExpireItemsMax}), step.command);
     return step;
   }
-  step = redis_->due_step(now, heard, tend_items_);
+  step = redis_->due_step(now, heard, cleanup_items_);
   if (step.command.empty() && keyspace_commands_.has_work()) {
-    kv::encode(kv::Command(Tend{tend_items_}), step.command);
+    kv::encode(kv::Command(Cleanup{cleanup_items_}), step.command);
   }
   step.pause = std::min(now + step.pause, keys_.next_expiry()) - now;
   return step;

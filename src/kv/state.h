@@ -50,7 +50,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     uint64_t hash_seed = 0;  // of the table; see Table
     size_t history_bytes_max = limits::kKvHistoryBytesMax;
     // The size of one step that builds, clears or drops, when the leader requests it.
-    uint64_t tend_items = limits::kExpireItemsMax;
+    uint64_t cleanup_items = limits::kExpireItemsMax;
     // Called at the first script that this replica tries. Without it, scripts are refused.
     std::unique_ptr<redis::Interpreter> (*make_interpreter)() = nullptr;
     redis::Budget budget = {};  // must be the same on all replicas
@@ -59,22 +59,22 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   explicit State(const Options& options);
   ~State() override;
 
-  // Before: the command passed check(). The answer's views are good until the next apply().
-  [[nodiscard]] Answer apply(const Command& command, const Moment& moment);
+  // REQUIRES: the command passed check(). The answer's views are good until the next apply().
+  [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
   // Decodes, applies and encodes a Put, which is the most frequent command. See Quick in
   // registry.h.
-  [[nodiscard]] bool apply_quickly(std::string_view bytes, const Moment& moment,
+  [[nodiscard]] bool apply_quickly(std::string_view bytes, const ApplyContext& context,
                                    std::string* answer);
   // See Hosted.
   [[nodiscard]] static Effort effort_of(std::string_view command);
-  void begin_trial();
-  void try_out(std::string_view command, const Moment& moment, Tried& tried);
-  void end_trial(Breath* breath);
+  void begin_speculation();
+  void speculate(std::string_view command, const ApplyContext& context, SpeculationResult& result);
+  void end_speculation(Yielder* yielder);
   void prefetch_self(int step) const;
   // For a Put.
   [[nodiscard]] uint64_t prefetch(std::string_view bytes) const;
   void prefetch_more(uint64_t hint) const { table_.prefetch_entry(hint); }
-  // Before: the query passed check().
+  // REQUIRES: the query passed check().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
   // The hot path of reads, without a variant. found() is false if the key does not exist. A
   // compressed value is decompressed, and then stays valid for at least one more call.
@@ -109,7 +109,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void subjects(const Query& query, std::vector<std::string>& out) const;
   [[nodiscard]] bool has_subject(std::string_view subject) const;
   // Grows with each message, and each change that a blocked client may wait for.
-  [[nodiscard]] uint64_t news() const { return log_.news(); }
+  [[nodiscard]] uint64_t wake_count() const { return log_.wake_count(); }
 
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze();
   void restore_begin() override;
@@ -123,9 +123,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] size_t memory_bytes() const;
 
  private:
-  [[nodiscard]] bool begin(const Moment& moment);
+  [[nodiscard]] bool begin(const ApplyContext& context);
   template <class V>
-  Answer run(const V& command, const Moment& moment);
+  Answer run(const V& command, const ApplyContext& context);
   bool on_header(std::string_view header) override;
   bool on_restored(std::string_view key, std::string_view record) override {
     return keys_.derive(key, record, 1);
@@ -143,7 +143,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   KeyQueries queries_{keys_};
   std::unique_ptr<RedisPart> redis_;
   uint64_t paused_work_ = 0;  // of the table, in commands that may pause
-  uint64_t tend_items_;       // not state: what the command says counts
+  uint64_t cleanup_items_;    // not state: what the command says counts
 };
 
 static_assert(Machine<State>);

@@ -249,7 +249,7 @@ class KvScript final : public testing::Script {
       return DropKeyspace{space};
     }
     if (line.verb == "tend") {
-      return Tend{line.option_number("limit")};
+      return Cleanup{line.option_number("limit")};
     }
     throw ScriptError("unknown verb " + line.verb);
   }

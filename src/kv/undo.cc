@@ -6,7 +6,7 @@
 namespace quorate::kv {
 namespace {
 
-constexpr size_t kUndoneBetweenBreaths = 256;
+constexpr size_t kUndoStepsPerYield = 256;
 
 }  // namespace
 
@@ -23,7 +23,7 @@ void Undo::end() {
   }
 }
 
-void Undo::undo(Breath* breath) {
+void Undo::undo(Yielder* yielder) {
   const Mark mark = marks_.back();
   table_.set_journal(nullptr);  // putting a record back is no change to remember
   for (; journal_.size() > mark.journal; journal_.remove_last()) {
@@ -33,8 +33,8 @@ void Undo::undo(Breath* breath) {
                             (!old.record.has_value() || keys_.derive(old.key, *old.record, 1));
     ASSERT(is_derived, "the machine has written both records");
     old.record.has_value() ? table_.put(place, {*old.record, {}}) : table_.erase(place);
-    if (breath != nullptr && journal_.size() % kUndoneBetweenBreaths == kUndoneBetweenBreaths - 1) {
-      (void)breath->breathe();
+    if (yielder != nullptr && journal_.size() % kUndoStepsPerYield == kUndoStepsPerYield - 1) {
+      (void)yielder->maybe_yield();
     }
   }
   table_.set_journal(&journal_);

@@ -25,7 +25,7 @@ class Undo {
   void begin();
   void end();
   // Without a breath it does not pause.
-  void undo(Breath* breath);
+  void undo(Yielder* yielder);
 
   [[nodiscard]] bool is_idle() const { return marks_.empty() && journal_.size() == 0; }
   [[nodiscard]] const Journal& journal() const { return journal_; }

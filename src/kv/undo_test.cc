@@ -45,16 +45,16 @@ TEST_F(KvUndo, an_inner_change_is_kept_only_if_the_outer_one_is) {
 }
 
 TEST_F(KvUndo, a_long_undo_pauses) {
-  struct Counted final : Breath {
-    bool breathe() override { return ++count > 0; }
+  struct Counted final : Yielder {
+    bool maybe_yield() override { return ++count > 0; }
     int count = 0;
-  } breath;
+  } yielder;
   undo.begin();
   for (int key = 0; key < 600; ++key) {
     set(std::to_string(key), "");
   }
-  undo.undo(&breath);
-  EXPECT_EQ(breath.count, 2);
+  undo.undo(&yielder);
+  EXPECT_EQ(yielder.count, 2);
 }
 
 }  // namespace

@@ -92,7 +92,7 @@ class Watches::PrefixWatch final : public Watch {
   [[nodiscard]] Status permit(const Caller* caller) const override {
     return kv::permit(caller, Changes{.keyspace = spec_.keyspace, .prefix = spec_.prefix});
   }
-  [[nodiscard]] bool has_news(size_t place, const LocalRead& here) const override;
+  [[nodiscard]] bool has_changes(size_t place, const LocalRead& here) const override;
   [[nodiscard]] Instant advance(size_t place, const LocalRead& here, Instant now) override;
 
  private:
@@ -210,7 +210,7 @@ Status Watches::PrefixWatch::take_where(Position& at, const Usage& usage) const 
 }
 
 // The replica may lag behind the position, if the watch has come from another node.
-bool Watches::PrefixWatch::has_news(size_t place, const LocalRead& here) const {
+bool Watches::PrefixWatch::has_changes(size_t place, const LocalRead& here) const {
   const State* const state = typed<State>(here.machine);
   const Revision after = sink_.positions_[place].after;
   return !sources_[place].is_asked && !sources_[place].is_dropped &&
@@ -256,7 +256,7 @@ void Watches::PrefixWatch::ask_leader(size_t place) {
   sources_[place].is_asked = true;
   set_stale(place, false);
   api_.changes(
-      sink_.positions_[place].group, next_page(place), {.mode = kWithNotice},
+      sink_.positions_[place].group, next_page(place), {.mode = kWithNotification},
       [this, weak = weak_from_this(), place](const Result<ChangeList>& list, const Origin&) {
         if (const std::shared_ptr<Watch> held = weak.lock()) {
           take_page(place, list);

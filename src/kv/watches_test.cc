@@ -34,7 +34,7 @@ class Notes final : public Watches::Sink {
     said.push_back(text);
   }
   void on_page(size_t changes) override {
-    most_at_once = std::max(most_at_once, changes);
+    batch_max = std::max(batch_max, changes);
     positions = Sink::positions();
   }
   void on_heartbeat() override { ++heartbeats; }
@@ -54,7 +54,7 @@ class Notes final : public Watches::Sink {
   bool room = true;
   bool left = false;
   Positions positions;
-  size_t most_at_once = 0;
+  size_t batch_max = 0;
   std::vector<std::string> said;
   Status end;
 };
@@ -188,26 +188,26 @@ TEST_P(WatchesTest, what_was_compacted_is_an_error_that_says_so) {
 TEST_P(WatchesTest, no_write_ends_a_watch_that_is_up_to_date) {
   Cluster roomy;
   roomy.reads_here = GetParam();
-  Api door{roomy};
-  Watches looking{door};
+  Api roomy_api{roomy};
+  Watches polled{roomy_api};
   const std::string value(limits::kValueBytesMax, 'x');
   const auto notes = std::make_shared<Notes>();
-  looking.start({.prefix = "{a}"}, notes);
+  polled.start({.prefix = "{a}"}, notes);
   const auto ignore = [](const auto& result, const Origin&) {
     ASSERT_TRUE(result.ok()) << result.status().to_string();
   };
-  door.write(Put{.key = "{a}1", .value = value}, {}, ignore);
-  door.write(Put{.key = "{a}1", .value = value}, {}, ignore);
+  roomy_api.write(Put{.key = "{a}1", .value = value}, {}, ignore);
+  roomy_api.write(Put{.key = "{a}1", .value = value}, {}, ignore);
   const std::string_view shorter = std::string_view(value).substr(1'000);
-  door.put_many({.items = {{"{a}2", value}, {"{a}3", shorter}}}, {}, ignore);
+  roomy_api.put_many({.items = {{"{a}2", value}, {"{a}3", shorter}}}, {}, ignore);
   const auto read_all = [&] {
     roomy.notify();
-    run(looking, now, Duration::seconds(1));
+    run(polled, now, Duration::seconds(1));
   };
   read_all();
   EXPECT_EQ(notes->said.size(), 4u);
-  EXPECT_EQ(notes->most_at_once, 1u) << "a reader may be slow";
-  door.delete_many({.keys = {"{a}1", "{a}2", "{a}3"}}, {}, ignore);
+  EXPECT_EQ(notes->batch_max, 1u) << "a reader may be slow";
+  roomy_api.delete_many({.keys = {"{a}1", "{a}2", "{a}3"}}, {}, ignore);
   read_all();
   EXPECT_TRUE(notes->end.ok()) << notes->end.to_string();
   EXPECT_EQ(notes->said.size(), 7u);
@@ -215,24 +215,24 @@ TEST_P(WatchesTest, no_write_ends_a_watch_that_is_up_to_date) {
 
 TEST(watches, one_poll_serves_some_of_a_crowd_and_the_next_the_others) {
   Cluster roomy;
-  Api door{roomy};
-  Watches looking{door};
+  Api roomy_api{roomy};
+  Watches polled{roomy_api};
   std::vector<std::shared_ptr<Notes>> crowd;
   for (int number = 0; number < 50; ++number) {
     crowd.push_back(std::make_shared<Notes>());
-    looking.start({.prefix = "{a}"}, crowd.back());
+    polled.start({.prefix = "{a}"}, crowd.back());
   }
-  door.write(Put{.key = "{a}1", .value = std::string(1'000'000, 'x')}, {},
-             [](const Result<Written>& written, const Origin&) { ASSERT_TRUE(written.ok()); });
+  roomy_api.write(Put{.key = "{a}1", .value = std::string(1'000'000, 'x')}, {},
+                  [](const Result<Written>& written, const Origin&) { ASSERT_TRUE(written.ok()); });
   const auto served = [&crowd] {
     return std::count_if(crowd.begin(), crowd.end(),
                          [](const auto& notes) { return notes->said.size() == 1; });
   };
   Instant now;
-  looking.loop().poll(now);
+  polled.loop().poll(now);
   EXPECT_GT(served(), 0);
   EXPECT_LT(served(), 10);
-  run(looking, now, {});
+  run(polled, now, {});
   EXPECT_EQ(served(), 50);
 }
 

@@ -146,7 +146,7 @@ TEST_F(KvWork, a_replica_that_restarts_during_a_drop_refuses_what_the_others_ref
     (void)apply(Put{.keyspace = dropped, .key = key, .value = R"({"age":7})"});
   }
   (void)apply(DropKeyspace{dropped});
-  (void)apply(Tend{3 + 1});  // the keys and the definition, and no entry
+  (void)apply(Cleanup{3 + 1});  // the keys and the definition, and no entry
   State restarted;
   restarted.restore_begin();
   std::string image;

@@ -63,12 +63,12 @@ void Connection::advance() {
   }
   bool made_room = false;
   int left = kRequestsAtOnce;
-  const size_t output_most = output_bytes() + all_->limits().answer_bytes_max;
+  const size_t output_max = output_bytes() + all_->limits().answer_bytes_max;
   do {
     advancing_ = true;
     do {
       while (left > 0 && can_take() && take_next()) {
-        left = output_bytes() < output_most ? left - 1 : 0;
+        left = output_bytes() < output_max ? left - 1 : 0;
       }
     } while (on_pause());
     advancing_ = false;
@@ -155,8 +155,8 @@ void Connection::make_room() {
     std::memmove(input_.data(), input_.data() + input_begin_, input_bytes());
     input_end_ -= std::exchange(input_begin_, 0);
   }
-  if (input_end_ * 2 > input_.size() && input_.size() < room.most) {
-    input_.resize(std::min(input_.size() * 2, room.most));
+  if (input_end_ * 2 > input_.size() && input_.size() < room.max) {
+    input_.resize(std::min(input_.size() * 2, room.max));
   }
 }
 

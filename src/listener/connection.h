@@ -51,7 +51,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // ---- for writers that wait ------------------------------------------------------------------
   // Calls `wake` once: when a response was completed or a write has ended, or when the connection
   // closes. It may be called for no reason. It runs inside the connection, so it must only schedule
-  // work. Before: the connection is not closed.
+  // work. REQUIRES: the connection is not closed.
   void notify_on_progress(UniqueFunction<void()> wake) { wakes_.push_back(std::move(wake)); }
 
   // ---- views ----------------------------------------------------------------------------------
@@ -79,7 +79,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   struct Room {
     size_t wanted;    // while no input waits
     size_t kept_max;  // a larger buffer shrinks to `wanted`
-    size_t most;      // for the largest request
+    size_t max;       // for the largest request
   };
 
   Connection(std::shared_ptr<Connections> all, std::unique_ptr<Stream> stream, Origin origin);

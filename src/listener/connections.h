@@ -16,11 +16,11 @@
 #include "base/metrics.h"
 #include "base/status.h"
 #include "base/time.h"
+#include "env/clock.h"
 #include "listener/byte_budget.h"
 #include "listener/connection.h"
 #include "listener/listener.h"
 #include "listener/sweep.h"
-#include "env/clock.h"
 
 namespace quorate::listener {
 

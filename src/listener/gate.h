@@ -33,7 +33,7 @@ class Gate {
   [[nodiscard]] virtual Status may_change() const { return {}; }
   // Adds an action to the audit log, successful or not, that changes or concerns the cluster
   // itself.
-  virtual void note(std::string_view caller, std::string_view peer, std::string_view deed,
+  virtual void note(std::string_view caller, std::string_view peer, std::string_view action,
                     std::string_view outcome) = 0;
 };
 

@@ -26,7 +26,7 @@ constexpr int kQueueLength = std::numeric_limits<int>::max();
 
 // A machine that loses power closes no connection, and a client may wait for a lock or a message
 // for a day. So the system probes the client's machine.
-void notice_silence(tcp::socket& socket) {
+void enable_keepalive(tcp::socket& socket) {
   constexpr struct {
     int level;
     int name;
@@ -98,7 +98,7 @@ struct Listener::State : std::enable_shared_from_this<State> {
     }
     IoError ignored;
     socket.set_option(tcp::no_delay(true), ignored);
-    notice_silence(socket);
+    enable_keepalive(socket);
     accepted(tls ? make_tls_stream(std::move(socket), tls->context())
                  : make_plain_stream(poller, std::move(socket)));
     if (acceptor.is_open()) {  // the callback may have stopped us

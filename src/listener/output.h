@@ -28,7 +28,7 @@ class Output {
   [[nodiscard]] bool is_single() const { return pieces_.size() == 1; }
 
   // ---- writing: one call takes at most kWriteBytesMax ------------------------------------------
-  // Before: there are bytes, and no write is under way.
+  // REQUIRES: there are bytes, and no write is under way.
   [[nodiscard]] boost::asio::const_buffer first() const;
   // Begins a write of the buffers that it returns. It lasts until sent().
   [[nodiscard]] std::vector<boost::asio::const_buffer> begin_write();

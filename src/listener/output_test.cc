@@ -57,19 +57,19 @@ TEST(output, everything_leaves_once_and_in_order_however_it_is_written) {
   std::string expected;
   std::string sent;
   for (int step = 0; step < 20'000; ++step) {
-    std::string text(random.chance(1, 50) ? random.below(400'000) : random.below(100),
+    std::string text(random.bernoulli(1, 50) ? random.below(400'000) : random.below(100),
                      static_cast<char>('a' + step % 26));
     expected += text;
-    if (random.chance(1, 2)) {
+    if (random.bernoulli(1, 2)) {
       output.add(std::move(text));
     } else {
       output.end() += text;
     }
-    while (output.bytes() > 0 && random.chance(2, 3)) {
-      const std::string next = output.is_single() && random.chance(1, 2)
+    while (output.bytes() > 0 && random.bernoulli(2, 3)) {
+      const std::string next = output.is_single() && random.bernoulli(1, 2)
                                    ? text_of({output.first()})
                                    : text_of(output.begin_write());
-      const size_t size = random.chance(1, 2) ? next.size() : random.below(next.size() + 1);
+      const size_t size = random.bernoulli(1, 2) ? next.size() : random.below(next.size() + 1);
       sent += next.substr(0, size);
       output.sent(size);
     }

@@ -80,12 +80,12 @@ void Poller::listen() {
                                   [weak = weak_from_this()](const IoError& error) {
                                     const std::shared_ptr<Poller> self = weak.lock();
                                     if (!error && self != nullptr) {
-                                      self->take();
+                                      self->poll_events();
                                     }
                                   });
 }
 
-void Poller::take() {
+void Poller::poll_events() {
   const int count =
       ::epoll_wait(reactor_->descriptor.native_handle(), events_.data(), kEventsMax, 0);
   events_count_ = static_cast<size_t>(std::max(count, 0));

@@ -7,7 +7,8 @@
 // edge-triggered, and a read that did not fill its buffer has emptied the socket, so that a command
 // and its answer cost one read and one write.
 //
-//   loop's epoll <- this set <- descriptors          take(): all that is ready, one system call
+//   loop's epoll <- this set <- descriptors          poll_events(): all that is ready, one system
+//   call
 //                                                    later(): completions, as few handlers
 //
 // A client may have sent hundreds of commands at once. So a handler serves a few of them only, and
@@ -81,7 +82,7 @@ class Poller : public std::enable_shared_from_this<Poller> {
 
   Poller(boost::asio::io_context& loop, int descriptor);
   void listen();
-  void take();
+  void poll_events();
   void serve();
   [[nodiscard]] Batch& batch();
   void post(std::unique_ptr<Batch> batch);

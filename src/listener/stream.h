@@ -35,7 +35,7 @@ class Stream {
   // Writes all of it. The bytes must stay as they are until `done` has run.
   virtual void write(std::vector<boost::asio::const_buffer> pieces, Done done) = 0;
   // Writes what can be taken at once, without a callback; 0 also if something is wrong, which
-  // write() then tells. Before: no write is under way.
+  // write() then tells. REQUIRES: no write is under way.
   [[nodiscard]] virtual size_t write_now(boost::asio::const_buffer) { return 0; }
   // Tells the peer that no more data follows; reading continues.
   virtual void finish_writing() = 0;

@@ -41,8 +41,8 @@ class PlainStreams : public ::testing::Test {
     }
   }
   void say(const std::string& text) { asio::write(peer_, asio::buffer(text)); }
-  void read(size_t most) {
-    bytes_.resize(most);
+  void read(size_t max) {
+    bytes_.resize(max);
     stream_->read_some(asio::buffer(bytes_), [this](const IoError& error, size_t size) {
       ++reads_;
       error_ = error;

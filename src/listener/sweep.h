@@ -37,9 +37,9 @@ class Sweep {
 
   // The pause between two sweeps, if all `connections` are to be checked once per `interval`.
   [[nodiscard]] static Duration pause(Duration interval, size_t connections) {
-    const size_t looks =
+    const size_t sweeps =
         (connections + limits::kConnectionsSweptAtOnce - 1) / limits::kConnectionsSweptAtOnce;
-    return interval / static_cast<int64_t>(std::max<size_t>(looks, 1));
+    return interval / static_cast<int64_t>(std::max<size_t>(sweeps, 1));
   }
 
  private:

@@ -33,9 +33,9 @@ TEST(Sweep, each_is_seen_once_in_a_round_and_few_at_once) {
   const Numbers::Connections all = connections_of(3 * kFew + 5);
   for (int round = 0; round < 3; ++round) {
     uint64_t seen = 0;
-    for (int look = 0; look < 4; ++look) {
+    for (int pass = 0; pass < 4; ++pass) {
       const std::vector<uint64_t> few = numbers_in(sweep.next(all));
-      EXPECT_EQ(few.size(), look < 3 ? kFew : 5);
+      EXPECT_EQ(few.size(), pass < 3 ? kFew : 5);
       for (const uint64_t number : few) {
         EXPECT_EQ(number, ++seen);
       }
@@ -53,7 +53,7 @@ TEST(Sweep, who_stays_is_seen_though_others_come_and_go) {
     all.erase(number);  // the one that the sweep remembers among them
   }
   all.emplace(3 * kFew + 1, std::make_shared<uint64_t>(3 * kFew + 1));
-  for (int look = 0; look < 3; ++look) {
+  for (int pass = 0; pass < 3; ++pass) {
     for (const uint64_t number : numbers_in(sweep.next(all))) {
       EXPECT_TRUE(seen.insert(number).second) << number;
     }

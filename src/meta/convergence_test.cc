@@ -98,7 +98,7 @@ class Cluster {
       if (node.state == NodeState::kRemoved) {
         continue;
       }
-      if (prng_.chance(1, 2)) {
+      if (prng_.bernoulli(1, 2)) {
         apply(SetNodeDead{node.id, !is_up(node.id)});
       }
       if (node.state == NodeState::kJoining && is_up(node.id) && learns_map(node.id)) {
@@ -191,7 +191,7 @@ class Cluster {
     ModelGroup& model = groups_[number];
     for (const std::vector<NodeId>* members : {&model.config.voters, &model.config.learners}) {
       for (const NodeId node : *members) {
-        if (is_up(node) && local_[node].contains(GroupId(number)) && prng_.chance(1, 3)) {
+        if (is_up(node) && local_[node].contains(GroupId(number)) && prng_.bernoulli(1, 3)) {
           model.caught_up.insert(node);
           model.known[node] = model.config_index;
         }
@@ -224,7 +224,7 @@ class Cluster {
     view.config = model.config;
     view.settled = true;
     view.has_turn = has_turn;
-    view.may_balance = prng_.chance(1, 3);
+    view.may_balance = prng_.bernoulli(1, 3);
     for (const Node& node : map().nodes) {
       if (node.id != model.leader && is_up(node.id)) {
         view.peers.push_back({node.id, true, model.caught_up.contains(node.id)});
@@ -264,7 +264,7 @@ class Cluster {
 
   void report(uint32_t number) {
     const ModelGroup& model = groups_[number];
-    if (!model.leader.none() && prng_.chance(1, 2)) {
+    if (!model.leader.none() && prng_.bernoulli(1, 2)) {
       apply(ReportGroups{
           {{GroupId(number), {model.term, model.leader, model.config_index, model.config}}}});
     }
@@ -321,7 +321,7 @@ void disturb(Cluster& cluster) {
 }
 
 // Rounds until all is as wanted; -1 if it does not come to that.
-int settle(Cluster& cluster) {
+int converge(Cluster& cluster) {
   for (int round = 0; round < 600; ++round) {
     if (cluster.unfinished().empty()) {
       return round;
@@ -338,7 +338,7 @@ TEST(convergence, after_any_disturbance_all_becomes_as_wanted_and_no_majority_is
   for (uint64_t seed = 1; seed <= 150; ++seed) {
     Cluster cluster(seed);
     for (int round = 0; round < 150; ++round) {
-      if (cluster.prng().chance(1, 3)) {
+      if (cluster.prng().bernoulli(1, 3)) {
         disturb(cluster);
       }
       cluster.round();
@@ -347,16 +347,16 @@ TEST(convergence, after_any_disturbance_all_becomes_as_wanted_and_no_majority_is
     for (const Node& node : std::vector<Node>(cluster.map().nodes)) {
       cluster.restart(node.id);
     }
-    ASSERT_GE(settle(cluster), 0) << "seed " << seed << ": " << cluster.unfinished();
+    ASSERT_GE(converge(cluster), 0) << "seed " << seed << ": " << cluster.unfinished();
   }
 }
 
 TEST(convergence, a_node_that_joins_receives_its_share_and_no_other_replica_moves) {
   Cluster cluster(5);
-  ASSERT_GE(settle(cluster), 0);
+  ASSERT_GE(converge(cluster), 0);
   EXPECT_EQ(cluster.learners_added(), 0);
   cluster.add_node();
-  ASSERT_GE(settle(cluster), 0) << cluster.unfinished();
+  ASSERT_GE(converge(cluster), 0) << cluster.unfinished();
   EXPECT_EQ(cluster.learners_added(), 6) << "8 groups x 3 replicas / 4 nodes";
   for (const ModelGroup& group : cluster.groups()) {
     EXPECT_EQ(group.config.voters.size(), 3u);
@@ -366,11 +366,11 @@ TEST(convergence, a_node_that_joins_receives_its_share_and_no_other_replica_move
 TEST(convergence, a_dead_node_that_is_replaced_gives_exactly_its_share_to_the_new_one) {
   Cluster cluster(6);
   cluster.add_node();
-  ASSERT_GE(settle(cluster), 0);
+  ASSERT_GE(converge(cluster), 0);
   const int before = cluster.learners_added();
   cluster.crash(NodeId(2));
   cluster.add_node(NodeId(2));
-  ASSERT_GE(settle(cluster), 0) << cluster.unfinished();
+  ASSERT_GE(converge(cluster), 0) << cluster.unfinished();
   EXPECT_EQ(cluster.learners_added() - before, 6);
   EXPECT_EQ(cluster.map().node(NodeId(2))->state, NodeState::kRemoved);
 }

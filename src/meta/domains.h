@@ -19,7 +19,7 @@ namespace quorate::meta {
 
 class Domains {
  public:
-  // Before: 0 < replicas <= nodes.size().
+  // REQUIRES: 0 < replicas <= nodes.size().
   Domains(const std::vector<Candidate>& nodes, size_t replicas);
 
   [[nodiscard]] size_t in_zone_max() const { return in_zone_max_; }

@@ -141,8 +141,9 @@ TEST(domains, any_series_of_layouts_is_placed_evenly_within_the_limits_and_then_
     for (int change = 0; change < 8; ++change) {
       PlacementRules rules{.replication = static_cast<uint32_t>(1 + prng.below(6)), .nodes = {}};
       for (uint32_t id = 1; id <= 14; ++id) {
-        if (rules.nodes.empty() || prng.chance(2, 3)) {
-          const auto weight = static_cast<uint32_t>(prng.chance(1, 4) ? 1 + prng.below(900) : 100);
+        if (rules.nodes.empty() || prng.bernoulli(2, 3)) {
+          const auto weight =
+              static_cast<uint32_t>(prng.bernoulli(1, 4) ? 1 + prng.below(900) : 100);
           rules.nodes.push_back({NodeId(id), weight, true, {name(2 + history % 4), name(4)}});
         }
       }

@@ -25,25 +25,25 @@ Command random_command(Prng& prng) {
     case 0:
     case 1: {
       NodeSpec spec;
-      spec.id = prng.chance(1, 2) ? NodeId() : node();
+      spec.id = prng.bernoulli(1, 2) ? NodeId() : node();
       spec.addresses.raft = "h" + std::to_string(prng.below(14)) + ":900";
-      return AddNode{spec, prng.chance(1, 3) ? node() : NodeId()};
+      return AddNode{spec, prng.bernoulli(1, 3) ? node() : NodeId()};
     }
     case 2:
     case 3: return ActivateNode{node()};
     case 4: return SetNodeWeight{node(), static_cast<uint32_t>(prng.below(4) * 50)};
-    case 5: return DrainNode{node(), prng.chance(1, 2)};
+    case 5: return DrainNode{node(), prng.bernoulli(1, 2)};
     case 6: return ResumeNode{node()};
-    case 7: return RemoveNode{node(), prng.chance(1, 3)};
+    case 7: return RemoveNode{node(), prng.bernoulli(1, 3)};
     case 8: return ReplaceNode{node(), node()};
-    case 9: return SetNodeDead{node(), prng.chance(1, 2)};
+    case 9: return SetNodeDead{node(), prng.bernoulli(1, 2)};
     case 10: return SetReplication{static_cast<uint32_t>(prng.below(7))};
     case 11: return Rebalance{};
     case 12: {
       GroupReport report{GroupId(static_cast<uint32_t>(prng.below(6))),
                          {Term(prng.below(20)), node(), Index(prng.below(40)), {}}};
       for (uint32_t voter = 1; voter < 10; ++voter) {
-        if (prng.chance(1, 3)) {
+        if (prng.bernoulli(1, 3)) {
           report.reported.members.voters.emplace_back(voter);
         }
       }
@@ -53,14 +53,14 @@ Command random_command(Prng& prng) {
       return CreateObject{ServiceId::kKv, "o" + std::to_string(prng.below(40)),
                           static_cast<uint32_t>(prng.below(9)), "x"};
     case 14:
-      return prng.chance(1, 2)
+      return prng.bernoulli(1, 2)
                  ? Command(DeleteObject{ServiceId::kKv, "o" + std::to_string(prng.below(40))})
                  : Command(ChangeObject{ServiceId::kKv, "o" + std::to_string(prng.below(40)),
-                                        prng.below(60), "x", "x", prng.chance(1, 4)});
+                                        prng.below(60), "x", "x", prng.bernoulli(1, 4)});
     default: {
       Principal principal;
       principal.name = "u" + std::to_string(prng.below(9));
-      principal.hash = prng.chance(1, 2) ? "h" : "";
+      principal.hash = prng.bernoulli(1, 2) ? "h" : "";
       principal.grants = {{ServiceId::kNode, "", static_cast<uint8_t>(prng.below(9))}};
       return PutPrincipal{principal};
     }

@@ -49,7 +49,7 @@ struct Claim {
 };
 // `total` in parts by weight, none above its cap; each part is its exact share rounded down or up.
 // A claim that holds more than its share rounded down is rounded up first, then the one that lost
-// most. Before: the caps add up to `total` at least.
+// most. REQUIRES: the caps add up to `total` at least.
 [[nodiscard]] std::vector<uint32_t> quotas(const std::vector<Claim>& claims, uint32_t total);
 
 // Each group gets min(replication, nodes) replicas. Those in `current` stay where they may.

@@ -59,13 +59,13 @@ std::map<uint32_t, int> loads(const PlacementRules& rules, const std::vector<Nod
 }
 
 int spread(const std::map<uint32_t, int>& count) {
-  int least = count.begin()->second;
-  int most = least;
+  int min = count.begin()->second;
+  int max = min;
   for (const auto& [node, load] : count) {
-    least = std::min(least, load);
-    most = std::max(most, load);
+    min = std::min(min, load);
+    max = std::max(max, load);
   }
-  return most - least;
+  return max - min;
 }
 
 // Replicas that are somewhere where they were not before.
@@ -151,7 +151,7 @@ TEST(placement, many_random_histories_stay_even_and_move_little) {
     for (int step = 0; step < 25; ++step) {
       const auto held = loads(rules_for({nodes.begin(), nodes.end()}), placement);
       int share = 0;  // of who leaves
-      if (nodes.size() > 3 && prng.chance(1, 2)) {
+      if (nodes.size() > 3 && prng.bernoulli(1, 2)) {
         const auto gone = std::next(nodes.begin(), static_cast<int>(prng.below(nodes.size())));
         share = held.at(*gone);
         nodes.erase(gone);

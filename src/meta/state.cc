@@ -131,11 +131,11 @@ bool list(const Table& table, const std::string& prefix, std::string_view after,
 
 }  // namespace
 
-Answer State::apply(const Command& command, const Moment& moment) {
+Answer State::apply(const Command& command, const ApplyContext& context) {
   if (!topology_.bootstrapped() && !std::holds_alternative<Bootstrap>(command)) {
     return Status(Code::kUnavailable, "the cluster has not been created yet");
   }
-  return std::visit([&](const auto& typed) { return on(typed, moment.at); }, command);
+  return std::visit([&](const auto& typed) { return on(typed, context.at); }, command);
 }
 
 Answer State::query(const Query& query, Stamp) const {

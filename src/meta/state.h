@@ -33,7 +33,7 @@ class State {
     meta::encode_answer(answer, out);
   }
 
-  Answer apply(const Command& command, const Moment& moment);
+  Answer apply(const Command& command, const ApplyContext& context);
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
   // Nothing here falls due: an expired token is refused by who reads it.
   [[nodiscard]] Stamp next_due() const { return Stamp::never(); }

@@ -115,7 +115,7 @@ class MetaScript final : public Script {
       return loads();
     }
     if (line.verb == "settle") {
-      return settle();
+      return report_converged();
     }
     if (line.verb == "slots") {
       return slots();
@@ -329,7 +329,7 @@ class MetaScript final : public Script {
   }
 
   // Every group's leader reports that all is as wanted.
-  std::string settle() {
+  std::string report_converged() {
     ReportGroups command;
     for (const Group& group : map().groups) {
       GroupReport report;

@@ -21,17 +21,18 @@ namespace quorate::node {
 class CacheGate {
  public:
   // One entry may wait in each lane.
-  enum class Lane : uint8_t { kBatch, kDue };
+  enum class EntrySource : uint8_t { kBatch, kDue };
 
   virtual ~CacheGate() = default;
 
   // ---- writes -----------------------------------------------------------------------------------
   // True if entries must ask. In most groups nothing is cached.
   [[nodiscard]] virtual bool is_guarded() const = 0;
-  // Before: the same payload is passed until passed() is called for the lane.
-  [[nodiscard]] virtual bool may_pass(Lane lane, std::string_view payload, Instant now) = 0;
+  // REQUIRES: the same payload is passed until passed() is called for the lane.
+  [[nodiscard]] virtual bool may_pass(EntrySource source, std::string_view payload,
+                                      Instant now) = 0;
   // The entry of the lane has this index, or will not be proposed.
-  virtual void passed(Lane lane, const Result<Index>& index) = 0;
+  virtual void passed(EntrySource source, const Result<Index>& index) = 0;
   virtual void on_applied() = 0;
   // True if an entry has been refused since the last call.
   [[nodiscard]] virtual bool take_waiting() = 0;
@@ -42,7 +43,7 @@ class CacheGate {
   // Another replica will answer the read, so its keeper must not cache the answer.
   virtual void forbid_caching(WaitingRead& read) = 0;
   // Serves a request for a value that is only in the leader's memory. Returns false, and leaves the
-  // request unchanged, if caching is off. Before: this replica leads.
+  // request unchanged, if caching is off. REQUIRES: this replica leads.
   [[nodiscard]] virtual bool serve_from_memory(Forwarded& request) = 0;
 
   // ---- leadership -------------------------------------------------------------------------------

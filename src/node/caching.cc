@@ -16,7 +16,7 @@ Caching::Caching(CachingPorts& ports, state::Proposer& proposer, const Settings&
       settings_(settings),
       holder_(settings.self),
       home_({.lease = settings.lease,
-             .patience = settings.heartbeat,
+             .ack_timeout = settings.heartbeat,
              .first_number = mix64(settings.incarnation)}),
       calls_(ports, home_, settings.self,
              [this](GroupId group, const coherence::Keepable& answer, NodeId reader) {
@@ -174,8 +174,8 @@ state::Done Caching::without_keeping(state::Done done) {
 
 // ---- values in the memory of this node ----------------------------------------------------------
 
-void Caching::take(HomeCall call) {
-  calls_.take(std::move(call));
+void Caching::handle_call(HomeCall call) {
+  calls_.submit(std::move(call));
   send_out();
   tell_unsaved();
 }

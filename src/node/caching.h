@@ -74,7 +74,7 @@ class Caching final : public coherence::Front {
     return settings_.is_on && (reader != settings_.self || settings_.exclusion != nullptr);
   }
   // Says for how long the reader may cache an answer from committed state that it is about to
-  // receive. Before: this node leads the group for certain, and its home watches the group.
+  // receive. REQUIRES: this node leads the group for certain, and its home watches the group.
   [[nodiscard]] coherence::Fill fill(GroupId group, const coherence::Keepable& answer,
                                      NodeId reader);
   // For a read that another leader will answer: neither this node nor the one that asked may cache
@@ -82,8 +82,8 @@ class Caching final : public coherence::Front {
   [[nodiscard]] static state::Done without_keeping(state::Done done);
   // False if the bytes are no message.
   [[nodiscard]] bool on_message(NodeId from, std::string_view bytes);
-  // Serves a request to a value in this node's memory. Before: this node leads the group.
-  void take(HomeCall call);
+  // Serves a request to a value in this node's memory. REQUIRES: this node leads the group.
+  void handle_call(HomeCall call);
   // This node now leads the group in `term`, or, if there is no term, does not lead it any more.
   void restart(GroupId group, Term term, Instant now);
   // Called with each tick: an event that these requests wait for may have happened.

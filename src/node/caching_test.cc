@@ -22,9 +22,7 @@ class FrontPorts final : public CachingPorts {
  public:
   bool is_certain(GroupId) override { return true; }
   void send(NodeId, const coherence::Message& message) override { sent.push_back(message); }
-  void fetch(const state::Query&, state::Done done) override {
-    fetched.push_back(std::move(done));
-  }
+  void fetch(const state::Query&, state::Done done) override { fetched.push_back(std::move(done)); }
   void change(const state::Query&, state::Done) override {}
   void go_on(GroupId) override {}
   bool leads(GroupId) const override { return is_leader; }
@@ -44,16 +42,14 @@ class NoProposer final : public state::Proposer {
  public:
   void propose(const state::Command&, state::Done) override {}
   void query(const state::Query&, state::Done) override {}
-  state::LocalRead read_here(GroupId, state::ServiceId, state::ReadMode) override {
-    return {};
-  }
+  state::LocalRead read_here(GroupId, state::ServiceId, state::ReadMode) override { return {}; }
   [[nodiscard]] uint32_t groups() const override { return 1; }
   [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return kCachedGroup; }
 };
 
 class CachingTest : public ::testing::Test {
  protected:
-  void take(const HomeRequest& request) {
+  void send_request(const HomeRequest& request) {
     HomeCall call{.group = kCachedGroup,
                   .body = {},
                   .changes = request.changes(),
@@ -61,17 +57,16 @@ class CachingTest : public ::testing::Test {
                   .keeper = kOther,
                   .done = [](const Status&, std::string_view, const state::Origin&) {}};
     coherence::encode(request, call.body);
-    caching.take(std::move(call));
+    caching.handle_call(std::move(call));
   }
   void read(Duration timeout) {
     coherence::Read read;
     read.query.group = kCachedGroup;
     read.query.body = "question";
     read.query.timeout = timeout;
-    caching.read(read,
-                 [this](const Status& status, std::string_view answer, const state::Origin&) {
-                   said += std::string(status.ok() ? answer : row_of(status.code()).name) + " ";
-                 });
+    caching.read(read, [this](const Status& status, std::string_view answer, const state::Origin&) {
+      said += std::string(status.ok() ? answer : row_of(status.code()).name) + " ";
+    });
   }
 
   FrontPorts ports;
@@ -91,9 +86,9 @@ TEST_F(CachingTest, a_write_that_waited_for_a_holder_is_announced_to_be_saved) {
   caching.on_unsaved([&announced] { ++announced; });
   caching.restart(kCachedGroup, Term(1), ports.clock);
   caching.home().begin(kCachedGroup, Instant());
-  take({.verb = Verb::kPut, .region = 1, .key = "k", .value = "1"});
-  take({.verb = Verb::kGet, .region = 1, .key = "k"});
-  take({.verb = Verb::kPut, .region = 1, .key = "k", .value = "2", .unsaved_of = "region"});
+  send_request({.verb = Verb::kPut, .region = 1, .key = "k", .value = "1"});
+  send_request({.verb = Verb::kGet, .region = 1, .key = "k"});
+  send_request({.verb = Verb::kPut, .region = 1, .key = "k", .value = "2", .unsaved_of = "region"});
   EXPECT_EQ(announced, 0) << "the other node holds the old value";
   ASSERT_EQ(ports.sent.size(), 1u);
   const auto& invalidation = std::get<coherence::Invalidation>(ports.sent.front());

@@ -49,7 +49,7 @@ class ClusterClock final : public env::Clock {
   [[nodiscard]] Duration behind() const { return steady_.behind(); }
 
   // This node leads a group. From now on it has a time, which other nodes take over.
-  void settle() {
+  void establish() {
     if (!settled_) {
       decide();
     }

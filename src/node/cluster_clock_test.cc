@@ -53,12 +53,12 @@ bool about(Duration is, Duration wanted) {
 TEST(cluster_clock, who_starts_takes_over_the_time_of_a_node_that_has_one) {
   for (const Duration off : {kHour, Duration() - kHour * 24, Duration()}) {
     Member leader{Duration()};
-    leader.clock.settle();
+    leader.clock.establish();
     Member late{off};
     EXPECT_TRUE(about(late.wrong(), off));
     late.hear(NodeId(1), leader);
     EXPECT_TRUE(about(late.wrong(), Duration()));
-    late.clock.settle();
+    late.clock.establish();
     EXPECT_TRUE(about(late.wrong(), Duration()));
   }
 }
@@ -70,7 +70,7 @@ TEST(cluster_clock, where_nobody_has_kept_the_time_one_wrong_clock_is_outvoted) 
     Member third{Duration()};
     wrong.hear(NodeId(2), second);
     wrong.hear(NodeId(3), third);
-    wrong.clock.settle();
+    wrong.clock.establish();
     EXPECT_LE(wrong.wrong(), Duration::millis(21));
     EXPECT_GE(wrong.wrong(), Duration::millis(-1));
   }
@@ -80,8 +80,8 @@ TEST(cluster_clock, nodes_on_their_way_to_the_median_wait_for_one_that_has_begun
   for (const Duration off : {kHour, Duration() - kHour}) {
     Member early{off};
     Member late{off};
-    early.clock.settle();
-    late.clock.settle();
+    early.clock.establish();
+    late.clock.establish();
     early.clock.go_on(*early.clock.kept() - off + off / 3'600);
     late.clock.go_on(*late.clock.kept() - off);
     for (int beat = 0; beat < 200; ++beat) {
@@ -97,9 +97,9 @@ TEST(cluster_clock, nodes_on_their_way_to_the_median_wait_for_one_that_has_begun
 
 TEST(cluster_clock, a_time_that_others_rely_on_never_leaps) {
   Member leader{Duration()};
-  leader.clock.settle();
+  leader.clock.establish();
   Member other{kHour};
-  other.clock.settle();
+  other.clock.establish();
   leader.hear(NodeId(2), other);
   EXPECT_TRUE(about(leader.wrong(), Duration()));
   other.hear(NodeId(1), leader);
@@ -120,14 +120,14 @@ TEST(cluster_clock, follows_its_own_machine_while_the_clocks_agree) {
   Member three{Duration()};
   one.hear(NodeId(2), two);
   one.hear(NodeId(3), three);
-  one.clock.settle();
+  one.clock.establish();
   EXPECT_TRUE(about(one.wrong(), Duration::millis(90)));
 }
 
 // The readings arrive late, as if this process had been suspended meanwhile.
 TEST(cluster_clock, a_reading_that_comes_late_makes_no_clock_late) {
   Member leader{Duration()};
-  leader.clock.settle();
+  leader.clock.establish();
   Member one{Duration()};
   std::string late;
   leader.clock.write_reading(late);
@@ -135,7 +135,7 @@ TEST(cluster_clock, a_reading_that_comes_late_makes_no_clock_late) {
   one.clock.on_reading(NodeId(1), late, one.machine.now());
   one.hear(NodeId(1), leader);
   EXPECT_TRUE(about(one.wrong(), Duration()));
-  one.clock.settle();
+  one.clock.establish();
   leader.clock.write_reading(late = "");
   SkewedMachine::passed = SkewedMachine::passed + Duration::seconds(2);
   one.clock.on_reading(NodeId(1), late, one.machine.now());
@@ -150,7 +150,7 @@ TEST(cluster_clock, ignores_a_peer_that_says_nothing_of_its_clock) {
   for (const std::string& bytes : {std::string(), std::string(7, 'x'), std::string(16, '\0')}) {
     one.clock.on_reading(NodeId(2), bytes, one.machine.now());
   }
-  one.clock.settle();
+  one.clock.establish();
   EXPECT_TRUE(about(one.wrong(), kHour));
 }
 

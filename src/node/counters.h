@@ -24,9 +24,10 @@ struct Counters {
   uint64_t displaced = 0;  // commands whose entry another leader's displaced: once more
   uint64_t repeated = 0;   // commands sent again although they may have been applied
   uint64_t pauses = 0;     // of long commands and trials, until the next turn
-  uint64_t trials = 0;
-  uint64_t trial_micros = 0;    // during which their groups served nobody else
-  uint64_t trials_stopped = 0;  // commands, by their limit, a client, or the end of the leadership
+  uint64_t speculations = 0;
+  uint64_t speculation_micros = 0;  // during which their groups served nobody else
+  uint64_t speculations_stopped =
+      0;  // commands, by their limit, a client, or the end of the leadership
   uint64_t leader_changes = 0;
   uint64_t snapshots_taken = 0;
   uint64_t snapshots_sent = 0;

@@ -27,7 +27,7 @@ class HeardAt final : public state::Heard {
 
 }  // namespace
 
-bool Expiry::look(Stamp time, Instant now) {
+bool Expiry::check(Stamp time, Instant now) {
   if (!std::exchange(is_known_, true)) {
     next_ = state_.machine().next_due();
   }
@@ -43,7 +43,7 @@ void Expiry::make_command(Stamp time, Instant now, uint8_t level) {
   } else if (batch.empty()) {
     again_ = now + pause;
   } else {
-    command_ = Buffer::take(batch.take());
+    command_ = Buffer::build(batch.build());
   }
 }
 
@@ -79,7 +79,7 @@ void Expiry::refuse_beats() {
   }
 }
 
-Instant Expiry::next_look(Instant now, Duration within) const {
+Instant Expiry::next_check(Instant now, Duration within) const {
   if (!has_next() || !index_.none()) {
     return Instant::never();
   }

@@ -2,7 +2,7 @@
 // Expiry: what is due in the machine of a leader, such as a TTL or a lease, and the command that
 // ends it. One such command is under way at a time.
 //
-//   look() --> make_command() --> waits at the cache gate --> proposed() --> on_entry()
+//   check() --> make_command() --> waits at the cache gate --> proposed() --> on_entry()
 //
 // Clients renew leases by heartbeats, which are in no log (state/leases.h). A heartbeat that comes
 // while a command is under way waits until that is applied, because it may end the owner that the
@@ -26,9 +26,9 @@ class Expiry {
 
   // ---- the command ------------------------------------------------------------------------------
   // False while a command is in the log and not applied, or during a pause.
-  [[nodiscard]] bool may_look(Instant now) const { return index_.none() && now >= again_; }
+  [[nodiscard]] bool may_check(Instant now) const { return index_.none() && now >= again_; }
   // True if something is due at the leader's `time`, and there is no command for it yet.
-  [[nodiscard]] bool look(Stamp time, Instant now);
+  [[nodiscard]] bool check(Stamp time, Instant now);
   // Makes the command, or pauses if heartbeats have renewed all that is due. `level` is the format
   // level that all members know.
   void make_command(Stamp time, Instant now, uint8_t level);
@@ -58,7 +58,7 @@ class Expiry {
   [[nodiscard]] bool must_beats_wait() const {
     return !index_.none() || !command_.empty() || state_.is_occupied();
   }
-  // Renews the leases that the heartbeat names. Before: it need not wait.
+  // Renews the leases that the heartbeat names. REQUIRES: it need not wait.
   void hear(const WaitingRead& beat, Instant now);
   // Keeps a heartbeat that must wait, or refuses it if there are too many.
   void keep(WaitingRead beat);
@@ -69,14 +69,14 @@ class Expiry {
   // ---- time, for a leader -----------------------------------------------------------------------
   [[nodiscard]] bool has_next() const { return next_ != Stamp::never(); }
   [[nodiscard]] bool is_due(Instant now) const {
-    return has_next() && may_look(now) && next_ <= state_.time_at(now);
+    return has_next() && may_check(now) && next_ <= state_.time_at(now);
   }
   // The same, but also true if the machine has changed since the last look.
-  [[nodiscard]] bool wants_look(Instant now) const {
-    return is_known_ ? is_due(now) : may_look(now);
+  [[nodiscard]] bool wants_check(Instant now) const {
+    return is_known_ ? is_due(now) : may_check(now);
   }
   // The time of the next look; never, if nothing becomes due `within` this time.
-  [[nodiscard]] Instant next_look(Instant now, Duration within) const;
+  [[nodiscard]] Instant next_check(Instant now, Duration within) const;
 
  private:
   const GroupState& state_;

@@ -122,7 +122,7 @@ void Fiber::switch_to(Side& target, [[maybe_unused]] Side& source) {
 #endif
 }
 
-std::unique_ptr<Fiber> Fibers::take() {
+std::unique_ptr<Fiber> Fibers::acquire() {
   if (idle_.empty()) {
     return Fiber::make();
   }

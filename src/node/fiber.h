@@ -25,7 +25,7 @@ class Fiber {
 
   // Returns null if the system has no memory for the stack.
   [[nodiscard]] static std::unique_ptr<Fiber> make();
-  // Before: no job is paused.
+  // REQUIRES: no job is paused.
   ~Fiber();
   Fiber(const Fiber&) = delete;
   Fiber& operator=(const Fiber&) = delete;
@@ -59,7 +59,7 @@ class Fiber {
 class Fibers {
  public:
   // Returns null as Fiber::make() does.
-  [[nodiscard]] std::unique_ptr<Fiber> take();
+  [[nodiscard]] std::unique_ptr<Fiber> acquire();
   void give_back(std::unique_ptr<Fiber> fiber);
 
  private:

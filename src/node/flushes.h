@@ -51,7 +51,7 @@ class Flushes {
     std::move(after.begin(), after.end(), std::back_inserter(next_.messages));
     after.clear();
   }
-  // Before: no flush is under way, and the last one was cleared.
+  // REQUIRES: no flush is under way, and the last one was cleared.
   void begin(Instant now) {
     began_ = now;
     std::swap(covered_, next_);

@@ -17,18 +17,18 @@ constexpr uint8_t kForwardVersion = 2;
 constexpr int64_t kMicrosMax = int64_t{24} * 3600 * 1'000'000;
 // The value lies outside those of ForwardKind.
 constexpr uint8_t kQuestion = 4;
-constexpr uint8_t kWantsNotice = 0x80;  // a bit in the byte of the consistency
+constexpr uint8_t kWantsNotification = 0x80;  // a bit in the byte of the consistency
 constexpr Duration kRetryPause = Duration::millis(20);
 constexpr uint32_t kImmediateRetries = 3;
 // A node that does not lead answers at once, so its silence means a lost frame and not a slow
 // round.
-constexpr Duration kStrayPatience = Duration::millis(50);
+constexpr Duration kStrayTimeout = Duration::millis(50);
 
 const Status kPassed(Code::kUnavailable, "later commands went to another leader meanwhile");
 
 // An election and a round of replication, with some room. This node learns about as soon what a new
 // leader has committed.
-Duration trial_patience(const ForwardRoutes& routes) {
+Duration probe_timeout(const ForwardRoutes& routes) {
   return Duration::millis(600) + routes.round_trip() * 6;
 }
 
@@ -86,8 +86,8 @@ std::unique_ptr<Forwarded> to_forward(const state::Command& command, Instant dea
   return request;
 }
 
-std::unique_ptr<Forwarded> to_forward(ForwardKind kind, const state::Query& query,
-                                      Instant deadline, state::Done done) {
+std::unique_ptr<Forwarded> to_forward(ForwardKind kind, const state::Query& query, Instant deadline,
+                                      state::Done done) {
   auto request = std::make_unique<Forwarded>();
   request->kind = kind;
   request->group = query.group;
@@ -112,7 +112,7 @@ std::string encode_request(const Forwarded& request, Duration left) {
   writer.raw(request.key.view());
   writer.u8(request.level);
   writer.u8(static_cast<uint8_t>(request.mode.consistency) |
-            (request.mode.wants_notice ? kWantsNotice : 0));
+            (request.mode.wants_notification ? kWantsNotification : 0));
   writer.varint(static_cast<uint64_t>(std::min(request.mode.bound.micros(), kMicrosMax)));
   writer.varint(static_cast<uint64_t>(std::clamp<int64_t>(left.micros(), 1, kMicrosMax)));
   writer.bytes(request.body);
@@ -133,8 +133,8 @@ Result<Forwarded> decode_request(std::string_view bytes, Instant now) {
   const std::string_view key = reader.raw(state::CommandKey::kBytes);
   request.level = reader.u8();
   const uint8_t mode = reader.u8();
-  const uint8_t consistency = mode & ~kWantsNotice;
-  request.mode.wants_notice = mode != consistency;
+  const uint8_t consistency = mode & ~kWantsNotification;
+  request.mode.wants_notification = mode != consistency;
   request.mode.consistency = static_cast<state::Consistency>(consistency);
   const uint64_t bound = reader.varint();
   const uint64_t left = reader.varint();
@@ -254,15 +254,15 @@ void Forwarder::take_back(std::unique_ptr<Forwarded> request, bool first) {
   }
 }
 
-Forwarder::Tried Forwarder::attempt_once(std::unique_ptr<Forwarded>& request) {
+Forwarder::AttemptResult Forwarder::attempt_once(std::unique_ptr<Forwarded>& request) {
   ++request->attempts;
   if (routes_.serve_here(*request)) {
-    return Tried::kTaken;
+    return AttemptResult::kTaken;
   }
   const Instant now = routes_.now();
   const NodeId target = targets_.of(*request);
   if (target.none() || target == self_) {
-    return Tried::kNobody;
+    return AttemptResult::kNobody;
   }
   if (request->kind == ForwardKind::kCommand) {
     routes_.overtake(request->group);
@@ -271,7 +271,7 @@ Forwarder::Tried Forwarder::attempt_once(std::unique_ptr<Forwarded>& request) {
   std::string bytes = encode_request(*request, left);
   request->sent_at = now;
   ++sent_;
-  if (on_trial(*request)) {
+  if (is_probe(*request)) {
     const bool is_leader = target == routes_.leader_of(request->group);
     lines_.at(request->group).guessed = is_leader ? NodeId() : target;
   }
@@ -283,24 +283,24 @@ Forwarder::Tried Forwarder::attempt_once(std::unique_ptr<Forwarded>& request) {
                    answered(std::move(held), target, status, answer);
                  }
                });
-  return Tried::kSent;
+  return AttemptResult::kSent;
 }
 
 void Forwarder::attempt(std::unique_ptr<Forwarded> request) {
   switch (attempt_once(request)) {
-    case Tried::kTaken:
-      if (end_trial(*request)) {
+    case AttemptResult::kTaken:
+      if (end_probe(*request)) {
         follow(request->group);
       }
       break;
-    case Tried::kSent: break;
-    case Tried::kNobody: park(std::move(request)); break;
+    case AttemptResult::kSent: break;
+    case AttemptResult::kNobody: park(std::move(request)); break;
   }
 }
 
 void Forwarder::answered(std::unique_ptr<Forwarded> request, NodeId target, const Status& status,
                          std::string_view bytes) {
-  const bool was_passed = passed_.erase(request->trial) > 0;
+  const bool was_passed = passed_.erase(request->probe) > 0;
   if (!status.ok()) {
     targets_.forget(request->group);
     const bool in_doubt = changes(*request) && status.code() != Code::kUnavailable;
@@ -328,12 +328,12 @@ void Forwarder::answered(std::unique_ptr<Forwarded> request, NodeId target, cons
     }
     const bool at_once = !answer->leader.none() && request->attempts < kImmediateRetries;
     // A request must not be tried before others that already wait for the group.
-    const bool may_pass = on_trial(*request) || !has_line(request->group);
+    const bool may_pass = is_probe(*request) || !has_line(request->group);
     at_once&& may_pass ? attempt(std::move(request)) : park(std::move(request));
     return;
   }
   request->done(answer->status, answer->answer, answer->origin);
-  if (end_trial(*request)) {
+  if (end_probe(*request)) {
     follow(request->group);
   }
 }
@@ -342,8 +342,8 @@ void Forwarder::park(std::unique_ptr<Forwarded> request) {
   if (request->kind != ForwardKind::kCommand) {
     parked_.push_back(std::move(request));
   } else {
-    const bool first = end_trial(*request);
-    request->trial = 0;
+    const bool first = end_probe(*request);
+    request->probe = 0;
     stand_in_line(std::move(request), first);
   }
 }
@@ -361,7 +361,7 @@ void Forwarder::stand_in_line(std::unique_ptr<Forwarded> request, bool first) {
 
 void Forwarder::try_first(GroupId group) {
   const auto at = lines_.find(group);
-  if (at == lines_.end() || at->second.trial != 0) {
+  if (at == lines_.end() || at->second.probe != 0) {
     return;
   }
   Line& line = at->second;
@@ -375,8 +375,8 @@ void Forwarder::try_first(GroupId group) {
   std::unique_ptr<Forwarded> first = std::move(line.waiting.front());
   line.waiting.pop_front();
   --in_lines_;
-  line.trial = first->trial = ++trials_;
-  line.tried_at = routes_.now();
+  line.probe = first->probe = ++probes_;
+  line.probed_at = routes_.now();
   attempt(std::move(first));
 }
 
@@ -386,22 +386,22 @@ bool Forwarder::holds(GroupId group, Line& line) {
     return false;
   }
   line.held_since = std::min(line.held_since, routes_.now());
-  return routes_.now() - line.held_since < trial_patience(routes_);
+  return routes_.now() - line.held_since < probe_timeout(routes_);
 }
 
 // A leader took the first request of the line. The line remains until its last request is on its
 // way, so that no new request overtakes them.
 void Forwarder::follow(GroupId group) {
   const auto at = lines_.find(group);
-  ASSERT(at != lines_.end() && at->second.trial == 0);
-  at->second.trial = ++trials_;  // nobody is tried meanwhile
+  ASSERT(at != lines_.end() && at->second.probe == 0);
+  at->second.probe = ++probes_;  // nobody is tried meanwhile
   for (size_t left = at->second.waiting.size(); left > 0; --left) {
     std::unique_ptr<Forwarded> next = std::move(at->second.waiting.front());
     at->second.waiting.pop_front();
     --in_lines_;
     attempt(std::move(next));
   }
-  at->second.trial = 0;
+  at->second.probe = 0;
   if (at->second.waiting.empty()) {
     lines_.erase(at);
   }
@@ -436,12 +436,12 @@ void Forwarder::tick(Instant now) {
     groups.push_back(group);
   }
   for (const GroupId group : groups) {
-    tend_line(group, now);
+    maintain_line(group, now);
   }
 }
 
 // Requests that arrive while late ones end go behind those that stay.
-void Forwarder::tend_line(GroupId group, Instant now) {
+void Forwarder::maintain_line(GroupId group, Instant now) {
   const auto at = lines_.find(group);
   if (at == lines_.end()) {
     return;
@@ -454,29 +454,29 @@ void Forwarder::tend_line(GroupId group, Instant now) {
   in_lines_ += waiting.size();
   line.waiting.insert(line.waiting.begin(), std::make_move_iterator(waiting.begin()),
                       std::make_move_iterator(waiting.end()));
-  if (line.trial != 0 && !line.waiting.empty() &&
-      now - line.tried_at >= patience_with(group, line)) {
-    passed_.insert(std::exchange(line.trial, 0));
+  if (line.probe != 0 && !line.waiting.empty() &&
+      now - line.probed_at >= retry_timeout(group, line)) {
+    passed_.insert(std::exchange(line.probe, 0));
   }
   try_first(group);
 }
 
-Duration Forwarder::patience_with(GroupId group, const Line& line) {
+Duration Forwarder::retry_timeout(GroupId group, const Line& line) {
   const NodeId leader = routes_.leader_of(group);
   const bool is_astray = !line.guessed.none() && !leader.none() && leader != line.guessed;
-  return is_astray ? kStrayPatience + routes_.round_trip() : trial_patience(routes_);
+  return is_astray ? kStrayTimeout + routes_.round_trip() : probe_timeout(routes_);
 }
 
-bool Forwarder::on_trial(const Forwarded& request) const {
+bool Forwarder::is_probe(const Forwarded& request) const {
   const auto at = lines_.find(request.group);
-  return request.trial != 0 && at != lines_.end() && at->second.trial == request.trial;
+  return request.probe != 0 && at != lines_.end() && at->second.probe == request.probe;
 }
 
-bool Forwarder::end_trial(const Forwarded& request) {
-  if (!on_trial(request)) {
+bool Forwarder::end_probe(const Forwarded& request) {
+  if (!is_probe(request)) {
     return false;
   }
-  lines_.at(request.group).trial = 0;
+  lines_.at(request.group).probe = 0;
   return true;
 }
 
@@ -499,7 +499,7 @@ void Forwarder::end_late(Requests& requests, Instant now) {
 void Forwarder::end(Forwarded& request, const Status& status) {
   const GroupId group = request.group;
   request.done(status, {}, state::Origin{group, {}, {}, self_});
-  if (end_trial(request)) {
+  if (end_probe(request)) {
     try_first(group);
   }
 }

@@ -54,10 +54,10 @@ enum class ForwardKind : uint8_t {
   kCommand = 1,
   kQuery = 2,
   kHeartbeat = 3,
-  kFetch = 5,   // a linearizable query whose answer the sender may cache (cache_gate.h)
-  kLook = 6,    // the same of a value that lives in the leader's memory (home_calls.h)
-  kChange = 7,  // of such a value
-  kNotice = 8,  // the group has applied an entry (requests.h); for a node, and never repeated
+  kFetch = 5,         // a linearizable query whose answer the sender may cache (cache_gate.h)
+  kHomeRead = 6,      // the same of a value that lives in the leader's memory (home_calls.h)
+  kChange = 7,        // of such a value
+  kNotification = 8,  // the group has applied an entry (requests.h); for a node, and never repeated
 };
 
 // A request on its way. It owns its bytes, because it may have to be sent again.
@@ -77,13 +77,13 @@ struct Forwarded {
   state::Done done;
   uint32_t attempts = 0;
   Instant sent_at;        // the last attempt that went to another node
-  uint64_t trial = 0;     // not zero: it is, or was, the first of its line, and tried alone
+  uint64_t probe = 0;     // not zero: it is, or was, the first of its line, and tried alone
   bool in_doubt = false;  // it may have been done already; `done` knows
 };
 
 // These make a request that can travel. It has a copy of the bytes.
-[[nodiscard]] std::unique_ptr<Forwarded> to_forward(const state::Command& command,
-                                                    Instant deadline, state::Done done);
+[[nodiscard]] std::unique_ptr<Forwarded> to_forward(const state::Command& command, Instant deadline,
+                                                    state::Done done);
 [[nodiscard]] std::unique_ptr<Forwarded> to_forward(ForwardKind kind, const state::Query& query,
                                                     Instant deadline, state::Done done);
 // The command of a request, with views into it.
@@ -179,15 +179,15 @@ class Forwarder {
   using Requests = std::deque<std::unique_ptr<Forwarded>>;
   struct Line {
     Requests waiting;
-    uint64_t trial = 0;  // of the first one, which is out; zero: it is not
+    uint64_t probe = 0;  // of the first one, which is out; zero: it is not
     NodeId guessed;      // who has it, if it was not known to lead
-    Instant tried_at;
+    Instant probed_at;
     Instant held_since = Instant::never();  // for an outcome that is open
   };
-  enum class Tried : uint8_t { kTaken, kSent, kNobody };
+  enum class AttemptResult : uint8_t { kTaken, kSent, kNobody };
 
   // kNobody leaves the request as it is.
-  [[nodiscard]] Tried attempt_once(std::unique_ptr<Forwarded>& request);
+  [[nodiscard]] AttemptResult attempt_once(std::unique_ptr<Forwarded>& request);
   void attempt(std::unique_ptr<Forwarded> request);
   void answered(std::unique_ptr<Forwarded> request, NodeId target, const Status& status,
                 std::string_view bytes);
@@ -197,12 +197,12 @@ class Forwarder {
   [[nodiscard]] bool holds(GroupId group, Line& line);
   void follow(GroupId group);
   void end_late(Requests& requests, Instant now);
-  void tend_line(GroupId group, Instant now);
+  void maintain_line(GroupId group, Instant now);
   // How long the first request of a line may wait for an answer.
-  [[nodiscard]] Duration patience_with(GroupId group, const Line& line);
-  [[nodiscard]] bool on_trial(const Forwarded& request) const;
+  [[nodiscard]] Duration retry_timeout(GroupId group, const Line& line);
+  [[nodiscard]] bool is_probe(const Forwarded& request) const;
   // True if the request was on trial. It is not any more, and the group's line exists.
-  [[nodiscard]] bool end_trial(const Forwarded& request);
+  [[nodiscard]] bool end_probe(const Forwarded& request);
   void end(Forwarded& request, const Status& status);
 
   ForwardRoutes& routes_;
@@ -211,7 +211,7 @@ class Forwarder {
   Requests parked_;                // queries
   std::map<GroupId, Line> lines_;  // commands; a line is never empty unless its first is out
   size_t in_lines_ = 0;
-  uint64_t trials_ = 0;
+  uint64_t probes_ = 0;
   std::set<uint64_t> passed_;  // trials without an answer, which the rest of their line has passed
   Instant retry_at_;
   uint64_t sent_ = 0;

@@ -90,13 +90,13 @@ TEST(founding, a_founder_that_starts_anew_takes_the_number_of_groups_that_the_ot
 
 // Cuts connections in one direction and the power of nodes at random, from the first moment on.
 void disturb_founders(TestCluster& cluster) {
-  Prng& chance = cluster.world_.prng();
+  Prng& random = cluster.world_.prng();
   const auto any = [&] {
-    return NodeId(1 + static_cast<uint32_t>(chance.below(cluster.founders_)));
+    return NodeId(1 + static_cast<uint32_t>(random.below(cluster.founders_)));
   };
   for (int step = 0; step < 30; ++step) {
     const NodeId node = any();
-    switch (chance.below(4)) {
+    switch (random.below(4)) {
       case 0:
         cluster.stop(node);
         cluster.machines_.at(node)->image.crash();
@@ -108,7 +108,7 @@ void disturb_founders(TestCluster& cluster) {
           cluster.network_.cut(node, other);
         }
     }
-    run_for(cluster, Duration::micros(chance.between(0, 60'000)));
+    run_for(cluster, Duration::micros(random.between(0, 60'000)));
   }
   cluster.network_.heal_all();
 }

@@ -96,11 +96,12 @@ void Group::after_step() {
 }
 
 void Group::query(WaitingRead read, state::ReadMode mode) {
-  if (read.body == state::kStopTrialQuery && read.keeper.none()) {
-    const bool was_running = writes_.trial() != nullptr && writes_.trial()->stop_command();
+  if (read.body == state::kStopSpeculationQuery && read.keeper.none()) {
+    const bool was_running =
+        writes_.speculation() != nullptr && writes_.speculation()->stop_command();
     std::string answer;
-    state::encode_status(
-        was_running ? Status() : Status(Code::kNotFound, "nothing is being tried"), answer);
+    state::encode_status(was_running ? Status() : Status(Code::kNotFound, "nothing is being tried"),
+                         answer);
     return read.done(Status(), answer, state_.origin());
   }
   queries_.add(std::move(read), mode);
@@ -197,7 +198,7 @@ Instant Group::next_tick(Instant now) const {
     return now;
   }
   const Instant next = std::min(raft().deadline(), now + kTickEvery);
-  return leads() ? std::min(next, expiry_.next_look(now, kTickEvery)) : next;
+  return leads() ? std::min(next, expiry_.next_check(now, kTickEvery)) : next;
 }
 
 // The log reports an endless size for a group that must take a snapshot to free a segment.
@@ -262,10 +263,10 @@ void Group::handle(raft::Ready& ready, Instant now) {
 bool Group::wants_settle(Instant now) const {
   return applied() < log_.commit() || writes_.is_round_over() || queries_.has_granted() ||
          !expiry_.beats().empty() || raft().has_ready() ||
-         (leads() && writes_.trial() == nullptr && expiry_.wants_look(now));
+         (leads() && writes_.speculation() == nullptr && expiry_.wants_check(now));
 }
 
-bool Group::settle(Instant now) {
+bool Group::apply_committed(Instant now) {
   settle_waits_ = 0;
   const bool has_entries = apply(now);
   const bool has_reads = queries_.serve_granted();
@@ -277,7 +278,7 @@ bool Group::settle(Instant now) {
   }
   writes_.propose_due(expiry_, now);
   handle_readys(now);
-  return has_entries || has_reads || writes_.may_begin_trial(expiry_);
+  return has_entries || has_reads || writes_.may_begin_speculation(expiry_);
 }
 
 bool Group::may_settle_later() {
@@ -342,8 +343,9 @@ void Group::fetch_ahead(int step) {
 
 // True if there are entries left that can be applied in the next turn.
 bool Group::apply(Instant now) {
-  const Trial* const trial = writes_.trial();
-  if (state_.is_rebuilding() || state_.is_halted() || (trial != nullptr && !trial->is_over())) {
+  const Speculation* const speculation = writes_.speculation();
+  if (state_.is_rebuilding() || state_.is_halted() ||
+      (speculation != nullptr && !speculation->is_over())) {
     return false;
   }
   const Index before = applied();
@@ -362,7 +364,7 @@ bool Group::apply(Instant now) {
       }
     }
     // The callbacks below may call raft again; the entry's payload must not move meanwhile.
-    raft::Entry held = log_.take(*entry);
+    raft::Entry held = log_.extract_entry(*entry);
     // Reads wait for the end of an entry, and the next one may take many turns, too.
     const bool was_begun = !state_.is_between_entries();
     if (!apply_entry(held)) {
@@ -388,7 +390,8 @@ bool Group::apply(Instant now) {
     go_on();
     // Clients that wait at another node are notified by the replica there, as soon as it applies
     // this. So it learns the commit index at once.
-    if (const uint64_t news = machine().news(); std::exchange(news_, news) != news) {
+    if (const uint64_t wake_count = machine().wake_count();
+        std::exchange(wake_count_, wake_count) != wake_count) {
       log_.raft().tell_commit(now);
     }
   }
@@ -438,7 +441,7 @@ void Group::halt(const std::string& why) {
 
 void Group::stop_work() {
   state_.stop();
-  writes_.forget_trial();
+  writes_.forget_speculation();
   log_.drop_replay();
 }
 
@@ -486,7 +489,7 @@ void Group::compare_state() {
   switch (state_check_.judge(machine().digest())) {
     case StateCheck::Verdict::kEqual: break;
     case StateCheck::Verdict::kOtherHistory: owner_.on_diverged(*this); break;
-    case StateCheck::Verdict::kFault: ++context_.counters.states_unequal; break;
+    case StateCheck::Verdict::kMismatch: ++context_.counters.states_unequal; break;
   }
 }
 
@@ -532,7 +535,7 @@ StateCheck::Verdict StateCheck::judge(uint64_t digest) {
     was_equal_ = true;
     return Verdict::kEqual;
   }
-  return was_equal_ ? Verdict::kFault : Verdict::kOtherHistory;
+  return was_equal_ ? Verdict::kMismatch : Verdict::kOtherHistory;
 }
 
 }  // namespace quorate::node

@@ -83,7 +83,7 @@ struct StateMark {
 
 class StateCheck {
  public:
-  enum class Verdict : uint8_t { kEqual, kOtherHistory, kFault };
+  enum class Verdict : uint8_t { kEqual, kOtherHistory, kMismatch };
 
   // `recovered`: committed when the replica was made. Every later leader has at least that.
   explicit StateCheck(Index recovered) : recovered_(recovered) {}
@@ -98,7 +98,7 @@ class StateCheck {
   // False if the leader's log ends before what is committed here.
   [[nodiscard]] bool expect(const StateMark& mark);
   [[nodiscard]] bool waits_for(Index applied) const { return expected_.applied == applied; }
-  // Before: waits_for() the index of this digest.
+  // REQUIRES: waits_for() the index of this digest.
   [[nodiscard]] Verdict judge(uint64_t digest);
 
  private:
@@ -153,7 +153,7 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   void on_persisted(const raft::PersistPoint& point, std::span<const raft::Message> after,
                     Instant now);
   void query(WaitingRead read, state::ReadMode mode);
-  // A linearizable query that renews the leases of the clients that it names. Before: leads().
+  // A linearizable query that renews the leases of the clients that it names. REQUIRES: leads().
   void heartbeat(WaitingRead beat);
   [[nodiscard]] Status propose_config(const raft::ConfigChange& change);
   // Asks another node to lead. transfer() first saves the cached values that only this node has; if
@@ -182,13 +182,14 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   // ---- the turn ---------------------------------------------------------------------------------
   // Steps everything that waits, but applies nothing.
   void work(Instant now);
-  // True if settle() would do anything.
+  // True if apply_committed() would do anything.
   [[nodiscard]] bool wants_settle(Instant now) const;
   // Applies committed entries, and answers. True if there is more to do at once.
-  [[nodiscard]] bool settle(Instant now);
-  // True if settle() may yield, for a few turns, to work that other nodes wait for.
+  [[nodiscard]] bool apply_committed(Instant now);
+  // True if apply_committed() may yield, for a few turns, to work that other nodes wait for.
   [[nodiscard]] bool may_settle_later();
-  // Prefetches the memory that settle() will use, in steps 0 to 6 with other work between them.
+  // Prefetches the memory that apply_committed() will use, in steps 0 to 6 with other work between
+  // them.
   static constexpr int kFetchSteps = 7;
   static constexpr int kFetchToApply = 2;  // from this step on: what only applying looks at
   void fetch_ahead(int step);
@@ -233,9 +234,9 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   Queries queries_;
   Writes writes_;
   StateCheck state_check_;
-  uint64_t news_ = 0;        // of the machine, as the followers were told
+  uint64_t wake_count_ = 0;  // of the machine, as the followers were told
   uint64_t fetch_hint_ = 0;  // of one step of fetch_ahead() for the next
-  int settle_waits_ = 0;     // turns for which settle() has been put off
+  int settle_waits_ = 0;     // turns for which apply_committed() has been put off
 
   // Few turns use the members from here on, so fetch_ahead() leaves them out.
   SnapshotTaker taker_;
@@ -250,7 +251,7 @@ inline constexpr size_t kWorthFetching = 32;
 
 // Prefetches the memory that the next groups will use. `at(n)` is the n-th of `count`, or null.
 template <class At>
-void look_ahead_to_work(size_t count, size_t i, const At& at) {
+void prefetch_for_work(size_t count, size_t i, const At& at) {
   constexpr size_t kNear = 3;
   constexpr size_t kFar = 6;
   if (count < kWorthFetching) {

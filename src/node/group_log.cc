@@ -5,7 +5,7 @@
 
 #include "base/mutant.h"
 #include "node/flushes.h"
-#include "node/lanes.h"
+#include "node/peer_outboxes.h"
 #include "node/storage.h"
 
 namespace quorate::node {
@@ -32,7 +32,7 @@ Result<Index> GroupLog::propose(Buffer payload, Stamp at, Instant now) {
   if (!raft_.propose_single(append, followers, duties, now)) {
     return raft_.propose(raft::EntryKind::kCommand, append.at, std::move(append.payload), now);
   }
-  lanes_.send(id_, append, followers);
+  outboxes_.send(id_, append, followers);
   append_single(append, duties);
   flushes_.add({id_, birth_, duties.persist_through});
   raise_commit(duties.commit);
@@ -49,7 +49,7 @@ bool GroupLog::accept(const raft::SingleAppend& append, NodeId from, Instant now
   const raft::Acknowledgement answer{append.term, append.previous.next(), append.round};
   flushes_.add({id_, birth_, duties.persist_through, from, answer});
   if (MUTANT(single_ack_before_persist)) {
-    lanes_.send(id_, answer, from);
+    outboxes_.send(id_, answer, from);
   }
   raise_commit(duties.commit);
   return true;
@@ -89,7 +89,7 @@ void GroupLog::on_persisted(const raft::PersistPoint& point, std::span<const raf
 
 void GroupLog::send(std::span<const raft::Message> messages) {
   for (const raft::Message& message : messages) {
-    lanes_.send(id_, message);
+    outboxes_.send(id_, message);
   }
 }
 
@@ -107,7 +107,7 @@ const raft::Entry* GroupLog::read_back(Index next, Instant now) {
   return replay_.empty() ? nullptr : &replay_.back();
 }
 
-raft::Entry GroupLog::take(const raft::Entry& entry) {
+raft::Entry GroupLog::extract_entry(const raft::Entry& entry) {
   raft::Entry held = entry;
   if (!replay_.empty() && &entry == &replay_.back()) {
     replay_.pop_back();

@@ -18,7 +18,7 @@
 namespace quorate::node {
 
 class Flushes;
-class Lanes;
+class PeerOutboxes;
 class Storage;
 
 class GroupLog {
@@ -26,7 +26,7 @@ class GroupLog {
   struct Parts {
     Context& context;
     Storage& storage;
-    Lanes& lanes;
+    PeerOutboxes& outboxes;
     Flushes& flushes;
   };
 
@@ -37,7 +37,7 @@ class GroupLog {
         birth_(birth),
         context_(parts.context),
         storage_(parts.storage),
-        lanes_(parts.lanes),
+        outboxes_(parts.outboxes),
         flushes_(parts.flushes),
         raft_(options, std::move(restored), parts.context.clock.now()),
         commit_(raft_.commit()) {}
@@ -69,7 +69,7 @@ class GroupLog {
   // Reads it and some committed ones after it from the WAL. Null if that fails.
   [[nodiscard]] const raft::Entry* read_back(Index next, Instant now);
   // Returns an entry from one of these two, with a payload that does not move.
-  [[nodiscard]] raft::Entry take(const raft::Entry& entry);
+  [[nodiscard]] raft::Entry extract_entry(const raft::Entry& entry);
   // The entry was applied in part, and is the next one again.
   void put_back(raft::Entry entry) { replay_.push_back(std::move(entry)); }
   void drop_replay() { replay_.clear(); }
@@ -91,7 +91,7 @@ class GroupLog {
   const uint64_t birth_;
   Context& context_;
   Storage& storage_;
-  Lanes& lanes_;
+  PeerOutboxes& outboxes_;
   Flushes& flushes_;
   raft::Node raft_;
   Index commit_;

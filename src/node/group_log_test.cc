@@ -12,7 +12,7 @@ TEST_F(OneLeader, committed_entries_are_read_back_from_the_wal_in_order) {
   GroupLog& log = group().log();
   const raft::Entry* const first = log.read_back(Index(1), clock_->now());
   ASSERT_NE(first, nullptr);
-  EXPECT_EQ(log.take(*first).kind, raft::EntryKind::kConfig);
+  EXPECT_EQ(log.extract_entry(*first).kind, raft::EntryKind::kConfig);
   ASSERT_NE(log.find(Index(2)), nullptr);
   EXPECT_EQ(log.find(Index(2))->kind, raft::EntryKind::kNoop);
 }

@@ -16,7 +16,7 @@ bool Slices::carry_out(state::LongWork& work) {
     end_ = Instant();
   } else {
     work_ = &work;
-    fiber_ = context_.fibers.take();
+    fiber_ = context_.fibers.acquire();
     if (fiber_ == nullptr) {
       run();  // the other groups have to wait
       return true;
@@ -38,9 +38,9 @@ void Slices::stop() {
   }
 }
 
-bool Slices::breathe() {
+bool Slices::maybe_yield() {
   if (!is_stopping_ && fiber_ != nullptr &&
-      (++breaths_ >= context_.options.breaths_per_turn || !may_go_on())) {
+      (++yield_points_ >= context_.options.yield_points_per_turn || !may_go_on())) {
     ++context_.counters.pauses;
     fiber_->pause();
   }

@@ -38,7 +38,7 @@ class GroupTime {
       since_ = now;
     }
   }
-  // Before: `clock` is this node's time at `now`.
+  // REQUIRES: `clock` is this node's time at `now`.
   [[nodiscard]] Stamp at(Stamp clock, Instant now) const { return std::max(clock, least(now)); }
 
  private:
@@ -57,9 +57,9 @@ class GroupTime {
 // Slices: the time that a group's machine gets in one turn of the loop.
 //
 // Short commands run on the loop's stack, and the slice ends between two of them. A long command or
-// a trial runs on a fiber, and its breathe() returns to the loop when the slice is over. The next
-// slice continues it there. A group has at most one such piece of work at a time.
-class Slices final : public state::Pace, private state::Breath, private Fiber::Job {
+// a trial runs on a fiber, and its maybe_yield() returns to the loop when the slice is over. The
+// next slice continues it there. A group has at most one such piece of work at a time.
+class Slices final : public state::Pace, private state::Yielder, private Fiber::Job {
  public:
   static constexpr Duration kLength = Duration::millis(3);
 
@@ -67,23 +67,23 @@ class Slices final : public state::Pace, private state::Breath, private Fiber::J
 
   void begin(Instant now) {
     end_ = now + kLength;
-    breaths_ = 0;
+    yield_points_ = 0;
   }
   bool may_go_on() override { return context_.clock.now() < end_; }
   // Work that has paused ends its last slice, so that readers have a turn before the next pause.
   bool carry_out(state::LongWork& work) override;
-  // Ends the work that has paused, if there is any: breathe() returns false until then.
+  // Ends the work that has paused, if there is any: maybe_yield() returns false until then.
   void stop();
 
   [[nodiscard]] bool is_paused() const { return fiber_ != nullptr; }
 
  private:
   void run() override { work_->run(this); }
-  bool breathe() override;
+  bool maybe_yield() override;
 
   Context& context_;
   Instant end_;
-  uint32_t breaths_ = 0;  // in this slice
+  uint32_t yield_points_ = 0;  // in this slice
   bool is_stopping_ = false;
   state::LongWork* work_ = nullptr;
   std::unique_ptr<Fiber> fiber_;  // on which it runs
@@ -148,7 +148,7 @@ class GroupState {
   [[nodiscard]] state::GroupMachine& machine() { return *machine_; }
   // The time with which this replica stamps entries as the leader.
   [[nodiscard]] Stamp leader_time(Instant now) {
-    context_.clock.settle();
+    context_.clock.establish();
     return time_at(now);
   }
 
@@ -174,7 +174,7 @@ class GroupState {
   [[nodiscard]] bool is_in_entry() const { return in_entry_ != 0; }
   [[nodiscard]] bool is_between_entries() const { return !is_in_entry() && !is_occupied(); }
   // The machine as it is, for the node's own statistics and estimates. Not for reads of clients.
-  [[nodiscard]] state::LocalRead look(state::ServiceId service, bool must_rest = true) const {
+  [[nodiscard]] state::LocalRead peek(state::ServiceId service, bool must_rest = true) const {
     if (!is_whole() || (must_rest && is_occupied())) {
       return {};
     }

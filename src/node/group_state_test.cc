@@ -17,9 +17,9 @@ TEST_F(OnePart, an_entry_that_cannot_be_read_does_not_count_as_applied) {
 
 TEST_F(OnePart, nobody_sees_a_machine_that_is_being_rebuilt) {
   GroupState state = new_state();
-  EXPECT_NE(state.look(state::ServiceId::kKv).machine, nullptr);
+  EXPECT_NE(state.peek(state::ServiceId::kKv).machine, nullptr);
   state.set_rebuilding(true);
-  EXPECT_EQ(state.look(state::ServiceId::kKv).machine, nullptr);
+  EXPECT_EQ(state.peek(state::ServiceId::kKv).machine, nullptr);
 }
 
 }  // namespace

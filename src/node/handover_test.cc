@@ -49,7 +49,7 @@ TEST_F(HandoverTest, the_heir_leads_once_everything_is_saved) {
 
 TEST_F(HandoverTest, a_group_stays_while_its_values_cannot_be_saved) {
   EXPECT_EQ(begin(), Step::kSaving);
-  now = now + Handover::kPatience;
+  now = now + Handover::kTimeout;
   EXPECT_EQ(tick(), NodeId());
   EXPECT_FALSE(handover.is_saving());
   EXPECT_EQ(begin(), Step::kRefused);

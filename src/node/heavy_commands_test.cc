@@ -113,7 +113,7 @@ TEST_F(Heavy, a_group_without_a_majority_does_not_delay_others_for_long) {
   add("a", 8 * kMebibyte, 1);
   add("b", 8 * kMebibyte, 2);
   EXPECT_EQ(after({}), "a ");
-  EXPECT_EQ(after(HeavyCommands::kPatience), "b ");
+  EXPECT_EQ(after(HeavyCommands::kTimeout), "b ");
 }
 
 TEST_F(Heavy, the_time_of_the_next_change_is_known_so_that_no_timer_polls) {
@@ -122,9 +122,9 @@ TEST_F(Heavy, the_time_of_the_next_change_is_known_so_that_no_timer_polls) {
   EXPECT_EQ(after({}), "a ");
   EXPECT_EQ(commands_.next_change(now_), Instant::never()) << "nothing waits";
   add("b", 8 * kMebibyte, 2);
-  const Instant patience_ends = now_ + HeavyCommands::kPatience;
+  const Instant expires_at = now_ + HeavyCommands::kTimeout;
   EXPECT_EQ(after(commands_.next_change(now_) - now_), "") << "a has no outcome";
-  EXPECT_EQ(commands_.next_change(now_), patience_ends);
+  EXPECT_EQ(commands_.next_change(now_), expires_at);
   commands_.ended(last_, now_);
   EXPECT_EQ(after(commands_.next_change(now_) - now_ - Duration::nanos(1)), "");
   EXPECT_EQ(after(Duration::nanos(1)), "b ");

@@ -18,7 +18,7 @@ using coherence::HomeStore;
 
 }  // namespace
 
-void HomeCalls::take(HomeCall call) {
+void HomeCalls::submit(HomeCall call) {
   const GroupId id = call.group;
   const state::Origin origin{id, {}, {}, self_};
   if (count_ >= limits::kPendingRequestsMax) {
@@ -155,7 +155,7 @@ HomeCalls::Step HomeCalls::serve(GroupId id, Group& group, Queue::iterator at, b
              !at->status.ok()) {
     step = Step::kChanged;  // requests behind it may go on
   } else if (!request.changes()) {
-    look(id, *at);
+    serve_read(id, *at);
   } else if (!is_blocked && try_change(id, *at, now)) {
     step = Step::kChanged;
   } else {
@@ -174,7 +174,7 @@ HomeCalls::Step HomeCalls::serve(GroupId id, Group& group, Queue::iterator at, b
   return step;
 }
 
-void HomeCalls::look(GroupId id, Waiting& waiting) {
+void HomeCalls::serve_read(GroupId id, Waiting& waiting) {
   const Stamp wall = ports_.wall();
   const HomeRequest& request = waiting.request;
   const HomeAnswer found = store_.get(id, request, wall);

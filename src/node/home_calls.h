@@ -3,7 +3,7 @@
 // they cannot be answered yet. The node must be certain that it leads the group, the leases of
 // earlier leaders must be over, and a change waits until no other node serves the old value.
 //
-//   take() --> certain? --> ready? --> holders have dropped the key? --> apply --> done
+//   submit() --> certain? --> ready? --> holders have dropped the key? --> apply --> done
 //                 ^            ^             ^
 //                 +------------+-------------+---- advance(): time has passed, or a message came
 //
@@ -73,8 +73,8 @@ class HomeCalls {
   HomeCalls(CachingPorts& ports, coherence::Home& home, NodeId self, MakeFill make_fill)
       : ports_(ports), home_(home), self_(self), make_fill_(std::move(make_fill)) {}
 
-  // Before: this node leads the group.
-  void take(HomeCall call);
+  // REQUIRES: this node leads the group.
+  void submit(HomeCall call);
   void advance(GroupId group);
   void advance_all();
   // This node now leads the group in `term`, or, if there is no term, does not lead it any more.
@@ -113,7 +113,7 @@ class HomeCalls {
                            Queue& finished);
   void tell(GroupId id, Queue finished);
   [[nodiscard]] bool try_change(GroupId id, Waiting& waiting, Instant now);
-  void look(GroupId id, Waiting& waiting);
+  void serve_read(GroupId id, Waiting& waiting);
 
   CachingPorts& ports_;
   coherence::Home& home_;

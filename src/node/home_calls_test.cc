@@ -31,13 +31,13 @@ class Ports final : public CachingPorts {
   bool may_be_kept(GroupId) override { return true; }
   Instant now() const override { return clock; }
   Stamp wall() const override {
-    ++looks;
+    ++clock_reads;
     return Stamp::from_millis(clock.nanos() / 1'000'000);
   }
 
   bool certain = true;
   Instant clock = Instant() + Duration::seconds(10);
-  mutable size_t looks = 0;  // at the time: each look at a request needs it once
+  mutable size_t clock_reads = 0;  // at the time: each look at a request needs it once
 };
 
 class HomeCallsTest : public ::testing::Test {
@@ -68,7 +68,7 @@ class HomeCallsTest : public ::testing::Test {
       said += reads ? std::string(found.value) + (is_kept ? "+ " : "- ")
                     : (found.is_done ? "done " : "refused ");
     };
-    calls.take(std::move(call));
+    calls.submit(std::move(call));
   }
   void get() { say({.verb = Verb::kGet, .region = 1, .key = "k"}); }
   void put(std::string_view value) {
@@ -129,11 +129,11 @@ TEST_F(HomeCallsTest, a_new_request_costs_the_same_however_many_wait) {
     say({.verb = Verb::kPut, .region = 1, .key = key, .unsaved_of = "later", .room = room});
   }
   EXPECT_EQ(heard(), "done ") << "the others wait for room";
-  EXPECT_LE(ports.looks, 3 * kWaiting);
+  EXPECT_LE(ports.clock_reads, 3 * kWaiting);
   for (size_t at = 0; at < kWaiting; ++at) {
     say({.verb = Verb::kPut, .region = 1, .key = "k1", .unsaved_of = "later", .room = room});
   }
-  EXPECT_LE(ports.looks, 4 * kWaiting);
+  EXPECT_LE(ports.clock_reads, 4 * kWaiting);
   ports.clock = ports.clock + Duration::seconds(1);
   calls.advance_all();
   EXPECT_EQ(heard().size(), 2 * kWaiting * std::string("timeout ").size());

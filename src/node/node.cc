@@ -48,16 +48,16 @@ Node::Node(const World& world, Options settings)
       context_(world.clock, world.timer, options_),
       storage_(world.disk, context_),
       replicas_(context_,
-                {*this, world.registry, storage_, founding_, peers_, lanes_, turns_, ticks_}),
+                {*this, world.registry, storage_, founding_, peers_, outboxes_, turns_, ticks_}),
       founding_(options_, storage_, replicas_, [this] { on_resized(); }),
-      lanes_(world.net, context_.counters),
-      peers_(context_, lanes_, incarnation_at(world.clock), world.registry.level()),
+      outboxes_(world.net, context_.counters),
+      peers_(context_, outboxes_, incarnation_at(world.clock), world.registry.level()),
       ticks_(context_, [this] { tick(); }),
       turns_(context_, {*this, ticks_, listeners_, flushes_, storage_.failure()}),
       requests_(world, context_,
-                {replicas_, peers_, turns_, founding_, storage_.failure(), lanes_, listeners_},
+                {replicas_, peers_, turns_, founding_, storage_.failure(), outboxes_, listeners_},
                 incarnation_at(world.clock)),
-      cache_(context_, {replicas_, requests_, lanes_, turns_, storage_.failure()}, *this,
+      cache_(context_, {replicas_, requests_, outboxes_, turns_, storage_.failure()}, *this,
              world.registry, incarnation_at(world.clock)),
       caching_(cache_.protocol()) {
   for (const Peer& peer : options_.initial) {
@@ -79,7 +79,7 @@ Node::~Node() {
 std::unique_ptr<Group> Node::make_group(GroupId id, uint64_t birth, const raft::Options& options,
                                         ReplicaState state) {
   Group::Wiring wiring{.owner = replicas_,
-                       .log = {context_, storage_, lanes_, flushes_},
+                       .log = {context_, storage_, outboxes_, flushes_},
                        .turns = turns_,
                        .peers = peers_,
                        .requests = requests_,
@@ -126,7 +126,7 @@ void Node::turn() {
 // The frames go first, so that the disks of the followers work at the same time as this one.
 bool Node::send_and_flush() {
   wal::Wal& wal = storage_.wal();
-  const bool is_awaited = !lanes_.empty() || (!flushes_.is_under_way() && wal.dirty());
+  const bool is_awaited = !outboxes_.empty() || (!flushes_.is_under_way() && wal.dirty());
   send_out();
   if (!flushes_.is_under_way() && (wal.dirty() || flushes_.is_wanted())) {
     flushes_.begin(context_.now);
@@ -141,7 +141,7 @@ bool Node::send_and_flush() {
 
 void Node::send_out() {
   caching_.send_out();
-  lanes_.flush();
+  outboxes_.flush();
 }
 
 // `has_groups`: this node had founded its groups when the flush began.
@@ -165,12 +165,12 @@ void Node::flushed(const Status& status, bool has_groups) {
   const std::vector<Flushes::Waiting>& covered = flushes_.covered().groups;
   std::span<const raft::Message> messages = flushes_.covered().messages;
   for (size_t i = 0; i < covered.size(); ++i) {
-    look_ahead_to_work(covered.size(), i, [&](size_t n) { return group(covered[n].group); });
+    prefetch_for_work(covered.size(), i, [&](size_t n) { return group(covered[n].group); });
     const Flushes::Waiting& waiting = covered[i];
     // A replica that has taken the place of another one does not have its entries.
     if (Group* const here = replicas_.find(waiting.group, waiting.birth); here != nullptr) {
       if (!waiting.leader.none()) {
-        lanes_.send(waiting.group, waiting.answer, waiting.leader);
+        outboxes_.send(waiting.group, waiting.answer, waiting.leader);
       }
       here->on_persisted(waiting.point, messages.first(waiting.messages), context_.now);
     }
@@ -249,7 +249,7 @@ void Node::on_frame(NodeId from, std::string_view bytes) {
     }
     const bool crowded = turns_.is_crowded(items.size());
     for (size_t i = 0; i < items.size(); ++i) {
-      look_ahead_to_work(items.size(), i, [&](size_t n) { return group(items[n].group); });
+      prefetch_for_work(items.size(), i, [&](size_t n) { return group(items[n].group); });
       on_item(from, items[i]);
       if (crowded && (i + 1) % options_.block == 0 && failure().ok() &&
           !founding_.awaits_founders()) {
@@ -340,9 +340,9 @@ void Node::on_resized() {
 
 // ---- reads in place -----------------------------------------------------------------------------
 
-state::LocalRead Node::look(GroupId id, state::ServiceId service) {
+state::LocalRead Node::peek(GroupId id, state::ServiceId service) {
   Group* const here = group(id);
-  return here == nullptr || !failure().ok() ? state::LocalRead{} : here->state().look(service);
+  return here == nullptr || !failure().ok() ? state::LocalRead{} : here->state().peek(service);
 }
 
 state::LocalRead Node::read_if_leader(GroupId id, state::ServiceId service) {

@@ -6,7 +6,8 @@
 //   turn():  work() of each dirty group               step raft, collect Readys
 //            send_and_flush()                         one frame per peer (Lanes); then one write
 //                                                     and one sync for all groups (Storage)
-//            settle() of each dirty group             apply, answer; behind what others wait for
+//            apply_committed() of each dirty group             apply, answer; behind what others
+//            wait for
 //   flushed(): on_persisted() of each group in it     acknowledgements go out, commits advance
 //   tick(), beat()                                    timeouts (Ticks); heartbeats (Peers)
 //
@@ -29,9 +30,9 @@
 #include "node/flushes.h"
 #include "node/founding.h"
 #include "node/group.h"
-#include "node/lanes.h"
 #include "node/listeners.h"
 #include "node/node_cache.h"
+#include "node/peer_outboxes.h"
 #include "node/peers.h"
 #include "node/replicas.h"
 #include "node/requests.h"
@@ -68,7 +69,7 @@ class Node final : public state::Proposer,
     context_.retries.note(work, status);
   }
   [[nodiscard]] state::LocalRead read_here(GroupId id, state::ServiceId service,
-                                             state::ReadMode mode) override {
+                                           state::ReadMode mode) override {
     return requests_.read_here(id, service, mode);
   }
   [[nodiscard]] state::LocalRead read_if_leader(GroupId id, state::ServiceId service) override;
@@ -115,7 +116,7 @@ class Node final : public state::Proposer,
   [[nodiscard]] const Group* group(GroupId id) const { return replicas_.find(id); }
   [[nodiscard]] std::vector<GroupId> group_ids() const { return replicas_.ids(); }
   // The machine in its present state, for the node's own statistics. Not for reads of clients.
-  [[nodiscard]] state::LocalRead look(GroupId id, state::ServiceId service);
+  [[nodiscard]] state::LocalRead peek(GroupId id, state::ServiceId service);
 
  private:
   Node(const World& world, Options settings);
@@ -142,7 +143,7 @@ class Node final : public state::Proposer,
   Storage storage_;  // outlives the groups, whose snapshots may be open
   Replicas replicas_;
   Founding founding_;
-  Lanes lanes_;
+  PeerOutboxes outboxes_;
   Peers peers_;
   Ticks ticks_;
   Flushes flushes_;

@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "coherence/state.h"
-#include "node/lanes.h"
+#include "node/peer_outboxes.h"
 #include "node/replicas.h"
 #include "node/requests.h"
 #include "state/batch.h"
@@ -15,7 +15,7 @@ namespace quorate::node {
 namespace {
 
 // The command that marks a group may be lost when the leadership changes.
-constexpr Duration kMarkPatience = Duration::seconds(1);
+constexpr Duration kMarkTimeout = Duration::seconds(1);
 
 const coherence::State* marks_of(const state::GroupMachine& machine) {
   return state::typed<coherence::State>(machine.service(coherence::State::kService));
@@ -27,8 +27,8 @@ class GroupGate final : public CacheGate {
       : context_(context), caching_(caching), group_(group) {}
 
   bool is_guarded() const override;
-  bool may_pass(Lane lane, std::string_view payload, Instant now) override;
-  void passed(Lane lane, const Result<Index>& index) override;
+  bool may_pass(EntrySource outbox, std::string_view payload, Instant now) override;
+  void passed(EntrySource outbox, const Result<Index>& index) override;
   void on_applied() override;
   bool take_waiting() override { return std::exchange(term_.is_waited_for, false); }
   void write_fill(const WaitingRead& read, Stamp time, std::string& answer) override;
@@ -45,7 +45,7 @@ class GroupGate final : public CacheGate {
   // True if this node knows for how long others may serve answers that earlier leaders let them
   // cache.
   [[nodiscard]] bool know_earlier_leaders();
-  // True if other nodes may cache answers of the group. Before: this replica leads for certain.
+  // True if other nodes may cache answers of the group. REQUIRES: this replica leads for certain.
   [[nodiscard]] bool may_be_kept(Instant now);
 
  private:
@@ -86,11 +86,11 @@ bool GroupGate::is_guarded() const {
   return !term_.is_known || caching_.home().watches(group_.id());
 }
 
-bool GroupGate::may_pass(Lane lane, std::string_view payload, Instant now) {
+bool GroupGate::may_pass(EntrySource outbox, std::string_view payload, Instant now) {
   coherence::Home& home = caching_.home();
   bool passes = know_earlier_leaders();
   if (passes && home.watches(group_.id())) {
-    Passage& passage = term_.passages[static_cast<size_t>(lane)];
+    Passage& passage = term_.passages[static_cast<size_t>(outbox)];
     if (!passage.is_open) {
       passage = {true, home.begin_write(group_.id(), touched_by(payload), now)};
     }
@@ -110,8 +110,8 @@ coherence::TouchedLines GroupGate::touched_by(std::string_view payload) const {
   return touched;
 }
 
-void GroupGate::passed(Lane lane, const Result<Index>& index) {
-  const Passage passage = std::exchange(term_.passages[static_cast<size_t>(lane)], {});
+void GroupGate::passed(EntrySource outbox, const Result<Index>& index) {
+  const Passage passage = std::exchange(term_.passages[static_cast<size_t>(outbox)], {});
   if (passage.is_open) {
     coherence::Home& home = caching_.home();
     index.ok() ? home.proposed(group_.id(), passage.ticket, *index)
@@ -160,7 +160,7 @@ bool GroupGate::may_be_kept(Instant now) {
 }
 
 void GroupGate::mark_log(Instant now) {
-  if (now - term_.marked_at < kMarkPatience && term_.marked_at != Instant()) {
+  if (now - term_.marked_at < kMarkTimeout && term_.marked_at != Instant()) {
     return;
   }
   term_.marked_at = now;
@@ -170,7 +170,7 @@ void GroupGate::mark_log(Instant now) {
   command.service = coherence::State::kService;
   command.body = mark;
   const auto ignore = [](const Status&, std::string_view, const state::Origin&) {};
-  group_.writes().add(command, ignore, now + kMarkPatience);
+  group_.writes().add(command, ignore, now + kMarkTimeout);
 }
 
 void GroupGate::write_fill(const WaitingRead& read, Stamp time, std::string& answer) {
@@ -199,9 +199,10 @@ bool GroupGate::serve_from_memory(Forwarded& request) {
   if (!caching_.is_on()) {
     return false;
   }
-  caching_.take({request.group, std::move(request.body), request.kind == ForwardKind::kChange,
-                 request.deadline, request.asked_by.none() ? context_.options.id : request.asked_by,
-                 std::move(request.done)});
+  caching_.handle_call({request.group, std::move(request.body),
+                        request.kind == ForwardKind::kChange, request.deadline,
+                        request.asked_by.none() ? context_.options.id : request.asked_by,
+                        std::move(request.done)});
   return true;
 }
 
@@ -266,7 +267,7 @@ bool NodeCache::is_certain(GroupId id) {
 }
 
 void NodeCache::send(NodeId peer, const coherence::Message& message) {
-  parts_.lanes.fastest_to(peer).add(
+  parts_.outboxes.fastest_to(peer).add(
       peer, GroupId(), rpc::ItemKind::kCache,
       [&message](std::string& out) { coherence::encode(message, out); });
   parts_.turns.schedule();
@@ -274,7 +275,7 @@ void NodeCache::send(NodeId peer, const coherence::Message& message) {
 
 void NodeCache::fetch(const state::Query& query, state::Done done) {
   const bool is_at_home = query.service == coherence::State::kService;
-  parts_.requests.read(is_at_home ? ForwardKind::kLook : ForwardKind::kFetch, query,
+  parts_.requests.read(is_at_home ? ForwardKind::kHomeRead : ForwardKind::kFetch, query,
                        std::move(done));
 }
 

@@ -27,7 +27,7 @@ namespace quorate::node {
 // While the store does not take them, the group stays here, and is not asked again for a while.
 class Handover {
  public:
-  static constexpr Duration kPatience = Duration::seconds(2);
+  static constexpr Duration kTimeout = Duration::seconds(2);
   // Writes to the cache may wait during a try.
   static constexpr Duration kPause = Duration::seconds(30);
 
@@ -46,7 +46,7 @@ class Handover {
     }
     store.hand_over(group, true);
     heir_ = heir;
-    until_ = now + kPatience;
+    until_ = now + kTimeout;
     return Step::kSaving;
   }
 
@@ -73,7 +73,7 @@ class Handover {
 };
 
 class Group;
-class Lanes;
+class PeerOutboxes;
 class Replicas;
 class Requests;
 class Turns;
@@ -83,7 +83,7 @@ class NodeCache final : private CachingPorts {
   struct Parts {
     Replicas& replicas;
     Requests& requests;
-    Lanes& lanes;
+    PeerOutboxes& outboxes;
     Turns& turns;
     const Status& failure;  // of the node's storage
   };

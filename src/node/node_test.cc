@@ -10,9 +10,9 @@
 
 #include "base/prng.h"
 #include "node/one_node_test.h"
-#include "rpc/frame.h"
 #include "programs/sim/world/disk.h"
 #include "programs/sim/world/net.h"
+#include "rpc/frame.h"
 #include "testing/seed.h"
 
 namespace quorate::node {

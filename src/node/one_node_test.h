@@ -12,14 +12,14 @@
 #include <vector>
 
 #include "base/codec.h"
+#include "kv/api.h"
 #include "meta/state.h"
 #include "node/node.h"
-#include "rpc/frame.h"
-#include "kv/api.h"
 #include "programs/sim/world/disk.h"
 #include "programs/sim/world/net.h"
 #include "programs/sim/world/process.h"
 #include "programs/sim/world/world.h"
+#include "rpc/frame.h"
 #include "state/group_machine.h"
 #include "state/registry.h"
 
@@ -97,8 +97,8 @@ class OneNode : public ::testing::Test {
     rpc::end_item(frame, place);
     node_->on_frame(NodeId(2), frame);
   }
-  bool run_until(Duration patience, const std::function<bool()>& reached) {
-    const Instant end = world_.now() + patience;
+  bool run_until(Duration timeout, const std::function<bool()>& reached) {
+    const Instant end = world_.now() + timeout;
     while (world_.now() < end && !reached()) {
       world_.run_until(world_.now() + Duration::millis(5));
       node_->replicas().check_invariants();

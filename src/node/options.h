@@ -29,8 +29,7 @@ struct Peer {
 // a search, an estimate may meet a command that has paused, and must only look up single records.
 struct Costs {
   using Test = bool (*)(std::string_view request);
-  using Estimate = uint64_t (*)(std::string_view request, const state::Hosted& machine,
-                                Stamp now);
+  using Estimate = uint64_t (*)(std::string_view request, const state::Hosted& machine, Stamp now);
 
   state::ServiceId service;
   Test may_copy;
@@ -72,7 +71,7 @@ struct Options {
   size_t apply_step_bytes = 4 * 1024 * 1024;
   // A long command pauses after so many breaths, even if the turn has time left. In the simulator,
   // time does not pass during a turn.
-  uint32_t breaths_per_turn = UINT32_MAX;
+  uint32_t yield_points_per_turn = UINT32_MAX;
   // If at least so many groups have something to do at once, they are handled in blocks, so that
   // the data of a block fits into the second-level cache of a processor.
   size_t crowd = 128;

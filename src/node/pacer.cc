@@ -47,7 +47,7 @@ Pacer::~Pacer() {
   context_.timer.cancel(timer_);
 }
 
-bool Pacer::take(const state::Command& command, state::Done& done) {
+bool Pacer::try_defer(const state::Command& command, state::Done& done) {
   const uint64_t work = work_of(command);
   const bool waits = is_heavy(work) || holds(kClients, command);
   if (!waits && !holds(kLog, command)) {
@@ -58,7 +58,7 @@ bool Pacer::take(const state::Command& command, state::Done& done) {
   return true;
 }
 
-bool Pacer::take(const state::Query& query, state::Done& done) {
+bool Pacer::try_defer(const state::Query& query, state::Done& done) {
   const uint64_t work = work_of(query, done);
   if (!is_heavy(work)) {
     return false;
@@ -68,7 +68,7 @@ bool Pacer::take(const state::Query& query, state::Done& done) {
   return true;
 }
 
-bool Pacer::take(Forwarded& command) {
+bool Pacer::try_defer(Forwarded& command) {
   if (!must_enter(command_of(command, context_.now))) {
     return false;
   }
@@ -84,7 +84,7 @@ uint64_t Pacer::work_of(const state::Command& command) {
     return size;
   }
   // A replica that is busy with one heavy command must still recognize the next one.
-  const state::LocalRead here = host_.glance(command.group, command.service, false);
+  const state::LocalRead here = host_.peek(command.group, command.service, false);
   return size + (here.machine ? costs->copied_by(command.body, *here.machine, here.now) : 0);
 }
 
@@ -109,7 +109,7 @@ uint64_t Pacer::work_of(const state::Query& query, state::Done& done) {
       return 0;
     }
   }
-  const state::LocalRead here = host_.glance(query.group, query.service, is_search);
+  const state::LocalRead here = host_.peek(query.group, query.service, is_search);
   return here.machine ? costs->read_by(query.body, *here.machine, here.now) : 0;
 }
 
@@ -235,7 +235,7 @@ Instant HeavyCommands::next_change(Instant now) const {
     return now;
   }
   // The first one waits for the end of a pause, or else for the commands that are under way.
-  Instant at = now < free_at_ ? free_at_ : under_way_.front().at + kPatience;
+  Instant at = now < free_at_ ? free_at_ : under_way_.front().at + kTimeout;
   for (const Command& command : waiting_) {
     at = std::min(at, command.latest);
   }
@@ -254,7 +254,7 @@ void HeavyCommands::advance(Instant now) {
 }
 
 void HeavyCommands::forget_silent(Instant now) {
-  std::erase_if(under_way_, [now](const Sent& sent) { return now - sent.at >= kPatience; });
+  std::erase_if(under_way_, [now](const Sent& sent) { return now - sent.at >= kTimeout; });
 }
 
 void HeavyCommands::end_late(Instant now) {

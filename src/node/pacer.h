@@ -47,7 +47,7 @@ namespace quorate::node {
 class HeavyCommands {
  public:
   // Commands with less work never wait, unless it is for their keys. This is just above the size of
-  // what a Redis connection gathers from a pipeline (src/resp/lane.cc).
+  // what a Redis connection gathers from a pipeline (src/resp/pipeline.cc).
   static constexpr uint64_t kHeavyBytes = 1'250'000;
   // The work that this node causes in a second. A replica copies some GiB in a second, so the
   // commands of several nodes leave most of its time to others.
@@ -65,7 +65,7 @@ class HeavyCommands {
   enum class Pause : uint8_t { kWhole = 1, kHalf = 2 };
   // A command without an outcome, perhaps because its group has no majority, delays others for no
   // longer than this.
-  static constexpr Duration kPatience = Duration::seconds(1);
+  static constexpr Duration kTimeout = Duration::seconds(1);
 
   struct Command {
     GroupId group = {};
@@ -115,8 +115,8 @@ class Pacer {
     [[nodiscard]] virtual bool leads(GroupId group) const = 0;
     // The replica of this node, which may lag. It has no machine if there is none, or if a command
     // has paused in it and `must_rest` is set.
-    [[nodiscard]] virtual state::LocalRead glance(GroupId group, state::ServiceId service,
-                                                    bool must_rest) = 0;
+    [[nodiscard]] virtual state::LocalRead peek(GroupId group, state::ServiceId service,
+                                                bool must_rest) = 0;
     // It is the request's turn. Its `done` must get the outcome.
     virtual void pass(std::unique_ptr<Forwarded> request) = 0;
 
@@ -131,10 +131,10 @@ class Pacer {
 
   // These return false if the request need not wait; the caller then continues with it and with
   // `done`. Otherwise they take it, and pass it to the host in its turn, perhaps at once.
-  [[nodiscard]] bool take(const state::Command& command, state::Done& done);
-  [[nodiscard]] bool take(const state::Query& query, state::Done& done);
+  [[nodiscard]] bool try_defer(const state::Command& command, state::Done& done);
+  [[nodiscard]] bool try_defer(const state::Query& query, state::Done& done);
   // The same for a command that another node has forwarded.
-  [[nodiscard]] bool take(Forwarded& command);
+  [[nodiscard]] bool try_defer(Forwarded& command);
 
  private:
   enum Queue : uint8_t { kClients, kLog, kReads, kQueues };

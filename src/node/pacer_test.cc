@@ -4,10 +4,10 @@
 
 #include <string>
 
+#include "kv/commands.h"
 #include "node/forward.h"
 #include "node/one_node_test.h"
 #include "service/cache/kv_rule.h"
-#include "kv/commands.h"
 
 namespace quorate::node {
 namespace {

@@ -5,8 +5,8 @@
 #include <memory>
 #include <string>
 
-#include "node/one_node_test.h"
 #include "kv/commands.h"
+#include "node/one_node_test.h"
 
 namespace quorate::node {
 
@@ -28,7 +28,7 @@ class OnePart : public OneNode {
   }
   raft::Entry next_entry(const GroupState& state, std::string payload) {
     return {state.applied().next(), Term(1), raft::EntryKind::kCommand, state.time_at(context_.now),
-            Buffer::take(std::move(payload))};
+            Buffer::build(std::move(payload))};
   }
   Status apply(GroupState& state, const raft::Entry& entry) {
     state.slices().begin(context_.now);
@@ -38,7 +38,7 @@ class OnePart : public OneNode {
   static std::string batch_of(const std::string& put) {
     state::BatchWriter batch;
     batch.add({.service = state::ServiceId::kKv, .body = put});
-    return batch.take();
+    return batch.build();
   }
 
   const sim::LifeId own_life_ = world_.begin_life();

@@ -47,16 +47,16 @@ void Peers::send_heartbeats(std::string_view stage, bool has_lived) {
   for (const NodeId peer : peers_) {
     // A former partner still expects a heartbeat, which tells it of the longer pause.
     if (greets_all || is_partner(peer, has_lived) || partners_.erase(peer) != 0) {
-      rpc::Outbox& lane = lanes_.fastest_to(peer);
-      add_heartbeat(lane, peer, has_lived);
-      lane.add(peer, GroupId(), rpc::ItemKind::kFounding,
-               [stage](std::string& out) { out.append(stage); });
+      rpc::Outbox& outbox = outboxes_.fastest_to(peer);
+      add_heartbeat(outbox, peer, has_lived);
+      outbox.add(peer, GroupId(), rpc::ItemKind::kFounding,
+                 [stage](std::string& out) { out.append(stage); });
     }
   }
 }
 
-void Peers::add_heartbeat(rpc::Outbox& lane, NodeId peer, bool has_lived) {
-  lane.add(peer, GroupId(), rpc::ItemKind::kHeartbeat, [this](std::string& out) {
+void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
+  outbox.add(peer, GroupId(), rpc::ItemKind::kHeartbeat, [this](std::string& out) {
     liveness_.write_beat(out);
     context_.clock.write_reading(out);
   });
@@ -67,15 +67,15 @@ void Peers::add_heartbeat(rpc::Outbox& lane, NodeId peer, bool has_lived) {
   const raft::Options& options = context_.options.raft;
   const rpc::Distances::Habits habits{is_frequent ? options.heartbeat_interval : kStrangersPause,
                                       options.election_timeout_min};
-  lane.add(peer, GroupId(), rpc::ItemKind::kTiming,
-           [&](std::string& out) { distances_.write(peer, habits, context_.clock.now(), out); });
+  outbox.add(peer, GroupId(), rpc::ItemKind::kTiming,
+             [&](std::string& out) { distances_.write(peer, habits, context_.clock.now(), out); });
 }
 
 bool Peers::on_heartbeat(NodeId from, std::string_view bytes, bool has_lived) {
   // The peer may have been away when it was removed, and so was not notified. It gets a heartbeat,
   // too, because it only transfers its leaderships to peers that are alive.
   if (has(former_, from)) {
-    lanes_.ordered().add(from, GroupId(), rpc::ItemKind::kRemoved, [](std::string&) {});
+    outboxes_.ordered().add(from, GroupId(), rpc::ItemKind::kRemoved, [](std::string&) {});
     greet(from, has_lived);
   } else if (bytes.size() > rpc::Liveness::kBeatBytes && contains(from)) {
     context_.clock.on_reading(from, bytes.substr(rpc::Liveness::kBeatBytes), context_.now);

@@ -14,7 +14,7 @@
 
 #include "base/ids.h"
 #include "node/context.h"
-#include "node/lanes.h"
+#include "node/peer_outboxes.h"
 #include "raft/types.h"
 #include "rpc/distances.h"
 #include "rpc/heartbeat.h"
@@ -27,9 +27,9 @@ class Peers {
   static constexpr size_t kFew = 8;
 
   // `level` is the format level of this release (state/machine.h).
-  Peers(Context& context, Lanes& lanes, uint64_t incarnation, uint8_t level)
+  Peers(Context& context, PeerOutboxes& outboxes, uint64_t incarnation, uint8_t level)
       : context_(context),
-        lanes_(lanes),
+        outboxes_(outboxes),
         level_(level),
         liveness_(context.options.raft.election_timeout_max, incarnation, level) {}
 
@@ -45,7 +45,7 @@ class Peers {
   // `stage` is the item of Founding that goes with each heartbeat.
   void send_heartbeats(std::string_view stage, bool has_lived);
   // Sends one heartbeat, in order with the messages that follow.
-  void greet(NodeId peer, bool has_lived) { add_heartbeat(lanes_.ordered(), peer, has_lived); }
+  void greet(NodeId peer, bool has_lived) { add_heartbeat(outboxes_.ordered(), peer, has_lived); }
   // True if the peer has come back or restarted.
   [[nodiscard]] bool on_heartbeat(NodeId from, std::string_view bytes, bool has_lived);
   // True if timing_of() may have changed.
@@ -80,10 +80,10 @@ class Peers {
     return std::find(nodes.begin(), nodes.end(), node) != nodes.end();
   }
   [[nodiscard]] bool is_partner(NodeId peer, bool has_lived) const;
-  void add_heartbeat(rpc::Outbox& lane, NodeId peer, bool has_lived);
+  void add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived);
 
   Context& context_;
-  Lanes& lanes_;
+  PeerOutboxes& outboxes_;
   const uint8_t level_;
   std::vector<NodeId> peers_;
   std::vector<NodeId> linked_;

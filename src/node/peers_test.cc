@@ -30,13 +30,13 @@ class PeersTest : public OnePart {
   // The number of peers that get a heartbeat.
   size_t beat() {
     peers_.send_heartbeats("", true);
-    lanes_.flush();
+    outboxes_.flush();
     return std::exchange(wire_.in_order, 0);
   }
 
   CountingNet wire_;
-  Lanes lanes_{wire_, context_.counters};
-  Peers peers_{context_, lanes_, 1, 2};
+  PeerOutboxes outboxes_{wire_, context_.counters};
+  Peers peers_{context_, outboxes_, 1, 2};
 };
 
 TEST_F(PeersTest, a_peer_that_appears_restarts_or_falls_silent_is_reported_once) {
@@ -65,8 +65,8 @@ TEST_F(PeersTest, in_a_large_cluster_only_partners_get_every_heartbeat) {
 
 TEST_F(PeersTest, short_messages_take_the_express_lane_if_much_is_waiting) {
   wire_.queued = limits::kFrameBytesTarget + 1;
-  lanes_.send(kGroup, raft::Acknowledgement{Term(1), Index(1), 0}, NodeId(2));
-  lanes_.flush();
+  outboxes_.send(kGroup, raft::Acknowledgement{Term(1), Index(1), 0}, NodeId(2));
+  outboxes_.flush();
   EXPECT_EQ(wire_.first, 1u);
   EXPECT_EQ(wire_.in_order, 0u);
 }

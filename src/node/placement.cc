@@ -10,12 +10,11 @@
 namespace quorate::node {
 namespace {
 
-
 // A command without an answer is repeated at the next look, if it is still needed.
 constexpr Duration kSayTimeout = Duration::seconds(2);
 
 // Extra looks (hurry) take at most one part in so many of the loop's time.
-constexpr int kLookShare = 10;
+constexpr int kReconcileShare = 10;
 
 // One in so many of all groups may change its leader at the same time to balance the load, and at
 // least one. Each is unavailable for a moment.
@@ -80,23 +79,23 @@ Placement::Placement(Node& node, env::Clock& clock, env::Timer& timer, Placement
 
 Placement::~Placement() {
   *alive_ = false;
-  timer_.cancel(look_timer_);
+  timer_.cancel(reconcile_timer_);
   node_.listeners().set_observer(nullptr);
   node_.requests().set_routes(nullptr);
 }
 
 void Placement::arm() {
   const Instant now = clock_.now();
-  const Duration pause =
-      now < hurry_until_
-          ? std::clamp(look_took_ * kLookShare, options_.hurry_interval, options_.look_interval)
-          : options_.look_interval;
-  look_at_ = now + pause;
-  look_timer_ = timer_.start(look_at_, [this, alive = alive_] {
+  const Duration pause = now < hurry_until_
+                             ? std::clamp(reconcile_took_ * kReconcileShare,
+                                          options_.hurry_interval, options_.reconcile_interval)
+                             : options_.reconcile_interval;
+  reconcile_at_ = now + pause;
+  reconcile_timer_ = timer_.start(reconcile_at_, [this, alive = alive_] {
     if (*alive) {
-      look_timer_ = env::TimerId::kNone;
-      look();
-      look_took_ = clock_.now() - now_;
+      reconcile_timer_ = env::TimerId::kNone;
+      reconcile();
+      reconcile_took_ = clock_.now() - now_;
       arm();
     }
   });
@@ -104,9 +103,9 @@ void Placement::arm() {
 
 void Placement::hurry() {
   const Instant now = clock_.now();
-  hurry_until_ = now + options_.look_interval * 2;
-  if (look_timer_ != env::TimerId::kNone && look_at_ > now + options_.hurry_interval) {
-    timer_.cancel(look_timer_);
+  hurry_until_ = now + options_.reconcile_interval * 2;
+  if (reconcile_timer_ != env::TimerId::kNone && reconcile_at_ > now + options_.hurry_interval) {
+    timer_.cancel(reconcile_timer_);
     arm();
   }
 }
@@ -116,8 +115,7 @@ const meta::State* Placement::state() const {
   if (group == nullptr || group->state().is_rebuilding()) {
     return nullptr;
   }
-  const auto* state =
-      state::typed<meta::State>(group->machine().service(state::ServiceId::kMeta));
+  const auto* state = state::typed<meta::State>(group->machine().service(state::ServiceId::kMeta));
   return state == nullptr || state->map().settings.cluster_id == 0 ? nullptr : state;
 }
 
@@ -136,7 +134,7 @@ meta::Reason Placement::reason(GroupId group) const {
   return found == led_.end() ? meta::Reason::kAsWanted : found->second.reason;
 }
 
-void Placement::look() {
+void Placement::reconcile() {
   now_ = clock_.now();
   if (!node_.failure().ok()) {
     return;
@@ -320,7 +318,7 @@ bool Placement::attend(const meta::Group& wanted, bool may_balance) {
            meta::Reason::kAsWanted};
   }
   note_report(wanted, group);
-  const bool looked_before = !led.last_seen.none();
+  const bool was_seen = !led.last_seen.none();
   const meta::LeaderView view = view_of(wanted, group, led, may_balance && now_ >= led.balance_at);
   const meta::Step step = meta::next_step(wanted, view);
   if (now_ - led.seen_at >= group.raft().round_trip() * 3 / 2) {  // a peer could have confirmed it
@@ -328,12 +326,12 @@ bool Placement::attend(const meta::Group& wanted, bool may_balance) {
     led.seen_at = now_;
   }
   led.reason = step.reason;
-  take(step, group, led);
+  execute_step(step, group, led);
   if (!is_balanced(wanted, node_.id())) {
     unbalanced_.insert(wanted.id);
   }
   const bool told = reports_.empty() || reports_.back().group != wanted.id;
-  if (looked_before && step.reason == meta::Reason::kAsWanted && told) {
+  if (was_seen && step.reason == meta::Reason::kAsWanted && told) {
     restless_.erase(wanted.id);
   }
   return step.kind == meta::StepKind::kTransfer && step.reason == meta::Reason::kBalance;
@@ -401,7 +399,7 @@ meta::LeaderView Placement::view_of(const meta::Group& wanted, const Group& grou
   return view;
 }
 
-void Placement::take(const meta::Step& step, Group& group, Led& led) {
+void Placement::execute_step(const meta::Step& step, Group& group, Led& led) {
   switch (step.kind) {
     case meta::StepKind::kNone: return;
     case meta::StepKind::kChange:
@@ -421,8 +419,8 @@ void Placement::take(const meta::Step& step, Group& group, Led& led) {
 void Placement::note_report(const meta::Group& wanted, const Group& group) {
   const raft::Node& raft = group.raft();
   const meta::Reported& known = wanted.reported;
-  const bool news = raft.term() > known.term || raft.config_index() > known.config_index;
-  if (news && is_settled(raft) && reports_.size() < limits::kBatchItemsMax) {
+  const bool is_newer = raft.term() > known.term || raft.config_index() > known.config_index;
+  if (is_newer && is_settled(raft) && reports_.size() < limits::kBatchItemsMax) {
     reports_.push_back(
         {wanted.id, {raft.term(), node_.id(), raft.config_index(), members_of(raft.config())}});
   }
@@ -465,8 +463,8 @@ void Placement::watch_nodes(const meta::Map& map) {
     if (health.alive != alive || health.since == Instant()) {
       health = {alive, now_};
     }
-    const Duration patience = alive ? options_.alive_after : options_.dead_after;
-    if (node.dead == alive && now_ - health.since >= patience) {
+    const Duration timeout = alive ? options_.alive_after : options_.dead_after;
+    if (node.dead == alive && now_ - health.since >= timeout) {
       say(meta::SetNodeDead{node.id, !alive});
     }
   }
@@ -515,8 +513,7 @@ void Placement::note(const meta::Answer& answer) {
 void Placement::propose(const meta::Command& command, Done done) {
   api_.apply(
       command,
-      [alive = alive_, done = std::move(done)](meta::Answer answer,
-                                               const state::Origin&) mutable {
+      [alive = alive_, done = std::move(done)](meta::Answer answer, const state::Origin&) mutable {
         if (*alive) {
           done(std::move(answer));
         }

@@ -10,9 +10,9 @@
 //                           settled configurations and the own term to the meta group
 //   as group 0's leader     found the cluster (Bootstrap); report and evict nodes that are silent
 //
-// Placement looks at the groups every `look_interval`. That costs nothing while nothing changes:
-// only groups that are led here and not yet as wanted (`restless_`) are examined. While one step
-// follows another (a node joins, and gets one replica after the other), it looks every
+// Placement looks at the groups every `reconcile_interval`. That costs nothing while nothing
+// changes: only groups that are led here and not yet as wanted (`restless_`) are examined. While
+// one step follows another (a node joins, and gets one replica after the other), it looks every
 // `hurry_interval`, but for at most a tenth of the time.
 //
 // Invariants:
@@ -46,7 +46,7 @@ struct PlacementOptions {
   // The addresses at which others reach this node. Empty: those in the map.
   meta::Addresses self;
   meta::Site site;
-  Duration look_interval = Duration::millis(100);
+  Duration reconcile_interval = Duration::millis(100);
   Duration hurry_interval = Duration::millis(10);
   // How long a node must be silent towards the leader of group 0 to count as dead, and how long it
   // must answer to count as alive again.
@@ -110,7 +110,7 @@ class Placement {
     Instant since;
   };
 
-  void look();
+  void reconcile();
   // Something has changed, and a next step may follow from it soon.
   void hurry();
   void adopt(const meta::Map& map);
@@ -120,10 +120,9 @@ class Placement {
   // Returns true if it transfers the group to balance the load.
   bool attend(const meta::Group& wanted, bool may_balance);
   void balance(const meta::Map& map);
-  [[nodiscard]] meta::LeaderView view_of(const meta::Group& wanted,
-                                                  const Group& group, const Led& led,
-                                                  bool may_balance) const;
-  void take(const meta::Step& step, Group& group, Led& led);
+  [[nodiscard]] meta::LeaderView view_of(const meta::Group& wanted, const Group& group,
+                                         const Led& led, bool may_balance) const;
+  void execute_step(const meta::Step& step, Group& group, Led& led);
   void note_report(const meta::Group& wanted, const Group& group);
   void send_reports();
   void found_cluster();
@@ -142,11 +141,11 @@ class Placement {
   env::Clock& clock_;
   env::Timer& timer_;
   const PlacementOptions options_;
-  env::TimerId look_timer_ = env::TimerId::kNone;
+  env::TimerId reconcile_timer_ = env::TimerId::kNone;
   Instant now_;
-  Instant look_at_;  // as armed
+  Instant reconcile_at_;  // as armed
   Instant hurry_until_;
-  Duration look_took_;
+  Duration reconcile_took_;
 
   uint64_t generation_ = 0;                  // of the map that was adopted last
   std::map<NodeId, std::string> addresses_;  // as given to the network

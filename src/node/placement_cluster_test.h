@@ -13,8 +13,8 @@
 #include <utility>
 #include <vector>
 
-#include "node/placement.h"
 #include "kv/api.h"
+#include "node/placement.h"
 #include "programs/sim/world/disk.h"
 #include "programs/sim/world/net.h"
 #include "programs/sim/world/process.h"
@@ -22,7 +22,6 @@
 #include "state/registry.h"
 
 namespace quorate::node {
-
 
 constexpr uint32_t kGroups = 6;
 
@@ -116,8 +115,8 @@ class TestCluster {
     return found != machines_.end() && found->second->node != nullptr;
   }
 
-  bool run_until(Duration patience, const std::function<bool()>& reached) {
-    const Instant end = world_.now() + patience;
+  bool run_until(Duration timeout, const std::function<bool()>& reached) {
+    const Instant end = world_.now() + timeout;
     while (world_.now() < end) {
       for (int i = 0; i < 5; ++i) {
         world_.run_until(world_.now() + Duration::millis(20));
@@ -222,8 +221,8 @@ class TestCluster {
     return "";
   }
 
-  bool settles(Duration patience) {
-    return run_until(patience, [this] { return unfinished().empty(); });
+  bool settles(Duration timeout) {
+    return run_until(timeout, [this] { return unfinished().empty(); });
   }
 
   const uint32_t founders_;

@@ -28,10 +28,10 @@ class Followed final : public state::AppliedListener {
     }
     ++in_all;
     in_turn_ = std::exchange(turn_, node_.counters().turns) == turn_ ? in_turn_ + 1 : 1;
-    most = std::max(most, in_turn_);
+    max = std::max(max, in_turn_);
   }
 
-  size_t most = 0;
+  size_t max = 0;
   size_t in_all = 0;
 
  private:
@@ -95,7 +95,7 @@ TEST_F(PlacementTest, a_node_applies_what_it_follows_a_little_in_each_turn) {
     write();
   }
   ASSERT_TRUE(run_until(Duration::seconds(5), [&] { return answered_.size() >= before + 64; }));
-  EXPECT_EQ(followed.most, 1U);
+  EXPECT_EQ(followed.max, 1U);
   EXPECT_GE(followed.in_all, 4U);
 }
 
@@ -131,17 +131,17 @@ TEST_F(PlacementTest, a_leader_reads_its_log_for_who_lags_a_little_in_each_turn)
   writing_ = false;
   start(NodeId(3));
   const node::Counters& counters = machines_.at(NodeId(1))->node->counters();
-  uint64_t most = 0;
+  uint64_t max = 0;
   uint64_t in_all = 0;
   for (const Instant end = world_.now() + Duration::seconds(1); world_.now() < end;) {
     const uint64_t turns = counters.turns;
     const uint64_t reads = counters.log_reads;
     world_.run_until(world_.now() + Duration::micros(5));
     in_all += counters.log_reads - reads;
-    most = counters.turns == turns + 1 ? std::max(most, counters.log_reads - reads) : most;
+    max = counters.turns == turns + 1 ? std::max(max, counters.log_reads - reads) : max;
   }
   EXPECT_GT(in_all, 50u);
-  EXPECT_LE(most, kGroups + 1) << "one for each group";
+  EXPECT_LE(max, kGroups + 1) << "one for each group";
 }
 
 // An odd number of them vote in group 0; the last one learns it, and everything else from it.

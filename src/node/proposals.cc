@@ -24,7 +24,7 @@ constexpr size_t kSpareCapacityMax = 65'536;
 }  // namespace
 
 void Proposals::add(const state::Command& command, state::Done&& done, Instant deadline,
-                    bool is_tried) {
+                    bool is_speculative) {
   const size_t bytes = state::BatchWriter::kHeaderBytesMax + command.body.size();
   if (!open_.empty() && batch_.bytes() + bytes > limits::kRequestBytesMax) {
     full_.push_back(close_batch());
@@ -36,13 +36,14 @@ void Proposals::add(const state::Command& command, state::Done&& done, Instant d
     open_ = std::move(spare_.back());
     spare_.pop_back();
   }
-  open_.emplace_back(std::move(done), deadline, is_tried, is_own);
-  open_is_tried_ = open_is_tried_ || is_tried;
+  open_.emplace_back(std::move(done), deadline, is_speculative, is_own);
+  open_is_speculative_ = open_is_speculative_ || is_speculative;
   ++pending_;
 }
 
 Proposals::Batch Proposals::close_batch() {
-  Batch batch{Buffer::take(batch_.take()), std::move(open_), std::exchange(open_is_tried_, false)};
+  Batch batch{Buffer::build(batch_.build()), std::move(open_),
+              std::exchange(open_is_speculative_, false)};
   open_.clear();
   return batch;
 }
@@ -65,11 +66,11 @@ Proposals::Batch Proposals::split(Batch& batch, const Leaves& leaves) {
     Pending& pending = batch.commands[ordinal];
     const size_t part = leaves(ordinal, pending) ? 1 : 0;
     writers[part].add(command);
-    parts[part].is_tried = parts[part].is_tried || pending.is_tried;
+    parts[part].is_speculative = parts[part].is_speculative || pending.is_speculative;
     parts[part].commands.push_back(std::move(pending));
   }
-  parts[0].payload = Buffer::take(writers[0].take());
-  parts[1].payload = Buffer::take(writers[1].take());
+  parts[0].payload = Buffer::build(writers[0].build());
+  parts[1].payload = Buffer::build(writers[1].build());
   batch = std::move(parts[0]);
   return std::move(parts[1]);
 }
@@ -253,24 +254,24 @@ void Proposals::jumped_over(Index index) {
   }
 }
 
-void Proposals::sweep(Instant now, bool is_trying) {
+void Proposals::sweep(Instant now, bool is_speculating) {
   for (size_t i = 0; i < flights_.size(); ++i) {
     if (flights_[i].earliest <= now) {
       sweep(flights_[i], now, kProposedLate);
     }
   }
-  sweep_batches(now, is_trying);
+  sweep_batches(now, is_speculating);
 }
 
 // Nothing was started for these commands. Those that still have time stay, because a batch may wait
 // for seconds behind a trial.
-void Proposals::sweep_batches(Instant now, bool is_trying) {
+void Proposals::sweep_batches(Instant now, bool is_speculating) {
   const auto is_late = [now](const Pending& pending) { return pending.deadline <= now; };
   if (std::any_of(open_.begin(), open_.end(), is_late)) {
     full_.push_back(close_batch());
   }
   std::vector<Pending> late;
-  for (size_t i = is_trying ? 1 : 0; i < full_.size(); ++i) {
+  for (size_t i = is_speculating ? 1 : 0; i < full_.size(); ++i) {
     if (std::any_of(full_[i].commands.begin(), full_[i].commands.end(), is_late)) {
       Batch gone = split(full_[i], [&](size_t, const Pending& one) { return is_late(one); });
       std::move(gone.commands.begin(), gone.commands.end(), std::back_inserter(late));

@@ -39,7 +39,7 @@ class Proposals {
 
   // ---- the open batch ---------------------------------------------------------------------------
   void add(const state::Command& command, state::Done&& done, Instant deadline,
-           bool is_tried = false);
+           bool is_speculative = false);
   [[nodiscard]] bool has_batch() const { return !full_.empty() || !open_.empty(); }
   // The size of the commands that wait to be taken.
   [[nodiscard]] size_t batch_bytes() const {
@@ -47,13 +47,14 @@ class Proposals {
   }
   [[nodiscard]] size_t pending() const { return pending_; }
 
-  // The payload that take_batch() would take; nothing is added to it any more. Before: has_batch().
+  // The payload that take_batch() would take; nothing is added to it any more. REQUIRES:
+  // has_batch().
   [[nodiscard]] const Buffer& next_batch();
   // True if that batch has a tried command.
-  [[nodiscard]] bool next_is_tried() const {
-    return full_.empty() ? open_is_tried_ : full_.front().is_tried;
+  [[nodiscard]] bool next_is_speculative() const {
+    return full_.empty() ? open_is_speculative_ : full_.front().is_speculative;
   }
-  // Makes the commands after the first `count` a batch of their own. Before: next_batch() was
+  // Makes the commands after the first `count` a batch of their own. REQUIRES: next_batch() was
   // called.
   void cut_next(size_t count);
   // Takes the oldest batch's payload; it must be followed by proposed() or refused(). The entry may
@@ -66,10 +67,9 @@ class Proposals {
   void refused(const Status& status);
   // Takes the batches apart: their commands are in no log, and may be proposed elsewhere. The views
   // of a command are valid during the call.
-  using TakeBack =
-      UniqueFunction<void(const state::BatchCommand&, state::Done, Instant deadline)>;
+  using TakeBack = UniqueFunction<void(const state::BatchCommand&, state::Done, Instant deadline)>;
   void give_back(TakeBack take_back);
-  // The same for the oldest batch alone. Before: next_batch() was called.
+  // The same for the oldest batch alone. REQUIRES: next_batch() was called.
   void give_back_next(TakeBack take_back);
 
   // ---- outcomes ---------------------------------------------------------------------------------
@@ -84,8 +84,7 @@ class Proposals {
   [[nodiscard]] bool outcome_open() const;
   // A later command of the group leaves this node: commands in flight are not given back any more.
   void overtake();
-  void answer(size_t ordinal, const Status& status, std::string_view answer,
-              const state::Origin&);
+  void answer(size_t ordinal, const Status& status, std::string_view answer, const state::Origin&);
   void finish();
   // True between begin_apply() and finish(): an entry that is applied in parts has answers to come.
   [[nodiscard]] bool is_applying() const { return !applying_.empty(); }
@@ -93,21 +92,21 @@ class Proposals {
   void jumped_over(Index index);
   // Fails commands that have waited too long. Call it regularly. The oldest batch is left alone
   // while it is being tried.
-  void sweep(Instant now, bool is_trying = false);
+  void sweep(Instant now, bool is_speculating = false);
   // The replica is removed, so no more outcomes will be known.
   void abandon();
 
  private:
   struct Pending {
-    Pending(state::Done&& done_in, Instant deadline_in, bool is_tried_in, bool is_own_in)
+    Pending(state::Done&& done_in, Instant deadline_in, bool is_speculative_in, bool is_own_in)
         : done(std::move(done_in)),
           deadline(deadline_in),
-          is_tried(is_tried_in),
+          is_speculative(is_speculative_in),
           is_own(is_own_in) {}
 
     state::Done done;
     Instant deadline;
-    bool is_tried;
+    bool is_speculative;
     bool is_own;  // it came with kOwnSession
   };
   struct Flight {
@@ -122,7 +121,7 @@ class Proposals {
   struct Batch {
     Buffer payload;
     std::vector<Pending> commands;
-    bool is_tried = false;
+    bool is_speculative = false;
   };
 
   [[nodiscard]] Batch close_batch();
@@ -133,14 +132,14 @@ class Proposals {
   void give_back(Batch batch, TakeBack& take_back);
   void give_back(Flight& flight, TakeBack& take_back);
   void give_back(state::BatchCommand command, Pending& pending, TakeBack& take_back);
-  void sweep_batches(Instant now, bool is_trying);
+  void sweep_batches(Instant now, bool is_speculating);
   void sweep(Flight& flight, Instant now, const Status& status);
 
   const GroupId group_;
   const NodeId node_;
   state::BatchWriter batch_;
   std::vector<Pending> open_;
-  bool open_is_tried_ = false;
+  bool open_is_speculative_ = false;
   std::vector<Batch> full_;     // before the open one, the oldest first
   std::vector<Pending> taken_;  // between take_batch() and proposed()
   Buffer taken_payload_;        // likewise

@@ -109,11 +109,10 @@ TEST_F(ProposalsTest, an_open_batch_is_given_back_command_by_command) {
   add("b", 100);
   add("c", 200);
   std::string back;
-  proposals.give_back(
-      [&](const state::BatchCommand& command, state::Done done, Instant deadline) {
-        back += std::string(command.body) + "@" + std::to_string((deadline - at(0)).millis()) + " ";
-        done(Status::success(), "elsewhere", {});
-      });
+  proposals.give_back([&](const state::BatchCommand& command, state::Done done, Instant deadline) {
+    back += std::string(command.body) + "@" + std::to_string((deadline - at(0)).millis()) + " ";
+    done(Status::success(), "elsewhere", {});
+  });
   EXPECT_EQ(back, "b@100 c@200 ");
   EXPECT_EQ(heard, "b=elsewhere c=elsewhere ");
   EXPECT_EQ(proposals.pending(), 1u);

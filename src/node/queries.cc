@@ -11,7 +11,7 @@ namespace {
 constexpr Duration kServeTime = Duration::millis(3);  // for reads, in one turn
 // A read round without an answer is repeated after this time and some round trips. Raft itself
 // never retries one, so that an old answer can never serve a newer read.
-constexpr Duration kReadRoundPatience = Duration::millis(200);
+constexpr Duration kReadRoundTimeout = Duration::millis(200);
 constexpr int kReadRoundTrips = 4;
 // After so many rounds in vain, a follower's read is for the leader.
 constexpr int kReadRoundsMax = 3;
@@ -145,10 +145,10 @@ std::vector<WaitingRead> Queries::take_all_to_forward() {
 }
 
 void Queries::tick(Instant now) {
-  const Duration patience = kReadRoundPatience + log_.raft().round_trip() * kReadRoundTrips;
-  reads_.expire_round(now, patience);
+  const Duration timeout = kReadRoundTimeout + log_.raft().round_trip() * kReadRoundTrips;
+  reads_.expire_round(now, timeout);
   if (!log_.leads()) {
-    for (WaitingRead& read : reads_.take_pointless(now - patience * kReadRoundsMax)) {
+    for (WaitingRead& read : reads_.take_pointless(now - timeout * kReadRoundsMax)) {
       gate_.forbid_caching(read);
       requests_.hand_on(log_.id(), std::move(read));
     }

@@ -10,8 +10,8 @@ namespace {
 
 TEST_F(OneLeader, an_eventual_read_is_served_at_once_and_a_read_by_round_in_a_turn) {
   const auto read = [this] {
-    return WaitingRead{state::ServiceId::kKv, state::encode_ready_query({}), noted(),
-                       clock_->now(), Instant::never()};
+    return WaitingRead{state::ServiceId::kKv, state::encode_ready_query({}), noted(), clock_->now(),
+                       Instant::never()};
   };
   group().queries().add_to_round(read());
   group().queries().add(read(), {state::Consistency::kEventual, {}});

@@ -84,8 +84,8 @@ void Reads::round_granted(uint64_t context, Index index) {
   rounds_.erase(rounds_.begin(), round + 1);
 }
 
-void Reads::expire_round(Instant now, Duration patience) {
-  while (!rounds_.empty() && now - rounds_.front().begun >= patience) {
+void Reads::expire_round(Instant now, Duration timeout) {
+  while (!rounds_.empty() && now - rounds_.front().begun >= timeout) {
     round_failed(rounds_.front().context);
   }
 }

@@ -54,7 +54,7 @@ class Reads {
   void round_failed(uint64_t context);
   void round_granted(uint64_t context, Index index);
   // A round that gets no answer is given up, so that a lost message does not hang reads for ever.
-  void expire_round(Instant now, Duration patience);
+  void expire_round(Instant now, Duration timeout);
 
   // Reads wait for their point to be applied.
   [[nodiscard]] bool has_granted() const { return !granted_.empty(); }

@@ -26,7 +26,7 @@ class Receiver : public OneNode {
     for (uint64_t i = 1; i <= kEntries; ++i) {
       state::BatchWriter batch;
       batch.add({.service = state::ServiceId::kNode, .session = SessionId(i), .body = body});
-      EXPECT_TRUE(machine_.apply(batch.take(), {Stamp::from_micros(1), Index(i)}, nullptr).ok());
+      EXPECT_TRUE(machine_.apply(batch.build(), {Stamp::from_micros(1), Index(i)}, nullptr).ok());
     }
   }
 
@@ -172,7 +172,7 @@ TEST_F(Receiver, a_snapshot_of_a_newer_release_halts_the_replica_until_that_rele
   state::BatchWriter batch;
   const std::string body = state::encode(state::ExpireSessions{});
   batch.add({.service = state::ServiceId::kNode, .body = body, .level = kNewer});
-  ASSERT_TRUE(newer.apply(batch.take(), {Stamp::from_micros(1), Index(1)}, nullptr).ok());
+  ASSERT_TRUE(newer.apply(batch.build(), {Stamp::from_micros(1), Index(1)}, nullptr).ok());
   use_release(state::kFormatLevel);
   replace(kGroup);
   const std::string bytes = image(newer, 1'000);
@@ -216,7 +216,7 @@ TEST_F(Receiver, placement_shows_no_half_of_the_cluster_state) {
     state::BatchWriter batch;
     const std::string body = meta::encode_command(commands[i]);
     batch.add({.service = state::ServiceId::kMeta, .body = body});
-    ASSERT_TRUE(machine.apply(batch.take(), {Stamp::from_micros(1), Index(i + 1)}, nullptr).ok());
+    ASSERT_TRUE(machine.apply(batch.build(), {Stamp::from_micros(1), Index(i + 1)}, nullptr).ok());
   }
   const std::string bytes = image(machine, 1'000);
   send(kMeta, bytes, 0, bytes.size(), commands.size());

@@ -10,7 +10,7 @@
 namespace quorate::node {
 namespace {
 
-constexpr Duration kLookEvery = Duration::millis(20);
+constexpr Duration kRepeatCheckInterval = Duration::millis(20);
 constexpr uint32_t kAttemptsAtOnce = 3;
 
 }  // namespace
@@ -115,17 +115,17 @@ void Repeater::doubt(uint32_t number, bool is_target_lost) {
   slot.leaders_lost += is_target_lost ? 1 : 0;
   if (slot.leaders_lost > 1 && registry_.has(request.service) &&
       registry_.empty(request.service).effort_of(state::without_routing(request.body)) ==
-          state::Effort::kTried) {
+          state::Effort::kSpeculative) {
     return refuse(number, Status(Code::kUnknownOutcome, "two leaders were lost while it ran"));
   }
   ++counters_.repeated;
 }
 
 void Repeater::tick(Instant now) {
-  if (is_idle() || now < look_at_) {
+  if (is_idle() || now < next_check_at_) {
     return;
   }
-  look_at_ = now + kLookEvery;
+  next_check_at_ = now + kRepeatCheckInterval;
   // Callbacks may add slots, so no reference is kept across a call.
   for (uint32_t number = 0; number < slots_.size(); ++number) {
     if (slots_[number].attempt != 0) {
@@ -153,8 +153,7 @@ void Repeater::refuse_waiting(const Status& status) {
 
 void Repeater::refuse(uint32_t number, const Status& status) {
   const Forwarded& request = *slots_[number].request;
-  const Status outcome =
-      request.in_doubt ? state::recoded(status, Code::kUnknownOutcome) : status;
+  const Status outcome = request.in_doubt ? state::recoded(status, Code::kUnknownOutcome) : status;
   end(number, {outcome, {}, {request.group, {}, {}, self_.node}, {}});
 }
 

@@ -48,7 +48,7 @@ class Repeater {
 
   void start(std::unique_ptr<Forwarded> request);
   // A leader was elected or lost: the next tick looks at all commands.
-  void leader_changed() { look_at_ = Instant(); }
+  void leader_changed() { next_check_at_ = Instant(); }
   void tick(Instant now);
   // Ends the commands that have not been sent.
   void refuse_waiting(const Status& status);
@@ -81,7 +81,7 @@ class Repeater {
   std::vector<Slot> slots_;
   std::vector<uint32_t> free_;  // the last one is taken first, so that groups see few slots
   uint64_t attempts_ = 0;
-  Instant look_at_;
+  Instant next_check_at_;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 

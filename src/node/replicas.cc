@@ -173,7 +173,7 @@ void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId
     change.changes.push_back({raft::ChangeKind::kAddVoter, voter});
   }
   const raft::Entry first{Index(1), Term(1), raft::EntryKind::kConfig, Stamp(),
-                          Buffer::take(raft::encode(change))};
+                          Buffer::build(raft::encode(change))};
   const wal::State state{Term(1), NodeId(), Index(1)};
   const wal::Record record{first.index, first.term, static_cast<uint8_t>(first.kind), first.at,
                            first.payload};
@@ -256,7 +256,7 @@ void Replicas::replace_diverged() {
     destroy(id);
     create(id);
     if (farewell.has_value()) {
-      parts_.lanes.send(id, *farewell);
+      parts_.outboxes.send(id, *farewell);
     }
   }
 }
@@ -306,8 +306,8 @@ void Replicas::send_state_marks() {
       others += !peer.learner && peer.active && !peer.doubted && peer.node != next.node ? 1 : 0;
     }
     if (next.learner || others > voters / 2) {
-      parts_.lanes.ordered().add(next.node, slot.group->id(), rpc::ItemKind::kState, encode(*mark),
-                                 {});
+      parts_.outboxes.ordered().add(next.node, slot.group->id(), rpc::ItemKind::kState,
+                                    encode(*mark), {});
     } else {
       slot.group->repeat_state_mark();
     }

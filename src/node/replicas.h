@@ -46,7 +46,7 @@ class Replicas final : public Founding::Site, public Group::Owner {
     Storage& storage;
     Founding& founding;
     const Peers& peers;
-    Lanes& lanes;
+    PeerOutboxes& outboxes;
     Turns& turns;
     Ticks& ticks;
   };

@@ -18,20 +18,21 @@ Requests::Requests(const World& world, Context& context, const Parts& parts, uin
       turns_(parts.turns),
       failure_(parts.failure),
       founding_(parts.founding),
-      calls_(world.clock, world.timer, parts.lanes.ordered()),
+      calls_(world.clock, world.timer, parts.outboxes.ordered()),
       forwarder_(*this, context.options.id),
       repeater_(*this, world.registry, context.counters,
                 {context.options.id,
                  state::session_of_node(mix64(incarnation) + mix64(context.options.id.value()))}),
       pacer_(context, *this),
-      notices_(parts.listeners, [this](NodeId peer, GroupId id) { send_notice(peer, id); }) {
+      notifications_(parts.listeners,
+                     [this](NodeId peer, GroupId id) { send_notification(peer, id); }) {
   calls_.set_handler([this](NodeId from, std::string_view request, rpc::Calls::Answer answer) {
     on_call(from, request, std::move(answer));
   });
 }
 
 void Requests::propose(const state::Command& command, state::Done&& done) {
-  if (pacer_.take(command, done)) {
+  if (pacer_.try_defer(command, done)) {
     return;
   }
   if (Group* const here = taker_of(command); here != nullptr) {
@@ -41,10 +42,10 @@ void Requests::propose(const state::Command& command, state::Done&& done) {
 }
 
 void Requests::query(const state::Query& query, state::Done done) {
-  if (query.mode.wants_notice) {
-    notices_.expect(query.group);
+  if (query.mode.wants_notification) {
+    notifications_.expect(query.group);
   }
-  if (!pacer_.take(query, done)) {
+  if (!pacer_.try_defer(query, done)) {
     read(ForwardKind::kQuery, query, std::move(done));
   }
 }
@@ -65,16 +66,15 @@ void Requests::pass(std::unique_ptr<Forwarded> request) {
 // order.
 Group* Requests::taker_of(const state::Command& command) const {
   Group* const here = replicas_.find(command.group);
-  const bool takes =
-      here != nullptr && here->leads() && failure_.ok() &&
-      (command.session == state::kOwnSession || !forwarder_.has_line(command.group));
+  const bool takes = here != nullptr && here->leads() && failure_.ok() &&
+                     (command.session == state::kOwnSession || !forwarder_.has_line(command.group));
   return takes ? here : nullptr;
 }
 
 void Requests::forward(std::unique_ptr<Forwarded> command) {
   context_.counters.forwarded += command->asked_by.none() ? 1 : 0;
   command->session == state::kOwnSession ? repeater_.start(std::move(command))
-                                           : forwarder_.start(std::move(command));
+                                         : forwarder_.start(std::move(command));
 }
 
 Term Requests::term_led(GroupId id) const { return replicas_.term_led(id); }
@@ -113,22 +113,21 @@ void Requests::hand_on(GroupId id, WaitingRead waiting) {
   read(ForwardKind::kQuery, {id, waiting.service, {}, waiting.body, left}, std::move(waiting.done));
 }
 
-state::LocalRead Requests::read_here(GroupId id, state::ServiceId service,
-                                       state::ReadMode mode) {
+state::LocalRead Requests::read_here(GroupId id, state::ServiceId service, state::ReadMode mode) {
   Group* const here = replicas_.find(id);
   return here == nullptr || !failure_.ok()
              ? state::LocalRead{}
              : here->queries().read_here(service, mode_of(id, service, mode));
 }
 
-state::LocalRead Requests::glance(GroupId id, state::ServiceId service, bool must_rest) {
+state::LocalRead Requests::peek(GroupId id, state::ServiceId service, bool must_rest) {
   Group* const here = replicas_.find(id);
-  return here == nullptr ? state::LocalRead{} : here->state().look(service, must_rest);
+  return here == nullptr ? state::LocalRead{} : here->state().peek(service, must_rest);
 }
 
 // A replica that never had a leader in this process may not have replayed its log.
 state::ReadMode Requests::mode_of(GroupId id, state::ServiceId service,
-                                    state::ReadMode asked) const {
+                                  state::ReadMode asked) const {
   constexpr Duration kElectionsTake = Duration::seconds(2);
   if (context_.options.minority_reads != service ||
       asked.consistency != state::Consistency::kLinearizable) {
@@ -147,7 +146,7 @@ bool Requests::serve_here(Forwarded& request) {
       founding_.awaits_founders()) {
     return false;
   }
-  if (request.kind == ForwardKind::kLook || request.kind == ForwardKind::kChange) {
+  if (request.kind == ForwardKind::kHomeRead || request.kind == ForwardKind::kChange) {
     return here->leads() && here->cache_gate().serve_from_memory(request);
   }
   if (request.kind == ForwardKind::kCommand) {
@@ -168,8 +167,8 @@ bool Requests::serve_here(Forwarded& request) {
       !here->leads()) {
     return false;
   }
-  if (request.mode.wants_notice && !request.asked_by.none()) {
-    notices_.promise(request.group, request.asked_by);
+  if (request.mode.wants_notification && !request.asked_by.none()) {
+    notifications_.promise(request.group, request.asked_by);
   }
   WaitingRead read;
   read.service = request.service;
@@ -245,12 +244,13 @@ void Requests::call(NodeId target, std::string request, Duration timeout,
   turns_.schedule();
 }
 
-void Requests::send_notice(NodeId peer, GroupId id) {
+void Requests::send_notification(NodeId peer, GroupId id) {
   constexpr Duration kTimeout = Duration::seconds(1);
-  Forwarded notice;
-  notice.kind = ForwardKind::kNotice;
-  notice.group = id;
-  call(peer, encode_request(notice, kTimeout), kTimeout, [](const Status&, std::string_view) {});
+  Forwarded notification;
+  notification.kind = ForwardKind::kNotification;
+  notification.group = id;
+  call(peer, encode_request(notification, kTimeout), kTimeout,
+       [](const Status&, std::string_view) {});
 }
 
 void Requests::on_link(NodeId peer, bool up) {
@@ -258,7 +258,7 @@ void Requests::on_link(NodeId peer, bool up) {
     return calls_.on_link_up(peer);
   }
   calls_.on_link_down(peer);
-  notices_.on_link_down();
+  notifications_.on_link_down();
   turns_.schedule();
 }
 
@@ -284,8 +284,8 @@ void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer a
     answer(encode_answer({decoded.status(), {}, {}, {}}));
     return;
   }
-  if (decoded->kind == ForwardKind::kNotice) {
-    notices_.take(decoded->group);
+  if (decoded->kind == ForwardKind::kNotification) {
+    notifications_.on_notification(decoded->group);
     turns_.schedule();
     answer(encode_answer({}));
     return;
@@ -300,7 +300,7 @@ void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer a
                          const state::Origin& origin) {
     (*reply)(encode_answer({status, {}, origin, bytes_out}));
   };
-  if (request.kind == ForwardKind::kCommand && pacer_.take(request)) {
+  if (request.kind == ForwardKind::kCommand && pacer_.try_defer(request)) {
     return;
   }
   // A request travels one hop. Its sender tries the leader that is named here.

@@ -30,8 +30,8 @@ namespace quorate::node {
 
 // Notices: how a node learns that a group of which it has no replica has applied an entry.
 //
-// A query may ask for a notice (ReadMode::wants_notice). The node that serves it remembers the
-// sender, and sends one notice after the next entry of the group. The sender then notifies its
+// A query may ask for a notice (ReadMode::wants_notification). The node that serves it remembers
+// the sender, and sends one notice after the next entry of the group. The sender then notifies its
 // listeners, as if a replica of its own had applied that entry.
 //
 //   sender                                   holder of a replica
@@ -40,12 +40,12 @@ namespace quorate::node {
 //
 // The promise is made before the query is served, so no entry falls between the two. It lives in
 // memory, and is lost with its node. So a link that breaks counts as a notice for all groups.
-class Notices final : private state::AppliedListener {
+class Notifications final : private state::AppliedListener {
  public:
   using Send = UniqueFunction<void(NodeId peer, GroupId group)>;
 
   // `listeners` must not be notified after this object has ended.
-  Notices(Listeners& listeners, Send send) : listeners_(listeners), send_(std::move(send)) {}
+  Notifications(Listeners& listeners, Send send) : listeners_(listeners), send_(std::move(send)) {}
 
   void promise(GroupId group, NodeId peer) {
     if (!std::exchange(is_listening_, true)) {
@@ -84,7 +84,7 @@ class Notices final : private state::AppliedListener {
 };
 
 class Group;
-class Lanes;
+class PeerOutboxes;
 class Peers;
 class Replicas;
 class Turns;
@@ -98,7 +98,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
     const Founding& founding;
     const Status& failure;  // of the node's storage; no replica serves once it is set
     // These two are only passed on to the parts that send calls and notifications.
-    Lanes& lanes;
+    PeerOutboxes& outboxes;
     Listeners& listeners;
   };
 
@@ -110,7 +110,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   // A read that is not paced.
   void read(ForwardKind kind, const state::Query& query, state::Done done);
   [[nodiscard]] state::LocalRead read_here(GroupId id, state::ServiceId service,
-                                             state::ReadMode mode);
+                                           state::ReadMode mode);
 
   // ---- from its groups --------------------------------------------------------------------------
   // The term in which this node leads the group; none if it does not.
@@ -121,8 +121,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
     Instant deadline;
     bool first = false;
   };
-  void take_back(GroupId id, const state::BatchCommand& command, state::Done done,
-                 TakenBack how);
+  void take_back(GroupId id, const state::BatchCommand& command, state::Done done, TakenBack how);
   // Forwards a read to the leader, because this replica cannot get a read point, for example
   // because it was removed.
   void hand_on(GroupId id, WaitingRead waiting);
@@ -178,18 +177,18 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
 
   // Pacer::Host
   [[nodiscard]] bool leads(GroupId id) const override;
-  [[nodiscard]] state::LocalRead glance(GroupId id, state::ServiceId service,
-                                          bool must_rest) override;
+  [[nodiscard]] state::LocalRead peek(GroupId id, state::ServiceId service,
+                                      bool must_rest) override;
   void pass(std::unique_ptr<Forwarded> request) override;
 
   // The group of the command if it may be proposed here and now; else null.
   [[nodiscard]] Group* taker_of(const state::Command& command) const;
   void on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer);
   void forward(std::unique_ptr<Forwarded> command);
-  void send_notice(NodeId peer, GroupId id);
+  void send_notification(NodeId peer, GroupId id);
   // The mode in which the replica here serves a read: see Options::minority_reads.
   [[nodiscard]] state::ReadMode mode_of(GroupId id, state::ServiceId service,
-                                          state::ReadMode asked) const;
+                                        state::ReadMode asked) const;
 
   Context& context_;
   Replicas& replicas_;
@@ -201,7 +200,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   Forwarder forwarder_;
   Repeater repeater_;
   Pacer pacer_;
-  Notices notices_;
+  Notifications notifications_;
   UniqueFunction<std::vector<NodeId>(GroupId)> routes_;
   UniqueFunction<std::string(std::string_view)> answerer_;
 };

@@ -16,7 +16,7 @@ constexpr size_t kStampBytes = 8;
 constexpr int kRestoreAttempts = 3;
 
 // Peers send a lost entry within some round trips if they can.
-constexpr Duration kRepairPatience = Duration::seconds(1);
+constexpr Duration kRepairTimeout = Duration::seconds(1);
 
 // A snapshot is taken when replaying the log at a restart would take this much longer than
 // restoring the snapshot, at so many bytes per millisecond.
@@ -81,7 +81,7 @@ bool SnapshotTaker::hole_stays(Instant now) {
     return false;
   }
   hole_seen_ = std::min(hole_seen_, now);
-  return now - hole_seen_ >= kRepairPatience;
+  return now - hole_seen_ >= kRepairTimeout;
 }
 
 // A machine may keep most of its bytes in files, but its last image has them all.
@@ -239,7 +239,7 @@ void SnapshotSender::serve(const raft::SnapshotRead& read, Instant now) {
   const bool last = end >= reader->info().bytes;
   const uint32_t checksum = last ? reader->info().crc : 0;
   log_.raft().on_snapshot_read(
-      read.peer, {*meta, read.offset, Buffer::take(std::move(*piece)), last, checksum}, now);
+      read.peer, {*meta, read.offset, Buffer::build(std::move(*piece)), last, checksum}, now);
   if (last) {
     readers_.erase(read.peer);
   }

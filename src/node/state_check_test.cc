@@ -58,7 +58,7 @@ TEST(state_check, who_was_never_equal_has_another_history_and_who_was_has_a_faul
   ASSERT_TRUE(check.expect(mark(6, 66)));
   EXPECT_EQ(check.judge(66), Verdict::kEqual);
   ASSERT_TRUE(check.expect(mark(7, 77)));
-  EXPECT_EQ(check.judge(70), Verdict::kFault);
+  EXPECT_EQ(check.judge(70), Verdict::kMismatch);
 }
 
 TEST(state_check, a_leader_whose_log_ends_before_what_is_committed_here_has_lost_it) {

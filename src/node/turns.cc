@@ -12,9 +12,9 @@ namespace {
 constexpr size_t kTurnsToFollow = 16;
 
 // Thousands of groups do not fit into the processor's caches, so the memory of the next groups is
-// prefetched while this one works. settle() follows longer chains of pointers: each of the next
-// groups advances by one step of its chain.
-void look_ahead_to_settle(const std::vector<Group*>& groups, size_t i) {
+// prefetched while this one works. apply_committed() follows longer chains of pointers: each of the
+// next groups advances by one step of its chain.
+void prefetch_for_apply(const std::vector<Group*>& groups, size_t i) {
   if (groups.size() < kWorthFetching) {
     return;
   }
@@ -81,7 +81,7 @@ void Turns::advance(bool crowded) {
     const size_t end =
         crowded ? std::min(begin + context_.options.block, turning_.size()) : turning_.size();
     work(begin, end);
-    settle();
+    apply_committed();
     if (crowded) {
       go_on();
     }
@@ -93,7 +93,7 @@ void Turns::advance(bool crowded) {
 
 void Turns::work(size_t begin, size_t end) {
   for (size_t i = begin; i < end && parts_.failure.ok(); ++i) {
-    look_ahead_to_work(turning_.size(), i, [this](size_t n) { return turning_[n]; });
+    prefetch_for_work(turning_.size(), i, [this](size_t n) { return turning_[n]; });
     Group* const group = turning_[i];
     if (group == nullptr) {
       continue;  // destroyed by a neighbour's callback
@@ -117,7 +117,7 @@ void Turns::work(size_t begin, size_t end) {
   }
 }
 
-void Turns::settle() {
+void Turns::apply_committed() {
   // Peers wait for frames and for this disk; applying only delays this node's own callers.
   const bool awaited = !crowded_ && parts_.owner.send_and_flush();
   // No client waits for a follower to apply. So it applies a little in each turn, between looks at
@@ -125,7 +125,7 @@ void Turns::settle() {
   size_t followed = crowded_ ? settling_.size() : 1 + settling_.size() / kTurnsToFollow;
   for (size_t i = 0; i < settling_.size() && parts_.failure.ok(); ++i) {
     Group* const group = settling_[i];
-    look_ahead_to_settle(settling_, i);
+    prefetch_for_apply(settling_, i);
     if (group == nullptr) {
       continue;  // destroyed by a neighbour's callback
     }
@@ -135,7 +135,7 @@ void Turns::settle() {
     }
     followed -= group->leads() ? 0 : 1;
     const Index applied = group->applied();
-    if (group->settle(context_.now)) {
+    if (group->apply_committed(context_.now)) {
       mark_dirty(*group);
     } else if (settling_[i] != nullptr) {
       parts_.ticks.await(*group);

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Turns: decides which groups work and apply in a turn of the loop, and in which order.
 //
-//   mark_dirty() --> dirty --> work() --> frames and flush --> settle() --> waits for a tick
+//   mark_dirty() --> dirty --> work() --> frames and flush --> apply_committed() --> waits for a
+//   tick
 //                      ^          \--> hold(): its proposals wait for a flush or a round to end
 //                      +------------------/
 //
@@ -163,7 +164,7 @@ class Turns {
 
  private:
   void work(size_t begin, size_t end);
-  void settle();
+  void apply_committed();
   void go_on();
 
   Context& context_;

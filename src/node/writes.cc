@@ -26,15 +26,15 @@ void Writes::add(const state::Command& command, state::Done&& done, Instant dead
     return;
   }
   const state::Effort effort = state_.machine().effort_of(command.service, command.body);
-  proposals_.add(command, std::move(done), deadline, effort == state::Effort::kTried);
+  proposals_.add(command, std::move(done), deadline, effort == state::Effort::kSpeculative);
   ++context_.counters.proposals;
   turn_.mark_dirty();
 }
 
 void Writes::propose_batches(const Expiry& expiry, Instant now) {
-  if (trial_ != nullptr) {
-    advance_trial();
-    if (trial_ == nullptr) {
+  if (speculation_ != nullptr) {
+    advance_speculation();
+    if (speculation_ == nullptr) {
       // Reads have a turn before the next trial, and commands that became late in this one end.
       return sweep(now);
     }
@@ -60,33 +60,35 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
 }
 
 bool Writes::propose_next(const Expiry& expiry, Instant now) {
-  if (may_begin_trial(expiry)) {
-    const state::Moment moment{state_.leader_time(now), log_.raft().last_index().next()};
-    trial_ =
-        std::make_unique<Trial>(Trial::Subject{proposals_.next_batch(), moment, log_.raft().term()},
-                                state_.machine(), context_.clock, context_.counters);
+  if (may_begin_speculation(expiry)) {
+    const state::ApplyContext apply_context{state_.leader_time(now),
+                                            log_.raft().last_index().next()};
+    speculation_ = std::make_unique<Speculation>(
+        Speculation::Subject{proposals_.next_batch(), apply_context, log_.raft().term()},
+        state_.machine(), context_.clock, context_.counters);
     due_went_first_ = false;
-    advance_trial();
-    if (trial_ == nullptr) {
+    advance_speculation();
+    if (speculation_ == nullptr) {
       return false;
     }
   }
   // The trial goes on in the next turn, or cannot begin before the log is applied.
-  if (trial_ != nullptr ? !trial_->is_over() : proposals_.next_is_tried()) {
+  if (speculation_ != nullptr ? !speculation_->is_over() : proposals_.next_is_speculative()) {
     return false;
   }
   if (gate_.is_guarded()) {
-    const Buffer& next = trial_ != nullptr ? trial_->entry() : proposals_.next_batch();
-    if (!gate_.may_pass(CacheGate::Lane::kBatch, next.view(), now)) {
+    const Buffer& next = speculation_ != nullptr ? speculation_->entry() : proposals_.next_batch();
+    if (!gate_.may_pass(CacheGate::EntrySource::kBatch, next.view(), now)) {
       return false;
     }
   }
-  const std::unique_ptr<Trial> trial = std::move(trial_);
+  const std::unique_ptr<Speculation> speculation = std::move(speculation_);
   Buffer batch = proposals_.take_batch();
-  const Result<Index> index = trial != nullptr
-                                  ? log_.propose(trial->entry(), trial->moment().at, now)
-                                  : log_.propose(std::move(batch), state_.leader_time(now), now);
-  gate_.passed(CacheGate::Lane::kBatch, index);
+  const Result<Index> index =
+      speculation != nullptr
+          ? log_.propose(speculation->entry(), speculation->apply_context().at, now)
+          : log_.propose(std::move(batch), state_.leader_time(now), now);
+  gate_.passed(CacheGate::EntrySource::kBatch, index);
   if (!index.ok()) {
     proposals_.refused(index.status());
     if (proposals_.has_batch()) {
@@ -103,13 +105,13 @@ bool Writes::propose_next(const Expiry& expiry, Instant now) {
 }
 
 void Writes::propose_due(Expiry& expiry, Instant now) {
-  if (!expiry.may_look(now) || !log_.leads() || state_.applied() < log_.commit()) {
+  if (!expiry.may_check(now) || !log_.leads() || state_.applied() < log_.commit()) {
     return;
   }
   // An entry of a trial must follow the state that it was tried on. While both have work, they take
   // turns.
-  if (trial_ != nullptr ||
-      (proposals_.next_is_tried() && due_went_first_ && expiry.command().empty())) {
+  if (speculation_ != nullptr ||
+      (proposals_.next_is_speculative() && due_went_first_ && expiry.command().empty())) {
     return;
   }
   // A new leader may not have applied all entries of the previous one. It would expire lock owners
@@ -119,15 +121,15 @@ void Writes::propose_due(Expiry& expiry, Instant now) {
     return;
   }
   const Stamp time = state_.leader_time(now);
-  if (expiry.look(time, now)) {
+  if (expiry.check(time, now)) {
     expiry.make_command(time, now, peers_.level_of(log_.raft().config()));
   }
   const Buffer& command = expiry.command();
   if (!command.empty() &&
-      (!gate_.is_guarded() || gate_.may_pass(CacheGate::Lane::kDue, command.view(), now))) {
+      (!gate_.is_guarded() || gate_.may_pass(CacheGate::EntrySource::kDue, command.view(), now))) {
     const Result<Index> index =
         log_.raft().propose(raft::EntryKind::kCommand, time, expiry.take_command(), now);
-    gate_.passed(CacheGate::Lane::kDue, index);
+    gate_.passed(CacheGate::EntrySource::kDue, index);
     expiry.proposed(index);
     due_went_first_ = true;
   }
@@ -137,9 +139,9 @@ void Writes::propose_due(Expiry& expiry, Instant now) {
 // commands does not show this, because a client that is refused may send its next one at once.
 void Writes::sweep(Instant now) {
   const uint64_t taken = proposals_.batches_taken();
-  proposals_.sweep(now, trial_ != nullptr && !trial_->is_over());
+  proposals_.sweep(now, speculation_ != nullptr && !speculation_->is_over());
   if (proposals_.batches_taken() != taken) {
-    drop_trial();
+    drop_speculation();
   }
 }
 
@@ -180,36 +182,36 @@ void Writes::leave_round() {
 // ---- trials -------------------------------------------------------------------------------------
 
 // Later batches wait behind this one, so the log is applied after one round.
-bool Writes::may_begin_trial(const Expiry& expiry) const {
-  return proposals_.next_is_tried() && trial_ == nullptr && log_.leads() &&
+bool Writes::may_begin_speculation(const Expiry& expiry) const {
+  return proposals_.next_is_speculative() && speculation_ == nullptr && log_.leads() &&
          !log_.raft().transferring() && state_.is_whole() && expiry.command().empty() &&
          state_.applied() == log_.raft().last_index();
 }
 
-void Writes::advance_trial() {
+void Writes::advance_speculation() {
   // A change of the members may have taken the entry's place in the log.
-  if (!log_.leads() || log_.raft().term() != trial_->term() ||
-      log_.raft().last_index().next() != trial_->moment().index) {
-    trial_->cancel();
+  if (!log_.leads() || log_.raft().term() != speculation_->term() ||
+      log_.raft().last_index().next() != speculation_->apply_context().index) {
+    speculation_->cancel();
   }
-  if (!trial_->is_over()) {
+  if (!speculation_->is_over()) {
     state_.slices().begin(context_.clock.now());
-    if (!state_.slices().carry_out(*trial_)) {
+    if (!state_.slices().carry_out(*speculation_)) {
       return turn_.mark_dirty();
     }
-    if (!trial_->is_cancelled()) {
-      answer_tried();
+    if (!speculation_->is_cancelled()) {
+      answer_speculative();
     }
   }
-  if (trial_->is_cancelled() || trial_->entry().empty()) {
-    drop_trial();
+  if (speculation_->is_cancelled() || speculation_->entry().empty()) {
+    drop_speculation();
   }
 }
 
 // Leaves the commands of the trial's entry as the next batch.
-void Writes::answer_tried() {
-  std::vector<std::string> answers = trial_->take_answers();
-  proposals_.cut_next(answers.size() + trial_->entry_commands());
+void Writes::answer_speculative() {
+  std::vector<std::string> answers = speculation_->take_answers();
+  proposals_.cut_next(answers.size() + speculation_->entry_commands());
   if (answers.empty()) {
     return;
   }
@@ -248,10 +250,10 @@ void Writes::answer_after_round(const state::BatchCommand& command, std::string 
   queries_.add_to_round(std::move(read));
 }
 
-// Before: there is no trial, or it is over.
-void Writes::drop_trial() {
-  trial_.reset();
-  gate_.passed(CacheGate::Lane::kBatch, Status(Code::kUnavailable, "the batch has changed"));
+// REQUIRES: there is no trial, or it is over.
+void Writes::drop_speculation() {
+  speculation_.reset();
+  gate_.passed(CacheGate::EntrySource::kBatch, Status(Code::kUnavailable, "the batch has changed"));
   if (proposals_.has_batch()) {
     turn_.mark_dirty();
   }

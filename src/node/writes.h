@@ -16,7 +16,7 @@
 #include "node/group_state.h"
 #include "node/proposals.h"
 #include "node/queries.h"
-#include "node/trial.h"
+#include "node/speculation.h"
 #include "node/turns.h"
 
 namespace quorate::node {
@@ -70,22 +70,22 @@ class Writes final : private state::AnswerSink {
   [[nodiscard]] bool outcome_open() const { return !log_.leads() && proposals_.outcome_open(); }
 
   // ---- trials -----------------------------------------------------------------------------------
-  [[nodiscard]] bool may_begin_trial(const Expiry& expiry) const;
+  [[nodiscard]] bool may_begin_speculation(const Expiry& expiry) const;
   // The trial of the next batch, until its entry is proposed; else null.
-  [[nodiscard]] Trial* trial() const { return trial_.get(); }
-  // Before: the state has stopped its work.
-  void forget_trial() { trial_.reset(); }
+  [[nodiscard]] Speculation* speculation() const { return speculation_.get(); }
+  // REQUIRES: the state has stopped its work.
+  void forget_speculation() { speculation_.reset(); }
 
  private:
   void on_answer(size_t ordinal, const Status& status, std::string_view answer) override;
   // False if the next batch has to wait.
   [[nodiscard]] bool propose_next(const Expiry& expiry, Instant now);
   // Lets the trial run for a slice, and drops it if nothing is left of it to propose.
-  void advance_trial();
-  void answer_tried();
-  void answer_after_round(const state::BatchCommand& command, std::string answer,
-                          state::Done done, Instant deadline);
-  void drop_trial();
+  void advance_speculation();
+  void answer_speculative();
+  void answer_after_round(const state::BatchCommand& command, std::string answer, state::Done done,
+                          Instant deadline);
+  void drop_speculation();
 
   Context& context_;
   const Peers& peers_;
@@ -96,7 +96,7 @@ class Writes final : private state::AnswerSink {
   CacheGate& gate_;
   Queries& queries_;
   Proposals proposals_;
-  std::unique_ptr<Trial> trial_;
+  std::unique_ptr<Speculation> speculation_;
   bool due_went_first_ = false;  // an expiry command has been proposed since the last trial
   uint64_t round_ = 0;           // of the node that this group is a member of; zero: none
   Index round_end_;              // ... until this is applied

@@ -67,7 +67,7 @@ class PastCacheTest : public ::testing::TestWithParam<EngineKind> {
   }
 
   // Makes a synced write through the cache, after which no write waits for a sync.
-  void settle(size_t size) { write(0, std::string(size, '.'), Sync::kData); }
+  void prefill(size_t size) { write(0, std::string(size, '.'), Sync::kData); }
 
   Loop loop_;
   std::string root_;
@@ -80,7 +80,7 @@ TEST_P(PastCacheTest, writes_that_end_with_a_block_agree_with_all_others) {
   constexpr size_t kSize = 64 * kBlock;
   Prng prng(testing::seed(11));
   std::string model(kSize, '.');
-  settle(kSize);
+  prefill(kSize);
   size_t end = 0;
   for (int i = 0; i < 400; ++i) {
     // Most writes continue where the last one ended, as those of a log do.
@@ -110,7 +110,7 @@ TEST_P(PastCacheTest, writes_that_end_with_a_block_agree_with_all_others) {
 }
 
 TEST_P(PastCacheTest, a_read_sees_a_write_that_is_under_way) {
-  settle(4 * kBlock);
+  prefill(4 * kBlock);
   const std::string bytes(2 * kBlock - 100, 'x');
   bool done = false;
   file_->write(100, {bytes}, Sync::kData, [&done](const Status&) { done = true; });
@@ -127,7 +127,7 @@ TEST_P(PastCacheTest, a_read_sees_a_write_that_is_under_way) {
 }
 
 TEST_P(PastCacheTest, what_is_under_way_when_the_disk_is_closed_is_written_whole) {
-  settle(40 * kBlock);
+  prefill(40 * kBlock);
   for (int round = 0; round < 20; ++round) {
     const std::string bytes(30 * kBlock - 7, static_cast<char>('a' + round));
     file_->write(7, {bytes}, Sync::kData, [](const Status&) {});
@@ -137,13 +137,13 @@ TEST_P(PastCacheTest, what_is_under_way_when_the_disk_is_closed_is_written_whole
     const std::string others(1024 * 1024, '!');  // the memory may be anybody's now
     open();
     EXPECT_EQ(content().substr(0, 7 + bytes.size()), std::string(7, '.') + bytes);
-    settle(40 * kBlock);
+    prefill(40 * kBlock);
   }
 }
 
 // A write that only syncs itself does not cover earlier writes without a sync.
 TEST_P(PastCacheTest, nothing_goes_past_the_cache_while_something_waits_there_for_a_sync) {
-  settle(4 * kBlock);
+  prefill(4 * kBlock);
   const std::string block(kBlock, 'b');
   write(0, block, Sync::kNone);
   const uint64_t before = disk_->counters().past_cache;

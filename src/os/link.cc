@@ -142,7 +142,7 @@ void Link::begin() {
 void Link::greet(const std::string& other) {
   Hello hello = setup_.hello;
   hello.other = other.substr(0, kHelloOtherBytesMax);
-  queue(Outgoing{{}, 0, Buffer::take(encode(hello))});
+  queue(Outgoing{{}, 0, Buffer::build(encode(hello))});
   flush();
 }
 
@@ -193,7 +193,7 @@ bool Link::take_hello() {
     end(LinkEnd::kRefused);
     return false;
   }
-  received_.take(hello_bytes(received_.waiting()));
+  received_.consume(hello_bytes(received_.waiting()));
   const std::optional<LinkEnd> refusal = owner_->on_hello(*this, *hello);
   if (state_ == State::kClosed) {
     return false;  // the owner told its user of an older link's end, who closed this one
@@ -249,7 +249,7 @@ bool Link::is_certified_as(NodeId node) {
 
 void Link::push(std::string frame, Order order) {
   ASSERT(state_ == State::kUp);
-  const Buffer whole = Buffer::take(std::move(frame));
+  const Buffer whole = Buffer::build(std::move(frame));
   if (whole.size() <= kPartBytes || order == Order::kFirst) {
     queue(Outgoing{frame_header(whole.view()), kFrameHeaderBytes, whole, order});
     return;

@@ -74,8 +74,8 @@ TEST(Loop, much_input_does_not_keep_the_rest_of_the_turn_waiting) {
 
 // Returns how many of 200 handlers one turn runs at most, if its other parts do `others`. On a busy
 // machine some turns run few.
-size_t most_taken_in(Loop& loop, const std::function<void()>& handler,
-                     const std::function<void()>& others) {
+size_t handled_per_turn_max(Loop& loop, const std::function<void()>& handler,
+                            const std::function<void()>& others) {
   size_t handled = 0;
   for (int i = 0; i < 200; ++i) {
     boost::asio::post(loop.context(), [&] {
@@ -83,20 +83,20 @@ size_t most_taken_in(Loop& loop, const std::function<void()>& handler,
       ++handled;
     });
   }
-  size_t most = 0;
+  size_t max = 0;
   while (handled < 200) {
     const size_t before = handled;
     loop.defer(others);
     loop.turn();
-    most = std::max(most, handled - before);
+    max = std::max(max, handled - before);
   }
-  return most;
+  return max;
 }
 
 TEST(Loop, a_turn_whose_other_parts_take_long_takes_more_in) {
   Loop loop;
   const auto handler = [&] { work(loop, Duration::millis(1)); };
-  EXPECT_GT(most_taken_in(loop, handler, [&] { work(loop, Duration::millis(40)); }), 10u);
+  EXPECT_GT(handled_per_turn_max(loop, handler, [&] { work(loop, Duration::millis(40)); }), 10u);
 }
 
 TEST(Loop, peers_take_nothing_from_the_time_of_clients_but_have_an_end_too) {
@@ -106,9 +106,9 @@ TEST(Loop, peers_take_nothing_from_the_time_of_clients_but_have_an_end_too) {
     work(loop, Duration::millis(1));
     loop.took_for_peers(loop.clock().now() - begin);
   };
-  const size_t most = most_taken_in(loop, handler, [] {});
-  EXPECT_GT(most, 10u);
-  EXPECT_LT(most, 100u);
+  const size_t max = handled_per_turn_max(loop, handler, [] {});
+  EXPECT_GT(max, 10u);
+  EXPECT_LT(max, 100u);
 }
 
 TEST(Loop, a_callback_that_defers_again_runs_in_the_next_turn_after_new_input) {

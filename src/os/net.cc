@@ -511,10 +511,10 @@ void Net::Core::withdraw() {
 // grows at a smaller size than the pause, because two nodes may count differently for a while.
 void Net::Core::tick() {
   const Duration pause = options_.keepalive * (peers_.size() > 16 ? 4 : 1);
-  const Duration patience = options_.dead_after * (peers_.size() > 12 ? 4 : 1);
+  const Duration timeout = options_.dead_after * (peers_.size() > 12 ? 4 : 1);
   tick_timer_ = loop_.start(loop_.clock().now() + pause, [this] { tick(); });
   const int64_t interval = std::max<int64_t>(pause.nanos(), 1);
-  const int silent_ticks_max = static_cast<int>((patience.nanos() + interval - 1) / interval);
+  const int silent_ticks_max = static_cast<int>((timeout.nanos() + interval - 1) / interval);
   std::vector<std::shared_ptr<Link>> links;
   for (auto& [id, peer] : peers_) {
     if (peer.link != nullptr) {

@@ -19,7 +19,7 @@ struct SyncProbe {
 };
 
 // Overwrites 4 KiB and calls fdatasync, `samples` times, within a written file of 1 MiB that is
-// created in `directory` and removed afterwards. Blocks. Before: samples > 0.
+// created in `directory` and removed afterwards. Blocks. REQUIRES: samples > 0.
 [[nodiscard]] Result<SyncProbe> measure_sync(const std::string& directory, int samples);
 
 struct ProcessUsage {

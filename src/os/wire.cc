@@ -134,7 +134,7 @@ void FrameBuffer::filled(size_t size) {
   end_ += size;
 }
 
-void FrameBuffer::take(size_t size) {
+void FrameBuffer::consume(size_t size) {
   ASSERT(size <= end_ - begin_);
   begin_ += size;
 }

@@ -51,14 +51,14 @@ struct Hello {
 [[nodiscard]] std::string encode(const Hello& hello);
 // False if no hello begins like this.
 [[nodiscard]] bool may_be_hello(std::string_view bytes);
-// The size of the whole hello that begins here. Before: at least kHelloBytes.
+// The size of the whole hello that begins here. REQUIRES: at least kHelloBytes.
 [[nodiscard]] size_t hello_bytes(std::string_view bytes);
-// Returns nothing if the bytes are not a whole hello. Before: at least kHelloBytes.
+// Returns nothing if the bytes are not a whole hello. REQUIRES: at least kHelloBytes.
 [[nodiscard]] std::optional<Hello> decode_hello(std::string_view bytes);
 
 using FrameHeader = std::array<char, kFrameHeaderBytes>;
 enum class Piece : uint32_t { kWhole = 0, kPart = 1u << 31, kLastPart = 3u << 30 };
-// Before: at most limits::kFrameBytesMax.
+// REQUIRES: at most limits::kFrameBytesMax.
 [[nodiscard]] FrameHeader frame_header(std::string_view bytes, Piece piece = Piece::kWhole);
 
 // Receives a stream of bytes in place and cuts it into frames. Only frames that come in parts are
@@ -72,9 +72,9 @@ class FrameBuffer {
   // The place for the next bytes; never empty. Invalidates frames that were returned.
   [[nodiscard]] std::span<char> space();
   void filled(size_t size);
-  // The unread bytes, for the data before the first frame; take() drops some of them.
+  // The unread bytes, for the data before the first frame; consume() drops some of them.
   [[nodiscard]] std::string_view waiting() const { return {bytes_.get() + begin_, end_ - begin_}; }
-  void take(size_t size);
+  void consume(size_t size);
 
   // With kFrame, `frame` is valid until the next call. After kOversized and kCorrupt the stream
   // cannot be synchronized again.

@@ -89,16 +89,16 @@ TEST(Wire, frames_come_out_whole_and_in_order_however_the_stream_is_cut) {
     std::vector<std::string> sent;
     std::string stream;
     for (uint64_t n = prng.below(30); n > 0; --n) {
-      const size_t size_max = prng.chance(1, 10) ? 900'000 : 3'000;
+      const size_t size_max = prng.bernoulli(1, 10) ? 900'000 : 3'000;
       sent.push_back(random_bytes(prng, 1 + prng.below(size_max)));
       stream += framed(sent.back());
-      if (prng.chance(1, 3)) {
+      if (prng.bernoulli(1, 3)) {
         stream += framed("");  // a sign of life is not a frame
       }
     }
     FrameBuffer buffer;
     std::vector<std::string> received;
-    const size_t cut_max = prng.chance(1, 2) ? 50'000 : 1'000'000;
+    const size_t cut_max = prng.bernoulli(1, 2) ? 50'000 : 1'000'000;
     for (size_t at = 0; at < stream.size();) {
       at += feed(buffer, std::string_view(stream).substr(at, 1 + prng.below(cut_max)));
       std::string_view frame;

@@ -27,21 +27,21 @@ void Node::Core::arm_election() {
   const auto behind = static_cast<int64_t>(greatest_priority) - options.priority;
   const int steps = static_cast<int>(std::clamp<int64_t>(behind, 0, 4));
   const Duration wait = timeout_min + Duration::nanos(jitter) + spread * steps;
-  election_deadline = now + wait * patience();
+  election_deadline = now + wait * timeout_factor();
 }
 
 // If disks or processors are overloaded, an election may take longer than the timeout, so that each
 // election would be ended by the next one, for ever. A vote that arrives after its election, while
 // there is still no leader, is a sign of that. Each such vote doubles the wait. Heartbeats are late
 // for the same reason, so leaders and followers also wait longer for a while after the election.
-void Node::Core::notice_late_vote() {
+void Node::Core::note_late_vote() {
   if (known_leader().none()) {
-    late_votes = std::min<uint8_t>(patience() > 1 ? late_votes + 1 : 1, kLateVotesMax);
+    late_votes = std::min<uint8_t>(timeout_factor() > 1 ? late_votes + 1 : 1, kLateVotesMax);
     late_vote_at = now;
   }
 }
 
-int Node::Core::patience() const {
+int Node::Core::timeout_factor() const {
   return now - late_vote_at < kLateVotesCount ? 1 << late_votes : 1;
 }
 
@@ -163,7 +163,7 @@ void Node::Core::on_pre_vote(const Message& message, const PreVoteRequest& quest
   const bool granted = message.term > term && may_vote() && !heard_leader() &&
                        up_to_date(question.last, question.last_term) &&
                        message.from != doubted_leader;
-  notice_doubt(message.from);
+  note_doubt(message.from);
   Message answer = make(message.from, PreVoteAnswer{!granted});
   answer.term = granted ? message.term : term;
   send(std::move(answer));
@@ -171,7 +171,7 @@ void Node::Core::on_pre_vote(const Message& message, const PreVoteRequest& quest
 
 // Another member has lost contact with the leader of a quiet group. If the leader lives, it now
 // answers with a heartbeat; a follower gives it the time to do so.
-void Node::Core::notice_doubt(NodeId from) {
+void Node::Core::note_doubt(NodeId from) {
   if (is_quiet() && is_member(configs.newest(), from)) {
     contact = now;
     wake();
@@ -202,7 +202,7 @@ void Node::Core::on_pre_vote_answer(const Message& message, const PreVoteAnswer&
 void Node::Core::on_vote_answer(NodeId from, const VoteAnswer& answer) {
   const auto* candidate = std::get_if<Candidate>(&role);
   if (candidate == nullptr || !candidate->real) {
-    return notice_late_vote();
+    return note_late_vote();
   }
   record_vote(from, !answer.refused);
 }

@@ -357,7 +357,7 @@ void Cluster::deliver(Message message) {
   }
   std::string encoded;
   encode(message, encoded);
-  const Buffer bytes = Buffer::take(std::move(encoded));
+  const Buffer bytes = Buffer::build(std::move(encoded));
   if (!singly || !deliver_single(message, bytes)) {
     Result<Message> decoded = decode_message(bytes);
     ASSERT(decoded.ok(), decoded.status().message().c_str());
@@ -422,7 +422,7 @@ bool Cluster::propose_single(uint32_t id, const Buffer& payload) {
   return true;
 }
 
-void Cluster::settle() {
+void Cluster::run_until_idle() {
   for (int steps = 0; !network.empty(); ++steps) {
     ASSERT(steps < 200'000, "the replicas never stop talking");
     Message message = std::move(network.front());
@@ -453,7 +453,7 @@ void Cluster::advance(Duration span, bool talking) {
     }
     tick(who);
     if (talking) {
-      settle();
+      run_until_idle();
     }
   }
 }
@@ -495,7 +495,7 @@ TEST(cluster, three_replicas_elect_a_leader_and_commit) {
                     .propose(EntryKind::kCommand, Stamp(), Buffer::copy("word"), cluster.now)
                     .ok());
     cluster.drain(leader);
-    cluster.settle();
+    cluster.run_until_idle();
   }
   cluster.advance(Duration::millis(200), true);
   for (uint32_t id = 1; id <= 3; ++id) {

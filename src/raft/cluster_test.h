@@ -102,7 +102,7 @@ class Cluster {
   // Hands a message to its receiver, through the codec.
   void deliver(Message message);
   // Delivers all messages and those that they cause, until there are none.
-  void settle();
+  void run_until_idle();
   void tick(uint32_t id);
   // Time passes; due replicas tick; with `talking` messages are delivered at once.
   void advance(Duration span, bool talking);

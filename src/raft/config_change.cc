@@ -197,8 +197,8 @@ bool well_formed(const Config& config) {
   for (const std::vector<NodeId>* nodes :
        {&config.voters, &config.outgoing, &config.learners, &config.learners_next}) {
     // In the meta group, every node is a voter or a learner.
-    const size_t most = nodes == &config.learners ? limits::kNodesMax : limits::kReplicasMax;
-    if (nodes->size() > most || !sorted_distinct(*nodes)) {
+    const size_t max = nodes == &config.learners ? limits::kNodesMax : limits::kReplicasMax;
+    if (nodes->size() > max || !sorted_distinct(*nodes)) {
       return false;
     }
   }

@@ -69,7 +69,7 @@ struct Leader {
   Rounds rounds;
   Instant heartbeat_at;
   Instant lease_until;
-  Instant notice_at = Instant::never();  // when to tell a new commit index that no append carried
+  Instant notify_at = Instant::never();  // when to tell a new commit index that no append carried
   // The cost of the entries after `settled`: those that are not committed, or not durable here.
   // Until they are both, they stay in memory.
   size_t uncommitted_bytes = 0;
@@ -121,7 +121,7 @@ struct Node::Core {
   [[nodiscard]] bool is_quiet() const;
   [[nodiscard]] bool committed_own_term() const;
   void wake();
-  [[nodiscard]] Instant busy_for_a_moment() const;
+  [[nodiscard]] Instant briefly_busy_at() const;
   void rest();
 
   // ---- node.cc: outputs -------------------------------------------------------------------------
@@ -147,8 +147,8 @@ struct Node::Core {
 
   // ---- candidate.cc ---------------------------------------------------------------------------
   void arm_election();
-  void notice_late_vote();
-  [[nodiscard]] int patience() const;
+  void note_late_vote();
+  [[nodiscard]] int timeout_factor() const;
   [[nodiscard]] bool may_stand() const;
   [[nodiscard]] bool trusted() const;
   [[nodiscard]] bool may_vote() const;
@@ -163,7 +163,7 @@ struct Node::Core {
   void record_vote(NodeId from, bool granted);
   void on_pre_vote(const Message& message, const PreVoteRequest& question);
   void on_pre_vote_answer(const Message& message, const PreVoteAnswer& answer);
-  void notice_doubt(NodeId from);
+  void note_doubt(NodeId from);
   void on_vote(NodeId from, const VoteRequest& question);
   void on_vote_answer(NodeId from, const VoteAnswer& answer);
   void on_timeout_now(NodeId from);

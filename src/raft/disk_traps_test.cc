@@ -128,9 +128,9 @@ TEST_F(disk_traps, a_suspect_makes_no_quorum_with_a_leader_that_was_replaced_and
       cluster_->now + Duration::millis(400);  // 1 stands still: nobody tells it the time
   node(2).campaign(cluster_->now);
   cluster_->drain(2);
-  cluster_->settle();
+  cluster_->run_until_idle();
   cluster_->propose(2, Buffer::copy("acknowledged"));
-  cluster_->settle();
+  cluster_->run_until_idle();
   const Index committed = node(2).commit();
   ASSERT_EQ(node(3).term(), node(2).term());
   cluster_->crash(3);
@@ -143,7 +143,7 @@ TEST_F(disk_traps, a_suspect_makes_no_quorum_with_a_leader_that_was_replaced_and
   node(1).on_link(NodeId(3), false, cluster_->now);
   node(1).on_link(NodeId(3), true, cluster_->now);
   cluster_->drain(1);
-  cluster_->settle();
+  cluster_->run_until_idle();
   run(400);
   EXPECT_TRUE(node(3).suspect());
   EXPECT_FALSE(node(1).lease_read(cluster_->now).has_value());
@@ -183,7 +183,7 @@ TEST_F(disk_traps, a_replica_whose_last_entry_is_lost_neither_votes_nor_stands) 
   run(60);
   leave_with_a_hole(2);
   campaign(3);
-  cluster_->settle();
+  cluster_->run_until_idle();
   EXPECT_NE(node(3).role(), Role::kLeader);
   campaign(2);
   EXPECT_EQ(node(2).role(), Role::kFollower);
@@ -198,7 +198,7 @@ TEST_F(disk_traps,
   campaign(2);
   EXPECT_EQ(node(2).role(), Role::kFollower);
   campaign(3);
-  cluster_->settle();
+  cluster_->run_until_idle();
   EXPECT_EQ(node(3).role(), Role::kLeader);
 }
 
@@ -211,7 +211,7 @@ TEST_F(disk_traps, a_replica_with_a_hole_does_not_vote_for_a_log_that_ends_befor
   cluster_->cuts.clear();
   leave_with_a_hole(2);
   campaign(3);
-  cluster_->settle();
+  cluster_->run_until_idle();
   EXPECT_NE(node(3).role(), Role::kLeader) << "b was acknowledged, and only 2 has it";
 }
 

@@ -35,7 +35,7 @@ class Few {
     append(first, last);
   }
   Few(const Few& other) { append(other.begin(), other.end()); }
-  Few(Few&& other) noexcept { take(other); }
+  Few(Few&& other) noexcept { move_from(other); }
   Few& operator=(const Few& other) {
     if (this != &other) {
       assign(other.begin(), other.end());
@@ -45,7 +45,7 @@ class Few {
   Few& operator=(Few&& other) noexcept {
     if (this != &other) {
       release();
-      take(other);
+      move_from(other);
     }
     return *this;
   }
@@ -113,7 +113,7 @@ class Few {
     }
   }
   void clear() { cut(0); }
-  // Before: not empty.
+  // REQUIRES: not empty.
   void pop_back() { cut(size_ - size_t{1}); }
   // Drops the first `count`; the others move up.
   void drop_front(size_t count) {
@@ -128,7 +128,7 @@ class Few {
       Few few;
       std::move(begin(), end(), std::back_inserter(few));
       release();
-      take(few);
+      move_from(few);
     }
   }
 
@@ -153,8 +153,8 @@ class Few {
     clear();
     give_back();
   }
-  // Before: empty, and inside.
-  void take(Few& other) {
+  // REQUIRES: empty, and inside.
+  void move_from(Few& other) {
     if (other.is_inside()) {
       std::uninitialized_move(other.begin(), other.end(), inside());
       size_ = other.size_;

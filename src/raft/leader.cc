@@ -31,7 +31,7 @@ void Node::Core::become_leader() {
   }
   out().role_changed = true;
   append_own(EntryKind::kNoop, stamp, Buffer());
-  leader.busy_at = busy_for_a_moment();
+  leader.busy_at = briefly_busy_at();
   settle_rounds();
 }
 
@@ -46,7 +46,7 @@ void Node::Core::tick_leader() {
   }
   if (now >= leader.check_at) {
     // The deadline is computed only here: newer answers of followers can only postpone it.
-    leader.check_at = quorum_heard() + timeout_max * patience();
+    leader.check_at = quorum_heard() + timeout_max * timeout_factor();
     if (now >= leader.check_at) {
       return become_follower(term, NodeId());
     }
@@ -54,7 +54,7 @@ void Node::Core::tick_leader() {
   if (now >= leader.heartbeat_at) {
     return may_go_quiet() ? go_quiet() : begin_round();
   }
-  if (now >= leader.notice_at) {
+  if (now >= leader.notify_at) {
     tell_commit();
   }
 }
@@ -64,7 +64,7 @@ void Node::Core::tell_commit() {
   if (leader == nullptr || leader->quiet) {
     return;
   }
-  leader->notice_at = Instant::never();
+  leader->notify_at = Instant::never();
   for (Progress& peer : leader->peers) {
     if (peer.commit_sent < commit) {
       heartbeat(peer, 0, false);
@@ -80,7 +80,7 @@ void Node::Core::begin_round() {
   leader.reads.assign(round);
   leader.beat_at = now;
   leader.heartbeat_at = now + options.heartbeat_interval;
-  leader.notice_at = Instant::never();
+  leader.notify_at = Instant::never();
   for (Progress& peer : leader.peers) {
     heartbeat(peer, round, false);
   }
@@ -109,7 +109,7 @@ void Node::Core::begin_append_round() {
   Leader& leader = lead();
   (void)leader.rounds.begin(now);
   leader.heartbeat_at = now + options.heartbeat_interval;
-  leader.notice_at = Instant::never();
+  leader.notify_at = Instant::never();
 }
 
 // A round of zero asks for no answer.
@@ -232,7 +232,7 @@ bool Node::Core::may_go_quiet() const {
     return false;
   }
   // A node that has failed may stay away for long. Its return wakes the group (on_link).
-  const Duration recently = timeout_min * patience();
+  const Duration recently = timeout_min * timeout_factor();
   return now - quorum_heard() < recently &&
          std::all_of(leader.peers.begin(), leader.peers.end(), [&](const Progress& peer) {
            return std::find(cut.begin(), cut.end(), peer.node) != cut.end() ||
@@ -246,7 +246,7 @@ void Node::Core::go_quiet() {
     heartbeat(peer, lead().rounds.newest(), true);
   }
   lead().quiet = true;
-  lead().notice_at = Instant::never();
+  lead().notify_at = Instant::never();
   rest();
 }
 
@@ -382,7 +382,7 @@ void Node::Core::count_commit() {
   commit_to(index);
   settle_entries(std::min(commit, log.persisted()));
   // The next append tells the followers; if none comes soon, a notice does.
-  leader.notice_at = std::min(leader.notice_at, now + options.heartbeat_interval / 8);
+  leader.notify_at = std::min(leader.notify_at, now + options.heartbeat_interval / 8);
   if (!leader.plain) {
     leave_joint_when_committed();
     step_down_if_removed();
@@ -548,12 +548,12 @@ void Node::Core::on_acknowledgement(Progress& peer, Index index) {
   if (index > log.last()) {
     return;
   }
-  const bool news = peer.acknowledge(index);
+  const bool has_advanced = peer.acknowledge(index);
   if (peer.flow == Flow::kSnapshot && peer.match >= log.base()) {
     peer.become_probe();  // it caught up another way
   }
   pump_due = pump_due || wants_pump(peer);
-  if (news) {
+  if (has_advanced) {
     push_transfer();
     count_commit();
   }
@@ -678,7 +678,7 @@ void Node::Core::on_link(NodeId node, bool up) {
   }
   peer->waiting = !up;
   peer->chunk_at = now;  // a chunk that was on its way is lost
-  peer->chunk_patience = Duration();
+  peer->chunk_timeout = Duration();
   pump_due = true;
   if (up && is_quiet()) {
     wake();

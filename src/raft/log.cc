@@ -226,7 +226,7 @@ void Log::evict(Index applied, size_t bytes_max) {
   }
 }
 
-void Log::take(uint64_t number, Entries& entries) {
+void Log::hand_over(uint64_t number, Entries& entries) {
   entries.clear();
   // Recovered entries go first, and in a Ready of their own, because the entries of a Ready must be
   // contiguous.

@@ -57,9 +57,9 @@ class Log {
   // Cached entries from `first` on: at least one, as many as `bytes_max` allows.
   [[nodiscard]] Entries copy(Index first, size_t bytes_max) const;
 
-  // Before: entry.index == last + 1, entry.term >= last_term.
+  // REQUIRES: entry.index == last + 1, entry.term >= last_term.
   void append(Entry entry);
-  // Drops everything after `keep`. Before: base <= keep.
+  // Drops everything after `keep`. REQUIRES: base <= keep.
   void truncate(Index keep);
   // A snapshot covers everything through `base`.
   void compact(Index base);
@@ -74,7 +74,7 @@ class Log {
   [[nodiscard]] bool untaken() const { return taken_ < last_ || !fills_.empty(); }
   // Hands entries over as part of the Ready with this number: either the recovered entries of one
   // hole, or everything new.
-  void take(uint64_t number, Entries& entries);
+  void hand_over(uint64_t number, Entries& entries);
   // The same for the case that the newest entry is the only one, and the owner already has it.
   void take_newest(uint64_t number);
   void on_persisted(uint64_t number);

@@ -25,15 +25,15 @@ Log with_terms(const std::vector<uint64_t>& terms) {
   return log;
 }
 
-Entries take(Log& log, uint64_t number) {
+Entries hand_over(Log& log, uint64_t number) {
   Entries entries;
-  log.take(number, entries);
+  log.hand_over(number, entries);
   return entries;
 }
 
 // Hands over and makes durable all that waits.
 void persist(Log& log, uint64_t number) {
-  (void)take(log, number);
+  (void)hand_over(log, number);
   log.on_persisted(number);
 }
 
@@ -94,10 +94,10 @@ TEST(log, copies_at_least_one_entry_and_as_many_as_fit) {
 
 TEST(log, hands_over_each_entry_once_and_is_durable_when_told) {
   Log log = with_terms({1, 1});
-  EXPECT_EQ(take(log, 1).size(), 2u);
+  EXPECT_EQ(hand_over(log, 1).size(), 2u);
   EXPECT_FALSE(log.untaken());
   log.append(entry(3, 1));
-  EXPECT_EQ(take(log, 2).size(), 1u);
+  EXPECT_EQ(hand_over(log, 2).size(), 1u);
   EXPECT_EQ(log.durable(), Index(0));
   log.on_persisted(1);
   EXPECT_EQ(log.durable(), Index(2));
@@ -107,11 +107,11 @@ TEST(log, hands_over_each_entry_once_and_is_durable_when_told) {
 
 TEST(log, a_late_completion_does_not_acknowledge_an_entry_that_was_replaced) {
   Log log = with_terms({1, 1, 1});
-  (void)take(log, 1);
+  (void)hand_over(log, 1);
   log.truncate(Index(1));
   log.append(entry(2, 2));
   log.append(entry(3, 2));
-  (void)take(log, 2);
+  (void)hand_over(log, 2);
   log.on_persisted(1);
   EXPECT_EQ(log.durable(), Index(1));
   log.on_persisted(2);
@@ -130,7 +130,7 @@ TEST(log, truncation_takes_back_what_was_durable) {
 
 TEST(log, eviction_keeps_what_is_not_durable_or_not_applied) {
   Log log = with_terms({1, 1, 1, 1});
-  (void)take(log, 1);
+  (void)hand_over(log, 1);
   log.evict(Index(4), 0);
   EXPECT_EQ(log.cached_from(), Index(1));
   log.on_persisted(1);
@@ -154,7 +154,7 @@ TEST(log, holes_bound_what_is_durable_until_they_are_filled_and_synced) {
   EXPECT_TRUE(log.fill(entry(2, 1)));
   EXPECT_TRUE(log.holes().empty());
   EXPECT_TRUE(log.has_holes()) << "found, and not yet durable";
-  const Entries taken = take(log, 2);
+  const Entries taken = hand_over(log, 2);
   ASSERT_EQ(taken.size(), 2u);
   EXPECT_EQ(taken.front().index, Index(2));
   EXPECT_EQ(log.durable(), Index(1));
@@ -171,9 +171,9 @@ TEST(log, fills_of_one_hole_go_alone_and_new_entries_after_them) {
   EXPECT_TRUE(log.fill(entry(3, 1)));
   EXPECT_TRUE(log.fill(entry(1, 1)));
   log.append(entry(5, 1));
-  EXPECT_EQ(take(log, 2).front().index, Index(1));
-  EXPECT_EQ(take(log, 3).front().index, Index(3));
-  EXPECT_EQ(take(log, 4).front().index, Index(5));
+  EXPECT_EQ(hand_over(log, 2).front().index, Index(1));
+  EXPECT_EQ(hand_over(log, 3).front().index, Index(3));
+  EXPECT_EQ(hand_over(log, 4).front().index, Index(5));
   log.on_persisted(4);
   EXPECT_EQ(log.durable(), Index(5));
 }
@@ -278,7 +278,7 @@ TEST(log, agrees_with_a_plain_vector_whatever_happens) {
         model.resize(keep + 1);
         log.truncate(Index(keep));
       } else if (dice < 8) {
-        (void)take(log, ++number);
+        (void)hand_over(log, ++number);
       } else if (dice < 9) {
         log.on_persisted(random.below(number + 1));
       } else {

@@ -131,7 +131,7 @@ class Boxed {
   }
   ~Boxed() = default;
 
-  // Before: it was not moved from.
+  // REQUIRES: it was not moved from.
   [[nodiscard]] T& operator*() { return *box_; }
   [[nodiscard]] const T& operator*() const { return *box_; }
   [[nodiscard]] T* operator->() { return box_.get(); }

@@ -33,7 +33,7 @@ Entries some_entries(Prng& random) {
     term = term + random.below(2);
     entries.push_back({index, term, static_cast<EntryKind>(random.below(3)),
                        Stamp::from_micros(static_cast<int64_t>(random.next())),
-                       Buffer::take(std::string(random.below(300), 'p'))});
+                       Buffer::build(std::string(random.below(300), 'p'))});
     ++index;
   }
   return entries;
@@ -45,17 +45,17 @@ SnapshotPiece any_piece(Prng& random) {
   piece.snapshot.config.voters = some_nodes(random, 1);
   piece.snapshot.config.learners = some_nodes(random, 10);
   piece.offset = any_number(random);
-  piece.data = Buffer::take(std::string(random.below(1000), 'd'));
-  piece.last = random.chance(1, 2);
+  piece.data = Buffer::build(std::string(random.below(1000), 'd'));
+  piece.last = random.bernoulli(1, 2);
   piece.checksum = static_cast<uint32_t>(random.next());
   return piece;
 }
 
 Message::Body any_body(Prng& random) {
-  const auto number = [&] { return random.chance(1, 2) ? any_number(random) : 0; };
+  const auto number = [&] { return random.bernoulli(1, 2) ? any_number(random) : 0; };
   const auto index = [&] { return Index(number()); };
   const auto term = [&] { return Term(number()); };
-  const auto yes = [&] { return random.chance(1, 2); };
+  const auto yes = [&] { return random.bernoulli(1, 2); };
   const auto priority = [&] { return static_cast<int>(random.next()); };
   switch (random.below(15)) {
     case 0: return PreVoteRequest{index(), term()};
@@ -84,7 +84,8 @@ Message::Body any_body(Prng& random) {
 }
 
 Message any_message(Prng& random) {
-  return {NodeId(), NodeId(), Term(random.chance(1, 2) ? any_number(random) : 0), any_body(random)};
+  return {NodeId(), NodeId(), Term(random.bernoulli(1, 2) ? any_number(random) : 0),
+          any_body(random)};
 }
 
 std::string hex_of(std::string_view bytes) {
@@ -102,7 +103,7 @@ TEST(message_codec, what_is_encoded_is_decoded) {
     const Message message = any_message(random);
     std::string bytes;
     encode(message, bytes);
-    const Result<Message> decoded = decode_message(Buffer::take(bytes));
+    const Result<Message> decoded = decode_message(Buffer::build(bytes));
     ASSERT_TRUE(decoded.ok()) << decoded.status().to_string();
     EXPECT_EQ(message, *decoded);
   }
@@ -157,14 +158,14 @@ TEST(message_codec, a_number_that_its_kind_does_not_use_is_skipped) {
 TEST(message_codec, the_usual_messages_have_the_bytes_of_any_other) {
   Prng random(quorate::testing::seed(4));
   for (int i = 0; i < 5'000; ++i) {
-    const auto maybe = [&]() { return random.chance(1, 2) ? any_number(random) : 0; };
+    const auto maybe = [&]() { return random.bernoulli(1, 2) ? any_number(random) : 0; };
     SingleAppend append{Term(1 + any_number(random)),
                         Index(maybe()),
                         Term(maybe()),
                         Index(maybe()),
                         maybe(),
                         Stamp(),
-                        Buffer::take(std::string(1 + random.below(300), 'p'))};
+                        Buffer::build(std::string(1 + random.below(300), 'p'))};
     append.at = Stamp::from_micros(static_cast<int64_t>(random.next()));
     std::string bytes;
     encode(to_message(append), bytes);
@@ -172,7 +173,7 @@ TEST(message_codec, the_usual_messages_have_the_bytes_of_any_other) {
     encode_head(append, head);
     EXPECT_EQ(std::string(head.view()) + std::string(append.payload.view()), bytes);
     SingleAppend decoded;
-    const Buffer frame = Buffer::take(bytes);
+    const Buffer frame = Buffer::build(bytes);
     ASSERT_TRUE(decode(frame.view(), frame, decoded));
     EXPECT_EQ(to_message(append), to_message(decoded));
 
@@ -208,7 +209,7 @@ TEST(message_codec, payloads_are_slices_of_the_frame) {
       {Index(1), Term(1), EntryKind::kCommand, Stamp(), Buffer::copy("payload")});
   std::string bytes;
   encode({NodeId(), NodeId(), Term(1), std::move(append)}, bytes);
-  const Buffer frame = Buffer::take(bytes);
+  const Buffer frame = Buffer::build(bytes);
   const Result<Message> decoded = decode_message(frame);
   ASSERT_TRUE(decoded.ok());
   const char* at = decoded->as<Append>()->entries.front().payload.view().data();
@@ -232,7 +233,7 @@ TEST(message_codec, any_bytes_neither_crash_nor_allocate_more_than_they_are_wort
   Prng random(quorate::testing::seed(3));
   for (int i = 0; i < 200'000; ++i) {
     std::string bytes;
-    if (random.chance(1, 2)) {
+    if (random.bernoulli(1, 2)) {
       encode(any_message(random), bytes);
       for (uint64_t flips = 1 + random.below(4); flips > 0 && !bytes.empty(); --flips) {
         bytes[random.below(bytes.size())] = static_cast<char>(random.next());
@@ -243,7 +244,7 @@ TEST(message_codec, any_bytes_neither_crash_nor_allocate_more_than_they_are_wort
       }
     }
     const size_t size = bytes.size();
-    const Buffer frame = Buffer::take(std::move(bytes));
+    const Buffer frame = Buffer::build(std::move(bytes));
     const Result<Message> decoded = decode_message(frame);
     SingleAppend append;
     if (decode(frame.view(), frame, append)) {
@@ -263,7 +264,7 @@ TEST(message_codec, any_bytes_neither_crash_nor_allocate_more_than_they_are_wort
       // Decoded bytes are a valid message: it survives a round trip.
       std::string again;
       encode(*decoded, again);
-      const Result<Message> twice = decode_message(Buffer::take(again));
+      const Result<Message> twice = decode_message(Buffer::build(again));
       ASSERT_TRUE(twice.ok());
       EXPECT_EQ(*decoded, *twice);
     }
@@ -277,7 +278,7 @@ TEST(message_codec, too_many_entries_are_refused) {
   }
   std::string bytes;
   encode({NodeId(), NodeId(), Term(1), std::move(append)}, bytes);
-  EXPECT_FALSE(decode_message(Buffer::take(bytes)).ok());
+  EXPECT_FALSE(decode_message(Buffer::build(bytes)).ok());
 }
 
 TEST(config_codec, changes_and_results_survive_and_garbage_does_not) {

@@ -19,7 +19,7 @@ struct Overloaded : Functions... {
 template <class... Functions>
 Overloaded(Functions...) -> Overloaded<Functions...>;  // Clang 16 needs it
 
-constexpr Duration kChunkPatienceMax = Duration::seconds(60);
+constexpr Duration kChunkTimeoutMax = Duration::seconds(60);
 constexpr uint8_t kChunkDoublingsMax = 4;
 
 std::string number(uint64_t value) { return std::to_string(value); }
@@ -177,7 +177,7 @@ bool Node::Core::settle_term(const Message& message) {
     // A replica that hears from a leader ignores this vote, including its term, so that the
     // candidate cannot disturb the leader.
     if (heard_leader() && !question->forced) {
-      notice_doubt(message.from);
+      note_doubt(message.from);
       return false;
     }
     become_follower(message.term, NodeId());
@@ -208,7 +208,7 @@ void Node::Core::answer_stale(const Message& message) {
                  [&](const ReadIndexRequest& question) {
                    send(make(to, ReadIndexAnswer{.number = question.number, .refused = true}));
                  },
-                 [&](const VoteAnswer&) { notice_late_vote(); },
+                 [&](const VoteAnswer&) { note_late_vote(); },
                  [](const auto&) {},
              },
              message.body);
@@ -288,7 +288,7 @@ Instant Node::Core::deadline() const {
   Instant next = repair_at;
   if (const auto* leader = std::get_if<Leader>(&role)) {
     if (!leader->quiet) {
-      next = std::min({next, leader->heartbeat_at, leader->notice_at, leader->check_at});
+      next = std::min({next, leader->heartbeat_at, leader->notify_at, leader->check_at});
     }
     if (!leader->transfer.target.none()) {
       next = std::min(next, leader->transfer.expires);
@@ -306,7 +306,7 @@ Instant Node::Core::deadline() const {
 // A new leader, or a peer that came back, keeps a quiet group awake only for as long as it takes to
 // see that all replicas have everything. If thousands of groups share a node, their heartbeats
 // would otherwise delay one another.
-Instant Node::Core::busy_for_a_moment() const {
+Instant Node::Core::briefly_busy_at() const {
   return now - std::max(options.quiet_after - options.heartbeat_interval * 2, Duration());
 }
 
@@ -314,7 +314,7 @@ void Node::Core::wake() {
   if (auto* leader = std::get_if<Leader>(&role)) {
     if (leader->quiet) {
       leader->quiet = false;
-      leader->busy_at = busy_for_a_moment();
+      leader->busy_at = briefly_busy_at();
       for (Progress& peer : leader->peers) {
         peer.heard = now;
       }
@@ -751,8 +751,8 @@ bool Node::Core::at_ease() const {
 // cache.
 void Node::Core::evict() {
   constexpr size_t kFew = 16;
-  const size_t most = is_quiet() ? 0 : options.cached_bytes_max;
-  if (most > 0 && log.cached_bytes() <= most / kFew) {
+  const size_t max = is_quiet() ? 0 : options.cached_bytes_max;
+  if (max > 0 && log.cached_bytes() <= max / kFew) {
     return;
   }
   Index settled = applied;
@@ -761,8 +761,8 @@ void Node::Core::evict() {
       settled = std::min(settled, peer.match);
     }
   }
-  log.evict(settled, most / kFew);
-  log.evict(applied, most);
+  log.evict(settled, max / kFew);
+  log.evict(applied, max);
 }
 
 // An entry that cannot be read here cannot be applied here. A machine that is about to be replaced
@@ -778,7 +778,7 @@ Index Node::Core::appliable() const {
 // alone, so that they replace nothing; the messages then wait for the Ready that takes the other
 // entries.
 void Node::Core::take_durable(Ready& ready) {
-  log.take(ready_number, ready.entries);
+  log.hand_over(ready_number, ready.entries);
   if (state_dirty || !ready.entries.empty()) {
     save_state(ready);
   }
@@ -843,7 +843,7 @@ Result<Index> Node::Core::propose_config(const ConfigChange& change, Stamp at) {
   }
   const Result<Config> next = apply_change(configs.newest(), change);
   RETURN_IF_ERROR(next);
-  append_own(EntryKind::kConfig, at, Buffer::take(encode(change, *next)));
+  append_own(EntryKind::kConfig, at, Buffer::build(encode(change, *next)));
   return log.last();
 }
 
@@ -894,7 +894,7 @@ void Node::Core::leave_joint_when_committed() {
       lead().transfer.target.none()) {
     const ConfigChange leave;
     const Result<Config> next = apply_change(configs.newest(), leave);
-    append_own(EntryKind::kConfig, stamp, Buffer::take(encode(leave, *next)));
+    append_own(EntryKind::kConfig, stamp, Buffer::build(encode(leave, *next)));
   }
 }
 
@@ -993,7 +993,7 @@ void Node::Core::pump_snapshot(Progress& peer) {
 }
 
 void Node::Core::note_chunk_time(Progress& peer, Duration took) const {
-  peer.chunk_patience = std::min(took * 2, kChunkPatienceMax);
+  peer.chunk_timeout = std::min(took * 2, kChunkTimeoutMax);
   if (took < timing.round_trip * 2 && peer.chunk_doublings < kChunkDoublingsMax) {
     ++peer.chunk_doublings;
   } else if (took >= timing.round_trip * 3 && peer.chunk_doublings > 0) {
@@ -1005,11 +1005,11 @@ void Node::Core::note_chunk_time(Progress& peer, Duration took) const {
 // To repeat it would only make that longer. So the patience is twice what the last chunk took, and
 // doubles with each repetition.
 void Node::Core::repeat_chunk(Progress& peer) {
-  peer.chunk_patience = std::max(peer.chunk_patience, timeout_max);
+  peer.chunk_timeout = std::max(peer.chunk_timeout, timeout_max);
   const Duration waited = now - peer.chunk_at;
-  if (peer.waiting && waited >= peer.chunk_patience) {
+  if (peer.waiting && waited >= peer.chunk_timeout) {
     peer.waiting = false;
-    peer.chunk_patience = waited + std::min(waited, kChunkPatienceMax);
+    peer.chunk_timeout = waited + std::min(waited, kChunkTimeoutMax);
   }
 }
 

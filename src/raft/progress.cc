@@ -35,14 +35,14 @@ bool Inflight::full(const Options& options) const {
 }
 
 bool Progress::acknowledge(Index index) {
-  const bool news = index > match;
+  const bool has_advanced = index > match;
   match = std::max(match, index);
   next = std::max(next, index.next());
   inflight.free_through(index);
   if (flow == Flow::kProbe && index.next() >= next) {
     become_replicate();
   }
-  return news;
+  return has_advanced;
 }
 
 bool Progress::refuse(Index previous, Index hint) {
@@ -91,7 +91,7 @@ void Progress::become_snapshot() {
   snapshot_index = Index();
   snapshot_offset = 0;
   chunk_at = Instant::never();
-  chunk_patience = Duration();
+  chunk_timeout = Duration();
   chunk_doublings = 0;
 }
 

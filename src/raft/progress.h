@@ -66,7 +66,7 @@ struct Progress {
   Index snapshot_index;  // zero: not yet chosen by the owner
   uint64_t snapshot_offset = 0;
   Instant chunk_at = Instant::never();  // when the chunk on its way was first sent
-  Duration chunk_patience;              // after it, the chunk is sent again
+  Duration chunk_timeout;               // after it, the chunk is sent again
   uint8_t chunk_doublings = 0;          // of Options::snapshot_chunk_bytes
 
   // The follower has everything through `index`. True if that is news.

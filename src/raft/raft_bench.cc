@@ -36,13 +36,13 @@ class Trio {
       nodes_[id - 1] = std::make_unique<Node>(options, restored, at_);
     }
     leader().campaign(at_);
-    settle();
+    run_until_idle();
   }
 
   [[nodiscard]] Node& leader() { return *nodes_[0]; }
 
   // Works until there are no more messages.
-  void settle() {
+  void run_until_idle() {
     for (bool busy = true; busy;) {
       busy = false;
       for (const auto& node : nodes_) {
@@ -63,14 +63,14 @@ class Trio {
     for (const auto& node : nodes_) {
       node->tick(at_);
     }
-    settle();
+    run_until_idle();
   }
   // One turn of a loop: `count` entries, then all that follows from them.
   void turn(int count, const Buffer& payload) {
     for (int i = 0; i < count; ++i) {
       (void)leader().propose(EntryKind::kCommand, Stamp(), payload, at_);
     }
-    settle();
+    run_until_idle();
   }
 
  private:
@@ -95,7 +95,7 @@ class Trio {
 
 void bench_commits(int per_turn, size_t bytes, double seconds) {
   Trio trio;
-  const Buffer payload = Buffer::take(std::string(bytes, 'x'));
+  const Buffer payload = Buffer::build(std::string(bytes, 'x'));
   const Instant begin = now();
   uint64_t entries = 0;
   double elapsed = 0;
@@ -135,7 +135,7 @@ void measure_memory() {
   std::vector<std::unique_ptr<Trio>> groups;
   groups.reserve(kGroups);
   const size_t before = mallinfo2().uordblks;
-  const Buffer payload = Buffer::take(std::string(100, 'x'));
+  const Buffer payload = Buffer::build(std::string(100, 'x'));
   for (size_t i = 0; i < kGroups; ++i) {
     groups.push_back(std::make_unique<Trio>(Duration::millis(100)));
     groups.back()->turn(1, payload);

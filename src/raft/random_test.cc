@@ -105,10 +105,10 @@ class History {
 };
 
 void History::build() {
-  stormy_ = random_.chance(1, 2);
-  slow_disk_ = random_.chance(1, 2);
-  size_ = random_.chance(1, 3) ? 5 : 3;
-  const uint32_t voters = size_ == 5 && random_.chance(1, 2) ? 3 : size_;
+  stormy_ = random_.bernoulli(1, 2);
+  slow_disk_ = random_.bernoulli(1, 2);
+  size_ = random_.bernoulli(1, 3) ? 5 : 3;
+  const uint32_t voters = size_ == 5 && random_.bernoulli(1, 2) ? 3 : size_;
   Config config;
   for (uint32_t id = 1; id <= voters; ++id) {
     config.voters.push_back(NodeId(id));
@@ -117,11 +117,11 @@ void History::build() {
     Options options;
     options.id = NodeId(id);
     options.priority = static_cast<int>(random_.below(3));
-    options.append_bytes_max = random_.chance(1, 2) ? 100 : 100'000;
+    options.append_bytes_max = random_.bernoulli(1, 2) ? 100 : 100'000;
     options.inflight_messages_max = 1 + random_.below(8);
-    options.cached_bytes_max = random_.chance(1, 2) ? 256 : 100'000;
+    options.cached_bytes_max = random_.bernoulli(1, 2) ? 256 : 100'000;
     options.snapshot_chunk_bytes = 16;
-    options.quiet_after = Duration::millis(random_.chance(1, 3) ? 120 : 0);
+    options.quiet_after = Duration::millis(random_.bernoulli(1, 3) ? 120 : 0);
     cluster_.add(options, config);
   }
   cluster_.auto_persist = false;
@@ -147,14 +147,14 @@ void History::step() {
   cluster_.events.clear();
   deliver_some();
   for (uint32_t id = 1; id <= size_; ++id) {
-    if (up(id) && random_.chance(1, slow_disk_ ? 8 : 2) && cluster_.persist_one(id)) {
+    if (up(id) && random_.bernoulli(1, slow_disk_ ? 8 : 2) && cluster_.persist_one(id)) {
       cluster_.drain(id);
     }
-    if (up(id) && random_.chance(1, 2) && cluster_.io_one(id)) {
+    if (up(id) && random_.bernoulli(1, 2) && cluster_.io_one(id)) {
       cluster_.drain(id);
     }
   }
-  if (random_.chance(1, 4)) {
+  if (random_.bernoulli(1, 4)) {
     cluster_.advance(Duration::millis(random_.between(1, 40)), false);
   }
   act();
@@ -165,12 +165,12 @@ void History::deliver_some() {
   auto& network = cluster_.network;
   uint64_t count = random_.below(network.size() + 1);
   while (count-- > 0 && !network.empty()) {
-    const size_t place = random_.chance(1, 10) ? random_.below(network.size()) : 0;
+    const size_t place = random_.bernoulli(1, 10) ? random_.below(network.size()) : 0;
     Message message = network[place];
-    if (!random_.chance(1, 20)) {
+    if (!random_.bernoulli(1, 20)) {
       network.erase(network.begin() + static_cast<std::ptrdiff_t>(place));
     }
-    if (!random_.chance(1, 20)) {
+    if (!random_.bernoulli(1, 20)) {
       cluster_.deliver(std::move(message));
     }
   }
@@ -188,8 +188,9 @@ void History::act() {
   // A storm: crashes, partitions and elections, hardly any work.
   const uint64_t dice = stormy_ ? 480 + random_.below(170) : random_.below(1000);
   if (dice < 400) {
-    const uint32_t target = random_.chance(3, 4) && cluster_.leader() != 0 ? cluster_.leader() : id;
-    cluster_.propose(target, Buffer::take("w" + std::to_string(++next_word_)));
+    const uint32_t target =
+        random_.bernoulli(3, 4) && cluster_.leader() != 0 ? cluster_.leader() : id;
+    cluster_.propose(target, Buffer::build("w" + std::to_string(++next_word_)));
   } else if (dice < 500) {
     ask_read(id);
   } else if (dice < 530) {
@@ -205,7 +206,7 @@ void History::act() {
   } else if (dice < 620 && cluster_.at(id).io.empty() && node.applied() >= node.first_index()) {
     cluster_.take_snapshot(id, node.applied());
   } else if (dice < 640) {
-    node.on_link(NodeId(any()), random_.chance(1, 2), cluster_.now);
+    node.on_link(NodeId(any()), random_.bernoulli(1, 2), cluster_.now);
   } else if (dice < 650) {
     node.wake(cluster_.now);
   } else if (dice < 653) {
@@ -216,8 +217,8 @@ void History::act() {
 
 void History::ask_read(uint32_t id) {
   Node& node = cluster_.node(id);
-  const uint64_t context = random_.chance(1, 4) && next_read_ > 0 ? next_read_ : ++next_read_;
-  const ReadKind kind = random_.chance(1, 2) ? ReadKind::kQuorum : ReadKind::kLeaseOrQuorum;
+  const uint64_t context = random_.bernoulli(1, 4) && next_read_ > 0 ? next_read_ : ++next_read_;
+  const ReadKind kind = random_.bernoulli(1, 2) ? ReadKind::kQuorum : ReadKind::kLeaseOrQuorum;
   // A context may be reused: from then on an answer must be as new as the newest question.
   const auto known = asked_.find(context);
   if (known != asked_.end() && known->second.replica != id) {
@@ -249,7 +250,7 @@ void History::change_membership() {
     return;
   }
   ConfigChange change;
-  change.joint = random_.chance(1, 4);
+  change.joint = random_.bernoulli(1, 4);
   const uint64_t count = 1 + random_.below(3);
   for (uint64_t i = 0; i < count; ++i) {
     const NodeId node(any());
@@ -301,13 +302,13 @@ void History::lose_entries() {
 
 void History::partition() {
   cluster_.cuts.clear();
-  if (random_.chance(1, 2)) {
+  if (random_.bernoulli(1, 2)) {
     return;
   }
   const uint32_t alone = any();
   for (uint32_t other = 1; other <= size_; ++other) {
     cluster_.cuts.insert({alone, other});
-    if (random_.chance(2, 3)) {
+    if (random_.bernoulli(2, 3)) {
       cluster_.cuts.insert({other, alone});
     }
   }
@@ -404,7 +405,7 @@ void History::heal() {
     cluster_.node(id).wake(cluster_.now);
     cluster_.drain(id);
   }
-  cluster_.settle();
+  cluster_.run_until_idle();
   cluster_.advance(Duration::seconds(6), true);
   // The chunks of a snapshot that were lost are repeated after pauses that grow to a minute.
   const auto sends_snapshot = [this] {

@@ -164,7 +164,7 @@ class RaftScript : public quorate::testing::Script {
       std::string word = line.arg(1) + (count > 1 ? std::to_string(i + 1) : "");
       word.resize(std::max<size_t>(word.size(), bytes), '.');
       const Result<Index> index = node(line).propose(EntryKind::kCommand, Stamp(),
-                                                     Buffer::take(std::move(word)), cluster_.now);
+                                                     Buffer::build(std::move(word)), cluster_.now);
       last = index.ok() ? "entry " + std::to_string(index->value()) : text_of(index.status());
     }
     cluster_.drain(id(line));
@@ -240,7 +240,7 @@ class RaftScript : public quorate::testing::Script {
     return fits(link.substr(0, arrow), message.from) && fits(link.substr(arrow + 2), message.to);
   }
 
-  std::vector<Message> take(const Line& line) {
+  std::vector<Message> extract_messages(const Line& line) {
     std::vector<Message> taken;
     uint64_t count = line.option_number("count", UINT64_MAX);
     for (size_t i = 0; i < cluster_.network.size() && count > 0;) {
@@ -258,15 +258,17 @@ class RaftScript : public quorate::testing::Script {
   // All links: until silence. One link: what is on it now.
   std::string deliver(const Line& line) {
     if (!line.has_arg(0) && !line.has("count")) {
-      cluster_.settle();
+      cluster_.run_until_idle();
       return "";
     }
-    for (Message& message : take(line)) {
+    for (Message& message : extract_messages(line)) {
       cluster_.deliver(std::move(message));
     }
     return "";
   }
-  std::string drop(const Line& line) { return "lost " + std::to_string(take(line).size()); }
+  std::string drop(const Line& line) {
+    return "lost " + std::to_string(extract_messages(line).size());
+  }
   std::string twice(const Line& line) {
     for (const Message& message : std::vector(cluster_.network.begin(), cluster_.network.end())) {
       if (matches(line, message)) {
@@ -359,7 +361,7 @@ class RaftScript : public quorate::testing::Script {
     return "";
   }
   std::string run_time(const Line& line) {
-    cluster_.settle();
+    cluster_.run_until_idle();
     cluster_.advance(duration_of(line.arg(0)), true);
     return "";
   }

@@ -9,30 +9,30 @@ namespace {
 
 TEST_F(traps, a_leader_keeps_in_memory_what_a_follower_lacks_and_little_else) {
   const std::string word(1'000, 'w');
-  const size_t most = Options().cached_bytes_max;
-  for (size_t bytes = 0; bytes < most; bytes += word.size()) {
+  const size_t max = Options().cached_bytes_max;
+  for (size_t bytes = 0; bytes < max; bytes += word.size()) {
     propose(1, word);
-    cluster_->settle();
+    cluster_->run_until_idle();
   }
-  EXPECT_LE(node(1).cached_bytes(), most / 16);
+  EXPECT_LE(node(1).cached_bytes(), max / 16);
   isolate(3);
-  for (size_t bytes = 0; bytes < most / 2; bytes += word.size()) {
+  for (size_t bytes = 0; bytes < max / 2; bytes += word.size()) {
     propose(1, word);
-    cluster_->settle();
+    cluster_->run_until_idle();
   }
-  EXPECT_GE(node(1).cached_bytes(), most / 2);
-  EXPECT_LE(node(2).cached_bytes(), most / 16) << "a follower has nobody to send them to";
-  for (size_t bytes = 0; bytes < most; bytes += word.size()) {
+  EXPECT_GE(node(1).cached_bytes(), max / 2);
+  EXPECT_LE(node(2).cached_bytes(), max / 16) << "a follower has nobody to send them to";
+  for (size_t bytes = 0; bytes < max; bytes += word.size()) {
     propose(1, word);
-    cluster_->settle();
+    cluster_->run_until_idle();
   }
-  EXPECT_LE(node(1).cached_bytes(), most);
+  EXPECT_LE(node(1).cached_bytes(), max);
   cluster_->cuts.clear();
   run(1'000);
   EXPECT_EQ(node(1).commit(), node(3).commit());
   propose(1, word);
   run(60);
-  EXPECT_LE(node(1).cached_bytes(), most / 16);
+  EXPECT_LE(node(1).cached_bytes(), max / 16);
 }
 
 // Whole states and the entries after them go to a node that lost its disk. Heartbeats overtake
@@ -68,12 +68,12 @@ TEST_F(traps, a_retried_read_index_never_answers_with_a_stale_one) {
       std::remove_if(cluster_->network.begin(), cluster_->network.end(),
                      [](const Message& message) { return message.from == NodeId(1); }),
       cluster_->network.end());
-  cluster_->settle();
+  cluster_->run_until_idle();
   const Index committed = node(1).commit();
   ASSERT_EQ(committed, Index(2));
   ASSERT_TRUE(node(1).read(9, ReadKind::kQuorum, cluster_->now).ok());
   cluster_->drain(1);
-  cluster_->settle();
+  cluster_->run_until_idle();
   ASSERT_EQ(answers.size(), 1u);
   EXPECT_EQ(answers.front().index, committed);
 }
@@ -117,12 +117,12 @@ TEST_F(traps, a_change_by_a_deposed_leader_and_one_by_its_successor_make_no_two_
   cluster_->network.clear();
   pause(310);
   campaign(2);
-  cluster_->settle();
+  cluster_->run_until_idle();
   ASSERT_EQ(node(2).role(), Role::kLeader);
   change.changes = {{ChangeKind::kRemove, NodeId(1)}};
   ASSERT_TRUE(node(2).propose_config(change, Stamp(), cluster_->now).ok());
   cluster_->drain(2);
-  cluster_->settle();
+  cluster_->run_until_idle();
   EXPECT_EQ(node(2).commit(), node(2).last_index());
   EXPECT_EQ(node(2).config().voters, (std::vector{NodeId(2), NodeId(3), NodeId(4)}));
   EXPECT_EQ(node(1).commit(), Index(1)) << "its change went nowhere";
@@ -148,7 +148,7 @@ TEST_F(traps, a_lease_does_not_outlive_the_pause_of_its_leader) {
   isolate(1);
   cluster_->now = cluster_->now + Duration::millis(200);  // it does not even tick
   campaign(2);
-  cluster_->settle();
+  cluster_->run_until_idle();
   ASSERT_EQ(node(2).role(), Role::kLeader);
   ASSERT_EQ(node(1).role(), Role::kLeader);
   EXPECT_FALSE(node(1).lease_read(cluster_->now).has_value());
@@ -169,7 +169,7 @@ TEST_F(traps, a_lease_does_not_outlive_the_loyalty_of_those_with_shorter_timeout
   isolate(1);
   cluster_->now = cluster_->now + Duration::millis(200);
   campaign(2);
-  cluster_->settle();
+  cluster_->run_until_idle();
   ASSERT_EQ(node(2).role(), Role::kLeader);
   ASSERT_EQ(node(1).role(), Role::kLeader);
   EXPECT_FALSE(node(1).lease_read(cluster_->now).has_value());
@@ -188,7 +188,7 @@ TEST_F(traps, a_replica_that_extended_a_lease_stays_loyal_through_a_restart) {
   cluster_->start(2);
   isolate(1);
   campaign(3);
-  cluster_->settle();
+  cluster_->run_until_idle();
   EXPECT_TRUE(node(1).lease_read(cluster_->now).has_value());
   EXPECT_NE(node(3).role(), Role::kLeader);
 }
@@ -212,7 +212,7 @@ TEST_F(traps, a_snapshot_does_not_race_an_append) {
   // The last piece is with the owner; a new leader, which has all entries, appends meanwhile.
   ASSERT_TRUE(node(1).transfer_leadership(NodeId(2), cluster_->now).ok());
   cluster_->drain(1);
-  cluster_->settle();
+  cluster_->run_until_idle();
   ASSERT_EQ(node(2).role(), Role::kLeader);
   run(60);
   EXPECT_EQ(cluster_->at(3).machine.applied, Index(1)) << "nothing is applied meanwhile";
@@ -252,7 +252,7 @@ TEST_F(traps, an_entry_of_an_older_term_is_not_committed_by_counting) {
   deliver(3, 2);
   ASSERT_EQ(node(3).last_index(), Index(2));
   EXPECT_EQ(node(2).commit(), Index(1)) << "three of five have entry 2, of term 1";
-  cluster_->settle();
+  cluster_->run_until_idle();
   EXPECT_EQ(node(2).commit(), Index(3));
 }
 
@@ -264,7 +264,7 @@ TEST_F(traps, an_acknowledgement_of_a_replaced_entry_is_not_one_of_its_successor
   pause(200);
   cluster_->cuts.clear();
   campaign(2);
-  cluster_->settle();
+  cluster_->run_until_idle();
   ASSERT_EQ(node(2).role(), Role::kLeader);
   ASSERT_EQ(node(1).term_at(Index(2)), node(2).term());
   ASSERT_TRUE(cluster_->persist_one(1));

@@ -45,7 +45,7 @@ class traps : public ::testing::Test {
 
   Node& node(uint32_t id) { return cluster_->node(id); }
   void run(int64_t millis) {
-    cluster_->settle();
+    cluster_->run_until_idle();
     cluster_->advance(Duration::millis(millis), true);
   }
   // Time passes and every message is lost.

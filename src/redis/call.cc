@@ -64,17 +64,17 @@ void charge_reply(Session& session, size_t bytes) {
 }
 
 void perform(Session& session, const Command& command, Arguments arguments, Reply& reply) {
-  const bool is_tried = (command.flags & kTried) != 0;
-  if (is_tried && session.store != nullptr && session.effects == nullptr) {
+  const bool is_speculative = (command.flags & kSpeculative) != 0;
+  if (is_speculative && session.store != nullptr && session.effects == nullptr) {
     Call::fail("ERR this command needs a trial");
   }
   const uint64_t revision = session.view.revision();
   Call call(session, command, arguments, reply);
-  call.breathe(4);
+  call.maybe_yield(4);
   command.function(call);
   Call::require_ok(session.limit);
   Call::require(!reply.is_full(), kReplyTooLarge);
-  if (session.effects != nullptr && !is_tried && session.view.revision() != revision) {
+  if (session.effects != nullptr && !is_speculative && session.view.revision() != revision) {
     add_effect(session, arguments);
   }
   if (session.store != nullptr && command.may_change()) {
@@ -123,8 +123,7 @@ Outcome execute(Session& session, const Command& command, Arguments arguments, R
 }
 
 // The error if the client may not run the command here, or nothing.
-std::string_view fault_of_access(const Access& access, const Command& command,
-                                 Arguments arguments) {
+std::string_view access_error(const Access& access, const Command& command, Arguments arguments) {
   static constexpr char kNoRight[] =
       "NOPERM this user has no permissions to access one of the keys used as arguments";
   if ((command.flags & kAllKeys) != 0) {
@@ -172,7 +171,7 @@ Outcome Call::run(Arguments words, Reply& out) noexcept {
   std::string error;
   const Command* const inner = find_command(words, error);
   if (inner != nullptr && !MUTANT(scripts_have_all_rights)) {
-    error = fault_of_access(session.access, *inner, words);
+    error = access_error(session.access, *inner, words);
   }
   if (!error.empty()) {
     if (session.limit.ok()) {
@@ -205,7 +204,7 @@ void help(Call& call, std::string_view name, std::span<const Command> subcommand
   }
 }
 
-std::string_view fault_of_key(std::string_view key) {
+std::string_view key_error(std::string_view key) {
   static_assert(limits::kKeyBytesMax == 4096);
   return key.empty()                         ? kEmptyKey
          : key.size() > limits::kKeyBytesMax ? "TOOLARGE a key is over 4096 bytes"
@@ -270,11 +269,11 @@ void Call::end_like(Outcome outcome) {
   throw Ending{outcome, outcome == Outcome::kStopped ? kWasStopped : ""};
 }
 
-uint64_t Call::chance() {
+uint64_t Call::random() {
   if ((command.flags & kWrite) == 0 || MUTANT(writes_draw_by_the_seed)) {
     return mix64(++session.seed);
   }
-  return mix64(mix64(session.view.revision()) + ++chances_);
+  return mix64(mix64(session.view.revision()) + ++random_count_);
 }
 
 void Call::pause() {
@@ -283,14 +282,14 @@ void Call::pause() {
     require(session.store == nullptr, kTooManySteps);
     end_like(Outcome::kTooLong);
   }
-  breathe_prepaid(kStepsPerBreath);
+  breathe_prepaid(kStepsPerYield);
 }
 
 void Call::breathe_prepaid(uint64_t steps) {
   prepaid_steps_ += steps;
-  if (prepaid_steps_ >= kStepsPerBreath) {
+  if (prepaid_steps_ >= kStepsPerYield) {
     prepaid_steps_ = 0;
-    if (session.breath != nullptr && !session.breath->breathe()) {
+    if (session.yielder != nullptr && !session.yielder->maybe_yield()) {
       end_like(Outcome::kStopped);
     }
   }
@@ -306,20 +305,20 @@ void Call::charge_changes() {
   const Store::Cost cost = store().collect_cost();
   session.changed_bytes = cost.memory_bytes;
   allocate(0);
-  breathe(cost.steps);
+  maybe_yield(cost.steps);
 }
 
 // ---- keys ---------------------------------------------------------------------------------------
 
 // No key has a wrong name, so it is missing for a read, and only a write is refused.
 Key Call::find(Address at, bool with_value) {
-  const Key key = fault_of_key(at.key).empty() ? session.view.find(at, with_value) : Key();
+  const Key key = key_error(at.key).empty() ? session.view.find(at, with_value) : Key();
   // A value is not copied here, so it costs nothing. But a read cannot pause, and should not return
   // many large values. A read of one value, however large, is never too long.
   constexpr size_t kCountedBytesMax = 1024 * 1024;
   const bool counts_value = key.was_decompressed || (with_value && session.store == nullptr);
   const size_t bytes = counts_value ? std::min(key.value.size(), kCountedBytesMax) : 0;
-  breathe(kLookupSteps + (at.key.size() + bytes) / 128);
+  maybe_yield(kLookupSteps + (at.key.size() + bytes) / 128);
   return key;
 }
 
@@ -338,7 +337,7 @@ Store& Call::store() const {
 }
 
 void Call::put(Address at, const Key& key) {
-  require(fault_of_key(at.key).empty(), fault_of_key(at.key));
+  require(key_error(at.key).empty(), key_error(at.key));
   require_string_size(key.value.size());
   if (key.expires <= now()) {
     remove(at);
@@ -405,7 +404,7 @@ void Call::copy(Address source, Address target) {
 
 void Call::notify(Event event, std::string_view name, Address at) {
   if (session.view.has_listeners()) {
-    redis::notify(store(), event, name, at, [this](uint64_t steps) { breathe(steps); });
+    redis::notify(store(), event, name, at, [this](uint64_t steps) { maybe_yield(steps); });
   }
 }
 
@@ -415,13 +414,13 @@ void Call::block(Blocked blocked) {
   }
 }
 
-void Call::hold(Arguments putting_back) {
+void Call::add_unacked_pop(Arguments putting_back) {
   if (session.may_block) {
     std::string bytes;
     append_command(putting_back, bytes);
     require(bytes.size() <= limits::kValueBytesMax + limits::kKeyBytesMax * 2,
             "TOOLARGE a blocking pop takes at most 8 MiB; ask for less");
-    store().hold(session.db, bytes);
+    store().add_unacked_pop(session.db, bytes);
   }
 }
 

@@ -6,12 +6,12 @@
 // what it has written. So a refused command changes nothing, without any care of its own. That is
 // done with exceptions, which never leave execute().
 //
-// A function must not read a clock or other randomness than now() and chance().
+// A function must not read a clock or other randomness than now() and random().
 //
 // A command that exceeds its Budget fails with TOOLARGE. Keys and rows charge their own work and
-// memory. A function that computes for long by itself calls breathe(), and one that collects data
-// calls allocate(). The charges decide what a write does, so they must be the same on all replicas:
-// they must not depend on capacities, on sizeof, or on how the standard library sorts.
+// memory. A function that computes for long by itself calls maybe_yield(), and one that collects
+// data calls allocate(). The charges decide what a write does, so they must be the same on all
+// replicas: they must not depend on capacities, on sizeof, or on how the standard library sorts.
 #pragma once
 
 #include <cstdint>
@@ -27,7 +27,7 @@
 #include "redis/wire/reply.h"
 
 namespace quorate::state {
-class Breath;
+class Yielder;
 }  // namespace quorate::state
 
 namespace quorate::redis {
@@ -85,7 +85,7 @@ inline constexpr uint64_t kLookupSteps = 4;
 
 // The limits of one command, one transaction or one script.
 struct Budget {
-  // See Call::breathe().
+  // See Call::maybe_yield().
   uint64_t steps = 56'000'000;
   // Undo records, growth of the state and temporary data together.
   uint64_t memory_bytes = 448 * 1024 * 1024;
@@ -99,7 +99,7 @@ struct Session {
   Stamp now = {};
   Db db = 0;
   uint64_t seed = 0;                  // of the chance of reads
-  state::Breath* breath = nullptr;  // may be null
+  state::Yielder* yielder = nullptr;  // may be null
   uint64_t steps_max = UINT64_MAX;
   uint64_t memory_bytes_max = UINT64_MAX;
   bool may_block = false;  // false in transactions and scripts
@@ -129,7 +129,7 @@ enum class Outcome : uint8_t {
 // Writes the reply of a HELP subcommand.
 void help(Call& call, std::string_view name, std::span<const Command> subcommands);
 // The error in a key's name, or nothing.
-[[nodiscard]] std::string_view fault_of_key(std::string_view key);
+[[nodiscard]] std::string_view key_error(std::string_view key);
 // "CODE message", and " [reason]" if the failure has one for which Redis has no word.
 [[nodiscard]] std::string error_text(const Status& status);
 // The inverse of error_text(). A code that is unknown becomes kInvalidArgument.
@@ -187,17 +187,17 @@ class Call {
   // ---- time, chance and work --------------------------------------------------------------------
   [[nodiscard]] Stamp now() const { return session.now; }
   // Another number with each call. For a write, they depend on nothing but the state.
-  [[nodiscard]] uint64_t chance();
+  [[nodiscard]] uint64_t random();
   // Counts work, in steps of about 100 ns or 256 copied bytes; may pause, or end the command.
-  void breathe(uint64_t steps = 1) {
+  void maybe_yield(uint64_t steps = 1) {
     const uint64_t before = session.steps;
     session.steps += steps;
-    if (before / kStepsPerBreath != session.steps / kStepsPerBreath) {
+    if (before / kStepsPerYield != session.steps / kStepsPerYield) {
       pause();
     }
   }
-  void breathe_for(size_t bytes) { breathe(1 + bytes / 256); }
-  // Like breathe(), for work that was charged in advance because its exact amount may differ
+  void maybe_yield_for(size_t bytes) { maybe_yield(1 + bytes / 256); }
+  // Like maybe_yield(), for work that was charged in advance because its exact amount may differ
   // between replicas.
   void breathe_prepaid(uint64_t steps);
   // Charges temporary memory, until deallocate() or the end of the command.
@@ -224,7 +224,7 @@ class Call {
   bool remove(std::string_view key) { return remove(address(key)); }
   bool remove(Address at);
   bool expire(std::string_view key, Stamp expires);
-  // Both replace the target, and keep the time of expiry. Before: the source is found, and is not
+  // Both replace the target, and keep the time of expiry. REQUIRES: the source is found, and is not
   // the target.
   void move(Address source, Address target);
   void copy(Address source, Address target);
@@ -240,17 +240,17 @@ class Call {
   // still writes the reply that the client gets when the time is over, or if it may not block.
   void block(Blocked blocked);
   // A blocking pop names the command that puts back what it took, in case its response is lost.
-  void hold(Arguments putting_back);
+  void add_unacked_pop(Arguments putting_back);
 
   // Runs another command with the client's rights, and appends its reply or error. This never
   // throws; after another outcome than kDone, the caller must call end_like().
   [[nodiscard]] Outcome run(Arguments words, Reply& out) noexcept;
 
  private:
-  static constexpr uint64_t kStepsPerBreath = 256;
+  static constexpr uint64_t kStepsPerYield = 256;
   void pause();
 
-  uint64_t chances_ = 0;
+  uint64_t random_count_ = 0;
   uint64_t prepaid_steps_ = 0;  // since the last pause
 };
 

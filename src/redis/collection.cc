@@ -15,7 +15,7 @@ constexpr size_t kRowNameBytesMax = limits::kRedisMemberBytesMax + 64;
 // A row needs about so much memory besides its name and value.
 constexpr uint64_t kRowOverheadBytes = 16;
 
-// The first key behind all that begin with this. Before: it does not consist of 0xff.
+// The first key behind all that begin with this. REQUIRES: it does not consist of 0xff.
 std::string behind(std::string prefix) {
   while (static_cast<uint8_t>(prefix.back()) == 0xff) {
     prefix.pop_back();
@@ -70,7 +70,7 @@ std::string rows_prefix(uint64_t id) {
   return prefix;
 }
 
-std::string shelves_prefix(uint32_t keyspace) {
+std::string meta_rows_prefix(uint32_t keyspace) {
   std::string prefix{kRowMark, 0};
   append_big_endian(keyspace, prefix, sizeof(keyspace));
   return prefix;
@@ -115,15 +115,15 @@ bool Collection::save() {
 
 // ---- rows ---------------------------------------------------------------------------------------
 
-Rows::Rows(Call& call, Shelf shelf, std::string_view tag)
-    : call_(&call), tag_(shelves_prefix(call.session.view.keyspace())) {
-  tag_.append(1, static_cast<char>(shelf)).append(tag);
+Rows::Rows(Call& call, MetaRows meta_rows, std::string_view tag)
+    : call_(&call), tag_(meta_rows_prefix(call.session.view.keyspace())) {
+  tag_.append(1, static_cast<char>(meta_rows)).append(tag);
 }
 
 // A name that is too long for a row keeps its place in the order, and equals none.
 std::string Rows::key_of(std::string_view name) const {
   name = name.substr(0, kRowNameBytesMax + 1);
-  call_->breathe_for(tag_.size() + name.size());
+  call_->maybe_yield_for(tag_.size() + name.size());
   std::string key;
   key.reserve((owner_ == nullptr ? 0 : owner_->prefix_.size()) + tag_.size() + name.size());
   if (owner_ != nullptr) {
@@ -134,7 +134,7 @@ std::string Rows::key_of(std::string_view name) const {
 }
 
 std::optional<std::string_view> Rows::find(std::string_view name) const {
-  call_->breathe(kLookupSteps);
+  call_->maybe_yield(kLookupSteps);
   return table().find(key_of(name));
 }
 
@@ -175,12 +175,12 @@ bool Rows::erase(std::string_view name) const {
 }
 
 uint64_t Rows::rank(std::string_view name) const {
-  call_->breathe(2 * steps_to_seek(tag_.size() + name.size()));
+  call_->maybe_yield(2 * steps_to_seek(tag_.size() + name.size()));
   return table().rank(key_of(name)) - table().rank(key_of({}));
 }
 
 uint64_t Rows::size() const {
-  call_->breathe(2 * steps_to_seek(tag_.size()));
+  call_->maybe_yield(2 * steps_to_seek(tag_.size()));
   return table().rank(behind(key_of({}))) - table().rank(key_of({}));
 }
 
@@ -207,11 +207,11 @@ Rows::Cursor Rows::at_rank(uint64_t rank) const {
 
 Rows::Cursor::Cursor(Call& call, std::string prefix, state::Table::Cursor at)
     : call_(&call), at_(at), key_(std::move(prefix)), prefix_(key_.size()) {
-  take();
-  call.breathe(steps_to_seek(key_.size()));
+  load_row();
+  call.maybe_yield(steps_to_seek(key_.size()));
 }
 
-void Rows::Cursor::take() {
+void Rows::Cursor::load_row() {
   is_valid_ = at_.valid() && at_.key().starts_with(std::string_view(key_).substr(0, prefix_));
   if (is_valid_) {
     key_.assign(at_.key());
@@ -219,7 +219,7 @@ void Rows::Cursor::take() {
       call_->allocate(key_.size() - std::exchange(charged_bytes_, key_.size()));
     }
     revision_ = call_->session.view.revision();
-    call_->breathe(kLookupSteps + (key_.size() + at_.record().size()) / 256);
+    call_->maybe_yield(kLookupSteps + (key_.size() + at_.record().size()) / 256);
   }
 }
 
@@ -234,11 +234,11 @@ void Rows::Cursor::next() {
   if (revision_ == view.revision()) {
     at_.next();
   } else {
-    call_->breathe(steps_to_seek_again(key_.size()));
+    call_->maybe_yield(steps_to_seek_again(key_.size()));
     key_.push_back('\0');
     at_ = view.table().at_or_after(key_);
   }
-  take();
+  load_row();
 }
 
 void Rows::Cursor::previous() {
@@ -247,10 +247,10 @@ void Rows::Cursor::previous() {
   if (revision_ == view.revision()) {
     at_.previous();
   } else {
-    call_->breathe(steps_to_seek_again(key_.size()));
+    call_->maybe_yield(steps_to_seek_again(key_.size()));
     at_ = view.table().before(key_);
   }
-  take();
+  load_row();
 }
 
 }  // namespace quorate::redis

@@ -27,7 +27,7 @@ inline constexpr uint64_t kSeekSteps = 6;
 class Rows {
  public:
   // A shelf of the keyspace.
-  Rows(Call& call, Shelf shelf, std::string_view tag = {});
+  Rows(Call& call, MetaRows meta_rows, std::string_view tag = {});
 
   // The view is valid until the next change.
   [[nodiscard]] std::optional<std::string_view> find(std::string_view name) const;
@@ -45,7 +45,7 @@ class Rows {
     [[nodiscard]] bool valid() const { return is_valid_; }
     // Valid until the cursor moves.
     [[nodiscard]] std::string_view name() const { return std::string_view(key_).substr(prefix_); }
-    // Valid until the next change. Before: the row was not erased.
+    // Valid until the next change. REQUIRES: the row was not erased.
     [[nodiscard]] std::string_view value() const;
     void next();
     void previous();
@@ -53,7 +53,7 @@ class Rows {
    private:
     friend class Rows;
     Cursor(Call& call, std::string prefix, state::Table::Cursor at);
-    void take();
+    void load_row();
 
     Call* call_;
     state::Table::Cursor at_;

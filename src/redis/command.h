@@ -41,12 +41,12 @@ enum Flag : uint32_t {
   kInternal = 1u << 16,    // for nodes and other commands; its name begins with an underscore
   // Its result may differ between replicas, as that of Lua or of a sine does. It never stands in
   // the log, and makes its changes only by Call::run().
-  kTried = 1u << 17,
-  kFirstEdgeFlag = 1u << 20,
+  kSpeculative = 1u << 17,
+  kFirstFrontendFlag = 1u << 20,
 };
 inline constexpr uint32_t kStore = kWrite | kDenyOom;
 inline constexpr uint32_t kStoreFast = kStore | kFast;
-inline constexpr uint32_t kLookFast = kReadOnly | kFast;
+inline constexpr uint32_t kReadFast = kReadOnly | kFast;
 
 // A key that a command uses, with the rights (base/caller.h) that it needs.
 struct KeyUse {
@@ -82,13 +82,13 @@ struct Command {
   std::span<const Command> subcommands = {};  // with their own names only: "create"
 
   [[nodiscard]] bool may_change() const { return (flags & (kWrite | kMayReplicate)) != 0; }
-  // Before: the arguments have its arity.
+  // REQUIRES: the arguments have its arity.
   void add_keys(Arguments arguments, KeyUses& uses) const;
 };
 
 // True if the command is refused while a node is short of memory.
 [[nodiscard]] constexpr bool may_grow(const Command& command) {
-  constexpr uint32_t kScript = kTried | kMayReplicate;
+  constexpr uint32_t kScript = kSpeculative | kMayReplicate;
   return (command.flags & kDenyOom) != 0 || (command.flags & (kScript | kReadOnly)) == kScript;
 }
 

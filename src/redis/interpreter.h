@@ -26,7 +26,7 @@ inline constexpr uint8_t kNoCluster = 1 << 3;
 // The bit of a flag, or 0.
 [[nodiscard]] uint8_t script_flag(std::string_view name);
 // The error in the name of a library or function, or nothing.
-[[nodiscard]] std::string_view fault_of_function_name(std::string_view name);
+[[nodiscard]] std::string_view function_name_error(std::string_view name);
 
 class Interpreter {
  public:

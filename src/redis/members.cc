@@ -29,13 +29,13 @@ std::string member_row(std::string_view member) {
 Pattern::Pattern(Call& call, std::string_view text) : call_(&call), bytes_(text.size()) {
   Call::require(text.size() <= limits::kRedisPatternBytesMax, "TOOLARGE the pattern is too long");
   if (text != "*") {
-    call.breathe(steps_to_compile(bytes_));
+    call.maybe_yield(steps_to_compile(bytes_));
     glob_.emplace(text);
   }
 }
 
 bool Pattern::matches(std::string_view name) const {
-  call_->breathe(steps_to_match(bytes_, name.size()));
+  call_->maybe_yield(steps_to_match(bytes_, name.size()));
   return !glob_.has_value() || glob_->matches(name);
 }
 
@@ -78,15 +78,15 @@ void scan_members(Call& call, Collection& collection, size_t each, const WriteMe
   const uint64_t cursor = scan_cursor(call, 2);
   const ScanOptions options = scan_options(call, collection.found() ? 3 : call.size(), false);
   const bool is_set = each == 1;  // Redis 7.0 packs no set of strings
-  const uint64_t most = !is_set && is_packed(collection) ? kPackedCountMax : options.count;
+  const uint64_t max = !is_set && is_packed(collection) ? kPackedCountMax : options.count;
   const Rows rows = collection.rows(kMemberTag);
   std::string begin;
   append_big_endian(cursor, begin, sizeof(uint32_t));
   // The reply begins with the next cursor, so the end of the page is found first. A page never ends
   // between two members with the same hash.
   const uint64_t first = rows.rank(begin);
-  const Rows::Cursor last = rows.at_rank(first + std::min(most, collection.count + 1) - 1);
-  const bool has_more = last.valid() && first + most < collection.count;
+  const Rows::Cursor last = rows.at_rank(first + std::min(max, collection.count + 1) - 1);
+  const bool has_more = last.valid() && first + max < collection.count;
   const uint64_t end = has_more ? read_big_endian(last.name(), sizeof(uint32_t)) + 1 : 1ull << 32;
   call.reply.array(2);
   call.reply.bulk(std::to_string(static_cast<uint32_t>(end)));
@@ -115,12 +115,12 @@ std::vector<uint64_t> random_ranks(Call& call, uint64_t size, int64_t count) {
   // The first steps of a shuffle, which only stores the places that it has touched.
   std::map<uint64_t, uint64_t> moved;
   for (uint64_t at = 0; at < ranks.size(); ++at) {
-    call.breathe(count < 0 ? 1 : 8);
+    call.maybe_yield(count < 0 ? 1 : 8);
     if (count < 0) {
-      ranks[at] = call.chance() % size;
+      ranks[at] = call.random() % size;
       continue;
     }
-    const uint64_t other = at + call.chance() % (size - at);
+    const uint64_t other = at + call.random() % (size - at);
     const uint64_t here = moved.try_emplace(at, at).first->second;
     ranks[at] = std::exchange(moved.try_emplace(other, other).first->second, here);
     moved.erase(at);

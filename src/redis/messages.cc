@@ -13,7 +13,7 @@ namespace quorate::redis {
 namespace {
 
 std::string subscriptions_prefix(const View& view, Subscription kind) {
-  return shelves_prefix(view.keyspace()) + static_cast<char>(Shelf::kSubscriptions) +
+  return meta_rows_prefix(view.keyspace()) + static_cast<char>(MetaRows::kSubscriptions) +
          static_cast<char>(kind);
 }
 
@@ -67,7 +67,7 @@ void publish(Call& call) {
   Call::require(call[2].size() <= limits::kValueBytesMax, "TOOLARGE a message has at most 8 MiB");
   const uint64_t receivers =
       kIsSharded ? count_subscribers(view, Subscription::kShard, call[1])
-                 : count_receivers(view, call[1], [&](uint64_t steps) { call.breathe(steps); });
+                 : count_receivers(view, call[1], [&](uint64_t steps) { call.maybe_yield(steps); });
   if (receivers > 0) {
     call.store().emit(call[1], call[2], kIsSharded);
   }
@@ -83,7 +83,7 @@ void list_channels(Call& call) {
   std::optional<std::string_view> last;
   size_t count = 0;
   each_subscription(call.session.view, kKind, nullptr, [&](std::string_view channel, uint64_t) {
-    call.breathe();
+    call.maybe_yield();
     if (std::exchange(last, channel) != channel && pattern.matches(channel)) {
       call.reply.bulk(channel);
       ++count;
@@ -96,7 +96,7 @@ template <Subscription kKind>
 void count_channels(Call& call) {
   call.reply.array(2 * (call.size() - 2));
   for (const std::string_view channel : call.arguments.subspan(2)) {
-    call.breathe(kSeekSteps + channel.size() / 32);
+    call.maybe_yield(kSeekSteps + channel.size() / 32);
     call.reply.field(channel, count_subscribers(call.session.view, kKind, channel));
   }
 }
@@ -106,7 +106,7 @@ void count_patterns(Call& call) {
   int64_t count = 0;
   each_subscription(call.session.view, Subscription::kPattern, nullptr,
                     [&](std::string_view pattern, uint64_t) {
-                      call.breathe();
+                      call.maybe_yield();
                       count += std::exchange(last, pattern) != pattern ? 1 : 0;
                     });
   call.reply.integer(count);
@@ -121,7 +121,7 @@ void set_subscribers(Call& call) {
   Call::require(read_whole(call[1], listener) && read_whole(call[4], count), kNotAnInteger);
   Call::require(call[2] == "c" || call[2] == "p" || call[2] == "s", kSyntaxError);
   check_channel(call[3]);
-  const Rows rows(call, Shelf::kSubscriptions, call[2]);
+  const Rows rows(call, MetaRows::kSubscriptions, call[2]);
   std::string name;
   Writer(name).bytes(call[3]);
   append_big_endian(listener, name);
@@ -195,7 +195,7 @@ uint64_t listener_of(std::string_view table_key) {
 }
 
 std::string_view setting_of(const View& view, std::string_view name) {
-  std::string key = shelves_prefix(view.keyspace()) + static_cast<char>(Shelf::kSettings);
+  std::string key = meta_rows_prefix(view.keyspace()) + static_cast<char>(MetaRows::kSettings);
   return view.table().find(key.append(name)).value_or("");
 }
 

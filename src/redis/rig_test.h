@@ -10,9 +10,9 @@
 #include <string>
 #include <vector>
 
+#include "kv/state.h"
 #include "redis/lua/lua.h"
 #include "redis/wire/part.h"
-#include "kv/state.h"
 
 namespace quorate::redis {
 
@@ -26,28 +26,29 @@ class Rig {
     std::string commands;
     append_command(words, commands);
     std::string body;
-    kv::encode(kv::Command(kv::Run{.is_tried = row != nullptr && (row->flags & kTried) != 0,
-                                   .kind = kv::Run::Kind::kBlocking,
-                                   .db = db,
-                                   .is_resp3 = is_resp3,
-                                   .seed = index_.value() << 20,
-                                   .commands = commands,
-                                   .access = access,
-                                   .holder = holder}),
-               body);
+    kv::encode(
+        kv::Command(kv::Run{.is_speculative = row != nullptr && (row->flags & kSpeculative) != 0,
+                            .kind = kv::Run::Kind::kBlocking,
+                            .db = db,
+                            .is_resp3 = is_resp3,
+                            .seed = index_.value() << 20,
+                            .commands = commands,
+                            .access = access,
+                            .pop_id = pop_id}),
+        body);
     const uint64_t digest = leader.digest();
-    const state::Moment moment{.at = now, .index = ++index_, .breath = breath};
-    if (leader.effort_of(body) == state::Effort::kTried) {
-      state::Tried tried;
-      leader.begin_trial();
-      leader.try_out(body, moment, tried);
-      leader.end_trial(nullptr);
+    const state::ApplyContext context{.at = now, .index = ++index_, .yielder = yielder};
+    if (leader.effort_of(body) == state::Effort::kSpeculative) {
+      state::SpeculationResult result;
+      leader.begin_speculation();
+      leader.speculate(body, context, result);
+      leader.end_speculation(nullptr);
       EXPECT_EQ(leader.digest(), digest);
-      body = tried.command;
+      body = result.command;
     }
     last = std::get<kv::Ran>(kv::decode_answer(apply(body)));
     db = last.db;
-    const bool is_script = row != nullptr && (row->flags & kTried) != 0;
+    const bool is_script = row != nullptr && (row->flags & kSpeculative) != 0;
     EXPECT_TRUE(!last.replies.starts_with('-') || is_script || leader.digest() == digest);
     return std::string(last.replies);
   }
@@ -82,15 +83,14 @@ class Rig {
     return text;
   }
 
-  state::HostedMachine<kv::State> leader{
-      kv::State::Options{.make_interpreter = make_lua}};
+  state::HostedMachine<kv::State> leader{kv::State::Options{.make_interpreter = make_lua}};
   Stamp now = Stamp::from_millis(1'700'000'000'000);
   Db db = 0;
   bool is_resp3 = false;
   bool checks_invariants = true;  // which visits every row
   Access access;
-  std::string holder;
-  state::Breath* breath = nullptr;  // of trials
+  std::string pop_id;
+  state::Yielder* yielder = nullptr;  // of trials
   kv::Ran last;
 
  private:

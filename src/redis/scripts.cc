@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // Scripts and functions: their sources as rows, and the commands that hand them to the interpreter.
 //
-//   Shelf::kScripts     `s` hash -> age u64, source. The age is 0 after SCRIPT LOAD: that one stays
+//   MetaRows::kScripts     `s` hash -> age u64, source. The age is 0 after SCRIPT LOAD: that one
+//   stays
 //                       `a` age u64 -> hash
 //                       `u` user -> the bytes that count against kUserBytesMax, u64
-//   Shelf::kFunctions   `l` library -> the words of its command `_library`
+//   MetaRows::kFunctions   `l` library -> the words of its command `_library`
 //                       `f` function in lower case -> flags u8, name as bytes, library
-//   both                `b` -> the bytes that count against kShelfBytesMax, u64
+//   both                `b` -> the bytes that count against kMetaRowsBytesMax, u64
 #include <algorithm>
 
 #include "base/crc.h"
@@ -17,17 +18,18 @@
 namespace quorate::redis {
 namespace {
 
-constexpr uint64_t kShelfBytesMax = 64 * 1024 * 1024;
+constexpr uint64_t kMetaRowsBytesMax = 64 * 1024 * 1024;
 // The scripts that a user may load who may not write all keys. Only SCRIPT FLUSH removes them, so
 // such a user must not be able to take all the room.
 constexpr uint64_t kUserBytesMax = 8 * 1024 * 1024;
 // Each script or function counts so much more, which bounds their number.
-constexpr uint64_t kShelfItemBytes = 256;
+constexpr uint64_t kMetaRowBytes = 256;
 constexpr size_t kHashDigits = 40;
 constexpr size_t kAgeBytes = sizeof(uint64_t);
 constexpr size_t kShebangBytesMax = 4096;
 constexpr char kNoSuchScript[] = "NOSCRIPT No matching script. Please use EVAL.";
-constexpr char kShelfIsFull[] = "OOM the sources of a keyspace have at most 64 MiB; remove some";
+constexpr char kMetaRowsAreFull[] =
+    "OOM the sources of a keyspace have at most 64 MiB; remove some";
 
 using Texts = std::vector<std::string_view>;
 
@@ -60,15 +62,15 @@ std::string eight_bytes(uint64_t number) {
 }
 
 // Returns the new sum.
-uint64_t account(Call& call, Shelf shelf, uint64_t added, uint64_t removed) {
-  const Rows rows(call, shelf);
+uint64_t account(Call& call, MetaRows meta_rows, uint64_t added, uint64_t removed) {
+  const Rows rows(call, meta_rows);
   const uint64_t sum = read_big_endian(rows.find("b").value_or("")) + added - removed;
   rows.put("b", eight_bytes(sum));
   return sum;
 }
 
-void clear_shelf(Call& call, Shelf shelf) {
-  const Rows rows(call, shelf);
+void clear_meta_rows(Call& call, MetaRows meta_rows) {
+  const Rows rows(call, meta_rows);
   for (Rows::Cursor at = rows.first(); at.valid(); at.next()) {
     rows.erase(at.name());
   }
@@ -79,16 +81,16 @@ void require_at_most(const Call& call, size_t words) {
                                           std::string(call[1]) + "'. Try FUNCTION HELP.");
 }
 
-template <Shelf kShelf>
+template <MetaRows kMetaRows>
 void flush_sources(Call& call) {
-  if (kShelf == Shelf::kFunctions) {
+  if (kMetaRows == MetaRows::kFunctions) {
     require_at_most(call, 3);
   }
   Call::require(
       call.size() == 2 || (call.size() == 3 && (call.is(2, "sync") || call.is(2, "async"))),
-      kShelf == Shelf::kScripts ? "ERR SCRIPT FLUSH only support SYNC|ASYNC option"
-                                : "ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
-  clear_shelf(call, kShelf);
+      kMetaRows == MetaRows::kScripts ? "ERR SCRIPT FLUSH only support SYNC|ASYNC option"
+                                      : "ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
+  clear_meta_rows(call, kMetaRows);
   call.reply.ok();
 }
 
@@ -166,7 +168,7 @@ void eval(Call& call) {
   const std::string hash = interpreter_of(call).hash_of(call[1]);
   invocation.source = {hash, call[1]};
   const std::optional<uint8_t> flags = take_flags(invocation.source.code);
-  if (!Rows(call, Shelf::kScripts, "s").find(hash).has_value()) {
+  if (!Rows(call, MetaRows::kScripts, "s").find(hash).has_value()) {
     interpreter_of(call).compile(call, invocation.source);
     change(call, {"_script", hash, call[1], "eval"});
     call.session.limit = {};  // it also runs if there is no room for it
@@ -180,7 +182,7 @@ void evalsha(Call& call) {
   std::array<char, kHashDigits> digits;
   std::transform(call[1].begin(), call[1].end(), digits.begin(), lower_case_of);
   const std::string_view hash(digits.data(), digits.size());
-  const std::optional<std::string_view> row = Rows(call, Shelf::kScripts, "s").find(hash);
+  const std::optional<std::string_view> row = Rows(call, MetaRows::kScripts, "s").find(hash);
   Call::require(row.has_value(), kNoSuchScript);
   invocation.source = {hash, row->substr(kAgeBytes)};
   const std::optional<uint8_t> flags = take_flags(invocation.source.code);
@@ -194,11 +196,11 @@ void find_script_keys(Arguments arguments, KeyUses& uses) {
 // ---- scripts ------------------------------------------------------------------------------------
 
 void erase_script(Call& call, const std::string& hash) {
-  const Rows sources(call, Shelf::kScripts, "s");
+  const Rows sources(call, MetaRows::kScripts, "s");
   if (const std::optional<std::string_view> row = sources.find(hash)) {
     const std::string age(row->substr(0, kAgeBytes));
-    account(call, Shelf::kScripts, 0, row->size() + kShelfItemBytes);
-    Rows(call, Shelf::kScripts, "a").erase(age);
+    account(call, MetaRows::kScripts, 0, row->size() + kMetaRowBytes);
+    Rows(call, MetaRows::kScripts, "a").erase(age);
     sources.erase(hash);
   }
 }
@@ -207,18 +209,18 @@ void erase_script(Call& call, const std::string& hash) {
 void put_script(Call& call) {
   Call::require(call[1].size() == kHashDigits, kSyntaxError);
   erase_script(call, std::string(call[1]));
-  const Rows ages(call, Shelf::kScripts, "a");
-  const uint64_t bytes = kAgeBytes + call[2].size() + kShelfItemBytes;
+  const Rows ages(call, MetaRows::kScripts, "a");
+  const uint64_t bytes = kAgeBytes + call[2].size() + kMetaRowBytes;
   if (call.size() > 4) {
-    const Rows users(call, Shelf::kScripts, "u");
+    const Rows users(call, MetaRows::kScripts, "u");
     const uint64_t sum = read_big_endian(users.find(call[4]).value_or("")) + bytes;
     Call::require(sum <= kUserBytesMax,
                   "OOM a user who may not write all keys can load at most 8 MiB of scripts");
     users.put(call[4], eight_bytes(sum));
   }
-  for (uint64_t added = bytes; account(call, Shelf::kScripts, added, 0) > kShelfBytesMax;) {
+  for (uint64_t added = bytes; account(call, MetaRows::kScripts, added, 0) > kMetaRowsBytesMax;) {
     const Rows::Cursor oldest = ages.first();
-    Call::require(oldest.valid(), kShelfIsFull);
+    Call::require(oldest.valid(), kMetaRowsAreFull);
     erase_script(call, std::string(oldest.value()));
     added = 0;
   }
@@ -228,13 +230,13 @@ void put_script(Call& call) {
     row = eight_bytes(newest.valid() ? read_big_endian(newest.name()) + 1 : 1);
     ages.put(row, call[1]);
   }
-  Rows(call, Shelf::kScripts, "s").put(call[1], row.append(call[2]));
+  Rows(call, MetaRows::kScripts, "s").put(call[1], row.append(call[2]));
   call.reply.ok();
 }
 
 void load_script(Call& call) {
   const std::string hash = interpreter_of(call).hash_of(call[2]);
-  const std::optional<std::string_view> row = Rows(call, Shelf::kScripts, "s").find(hash);
+  const std::optional<std::string_view> row = Rows(call, MetaRows::kScripts, "s").find(hash);
   if (!row.has_value() || read_big_endian(*row) != 0) {
     std::string_view code = call[2];
     take_flags(code);
@@ -250,7 +252,7 @@ void load_script(Call& call) {
 
 // The other partitions may lack a script that EVAL has brought to this one.
 void have_scripts(Call& call) {
-  const Rows sources(call, Shelf::kScripts, "s");
+  const Rows sources(call, MetaRows::kScripts, "s");
   call.reply.array(call.size() - 2);
   for (const std::string_view hash : call.arguments.subspan(2)) {
     const auto row = sources.find(lower_case(hash.substr(0, kHashDigits + 1)));
@@ -277,22 +279,22 @@ Texts words_of_library(std::string_view row) {
 }
 
 bool erase_library(Call& call, std::string_view name) {
-  const Rows libraries(call, Shelf::kFunctions, "l");
+  const Rows libraries(call, MetaRows::kFunctions, "l");
   const std::string row(libraries.find(name).value_or(""));
   if (row.empty()) {
     return false;
   }
   const Texts words = words_of_library(row);
   for (size_t at = kFirstFunction; at < words.size(); at += kWordsPerFunction) {
-    Rows(call, Shelf::kFunctions, "f").erase(lower_case(words[at]));
+    Rows(call, MetaRows::kFunctions, "f").erase(lower_case(words[at]));
   }
-  account(call, Shelf::kFunctions, 0, row.size() + words.size() * kShelfItemBytes);
+  account(call, MetaRows::kFunctions, 0, row.size() + words.size() * kMetaRowBytes);
   return libraries.erase(name);
 }
 
 // RESTORE needs this, because Call::run() refuses FUNCTION FLUSH in one of several partitions.
 void erase_libraries(Call& call) {
-  clear_shelf(call, Shelf::kFunctions);
+  clear_meta_rows(call, MetaRows::kFunctions);
   call.reply.ok();
 }
 
@@ -302,18 +304,18 @@ void put_library(Call& call) {
   erase_library(call, call[kLibraryName]);
   std::string row;
   append_command(call.arguments, row);
-  Rows(call, Shelf::kFunctions, "l").put(call[kLibraryName], row);
-  Call::require(account(call, Shelf::kFunctions, row.size() + call.size() * kShelfItemBytes, 0) <=
-                    kShelfBytesMax,
-                kShelfIsFull);
+  Rows(call, MetaRows::kFunctions, "l").put(call[kLibraryName], row);
+  Call::require(account(call, MetaRows::kFunctions, row.size() + call.size() * kMetaRowBytes, 0) <=
+                    kMetaRowsBytesMax,
+                kMetaRowsAreFull);
   for (size_t at = kFirstFunction; at < call.size(); at += kWordsPerFunction) {
     for (const std::string_view name : {call[at], call[kLibraryName]}) {
-      Call::require(fault_of_function_name(name).empty(), fault_of_function_name(name));
+      Call::require(function_name_error(name).empty(), function_name_error(name));
     }
     Call::require(call[at + 1].size() == 1, kSyntaxError);
     row = call[at + 1];
     Writer(row).bytes(call[at]);
-    if (!Rows(call, Shelf::kFunctions, "f")
+    if (!Rows(call, MetaRows::kFunctions, "f")
              .put(lower_case(call[at]), row.append(call[kLibraryName]))) {
       Call::fail("ERR Function " + std::string(call[at]) + " already exists");
     }
@@ -337,7 +339,7 @@ std::string_view take_library_name(std::string_view& source) {
     }
   }
   Call::require(name.has_value(), "ERR Library name was not given");
-  Call::require(fault_of_function_name(*name).empty(), fault_of_function_name(*name));
+  Call::require(function_name_error(*name).empty(), function_name_error(*name));
   if (!is_word(words[0], "#!lua")) {
     Call::fail("ERR Engine '" + std::string(words[0].substr(2)) + "' not found");
   }
@@ -349,7 +351,7 @@ std::string_view add_library(Call& call, std::string_view source, bool replaces,
                              const std::string& quote) {
   std::string_view code = source;
   const std::string_view name = take_library_name(code);
-  if (!replaces && Rows(call, Shelf::kFunctions, "l").find(name).has_value()) {
+  if (!replaces && Rows(call, MetaRows::kFunctions, "l").find(name).has_value()) {
     Call::fail("ERR Library " + quote + std::string(name) + quote + " already exists");
   }
   const std::string hash = interpreter_of(call).hash_of(source);
@@ -381,13 +383,13 @@ void delete_library(Call& call) {
 }
 
 void fcall(Call& call) {
-  const auto row = Rows(call, Shelf::kFunctions, "f").find(lower_case(call[1]));
+  const auto row = Rows(call, MetaRows::kFunctions, "f").find(lower_case(call[1]));
   Call::require(row.has_value(), "ERR Function not found");
   Interpreter::Invocation invocation = invocation_of(call, "ERR Bad number of keys provided");
   Reader reader(row->substr(1));
   const std::string function(reader.bytes());
   const Texts words =
-      words_of_library(Rows(call, Shelf::kFunctions, "l").find(reader.rest()).value());
+      words_of_library(Rows(call, MetaRows::kFunctions, "l").find(reader.rest()).value());
   invocation.function = function;
   invocation.source = {words[kLibraryHash], words[kLibrarySource]};
   take_shebang(invocation.source.code, kSyntaxError);
@@ -436,7 +438,7 @@ void list_libraries(Call& call) {
   }
   const Reply::Mark mark = call.reply.mark();
   size_t count = 0;
-  for (Rows::Cursor at = Rows(call, Shelf::kFunctions, "l").first(); at.valid(); at.next()) {
+  for (Rows::Cursor at = Rows(call, MetaRows::kFunctions, "l").first(); at.valid(); at.next()) {
     if (!pattern.has_value() || pattern->matches(lower_case(at.name()))) {
       describe_library(words_of_library(at.value()), with_code, call.reply);
       ++count;
@@ -453,14 +455,14 @@ void count_functions(Call& call) {
   call.reply.map(1);
   call.reply.bulk("LUA");
   call.reply.map(2);
-  call.reply.field("libraries_count", Rows(call, Shelf::kFunctions, "l").size());
-  call.reply.field("functions_count", Rows(call, Shelf::kFunctions, "f").size());
+  call.reply.field("libraries_count", Rows(call, MetaRows::kFunctions, "l").size());
+  call.reply.field("functions_count", Rows(call, MetaRows::kFunctions, "f").size());
 }
 
 // dump = CRC32C of the rest u64, each source as bytes
 void dump_libraries(Call& call) {
   std::string sources;
-  for (Rows::Cursor at = Rows(call, Shelf::kFunctions, "l").first(); at.valid(); at.next()) {
+  for (Rows::Cursor at = Rows(call, MetaRows::kFunctions, "l").first(); at.valid(); at.next()) {
     Writer(sources).bytes(words_of_library(at.value())[kLibrarySource]);
   }
   call.reply.bulk(eight_bytes(crc32c(sources)) + sources);
@@ -489,8 +491,8 @@ void restore_libraries(Call& call) {
 void help_script(Call& call) { help(call, "SCRIPT", find_command("script")->subcommands); }
 void help_function(Call& call) { help(call, "FUNCTION", find_command("function")->subcommands); }
 
-constexpr uint32_t kRuns = kNoScript | kTried | kMayReplicate | kStale;
-constexpr uint32_t kRunsReading = kNoScript | kTried | kReadOnly | kStale;
+constexpr uint32_t kRuns = kNoScript | kSpeculative | kMayReplicate | kStale;
+constexpr uint32_t kRunsReading = kNoScript | kSpeculative | kReadOnly | kStale;
 constexpr uint32_t kManages = kNoScript | kMayReplicate | kEveryGroup;
 constexpr Keys kScriptKeys = {.find = find_script_keys};
 
@@ -498,11 +500,11 @@ constexpr Command kScriptSubcommands[] = {
     {"exists", -3, kNoScript, kNoKey, "scripting", "2.6.0", "Tells which hashes are known.",
      have_scripts},
     {"flush", -2, kManages | kAllKeys, kNoKey, "scripting", "2.6.0", "Removes all scripts.",
-     flush_sources<Shelf::kScripts>},
+     flush_sources<MetaRows::kScripts>},
     {"help", 2, kStale, kNoKey, "scripting", "5.0.0", "Shows this text.", help_script},
     {"kill", 2, kNoScript | kAllowBusy, kNoKey, "scripting", "2.6.0",
      "Stops the running script, and undoes it.", kill_nothing},
-    {"load", 3, kManages | kTried, kNoKey, "scripting", "2.6.0",
+    {"load", 3, kManages | kSpeculative, kNoKey, "scripting", "2.6.0",
      "Stores a script, and returns its hash.", load_script},
 };
 
@@ -512,15 +514,15 @@ constexpr Command kFunctionSubcommands[] = {
     {"dump", 2, kNoScript | kAllKeys, kNoKey, "scripting", "7.0.0",
      "Returns all libraries, for RESTORE.", dump_libraries},
     {"flush", -2, kManages | kAllKeys, kNoKey, "scripting", "7.0.0", "Removes all libraries.",
-     flush_sources<Shelf::kFunctions>},
+     flush_sources<MetaRows::kFunctions>},
     {"help", 2, kStale, kNoKey, "scripting", "7.0.0", "Shows this text.", help_function},
     {"kill", 2, kNoScript | kAllowBusy, kNoKey, "scripting", "7.0.0",
      "Stops the running function, and undoes it.", kill_nothing},
     {"list", -2, kNoScript | kAllKeys, kNoKey, "scripting", "7.0.0", "Describes the libraries.",
      list_libraries},
-    {"load", -3, kManages | kAllKeys | kTried, kNoKey, "scripting", "7.0.0",
+    {"load", -3, kManages | kAllKeys | kSpeculative, kNoKey, "scripting", "7.0.0",
      "Stores a library of functions.", load_library},
-    {"restore", -3, kManages | kAllKeys | kTried, kNoKey, "scripting", "7.0.0",
+    {"restore", -3, kManages | kAllKeys | kSpeculative, kNoKey, "scripting", "7.0.0",
      "Stores the libraries of a DUMP.", restore_libraries},
     {"stats", 2, kNoScript | kAllowBusy, kNoKey, "scripting", "7.0.0",
      "Counts libraries and functions.", count_functions},
@@ -553,7 +555,7 @@ uint8_t script_flag(std::string_view name) {
                                      : static_cast<uint8_t>(1 << (found - kScriptFlags.begin()));
 }
 
-std::string_view fault_of_function_name(std::string_view name) {
+std::string_view function_name_error(std::string_view name) {
   constexpr size_t kNameBytesMax = 256;
   const auto is_allowed = [](char c) {
     return (lower_case_of(c) >= 'a' && lower_case_of(c) <= 'z') || (c >= '0' && c <= '9') ||

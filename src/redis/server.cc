@@ -68,13 +68,13 @@ void put_setting(Call& call) {
     value = one_of(call, {"volatile-lru", "volatile-random", "volatile-ttl", "allkeys-lru",
                           "allkeys-random", "noeviction"});
   }
-  Rows(call, Shelf::kSettings).put(call[1], value);
+  Rows(call, MetaRows::kSettings).put(call[1], value);
   call.reply.ok();
 }
 
 // _get name
 void get_setting(Call& call) {
-  call.reply.bulk(Rows(call, Shelf::kSettings).find(call[1]).value_or(""));
+  call.reply.bulk(Rows(call, MetaRows::kSettings).find(call[1]).value_or(""));
 }
 
 constexpr uint32_t kAlways = kFast | kLoading | kStale;

@@ -45,7 +45,7 @@ struct Head {
 [[nodiscard]] bool parse_head(std::string_view value, Head& head);
 void append_head(const Head& head, std::string& out);
 
-enum class Shelf : char {
+enum class MetaRows : char {
   kSettings = 'c',
   kFunctions = 'f',
   kScripts = 'l',
@@ -54,7 +54,7 @@ enum class Shelf : char {
 inline constexpr char kRowMark = 4;
 // The prefixes of table keys: all rows of a collection, and all shelves of a keyspace.
 [[nodiscard]] std::string rows_prefix(uint64_t id);
-[[nodiscard]] std::string shelves_prefix(uint32_t keyspace);
+[[nodiscard]] std::string meta_rows_prefix(uint32_t keyspace);
 
 struct Key {
   bool found = false;  // an expired key is not
@@ -101,18 +101,18 @@ class Store : public View {
   // Replaces a key. If it had a head with another id, those rows go. Fails if a unique index has
   // the value for another key.
   [[nodiscard]] virtual Status put(Address at, const Key& key) = 0;
-  // Before: the key is found. With `keeps_rows`, its head must be put under another key.
+  // REQUIRES: the key is found. With `keeps_rows`, its head must be put under another key.
   virtual void remove(Address at, bool keeps_rows) = 0;
-  // Before: the key is found, and the time is in the future.
+  // REQUIRES: the key is found, and the time is in the future.
   virtual void expire(Address at, Stamp expires) = 0;
   // The place is one of table(), since its last change.
   virtual void put_row(const state::Table::Place& place, std::string_view value) = 0;
-  // Before: the row exists.
+  // REQUIRES: the row exists.
   virtual void erase_row(const state::Table::Place& place) = 0;
   // Hands a message to the subscribers of all nodes.
   virtual void emit(std::string_view channel, std::string_view message, bool is_sharded) = 0;
   // Keeps an encoded command that the group runs unless the client has received its response.
-  virtual void hold(Db db, std::string_view command) = 0;
+  virtual void add_unacked_pop(Db db, std::string_view command) = 0;
 
   // A command's changes stand between begin() and commit() or undo(); commands may be nested.
   // The outermost commit() fails if the changes exceed a quota; then undo() must follow.

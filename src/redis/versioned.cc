@@ -183,7 +183,7 @@ std::string check_kv_keys(const KeyUses& uses) {
     return "TOOLARGE a command takes at most " + std::to_string(limits::kBatchItemsMax) + " keys";
   }
   for (const KeyUse& use : uses) {
-    if (const std::string_view error = fault_of_key(use.key); !error.empty()) {
+    if (const std::string_view error = key_error(use.key); !error.empty()) {
       return std::string(error);
     }
   }

@@ -5,9 +5,9 @@
 #include "resp/client.h"
 #include "resp/command_docs.h"
 #include "resp/families.h"
-#include "resp/pubsub/settings.h"
 #include "resp/help.h"
 #include "resp/info.h"
+#include "resp/pubsub/settings.h"
 
 namespace quorate::resp {
 namespace {

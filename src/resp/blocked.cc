@@ -11,7 +11,6 @@
 namespace quorate::resp {
 namespace {
 
-
 // A client that fails with its node has at most this long to make a popped element safe.
 constexpr Duration kReleaseAfter = Duration::seconds(1);
 constexpr Duration kReleaseInterval = Duration::millis(250);
@@ -78,15 +77,15 @@ void Blocked::attempt(bool as_write) {
 }
 
 void Blocked::send(bool as_write) {
-  holder_ = client_.next_holder();
-  client_.lane_of(route_.group)
+  pop_id_ = client_.next_pop_id();
+  client_.pipeline_of(route_.group)
       .start(
           {.commands = words_,
            .slot = route_.slot,
            .writes = as_write && (command_.flags & kWrite) != 0,
            .done = [self = shared_from_this()](
                        const Status& status, const kv::Ran& ran) { self->on_answer(status, ran); },
-           .run = {.kind = kv::Run::Kind::kBlocking, .holder = holder_}});
+           .run = {.kind = kv::Run::Kind::kBlocking, .pop_id = pop_id_}});
 }
 
 void Blocked::on_answer(const Status& status, const kv::Ran& ran) {
@@ -107,14 +106,14 @@ void Blocked::on_answer(const Status& status, const kv::Ran& ran) {
       return wait(ran);
     }
   }
-  if (ran.is_holding && (has_left_ || connection_->is_closed())) {
-    blockers_.send_release(route_.group, {holder_}, true);
+  if (ran.has_unacked_pop && (has_left_ || connection_->is_closed())) {
+    blockers_.send_release(route_.group, {pop_id_}, true);
     return end(Status(Code::kUnavailable, "the client has left"), {});
   }
   const std::shared_ptr<listener::Connection> connection = connection_;  // owns the client
   end(status, ran.replies);
-  if (ran.is_holding) {
-    blockers_.hold(client_, route_.group, holder_);
+  if (ran.has_unacked_pop) {
+    blockers_.add_unacked_pop(client_, route_.group, pop_id_);
   }
 }
 
@@ -254,69 +253,70 @@ void Blockers::on_gap(GroupId group) {
 
 // ---- holds --------------------------------------------------------------------------------------
 
-bool Blockers::Hold::has_arrived() const {
+bool Blockers::UnackedPop::has_arrived() const {
   const std::shared_ptr<listener::Connection> open = connection.lock();
   return open != nullptr && open->has_delivered(end);
 }
 
-bool Blockers::Hold::goes_back(Instant now) const {
+bool Blockers::UnackedPop::goes_back(Instant now) const {
   return now > due + kStandstill || !has_arrived();
 }
 
-// Before: the response is in the output.
-void Blockers::hold(Client& client, GroupId group, std::string holder) {
+// REQUIRES: the response is in the output.
+void Blockers::add_unacked_pop(Client& client, GroupId group, std::string pop_id) {
   listener::Connection& connection = client.connection();
   client.last_pop_end = connection.output_end();
-  holds_[{client.id(), client.pop_series, group}] = {std::move(holder), connection.weak_from_this(),
-                                                     client.last_pop_end,
-                                                     context_.clock.now() + kReleaseAfter};
+  unacked_pops_[{client.id(), client.pop_series, group}] = {
+      std::move(pop_id), connection.weak_from_this(), client.last_pop_end,
+      context_.clock.now() + kReleaseAfter};
   if (!std::exchange(is_release_planned_, true)) {
     context_.wake_at(context_.clock.now() + kReleaseAfter, [this] { release_due(); });
   }
 }
 
 void Blockers::release(uint64_t connection) {
-  for (auto at = holds_.lower_bound({connection, 0, GroupId()});
-       at != holds_.end() && std::get<0>(at->first) == connection;) {
-    const auto held = holds_.extract(at++);
-    send_release(std::get<GroupId>(held.key()), {held.mapped().holder},
-                 held.mapped().goes_back(context_.clock.now()));
+  for (auto at = unacked_pops_.lower_bound({connection, 0, GroupId()});
+       at != unacked_pops_.end() && std::get<0>(at->first) == connection;) {
+    const auto unacked = unacked_pops_.extract(at++);
+    send_release(std::get<GroupId>(unacked.key()), {unacked.mapped().pop_id},
+                 unacked.mapped().goes_back(context_.clock.now()));
   }
 }
 
 void Blockers::release_due() {
   const Instant now = context_.clock.now();
   std::map<std::pair<GroupId, bool>, std::vector<std::string>> due;
-  for (auto at = holds_.begin(); at != holds_.end();) {
-    Hold& hold = at->second;
-    if (hold.due <= now && !hold.connection.expired() && !hold.has_arrived()) {
-      hold.due = now + kReleaseAfter;
+  for (auto at = unacked_pops_.begin(); at != unacked_pops_.end();) {
+    UnackedPop& unacked = at->second;
+    if (unacked.due <= now && !unacked.connection.expired() && !unacked.has_arrived()) {
+      unacked.due = now + kReleaseAfter;
     }
-    if (hold.due > now) {
+    if (unacked.due > now) {
       ++at;
       continue;
     }
-    due[{std::get<GroupId>(at->first), hold.goes_back(now)}].push_back(std::move(hold.holder));
-    at = holds_.erase(at);
+    due[{std::get<GroupId>(at->first), unacked.goes_back(now)}].push_back(
+        std::move(unacked.pop_id));
+    at = unacked_pops_.erase(at);
   }
-  is_release_planned_ = !holds_.empty();
+  is_release_planned_ = !unacked_pops_.empty();
   if (is_release_planned_) {
     context_.wake_at(now + kReleaseInterval, [this] { release_due(); });
   }
-  for (const auto& [kind, holders] : due) {
-    send_release(kind.first, holders, kind.second);
+  for (const auto& [kind, pop_ids] : due) {
+    send_release(kind.first, pop_ids, kind.second);
   }
 }
 
 // If the release gets lost, the elements go back when their hold ends: twice, but never lost.
-void Blockers::send_release(GroupId group, const std::vector<std::string>& holders,
+void Blockers::send_release(GroupId group, const std::vector<std::string>& pop_ids,
                             bool gives_back) {
-  for (auto at = holders.begin(); at != holders.end();) {
+  for (auto at = pop_ids.begin(); at != pop_ids.end();) {
     const auto begin = at;
-    at += std::min<ptrdiff_t>(holders.end() - at, limits::kExpireItemsMax);
-    context_.kv.settle(group, kv::Release{{begin, at}, gives_back},
-                       {.session = state::kOwnSession},
-                       [](const Result<kv::Settled>&, const state::Origin&) {});
+    at += std::min<ptrdiff_t>(pop_ids.end() - at, limits::kExpireItemsMax);
+    context_.kv.send_control(group, kv::Release{{begin, at}, gives_back},
+                             {.session = state::kOwnSession},
+                             [](const Result<kv::Settled>&, const state::Origin&) {});
   }
 }
 

@@ -52,8 +52,8 @@ class Blockers final : private Feed::Listener {
     size_t clients = 0;
     Revision after = Revision(UINT64_MAX);  // the feed tells of the changes after this
   };
-  struct Hold {
-    std::string holder;
+  struct UnackedPop {
+    std::string pop_id;
     std::weak_ptr<listener::Connection> connection;
     uint64_t end = 0;  // of the response in the output of the connection
     Instant due;
@@ -62,24 +62,24 @@ class Blockers final : private Feed::Listener {
     [[nodiscard]] bool goes_back(Instant now) const;
   };
 
-  void on_change(GroupId group, kv::KeyspaceId keyspace,
-                 const kv::Change& change) override;
+  void on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) override;
   void on_gap(GroupId group) override;
-  void hold(Client& client, GroupId group, std::string holder);
+  void add_unacked_pop(Client& client, GroupId group, std::string pop_id);
   void release_due();
-  void send_release(GroupId group, const std::vector<std::string>& holders, bool gives_back);
+  void send_release(GroupId group, const std::vector<std::string>& pop_ids, bool gives_back);
 
   Context& context_;
   Lines lines_;
   std::map<GroupId, Followed> groups_;
   size_t size_ = 0;
-  std::map<std::tuple<uint64_t, uint64_t, GroupId>, Hold> holds_;  // by connection and series
+  std::map<std::tuple<uint64_t, uint64_t, GroupId>, UnackedPop>
+      unacked_pops_;  // by connection and series
   bool is_release_planned_ = false;
 };
 
 class Blocked : public std::enable_shared_from_this<Blocked> {
  public:
-  // Before: the client's `uses` are those of this command.
+  // REQUIRES: the client's `uses` are those of this command.
   Blocked(Client& client, const redis::Command& command, Arguments arguments, Route route,
           Ticket ticket);
 
@@ -106,10 +106,10 @@ class Blocked : public std::enable_shared_from_this<Blocked> {
   const Ticket ticket_;
   const redis::Type type_;  // that it waits for
   std::string words_;       // encoded
-  std::string holder_;      // of the last attempt
+  std::string pop_id_;      // of the last attempt
   std::vector<std::pair<Blockers::Lines::iterator, Blockers::Line::iterator>> places_;
   std::shared_ptr<listener::Connection> connection_;  // is kept alive until the end
-  std::string at_timeout_;                  // the reply
+  std::string at_timeout_;                            // the reply
   std::string error_;
   env::TimerId timer_ = {};
   Revision seen_;  // the last change of its keys

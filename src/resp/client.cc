@@ -21,7 +21,7 @@ constexpr size_t kArgumentBytes = sizeof(std::string) + sizeof(std::string_view)
 constexpr char kNoHttp[] = "ERR this port speaks the Redis protocol, not HTTP";
 // The number of commands in one transaction that read from the whole cluster, because they run at
 // the same time.
-constexpr size_t kLooksMax = 16;
+constexpr size_t kClusterReadsMax = 16;
 
 // A web page can make a browser send HTTP to any port that the machine can reach, and the body
 // would be read as commands. Like in Redis, the connection ends at a request that may have a body,
@@ -68,7 +68,7 @@ const CallerRef& nobody() {
 }  // namespace
 
 Client::Client(Context& context, listener::Connection& connection)
-    : context_(context), connection_(connection), id_(context.chance()) {
+    : context_(context), connection_(connection), id_(context.random()) {
   set_caller(nullptr);
 }
 
@@ -260,13 +260,13 @@ void Client::unblock(bool with_error) {
   blocked_->end_wait(with_error ? "UNBLOCKED client unblocked via CLIENT UNBLOCK" : "");
 }
 
-std::string Client::next_holder() {
-  std::string holder;
-  Writer writer(holder);
+std::string Client::next_pop_id() {
+  std::string pop_id;
+  Writer writer(pop_id);
   writer.u64(id_ + pop_series);
   writer.u64(mix64(context_.process) ^ static_cast<uint64_t>(context_.begun.nanos()));
   writer.varint(++pops_);
-  return holder;
+  return pop_id;
 }
 
 void Client::on_gone() {
@@ -309,7 +309,8 @@ void Client::audit(std::string_view action, std::string_view outcome) const {
   }
 }
 
-void Client::admit(const listener::Credentials& credentials, UniqueFunction<void(const Status&)> done) {
+void Client::admit(const listener::Credentials& credentials,
+                   UniqueFunction<void(const Status&)> done) {
   ASSERT(context_.gate != nullptr);
   context_.gate->admit(credentials, connection_.peer(),
                        [this, connection = connection_.shared_from_this(), credentials,
@@ -381,18 +382,17 @@ void Client::use(const std::string& keyspace, UniqueFunction<void(const Status&)
     return;
   }
   const auto connection = connection_.shared_from_this();
-  context_.keyspaces.resolve(keyspace,
-                             [this, connection, keyspace, done = std::move(done)](
-                                 const Status& status, kv::KeyspaceId found) mutable {
-                               if (status.ok()) {
-                                 keyspace_ = kv::home_of(found);
-                                 db_ = kv::db_of(found);
-                                 keyspace_name_ = keyspace_.none() ? "" : keyspace;
-                                 is_dropped_ = false;
-                                 keyspace_found_at_ = context_.clock.now();
-                               }
-                               done(status);
-                             });
+  context_.keyspaces.resolve(keyspace, [this, connection, keyspace, done = std::move(done)](
+                                           const Status& status, kv::KeyspaceId found) mutable {
+    if (status.ok()) {
+      keyspace_ = kv::parent_keyspace(found);
+      db_ = kv::db_of(found);
+      keyspace_name_ = keyspace_.none() ? "" : keyspace;
+      is_dropped_ = false;
+      keyspace_found_at_ = context_.clock.now();
+    }
+    done(status);
+  });
 }
 
 void Client::select(Arguments arguments, Reply& reply) {
@@ -432,7 +432,7 @@ Session::Taken Client::run_or_start(Table::Entry& entry, Arguments arguments) {
   if (entry.row->action.run != nullptr) {
     write_in_order([&](Reply& reply) { entry.row->action.run(*this, arguments, reply); });
   } else {
-    entry.row->action.start(*this, arguments, connection_.begin(&entry.figures));
+    entry.row->action.start(*this, arguments, connection_.begin(&entry.stats));
   }
   return Taken::kYes;
 }
@@ -442,12 +442,11 @@ std::optional<Ticket> Client::begin_read(size_t expected) {
     return std::nullopt;
   }
   running_ = Running::kReads;
-  return connection_.begin(&taken_->figures, expected);
+  return connection_.begin(&taken_->stats, expected);
 }
 
 // A large write may wait for those of other clients, so the next commands wait for it.
-std::optional<Ticket> Client::begin_write(kv::KeyspaceId keyspace, Arguments keys,
-                                          size_t bytes) {
+std::optional<Ticket> Client::begin_write(kv::KeyspaceId keyspace, Arguments keys, size_t bytes) {
   const bool is_large = bytes > kPacedBytes;
   if (connection_.in_flight() == 0) {
     forwarded_.clear();
@@ -466,7 +465,7 @@ std::optional<Ticket> Client::begin_write(kv::KeyspaceId keyspace, Arguments key
     }
   }
   running_ = is_large ? Running::kAlone : Running::kWrites;
-  return connection_.begin(&taken_->figures);
+  return connection_.begin(&taken_->stats);
 }
 
 std::optional<Ticket> Client::begin_alone() {
@@ -474,7 +473,7 @@ std::optional<Ticket> Client::begin_alone() {
     return std::nullopt;
   }
   running_ = Running::kAlone;
-  return connection_.begin(&taken_->figures);
+  return connection_.begin(&taken_->stats);
 }
 
 Session::Taken Client::refuse(std::string_view error) {
@@ -491,24 +490,25 @@ void Client::queue(Table::Entry& entry, Arguments arguments) {
   // The machine only sees the keys of its own group.
   const uint32_t whole = context_.kv.only_group_of(keyspace_).none() ? kAllKeys | kEveryGroup : 0;
   const bool in_machine = entry.command != nullptr && (entry.command->flags & whole) == 0;
-  const bool looks = !in_machine && (flags & kBehindMulti) != 0;
-  if (const std::string error = in_machine ? fault_of(*entry.command, arguments) : "";
+  const bool cluster_reads = !in_machine && (flags & kBehindMulti) != 0;
+  if (const std::string error = in_machine ? command_error(*entry.command, arguments) : "";
       !error.empty()) {
     refuse(error);
     return;
   }
-  if ((!in_machine && !looks && entry.row->action.run == nullptr) || (flags & kNoMulti) != 0) {
+  if ((!in_machine && !cluster_reads && entry.row->action.run == nullptr) ||
+      (flags & kNoMulti) != 0) {
     ++entry.rejected;
     refuse("ERR Command not allowed inside a transaction");
     return;
   }
   // These commands run after the transaction, so they would see later writes.
-  if (multi_->looks > 0 && (flags & (kWrite | kMayReplicate)) != 0) {
+  if (multi_->cluster_reads > 0 && (flags & (kWrite | kMayReplicate)) != 0) {
     refuse("ERR inside a transaction, no write may follow INFO and similar commands");
     return;
   }
-  multi_->looks += looks ? 1 : 0;
-  if (multi_->looks > kLooksMax) {
+  multi_->cluster_reads += cluster_reads ? 1 : 0;
+  if (multi_->cluster_reads > kClusterReadsMax) {
     refuse("TOOLARGE the transaction looks at the whole cluster too often");
     return;
   }

@@ -3,7 +3,7 @@
 // of its commands.
 //
 // A pipeline behaves as if its commands ran one after the other, though many are in flight:
-//   1. Redis's commands on keys keep their order in the lane of their group (lane.h);
+//   1. Redis's commands on keys keep their order in the lane of their group (pipeline.h);
 //   2. of the others, reads wait for earlier writes and writes for earlier reads, and all the rest
 //      waits for everything before it (running_). A write to a leader elsewhere may have to be sent
 //      twice, so it waits while one to a slot of its keys is on its way there (forwarded_).
@@ -26,10 +26,10 @@
 #include <vector>
 
 #include "base/hash.h"
+#include "resp/context.h"
+#include "resp/pipeline.h"
 #include "resp/protocol/connection.h"
 #include "resp/protocol/session.h"
-#include "resp/context.h"
-#include "resp/lane.h"
 
 namespace quorate::resp {
 
@@ -78,27 +78,25 @@ class Client final : public Session {
   void select(Arguments arguments, Reply& reply);
   [[nodiscard]] redis::Db db() const { return db_; }
   // The keyspace of the selected database.
-  [[nodiscard]] kv::KeyspaceId database() const {
-    return kv::keyspace_of(keyspace_, db_);
-  }
+  [[nodiscard]] kv::KeyspaceId database() const { return kv::keyspace_of(keyspace_, db_); }
   // True if the user has these rights for the key, and so for all keys that begin with it.
   [[nodiscard]] bool may(uint8_t rights, std::string_view key) const;
 
   // ---- Redis's commands on keys: data.cc ------------------------------------------------------
   // These run a command of the machine, in each group of the keyspace or in the first. They check
-  // no rights. Before: nothing else is in flight.
+  // no rights. REQUIRES: nothing else is in flight.
   void run_everywhere(Arguments words, Answered done);
   void ask(Arguments words, Answered done);
   // The error if the client may not run the command now, or nothing.
-  [[nodiscard]] std::string fault_of(const redis::Command& command, Arguments arguments);
+  [[nodiscard]] std::string command_error(const redis::Command& command, Arguments arguments);
   // Adds the keys of a command, which are in uses() afterwards; false if they are in another group.
   [[nodiscard]] bool add_route(const redis::Command& command, Arguments arguments, Route& route);
   [[nodiscard]] const redis::KeyUses& uses() const { return uses_; }
   // Registers the keys of a command for CLIENT TRACKING if the command may read them. The command
   // must get its ticket in this turn of the loop.
   void track_reads(const redis::Command& command, const redis::KeyUses& uses);
-  [[nodiscard]] Lane& lane_of(GroupId group);
-  // Sends a Run with the options of the present command. Before: nothing else is in flight.
+  [[nodiscard]] Pipeline& pipeline_of(GroupId group);
+  // Sends a Run with the options of the present command. REQUIRES: nothing else is in flight.
   void start(GroupId group, Batch batch, Batch::Done done);
   // Ends a command with its failure or its reply. Without an answer, a plain one closes the
   // connection.
@@ -106,12 +104,12 @@ class Client final : public Session {
               UniqueFunction<void(Reply&)> write);
 
   [[nodiscard]] bool is_blocked() const { return blocked_ != nullptr && blocked_->is_waiting(); }
-  // Before: is_blocked().
+  // REQUIRES: is_blocked().
   void unblock(bool with_error);
   void end_blocking() { blocked_.reset(); }
   [[nodiscard]] uint64_t id() const { return id_; }
   // A name for the hold of a pop: this connection in the whole cluster, and a new number.
-  [[nodiscard]] std::string next_holder();
+  [[nodiscard]] std::string next_pop_id();
   // A pop replaces the hold of the one before it in the same series.
   uint64_t pop_series = 0;
   uint64_t last_pop_end = 0;  // in the output of the connection
@@ -155,7 +153,7 @@ class Client final : public Session {
   [[nodiscard]] uint64_t commands() const { return commands_; }
 
  private:
-  enum class Running : uint8_t { kLanes, kReads, kWrites, kAlone };
+  enum class Running : uint8_t { kPipelines, kReads, kWrites, kAlone };
 
   // A command of a MULTI; its arguments are views of the Multi's own bytes.
   struct Queued {
@@ -170,8 +168,8 @@ class Client final : public Session {
     std::deque<std::string> bytes;
     std::vector<Queued> commands;
     size_t size = 0;
-    bool broken = false;  // a command could not be queued: EXEC refuses
-    size_t looks = 0;     // commands that look at the whole cluster
+    bool broken = false;       // a command could not be queued: EXEC refuses
+    size_t cluster_reads = 0;  // commands that look at the whole cluster
   };
   struct Watched {
     redis::Db db;
@@ -202,7 +200,7 @@ class Client final : public Session {
       write(reply);
       const bool is_error = reply.out().size() > begin && reply.out()[begin] == '-';
       if (taken_ != nullptr && is_error) {
-        ++taken_->figures.failed;
+        ++taken_->stats.failed;
       }
     };
     if (connection_.in_flight() == 0) {
@@ -222,7 +220,7 @@ class Client final : public Session {
   [[nodiscard]] bool read_here(Table::Entry& entry, Arguments arguments, GroupId group);
   [[nodiscard]] Taken run_alone(Table::Entry& entry, Arguments arguments, Route route);
   void run_in(const std::vector<GroupId>& groups, Arguments words, Answered done);
-  void stop_trials(Ticket ticket);
+  void stop_speculations(Ticket ticket);
 
   // transaction.cc
   void add_watches(std::span<const Watched> keys, Reply& reply);
@@ -241,12 +239,12 @@ class Client final : public Session {
   uint64_t commands_ = 0;
   Running running_ = Running::kAlone;
   redis::KeyUses uses_;  // of the current command; kept for its capacity
-  std::vector<std::unique_ptr<Lane>> lanes_;
+  std::vector<std::unique_ptr<Pipeline>> pipelines_;
   std::shared_ptr<Blocked> blocked_;
   std::set<uint16_t> forwarded_;  // slots with a write on its way to another node
-  state::CommandKey once_;      // of the current command; none unless ONCE stands before it
-  verb::Fence fence_;          // likewise, of FENCE
-  state::ReadMode mode_;        // likewise, of READ
+  state::CommandKey once_;        // of the current command; none unless ONCE stands before it
+  verb::Fence fence_;             // likewise, of FENCE
+  state::ReadMode mode_;          // likewise, of READ
   CallerRef caller_;
   listener::Credentials credentials_;  // that were admitted
   Instant admitted_at_;

@@ -9,7 +9,9 @@
 namespace quorate::resp {
 namespace {
 
-Client& client_of(listener::Connection& connection) { return static_cast<Client&>(*connection.session()); }
+Client& client_of(listener::Connection& connection) {
+  return static_cast<Client&>(*connection.session());
+}
 
 std::string local_address(listener::Connection& connection) {
   return client_of(connection).context().host + ":" + std::to_string(connection.port());

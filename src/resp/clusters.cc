@@ -20,7 +20,6 @@ std::string node_name(uint64_t cluster, NodeId node) {
 
 namespace {
 
-
 // The map of the client's keyspace: each slot belongs to the leader of the group that holds its
 // keys.
 ClusterView view_of(Client& client) {
@@ -207,21 +206,21 @@ bool parse_slot(std::string_view text, uint16_t& slot) {
 
 struct InSlot {
   uint16_t slot = 0;
-  uint64_t most = UINT64_MAX;
+  uint64_t max = UINT64_MAX;
   bool names = false;
   int64_t count = 0;
   std::vector<std::string> keys;
 
   bool on_page(const kv::Page& page) {
     for (const kv::Item& item : page.items) {
-      if (slot_of(item.key) == slot && static_cast<uint64_t>(count) < most) {
+      if (slot_of(item.key) == slot && static_cast<uint64_t>(count) < max) {
         ++count;
         if (names) {
           keys.emplace_back(item.key);
         }
       }
     }
-    return static_cast<uint64_t>(count) < most;
+    return static_cast<uint64_t>(count) < max;
   }
 
   void write_reply(Reply& reply) const {
@@ -237,7 +236,7 @@ struct InSlot {
 };
 
 // Scans all keys of the group that owns the slot, because keys are not indexed by slot.
-void look_in_slot(Client& client, InSlot wanted, Ticket ticket) {
+void scan_slot(Client& client, InSlot wanted, Ticket ticket) {
   kv::Api& kv = client.context().kv;
   Walk::Plan plan;
   plan.caller = client.caller();
@@ -256,7 +255,7 @@ void look_in_slot(Client& client, InSlot wanted, Ticket ticket) {
 void start_countkeysinslot(Client& client, Arguments arguments, Ticket ticket) {
   InSlot wanted;
   if (parse_slot(arguments[2], wanted.slot)) {
-    look_in_slot(client, std::move(wanted), ticket);
+    scan_slot(client, std::move(wanted), ticket);
   } else {
     place_of(client, ticket).fail("ERR Invalid slot");
   }
@@ -264,11 +263,11 @@ void start_countkeysinslot(Client& client, Arguments arguments, Ticket ticket) {
 
 void start_getkeysinslot(Client& client, Arguments arguments, Ticket ticket) {
   InSlot wanted;
-  int64_t most = 0;
+  int64_t max = 0;
   wanted.names = true;
-  if (parse_slot(arguments[2], wanted.slot) && parse_integer(arguments[3], most) && most >= 0) {
-    wanted.most = std::min<uint64_t>(static_cast<uint64_t>(most), limits::kBatchItemsMax);
-    look_in_slot(client, std::move(wanted), ticket);
+  if (parse_slot(arguments[2], wanted.slot) && parse_integer(arguments[3], max) && max >= 0) {
+    wanted.max = std::min<uint64_t>(static_cast<uint64_t>(max), limits::kBatchItemsMax);
+    scan_slot(client, std::move(wanted), ticket);
   } else {
     place_of(client, ticket).fail("ERR Invalid slot or number of keys");
   }

@@ -14,13 +14,13 @@
 
 #include "base/text.h"
 #include "base/time.h"
+#include "kv/answers.h"
+#include "kv/commands.h"
+#include "redis/call.h"
+#include "redis/wire/reply.h"
 #include "resp/protocol/connection.h"
 #include "resp/protocol/parser.h"
 #include "resp/protocol/session.h"
-#include "redis/call.h"
-#include "redis/wire/reply.h"
-#include "kv/answers.h"
-#include "kv/commands.h"
 
 namespace quorate::resp {
 
@@ -37,16 +37,16 @@ using Pipelined = Session::Taken (*)(Client& client, Arguments arguments);
 using Prefix = Session::Taken (Client::*)(Arguments arguments);
 
 using enum redis::Flag;
-using redis::kLookFast;
+using redis::kReadFast;
 using redis::kStore;
 using redis::kStoreFast;
 // The flags that only a connection knows.
-constexpr uint32_t kOwnInMulti = kFirstEdgeFlag;  // done at once in a MULTI: EXEC, WATCH, QUIT
-constexpr uint32_t kWhileWatching = kFirstEdgeFlag << 1;  // over RESP2, beside a watch
-constexpr uint32_t kOnceToo = kFirstEdgeFlag << 2;        // ONCE may stand before it, without keys
-constexpr uint32_t kFencedToo = kFirstEdgeFlag << 3;      // likewise FENCE
+constexpr uint32_t kOwnInMulti = kFirstFrontendFlag;  // done at once in a MULTI: EXEC, WATCH, QUIT
+constexpr uint32_t kWhileWatching = kFirstFrontendFlag << 1;  // over RESP2, beside a watch
+constexpr uint32_t kOnceToo = kFirstFrontendFlag << 2;    // ONCE may stand before it, without keys
+constexpr uint32_t kFencedToo = kFirstFrontendFlag << 3;  // likewise FENCE
 // It looks at the whole cluster, behind the writes of a MULTI.
-constexpr uint32_t kBehindMulti = kFirstEdgeFlag << 4;
+constexpr uint32_t kBehindMulti = kFirstFrontendFlag << 4;
 constexpr uint32_t kAnyTime = kLoading | kStale | kNoScript;
 
 // The function of a command, or its subcommands.

@@ -146,7 +146,7 @@ void write_hello(Client& client, Reply& reply) {
   reply.array(0);
 }
 
-// Before: the client was admitted, if that is necessary.
+// REQUIRES: the client was admitted, if that is necessary.
 void greet(Client& client, const Hello& hello, Ticket ticket) {
   listener::Connection& connection = client.connection();
   if (hello.name) {

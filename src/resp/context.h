@@ -8,23 +8,23 @@
 #include <string>
 
 #include "base/prng.h"
-#include "listener/gate.h"
-#include "resp/protocol/server.h"
-#include "listener/wait_timer.h"
 #include "env/clock.h"
 #include "env/timer.h"
 #include "kv/api.h"
+#include "kv/keyspaces.h"
+#include "kv/watches.h"
+#include "listener/gate.h"
+#include "listener/wait_timer.h"
 #include "resp/blocked.h"
 #include "resp/cursors.h"
+#include "resp/protocol/server.h"
 #include "resp/pubsub/feed.h"
 #include "resp/pubsub/sentinel.h"
 #include "resp/pubsub/subscribers.h"
 #include "resp/pubsub/tracking.h"
-#include "resp/figures.h"
+#include "resp/stats.h"
 #include "resp/table.h"
 #include "resp/topology.h"
-#include "kv/keyspaces.h"
-#include "kv/watches.h"
 #include "verb/any_api.h"
 
 namespace quorate::resp {
@@ -59,7 +59,7 @@ struct Context {
   [[nodiscard]] bool is_cluster(kv::KeyspaceId keyspace) const {
     return kv.groups_of(keyspace, {}).size() > 1;
   }
-  [[nodiscard]] uint64_t chance() { return mix64(++random); }
+  [[nodiscard]] uint64_t random() { return mix64(++random_state); }
   // The typed Api of a machine, for commands that are special to its service.
   template <class M>
   [[nodiscard]] verb::ApiOf<M>& of() const {
@@ -84,24 +84,25 @@ struct Context {
   Cursors cursors;
   Blockers blockers{*this};
   kv::Watches key_watches{kv};
-  listener::WaitTimer watch_timer{key_watches.loop(), clock, timer, listener::WaitTimer::Pace::kYielding};
-  listener::Gate* gate = nullptr;            // null: access is not controlled
+  listener::WaitTimer watch_timer{key_watches.loop(), clock, timer,
+                                  listener::WaitTimer::Pace::kYielding};
+  listener::Gate* gate = nullptr;  // null: access is not controlled
   std::string version = "0";       // of this program
   std::string host = "127.0.0.1";  // where it listens
   uint64_t process = 0;
-  std::function<ProcessFigures()> process_figures;  // of it; may be empty
+  std::function<ProcessStats()> process_stats;  // of it; may be empty
   std::function<void(size_t count, std::string_view why)> on_subscribers_dropped;  // may be empty
   [[nodiscard]] uint64_t memory_limit() const {
-    return process_figures ? process_figures().state_bytes_max : 0;
+    return process_stats ? process_stats().state_bytes_max : 0;
   }
   Instant begun = {};
   Duration idle_timeout;  // of a connection; zero: none
   uint64_t commands = 0;
   PerSecond rate;  // of commands
   Lookups lookups;
-  uint64_t errors = 0;      // commands that were refused before they were begun
-  uint64_t random = 0;      // seed of the next random choice
-  uint64_t reads_here = 0;  // served from this node's copy without a question to anyone
+  uint64_t errors = 0;        // commands that were refused before they were begun
+  uint64_t random_state = 0;  // seed of the next random choice
+  uint64_t reads_here = 0;    // served from this node's copy without a question to anyone
 };
 
 }  // namespace quorate::resp

@@ -4,7 +4,7 @@
 namespace quorate::resp {
 
 uint64_t Cursors::remember(std::string key) {
-  if (places_.size() == most_) {
+  if (places_.size() == size_max_) {
     by_number_.erase(places_.back().number);
     places_.pop_back();
   }

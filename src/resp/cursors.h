@@ -19,7 +19,7 @@ namespace quorate::resp {
 
 class Cursors {
  public:
-  explicit Cursors(size_t most = limits::kRespCursorsMax) : most_(most) {}
+  explicit Cursors(size_t max = limits::kRespCursorsMax) : size_max_(max) {}
 
   // The number of a place: never 0, and never given before by this process.
   [[nodiscard]] uint64_t remember(std::string key);
@@ -33,7 +33,7 @@ class Cursors {
     uint64_t number;
     std::string key;
   };
-  const size_t most_;
+  const size_t size_max_;
   uint64_t next_ = 1;
   std::list<Place> places_;  // the one used last is the first
   std::unordered_map<uint64_t, std::list<Place>::iterator> by_number_;

@@ -10,7 +10,6 @@
 namespace quorate::resp {
 namespace {
 
-
 // There is always room for a reply of this size.
 constexpr size_t kSmallReplyBytes = 16 * 1024;
 constexpr char kNoRoom[] =
@@ -36,7 +35,7 @@ bool Client::may(uint8_t rights, std::string_view key) const {
 
 std::string Client::dropped_error() { return error_text(Status(Reason::kKeyspaceDropped)); }
 
-std::string Client::fault_of(const redis::Command& command, Arguments arguments) {
+std::string Client::command_error(const redis::Command& command, Arguments arguments) {
   if (is_dropped_) {
     return dropped_error();
   }
@@ -48,7 +47,7 @@ std::string Client::fault_of(const redis::Command& command, Arguments arguments)
     }
   }
   // The lane decides about a SET and a script, since they may also make room.
-  if (redis::may_grow(command) && (command.flags & redis::kTried) == 0 &&
+  if (redis::may_grow(command) && (command.flags & redis::kSpeculative) == 0 &&
       context_.kv.proposer().is_short_of_memory(state::ServiceId::kKv) &&
       !is_word(arguments[0], "set")) {
     return error_text(Status(Reason::kShortOfMemory));
@@ -82,22 +81,23 @@ bool Client::add_route(const redis::Command& command, Arguments arguments, Route
 }
 
 void Client::track_reads(const redis::Command& command, const redis::KeyUses& uses) {
-  if (is_tracking && (command.flags & (kReadOnly | redis::kTried)) != 0) {
+  if (is_tracking && (command.flags & (kReadOnly | redis::kSpeculative)) != 0) {
     context_.tracking.before_read(*this, uses);
   }
 }
 
-Lane& Client::lane_of(GroupId group) {
-  const auto found =
-      std::ranges::find_if(lanes_, [group](const auto& lane) { return lane->group() == group; });
-  return found != lanes_.end() ? **found
-                               : *lanes_.emplace_back(std::make_unique<Lane>(*this, group));
+Pipeline& Client::pipeline_of(GroupId group) {
+  const auto found = std::ranges::find_if(
+      pipelines_, [group](const auto& pipeline) { return pipeline->group() == group; });
+  return found != pipelines_.end()
+             ? **found
+             : *pipelines_.emplace_back(std::make_unique<Pipeline>(*this, group));
 }
 
 bool Client::send_gathered() {
   bool has_sent = false;
-  for (size_t at = 0; at < lanes_.size(); ++at) {
-    has_sent = lanes_[at]->flush() || has_sent;
+  for (size_t at = 0; at < pipelines_.size(); ++at) {
+    has_sent = pipelines_[at]->flush() || has_sent;
   }
   return has_sent;
 }
@@ -106,10 +106,10 @@ bool Client::send_gathered() {
 
 Session::Taken Client::run_on_keys(Table::Entry& entry, Arguments arguments) {
   const redis::Command& command = *entry.command;
-  if (connection_.in_flight() > 0 && running_ != Running::kLanes) {
+  if (connection_.in_flight() > 0 && running_ != Running::kPipelines) {
     return Taken::kLater;
   }
-  if (const std::string error = fault_of(command, arguments); !error.empty()) {
+  if (const std::string error = command_error(command, arguments); !error.empty()) {
     return refuse(error);
   }
   Route route;
@@ -118,11 +118,11 @@ Session::Taken Client::run_on_keys(Table::Entry& entry, Arguments arguments) {
     return refuse(lacks_value ? redis::wrong_arity(command.name) : kCrossSlot);
   }
   track_reads(command, uses_);
-  Lane& lane = lane_of(route.group);
+  Pipeline& pipeline = pipeline_of(route.group);
   const bool is_plain = once_.none() && fence_.none() &&
                         (command.flags & (kBlocking | kEveryGroup)) == 0 &&
                         !(entry.parent != nullptr && command.name == "kill");
-  if (is_plain && (command.flags & kWrite) == 0 && lane.is_idle() &&
+  if (is_plain && (command.flags & kWrite) == 0 && pipeline.is_idle() &&
       read_here(entry, arguments, route.group)) {
     return Taken::kYes;
   }
@@ -131,12 +131,12 @@ Session::Taken Client::run_on_keys(Table::Entry& entry, Arguments arguments) {
   if (!is_plain || mode_.consistency != state::Consistency::kLinearizable) {
     return run_alone(entry, arguments, route);
   }
-  if (!lane.has_room(route.slot, command, size_of_words(arguments)) ||
-      (is_short && !lane.is_idle())) {
+  if (!pipeline.has_room(route.slot, command, size_of_words(arguments)) ||
+      (is_short && !pipeline.is_idle())) {
     return Taken::kLater;
   }
-  running_ = Running::kLanes;
-  lane.add(command, arguments, route.slot, connection_.begin(&entry.figures));
+  running_ = Running::kPipelines;
+  pipeline.add(command, arguments, route.slot, connection_.begin(&entry.stats));
   return Taken::kYes;
 }
 
@@ -151,7 +151,7 @@ bool Client::read_here(Table::Entry& entry, Arguments arguments, GroupId group) 
   if (state == nullptr) {
     return false;
   }
-  kv::Run run{.keyspace = keyspace_, .db = db_, .seed = context_.random += 1 << 20};
+  kv::Run run{.keyspace = keyspace_, .db = db_, .seed = context_.random_state += 1 << 20};
   if (entry.command->name == "sort_ro") {
     run.access = context_.kv.access_of(caller(), keyspace_, 0, false);
   }
@@ -168,16 +168,16 @@ bool Client::read_here(Table::Entry& entry, Arguments arguments, GroupId group) 
     reply.error(kNoRoom);
   }
   if (out[begin] == '-') {
-    entry.figures.failed += &out == &early ? 0 : 1;
+    entry.stats.failed += &out == &early ? 0 : 1;
   } else if (!uses_.empty() && (entry.command->flags & kReadOnly) != 0) {
     context_.lookups.add(std::string_view(out).substr(begin));
   }
   ++context_.reads_here;
   if (&out == &early) {
-    connection_.finish(connection_.begin(&entry.figures),
+    connection_.finish(connection_.begin(&entry.stats),
                        [&](Reply& place) { place.out().append(early); });
-  } else if (entry.figures.seconds != nullptr) {
-    entry.figures.seconds->record(context_.clock.now() - connection_.used_at());
+  } else if (entry.stats.seconds != nullptr) {
+    entry.stats.seconds->record(context_.clock.now() - connection_.used_at());
   }
   return true;
 }
@@ -188,13 +188,13 @@ Session::Taken Client::run_alone(Table::Entry& entry, Arguments arguments, Route
   }
   running_ = Running::kAlone;
   const redis::Command& command = *entry.command;
-  const Ticket ticket = connection_.begin(&entry.figures);
+  const Ticket ticket = connection_.begin(&entry.stats);
   const bool is_plain = once_.none() && fence_.none();
   auto write_reply = [this, ticket, is_plain](const Status& status, std::string_view bytes) {
     finish(ticket, status, is_plain, [&](Reply& reply) { reply.out().append(bytes); });
   };
   if (entry.parent != nullptr && command.name == "kill") {
-    stop_trials(ticket);
+    stop_speculations(ticket);
   } else if ((command.flags & kEveryGroup) != 0) {
     run_everywhere(arguments, write_reply);
   } else if ((command.flags & kBlocking) != 0 && is_plain &&
@@ -225,7 +225,7 @@ void Client::start(GroupId group, Batch batch, Batch::Done done) {
   batch.mode = mode_;
   batch.done = [done = std::move(done), lock = std::move(lock)](
                    const Status& status, const kv::Ran& ran) mutable { done(status, ran); };
-  lane_of(group).start(std::move(batch));
+  pipeline_of(group).start(std::move(batch));
 }
 
 void Client::finish(Ticket ticket, const Status& status, bool is_plain,
@@ -276,7 +276,7 @@ void Client::run_in(const std::vector<GroupId>& groups, Arguments words, Answere
 }
 
 // SCRIPT KILL and FUNCTION KILL may stop the script of any user.
-void Client::stop_trials(Ticket ticket) {
+void Client::stop_speculations(Ticket ticket) {
   if (!may(rights::kWrite, "")) {
     return connection_.finish(ticket, [](Reply& reply) {
       reply.error("NOPERM to stop a script needs the right to write all keys");
@@ -289,7 +289,7 @@ void Client::stop_trials(Ticket ticket) {
         {.group = group,
          .service = state::ServiceId::kKv,
          .mode = {},
-         .body = state::kStopTrialQuery},
+         .body = state::kStopSpeculationQuery},
         [left, ticket, connection = connection_.shared_from_this()](
             const Status& status, std::string_view answer, const state::Origin&) {
           const bool has_stopped = status.ok() && state::code_of(answer) == Code::kOk;

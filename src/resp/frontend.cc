@@ -15,18 +15,19 @@ Frontend::Frontend(const Parts& parts, Options options)
                 server_, table_}) {
   context_.version = std::move(options.version);
   context_.process = options.process;
-  context_.process_figures = std::move(options.process_figures);
+  context_.process_stats = std::move(options.process_stats);
   context_.on_subscribers_dropped = std::move(options.on_subscribers_dropped);
   context_.idle_timeout = options.server.idle_timeout;
   context_.gate = options.gate;
   context_.begun = parts.clock.now();
   const auto wall = static_cast<uint64_t>(parts.clock.wall().micros());
-  context_.random = wall;
+  context_.random_state = wall;
   // Far from where other processes begin, and with all its successors a whole number of a double:
   // some clients have no others.
   context_.cursors.begin_at((mix64(wall ^ options.process) >> 12) + 1);
-  server_.set_sessions(
-      [this](listener::Connection& connection) { return std::make_unique<Client>(context_, connection); });
+  server_.set_sessions([this](listener::Connection& connection) {
+    return std::make_unique<Client>(context_, connection);
+  });
 }
 
 // A client uses the context when its connection is closed.

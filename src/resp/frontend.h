@@ -7,8 +7,8 @@
 #include <memory>
 #include <string>
 
-#include "resp/protocol/server.h"
 #include "resp/context.h"
+#include "resp/protocol/server.h"
 
 namespace quorate::resp {
 
@@ -23,7 +23,7 @@ class Frontend {
     kv::Keyspaces& keyspaces;
     std::span<const verb::AnyApi> services;  // all whose verbs are declared
     Topology& topology;
-    Table::Families commands;  // all_edges.h has them
+    Table::Families commands;  // all_frontends.h has them
     Metrics* metrics;
   };
   struct Options {
@@ -31,7 +31,7 @@ class Frontend {
     listener::Gate* gate = nullptr;  // null: access is not controlled
     std::string version;
     uint64_t process = 0;
-    std::function<ProcessFigures()> process_figures = {};  // empty: INFO does not show them
+    std::function<ProcessStats()> process_stats = {};  // empty: INFO does not show them
     // Reports subscribers that were disconnected because they would have missed messages.
     std::function<void(size_t count, std::string_view why)> on_subscribers_dropped = {};
   };

@@ -6,13 +6,12 @@
 
 #include "resp/client.h"
 #include "resp/families.h"
-#include "resp/pubsub/settings.h"
 #include "resp/help.h"
 #include "resp/place.h"
+#include "resp/pubsub/settings.h"
 
 namespace quorate::resp {
 namespace {
-
 
 // Appends "name:value" lines under headings.
 class Page {
@@ -65,7 +64,7 @@ void add_clients(const Facts& facts, Page& page) {
   }
   page.line("blocked_clients", blocked);
   page.line("pubsub_clients", facts.context.subscribers.clients());
-  page.line("tracking_clients", facts.context.tracking.figures().clients);
+  page.line("tracking_clients", facts.context.tracking.stats().clients);
 }
 
 // Formats a size like Redis: "1.50M".
@@ -85,8 +84,8 @@ std::string human(uint64_t bytes) {
 }
 
 void add_memory(const Facts& facts, Page& page) {
-  if (facts.context.process_figures) {
-    const uint64_t resident = facts.context.process_figures().resident_bytes;
+  if (facts.context.process_stats) {
+    const uint64_t resident = facts.context.process_stats().resident_bytes;
     for (const std::string_view name : {"used_memory", "used_memory_rss"}) {
       page.line(name, resident);
       page.line(std::string(name) + "_human", human(resident));
@@ -120,7 +119,7 @@ void add_stats(const Facts& facts, Page& page) {
   page.line("pubsub_channels", subscribers.topics(redis::Subscription::kChannel));
   page.line("pubsub_patterns", subscribers.topics(redis::Subscription::kPattern));
   page.line("pubsubshard_channels", subscribers.topics(redis::Subscription::kShard));
-  const Tracking::Figures tracked = facts.context.tracking.figures();
+  const Tracking::Stats tracked = facts.context.tracking.stats();
   page.line("tracking_total_keys", tracked.keys);
   page.line("tracking_total_items", tracked.items);
   page.line("tracking_total_prefixes", tracked.prefixes);
@@ -135,14 +134,14 @@ void add_replication(const Facts&, Page& page) {
 
 // The program starts no child processes, so "children" have used nothing.
 void add_cpu(const Facts& facts, Page& page) {
-  if (facts.context.process_figures) {
-    const ProcessFigures figures = facts.context.process_figures();
+  if (facts.context.process_stats) {
+    const ProcessStats stats = facts.context.process_stats();
     const auto seconds = [](Duration time) {
       const std::string micros = std::to_string(1'000'000 + time.micros() % 1'000'000).substr(1);
       return std::to_string(time.micros() / 1'000'000) + "." + micros;
     };
-    page.line("used_cpu_sys", seconds(figures.system));
-    page.line("used_cpu_user", seconds(figures.user));
+    page.line("used_cpu_sys", seconds(stats.system));
+    page.line("used_cpu_user", seconds(stats.user));
     page.line("used_cpu_sys_children", seconds({}));
     page.line("used_cpu_user_children", seconds({}));
   }
@@ -153,13 +152,13 @@ void add_command_stats(const Facts& facts, Page& page) {
     if (entry.calls == 0 && entry.rejected == 0) {
       return;
     }
-    const Histogram* const seconds = entry.figures.seconds;
+    const Histogram* const seconds = entry.stats.seconds;
     const uint64_t micros = seconds == nullptr ? 0 : seconds->sum() / 1'000;
     page.line("cmdstat_" + entry.name,
               "calls=" + std::to_string(entry.calls) + ",usec=" + std::to_string(micros) +
                   ",usec_per_call=" + std::to_string(entry.calls == 0 ? 0 : micros / entry.calls) +
                   ".00,rejected_calls=" + std::to_string(entry.rejected) +
-                  ",failed_calls=" + std::to_string(entry.figures.failed));
+                  ",failed_calls=" + std::to_string(entry.stats.failed));
   };
   for (const Table::Entry* entry : facts.context.table.commands()) {
     add(*entry);
@@ -234,7 +233,7 @@ struct Info {
 
 // Collects the latencies of one command, or of each subcommand.
 void collect_latencies(const Table::Entry& entry, std::vector<const Table::Entry*>& all) {
-  if (entry.figures.seconds != nullptr && entry.figures.seconds->count() > 0) {
+  if (entry.stats.seconds != nullptr && entry.stats.seconds->count() > 0) {
     all.push_back(&entry);
   }
   for (const Table::Entry* subcommand : entry.subcommands) {
@@ -282,7 +281,7 @@ void run_latency_histogram(Client& client, Arguments arguments, Reply& reply) {
   reply.map(found.size());
   for (const Table::Entry* entry : found) {
     reply.bulk(entry->name);
-    write_latencies(*entry->figures.seconds, reply);
+    write_latencies(*entry->stats.seconds, reply);
   }
 }
 

@@ -178,7 +178,7 @@ Taken check_and_send(Client& client, Arguments arguments) {
   command.row.add_keys(arguments, command.uses);
   std::string error = redis::check_kv_keys(command.uses);
   if (error.empty()) {
-    error = client.fault_of(command.row, arguments);
+    error = client.command_error(command.row, arguments);
   }
   if (!error.empty()) {
     return client.refuse(error);

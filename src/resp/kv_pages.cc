@@ -44,14 +44,13 @@ Taken scan(Client& client, Arguments arguments) {
   }
   client.context().kv.scan(
       query, client.read_options(),
-      finish_with(client, *ticket,
-                  [bare = words.is_bare](const kv::Page& page, const state::Origin& origin,
-                                         Reply& reply) {
-                    write_item_page(
-                        page.resume, page.items, !bare, [](const kv::Item& item) { return item; },
-                        reply);
-                    reply.integer(staleness_millis(origin));
-                  }));
+      finish_with(
+          client, *ticket,
+          [bare = words.is_bare](const kv::Page& page, const state::Origin& origin, Reply& reply) {
+            write_item_page(
+                page.resume, page.items, !bare, [](const kv::Item& item) { return item; }, reply);
+            reply.integer(staleness_millis(origin));
+          }));
   return Taken::kYes;
 }
 
@@ -81,17 +80,17 @@ Taken find(Client& client, Arguments arguments) {
        .with_values = !words.is_bare,
        .limit = words.count == 0 ? kCountDefault : words.count},
       client.read_options(),
-      finish_with(client, *ticket,
-                  [bare = words.is_bare](const kv::Hits& hits, const state::Origin& origin,
-                                         Reply& reply) {
-                    const auto item_of = [](const kv::Hit& hit) {
-                      kv::Item item = hit.item;
-                      item.key = hit.key();
-                      return item;
-                    };
-                    write_item_page(hits.resume, hits.hits, !bare, item_of, reply);
-                    reply.integer(staleness_millis(origin));
-                  }));
+      finish_with(
+          client, *ticket,
+          [bare = words.is_bare](const kv::Hits& hits, const state::Origin& origin, Reply& reply) {
+            const auto item_of = [](const kv::Hit& hit) {
+              kv::Item item = hit.item;
+              item.key = hit.key();
+              return item;
+            };
+            write_item_page(hits.resume, hits.hits, !bare, item_of, reply);
+            reply.integer(staleness_millis(origin));
+          }));
   return Taken::kYes;
 }
 

@@ -23,7 +23,7 @@ Taken txn(Client& client, Arguments arguments) {
   for (const TxnWords::Step& step : words->steps()) {
     if (error.empty()) {
       error = client.add_route(*step.command, step.arguments, route)
-                  ? client.fault_of(*step.command, step.arguments)
+                  ? client.command_error(*step.command, step.arguments)
                   : kCrossSlot;
     }
     if (error.empty()) {
@@ -39,7 +39,7 @@ Taken txn(Client& client, Arguments arguments) {
       {.commands = std::string(run.commands),
        .slot = route.slot,
        .writes = true,
-       .has_tried = run.is_tried,
+       .has_speculative = run.is_speculative,
        .run = run},
       [&client, ticket = *client.begin_alone(), words](const Status& status, const kv::Ran& ran) {
         client.finish(ticket, status, false, [&](Reply& reply) { TxnWords::write(ran, reply); });

@@ -16,7 +16,6 @@
 
 namespace quorate::resp {
 
-
 namespace {
 
 class WatchSink final : public kv::Watches::Sink {

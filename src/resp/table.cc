@@ -76,9 +76,9 @@ void Table::measure(Entry& entry) {
   entry.calls_total = &metrics_->counter("quorate_resp_commands_total",
                                          "Commands of Redis clients.", {{"command", entry.name}});
   if (entry.row->action.run == nullptr) {
-    entry.figures.seconds = &metrics_->histogram("quorate_resp_command_seconds",
-                                                 "From a command's arrival to its answer.",
-                                                 Unit::kNanos, {{"command", entry.name}});
+    entry.stats.seconds = &metrics_->histogram("quorate_resp_command_seconds",
+                                               "From a command's arrival to its answer.",
+                                               Unit::kNanos, {{"command", entry.name}});
   }
 }
 
@@ -122,7 +122,7 @@ Table::Entry* Table::find(Arguments arguments, std::string& error) {
 
 void Table::forget_counts() {
   for (Entry& entry : entries_) {
-    entry.calls = entry.rejected = entry.figures.failed = 0;
+    entry.calls = entry.rejected = entry.stats.failed = 0;
   }
 }
 

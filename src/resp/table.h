@@ -24,7 +24,7 @@ class Table {
     uint64_t calls = 0;
     uint64_t rejected = 0;  // by their arity, or because they were not allowed
     Counter* calls_total = nullptr;
-    CallFigures figures = {};
+    CallStats stats = {};
     bool is_measured = false;  // has its metrics, if there are any
     std::vector<Entry*> subcommands;
   };

@@ -9,12 +9,12 @@
 
 namespace quorate::resp {
 
-
 namespace {
 
 // Writes the answer at the first place; the others stay empty.
 template <class Write>
-void reply_once_for_all(listener::Connection& connection, std::span<const Ticket> places, Write&& write) {
+void reply_once_for_all(listener::Connection& connection, std::span<const Ticket> places,
+                        Write&& write) {
   connection.finish(places.front(), std::forward<Write>(write));
   for (const Ticket place : places.subspan(1)) {
     connection.finish(place, [](Reply&) {});
@@ -30,7 +30,7 @@ struct Client::Exec {
   // the commands before, between and after them.
   std::vector<Ticket> places;
 
-  [[nodiscard]] static bool looks(const Queued& queued) {
+  [[nodiscard]] static bool is_deferred(const Queued& queued) {
     return !queued.is_in_machine && queued.entry->row->action.run == nullptr;
   }
 };
@@ -63,7 +63,7 @@ std::string Client::plan_exec(Exec& exec, Batch& batch, Route& route) {
       continue;
     }
     const redis::Command& command = *queued.entry->command;
-    if (const std::string error = fault_of(command, queued.arguments); !error.empty()) {
+    if (const std::string error = command_error(command, queued.arguments); !error.empty()) {
       return "EXECABORT Transaction discarded because of: " + error;
     }
     if (!add_route(command, queued.arguments, route)) {
@@ -81,7 +81,7 @@ std::string Client::plan_exec(Exec& exec, Batch& batch, Route& route) {
     batch.run.watched.push_back(
         {watched.db, watched.key, watched.modified, watched.ends, watched.since});
     // Only a trial can see that a key came and went.
-    batch.has_tried = batch.has_tried || watched.modified.none();
+    batch.has_speculative = batch.has_speculative || watched.modified.none();
   }
   batch.slot = route.slot;
   batch.run.kind = kv::Run::Kind::kAtomic;
@@ -110,7 +110,7 @@ void Client::exec(Ticket ticket) {
     return say(error);
   }
   for (const Queued& queued : exec->multi->commands) {
-    if (Exec::looks(queued)) {
+    if (Exec::is_deferred(queued)) {
       exec->places.push_back(connection_.begin_part());
       exec->places.push_back(connection_.begin_part());
     }
@@ -152,7 +152,7 @@ void Client::write_exec(const Exec& exec, const kv::Ran& ran) {
   const std::vector<Queued>& all = exec.multi->commands;
   auto place = exec.places.begin();
   for (auto begin = all.begin();;) {
-    const auto end = std::find_if(begin, all.end(), Exec::looks);
+    const auto end = std::find_if(begin, all.end(), Exec::is_deferred);
     connection_.finish(*place++, [&](Reply& reply) {
       if (begin == all.begin()) {
         reply.array(all.size());
@@ -176,10 +176,9 @@ void Client::watch(Arguments keys, Ticket ticket) {
   Route route;
   for (const std::string_view key : keys) {
     const std::string_view words[] = {"get", key};
-    const std::string_view fault = add_route(*redis::find_command("get"), words, route)
-                                       ? redis::fault_of_key(key)
-                                       : kCrossSlot;
-    error = fault.empty() ? error : std::string(fault);
+    const std::string_view reason =
+        add_route(*redis::find_command("get"), words, route) ? redis::key_error(key) : kCrossSlot;
+    error = reason.empty() ? error : std::string(reason);
   }
   if (error.empty() && watched() + keys.size() > limits::kRespWatchedMax) {
     error =

@@ -6,7 +6,6 @@
 namespace quorate::resp {
 namespace {
 
-
 bool parse_what(std::string_view word, kv::Compare::What& what) {
   using What = kv::Compare::What;
   what = is_word(word, "created")    ? What::kCreated
@@ -71,7 +70,7 @@ std::string TxnWords::read(Arguments given) {
     step.command->add_keys(step.arguments, uses);
   }
   for (const redis::KeyUse& use : uses) {
-    error = error.empty() ? std::string(redis::fault_of_key(use.key)) : error;
+    error = error.empty() ? std::string(redis::key_error(use.key)) : error;
   }
   return error;
 }
@@ -96,13 +95,13 @@ std::string TxnWords::read_command(Arguments words, size_t& at) {
   }
   redis::append_command(arguments, is_word(words[at], "then") ? then_ : otherwise_);
   steps_.push_back({command, {arguments.begin(), arguments.end()}});
-  is_tried_ = is_tried_ || (command->flags & kTried) != 0;
+  is_speculative_ = is_speculative_ || (command->flags & kSpeculative) != 0;
   at += 2 + arguments.size();
   return {};
 }
 
 kv::Run TxnWords::run() const {
-  return {.is_tried = is_tried_,
+  return {.is_speculative = is_speculative_,
           .kind = kv::Run::Kind::kAtomic,
           .commands = then_,
           .compares = compares_,

@@ -39,7 +39,7 @@ class TxnWords {
   std::vector<kv::Compare> compares_;
   std::string then_;
   std::string otherwise_;
-  bool is_tried_ = false;
+  bool is_speculative_ = false;
 };
 
 }  // namespace quorate::resp

@@ -9,9 +9,9 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "resp/place.h"
 #include "resp/protocol/reply_sink.h"
 #include "resp/protocol/words_source.h"
-#include "resp/place.h"
 #include "verb/schema.h"
 #include "verb/service_info.h"
 
@@ -120,15 +120,15 @@ void start_verb(Client& client, Arguments arguments, Ticket ticket) {
     options.until = wait == Duration() ? Instant() : client.context().clock.now() + wait;
   }
   const auto ended = std::make_shared<bool>(false);
-  const uint64_t call = api.call(
-      verb, source, options,
-      [place, ended, &verb](const Result<verb::Printable>& said, const state::Origin&) {
-        *ended = true;
-        if (verb.may_wait) {
-          place.client().end_wait();
-        }
-        answer(place, verb, said);
-      });
+  const uint64_t call =
+      api.call(verb, source, options,
+               [place, ended, &verb](const Result<verb::Printable>& said, const state::Origin&) {
+                 *ended = true;
+                 if (verb.may_wait) {
+                   place.client().end_wait();
+                 }
+                 answer(place, verb, said);
+               });
   if (verb.may_wait && !*ended) {
     client.begin_wait([&api, call, place] {
       api.give_up(call);

@@ -5,7 +5,6 @@
 
 namespace quorate::resp {
 
-
 namespace {
 
 // Returns the smallest key that is larger.
@@ -51,7 +50,7 @@ void Walk::ask() {
                                 .range = {begin_, end_},
                                 .with_values = plan_.with_values,
                                 .limit = plan_.page_items,
-                                .chance = plan_.chance}),
+                                .random = plan_.random}),
              body_);
   kv_.proposer().query(
       {.group = plan_.groups[at_], .service = state::ServiceId::kKv, .mode = {}, .body = body_},

@@ -21,7 +21,7 @@ class Walk : public std::enable_shared_from_this<Walk> {
     std::string after;            // in the first group: behind this key
     std::string prefix;           // only keys that begin so
     uint64_t page_items = 0;      // 0: the greatest page
-    uint64_t chance = 0;          // not 0: pages of one key, by chance; see kv::Scan
+    uint64_t random = 0;          // not 0: pages of one key, by chance; see kv::Scan
     bool with_values = false;
     const Caller* caller = nullptr;  // asked before start() returns; null: may do everything
   };

@@ -14,7 +14,6 @@
 namespace quorate::resp {
 namespace {
 
-
 // ---- SCAN ---------------------------------------------------------------------------------------
 
 struct ScanWords {
@@ -74,7 +73,7 @@ struct Scanning {
   kv::KeyspaceId keyspace;
   GroupId last;
   ScanWords words;
-  uint64_t looked_at = 0;
+  uint64_t scanned = 0;
   size_t bytes = 0;
   std::vector<std::string> keys;
   std::string position;  // where the next one goes on; empty: all was seen
@@ -82,7 +81,7 @@ struct Scanning {
   // A page is scanned completely, so an answer may have a few more keys than requested. If they are
   // long, it has fewer, however many the client asks for.
   bool on_page(GroupId group, const kv::Page& page) {
-    looked_at += page.items.size();
+    scanned += page.items.size();
     const Glob glob(words.pattern);
     for (const kv::Item& item : page.items) {
       if (is_wanted(item) && glob.matches(item.key)) {
@@ -94,7 +93,7 @@ struct Scanning {
     position = is_last               ? ""
                : page.resume.empty() ? position_of(keyspace, group + 1, {})
                                      : position_of(keyspace, group, page.resume);
-    return looked_at < words.count && bytes < limits::kScanBytesMax;
+    return scanned < words.count && bytes < limits::kScanBytesMax;
   }
 
   [[nodiscard]] bool is_wanted(const kv::Item& item) const {
@@ -240,8 +239,8 @@ void start_randomkey(Client& client, Arguments, Ticket ticket) {
   };
   Walk::Plan plan = plan_of(client);
   plan.page_items = 1;
-  plan.chance = client.context().chance() | 1;
-  const auto first = static_cast<std::ptrdiff_t>((plan.chance >> 32) % plan.groups.size());
+  plan.random = client.context().random() | 1;
+  const auto first = static_cast<std::ptrdiff_t>((plan.random >> 32) % plan.groups.size());
   std::rotate(plan.groups.begin(), plan.groups.begin() + first, plan.groups.end());
   Walk::start(client.context().kv, std::move(plan), take, write_reply);
 }

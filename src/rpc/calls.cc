@@ -98,7 +98,7 @@ void Calls::on_request(NodeId from, std::string_view bytes) {
     ++counters_.malformed;
     return;
   }
-  if (!served_of(from).take(id)) {
+  if (!served_of(from).try_mark(id)) {
     ++counters_.doubled;
     return;
   }

@@ -105,7 +105,7 @@ class CallsTest : public ::testing::Test {
   static void deliver(Side& source, Side& target, NodeId from) {
     source.outbox.flush();
     for (auto& [peer, frame] : std::exchange(source.net.sent_, {})) {
-      FrameReader reader(Buffer::take(std::move(frame)));
+      FrameReader reader(Buffer::build(std::move(frame)));
       Item item;
       while (reader.next(item)) {
         if (item.kind == ItemKind::kRequest) {
@@ -313,18 +313,19 @@ TEST(Served, numbers_are_taken_once_in_any_order_and_a_new_process_starts_anew) 
   const auto served = std::make_unique<Served>();
   const uint64_t base = UINT64_MAX - 10;  // the numbers wrap
   for (const uint64_t id : {base, base + 2, base + 1, base + 20}) {
-    EXPECT_TRUE(served->take(id));
-    EXPECT_FALSE(served->take(id));
+    EXPECT_TRUE(served->try_mark(id));
+    EXPECT_FALSE(served->try_mark(id));
   }
-  EXPECT_TRUE(served->take(base + 20 + Served::kWindow));
-  EXPECT_FALSE(served->take(base + 20)) << "older than the window: never served";
-  EXPECT_TRUE(served->take(base + 21)) << "still inside of it";
-  EXPECT_TRUE(served->take(base / 2)) << "another process";
-  EXPECT_FALSE(served->take(base / 2));
-  EXPECT_FALSE(served->take(base / 4)) << "older still";
+  EXPECT_TRUE(served->try_mark(base + 20 + Served::kWindow));
+  EXPECT_FALSE(served->try_mark(base + 20)) << "older than the window: never served";
+  EXPECT_TRUE(served->try_mark(base + 21)) << "still inside of it";
+  EXPECT_TRUE(served->try_mark(base / 2)) << "another process";
+  EXPECT_FALSE(served->try_mark(base / 2));
+  EXPECT_FALSE(served->try_mark(base / 4)) << "older still";
   served->begin_link();
-  EXPECT_TRUE(served->take(base / 4)) << "one whose numbers begin below those of the one before";
-  EXPECT_FALSE(served->take(base / 4));
+  EXPECT_TRUE(served->try_mark(base / 4))
+      << "one whose numbers begin below those of the one before";
+  EXPECT_FALSE(served->try_mark(base / 4));
 }
 
 std::string request_of(uint64_t id) {
@@ -423,7 +424,7 @@ TEST(Outbox, an_item_that_would_burst_the_frame_gets_its_own) {
   append_to(outbox, NodeId(2), GroupId(1), std::string(limits::kFrameBytesTarget - 100, 'x'));
   append_to(outbox, NodeId(2), GroupId(2), std::string(kItemBytesMax, 'y'));
   ASSERT_EQ(net.sent_.size(), 2u);
-  FrameReader reader(Buffer::take(std::move(net.sent_[1].second)));
+  FrameReader reader(Buffer::build(std::move(net.sent_[1].second)));
   Item item;
   ASSERT_TRUE(reader.next(item));
   EXPECT_EQ(item.group, GroupId(2));

@@ -54,7 +54,7 @@ TEST(Frame, what_is_written_is_read) {
       sample = {static_cast<ItemKind>(prng.below(256)),
                 GroupId(static_cast<uint32_t>(prng.next() >> prng.between(32, 63))),
                 random_bytes(prng, prng.below(300))};
-      if (prng.chance(1, 2)) {
+      if (prng.bernoulli(1, 2)) {
         append(frame, sample);
       } else {
         const std::string_view bytes = sample.bytes;
@@ -62,7 +62,7 @@ TEST(Frame, what_is_written_is_read) {
         append_item(frame, sample.kind, sample.group, bytes.substr(0, cut), bytes.substr(cut));
       }
     }
-    FrameReader reader(Buffer::take(frame));
+    FrameReader reader(Buffer::build(frame));
     Item item;
     for (const Sample& sample : samples) {
       ASSERT_TRUE(reader.next(item));
@@ -81,7 +81,7 @@ TEST(Frame, items_share_the_frame_and_outlive_the_reader) {
   append(frame, {ItemKind::kRaft, GroupId(1), "payload"});
   Item item;
   {
-    FrameReader reader(Buffer::take(std::move(frame)));
+    FrameReader reader(Buffer::build(std::move(frame)));
     ASSERT_TRUE(reader.next(item));
   }
   EXPECT_EQ(item.bytes.view(), "payload");
@@ -92,7 +92,7 @@ TEST(Frame, a_short_item_does_not_keep_a_long_frame_alive) {
   begin_frame(frame);
   append(frame, {ItemKind::kRaft, GroupId(1), "short"});
   append(frame, {ItemKind::kRaft, GroupId(2), std::string(4 * limits::kFrameBytesTarget, 'x')});
-  const Buffer whole = Buffer::take(std::move(frame));
+  const Buffer whole = Buffer::build(std::move(frame));
   const auto is_slice = [&whole](const Item& item) {
     const char* const begin = item.bytes.view().data();
     return begin >= whole.view().data() && begin < whole.view().data() + whole.size();
@@ -136,14 +136,14 @@ TEST(Frame, any_bytes_are_read_within_their_bounds) {
   Prng prng(testing::seed(2));
   for (int round = 0; round < 20'000; ++round) {
     std::string bytes = random_bytes(prng, prng.below(60));
-    if (!bytes.empty() && prng.chance(9, 10)) {
+    if (!bytes.empty() && prng.bernoulli(9, 10)) {
       bytes[0] = static_cast<char>(kFrameVersion);
     }
-    if (bytes.size() > 6 && prng.chance(1, 2)) {
+    if (bytes.size() > 6 && prng.bernoulli(1, 2)) {
       bytes.replace(3, 3, 3, '\0');  // sizes that fit are rare otherwise
     }
     const size_t size = bytes.size();
-    FrameReader reader(Buffer::take(std::move(bytes)));
+    FrameReader reader(Buffer::build(std::move(bytes)));
     Item item;
     size_t total = 0;
     while (reader.next(item)) {

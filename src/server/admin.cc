@@ -10,20 +10,19 @@
 #include "meta/topology.h"
 #include "server/access/certificates.h"
 #include "server/console/transfer.h"
-#include "server/figures.h"
 #include "server/hazards.h"
 #include "server/must_run.h"
 #include "server/processes.h"
+#include "server/set_metric.h"
 #include "server/version.h"
 
 namespace quorate::server {
-
 
 namespace {
 
 // Long enough for several elections, so that a normal failover is not reported as an outage.
 constexpr Duration kLeaderlessGrace = Duration::seconds(2);
-constexpr Duration kTransferPatience = Duration::seconds(2);
+constexpr Duration kTransferTimeout = Duration::seconds(2);
 
 std::string name_of(raft::Role role) {
   switch (role) {
@@ -109,9 +108,9 @@ void NodeAdmin::note_certificate() {
 
 // The node forgets this at a restart. The alert relies on the history of the metric.
 void NodeAdmin::note_backup() {
-  set_figure(parts_.metrics, "quorate_backup_completed_seconds",
-             "When the last backup through this node was completed, in seconds since 1970.",
-             static_cast<uint64_t>(parts_.clock.wall().millis() / 1'000));
+  set_gauge(parts_.metrics, "quorate_backup_completed_seconds",
+            "When the last backup through this node was completed, in seconds since 1970.",
+            static_cast<uint64_t>(parts_.clock.wall().millis() / 1'000));
 }
 
 std::string NodeAdmin::identity() const {
@@ -456,7 +455,7 @@ void NodeAdmin::transfer_leadership(GroupId group, NodeId target, Done done) {
       return;
     }
     parts_.node.requests().ask(
-        leader, encode_transfer(group, target), kTransferPatience,
+        leader, encode_transfer(group, target), kTransferTimeout,
         [target, done = std::move(done)](const Status& asked, std::string_view answer) mutable {
           const Status status = asked.ok() ? read_transferred(answer) : asked;
           done(status.ok() ? Result<http::Changed>(http::Changed{.node = target})

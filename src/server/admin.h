@@ -5,8 +5,8 @@
 #include <string>
 
 #include "base/metrics.h"
-#include "http/admin.h"
 #include "env/clock.h"
+#include "http/admin.h"
 #include "meta/answers.h"
 #include "meta/commands.h"
 #include "node/node.h"
@@ -54,7 +54,7 @@ class NodeAdmin final : public http::Admin {
   // The node has loaded its certificate again.
   void note_certificate();
   // Updates for how long followers have been behind. Must be called about once a second.
-  void look_at_lag();
+  void update_lag();
   [[nodiscard]] const LagWatch& lag() const { return lag_; }
   // From now on the node reports that it is not ready, so that load balancers send it no new
   // clients while it transfers its leaderships.

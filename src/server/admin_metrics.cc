@@ -9,9 +9,9 @@
 #include "server/access/certificates.h"
 #include "server/admin.h"
 #include "server/cache_metrics.h"
-#include "server/figures.h"
 #include "server/hazards.h"
 #include "server/processes.h"
+#include "server/set_metric.h"
 
 namespace quorate::server {
 namespace {
@@ -20,21 +20,21 @@ namespace {
 constexpr Duration kBehindGrace = Duration::seconds(5);
 
 void collect_net(const os::Net::Counters& net, Metrics& metrics) {
-  count_figure(metrics, "quorate_net_sent_bytes_total", "Bytes sent to other nodes.",
-               net.bytes_sent);
-  count_figure(metrics, "quorate_net_received_bytes_total", "Bytes received from other nodes.",
-               net.bytes_received);
-  count_figure(metrics, "quorate_net_links_down_total", "Links to other nodes that broke.",
-               net.links_down);
-  count_figure(metrics, "quorate_net_dropped_total",
-               "Messages to other nodes that had no link or no room; they are sent again.",
-               net.dropped_no_link + net.dropped_full + net.dropped_size);
-  count_figure(metrics, "quorate_net_damaged_total",
-               "Links closed for bytes that were not what was sent.", net.corrupt + net.oversized);
-  count_figure(metrics, "quorate_net_refused_total",
-               "Links to nodes of another cluster, or without the right certificate.",
-               net.refused_hello + net.refused_tls);
-  count_figure(
+  set_counter(metrics, "quorate_net_sent_bytes_total", "Bytes sent to other nodes.",
+              net.bytes_sent);
+  set_counter(metrics, "quorate_net_received_bytes_total", "Bytes received from other nodes.",
+              net.bytes_received);
+  set_counter(metrics, "quorate_net_links_down_total", "Links to other nodes that broke.",
+              net.links_down);
+  set_counter(metrics, "quorate_net_dropped_total",
+              "Messages to other nodes that had no link or no room; they are sent again.",
+              net.dropped_no_link + net.dropped_full + net.dropped_size);
+  set_counter(metrics, "quorate_net_damaged_total",
+              "Links closed for bytes that were not what was sent.", net.corrupt + net.oversized);
+  set_counter(metrics, "quorate_net_refused_total",
+              "Links to nodes of another cluster, or without the right certificate.",
+              net.refused_hello + net.refused_tls);
+  set_counter(
       metrics, "quorate_net_twins_refused_total",
       "Links that were refused here or by a peer, for another process with the same number.",
       net.refused_twins);
@@ -49,31 +49,31 @@ void NodeAdmin::collect() {
     metrics.gauge("quorate_tls_certificate_days", "Days until the certificate in use expires.")
         .set(days_until(*certificate_end_, parts_.clock.wall()));
   }
-  count_figure(metrics, "quorate_node_turns_total", "Turns of the node's loop.", node.turns);
-  count_figure(metrics, "quorate_node_proposals_total", "Commands proposed here.", node.proposals);
-  count_figure(metrics, "quorate_node_commands_applied_total", "Commands applied.",
-               node.commands_applied);
-  count_figure(metrics, "quorate_node_entries_applied_total", "Log entries applied.",
-               node.entries_applied);
-  count_figure(metrics, "quorate_node_reads_local_total", "Reads served under a lease or locally.",
-               node.reads_local);
-  count_figure(metrics, "quorate_node_reads_by_round_total", "Reads that asked a quorum.",
-               node.reads_by_round);
-  count_figure(metrics, "quorate_node_forwarded_total", "Requests passed to another node.",
-               node.forwarded);
-  count_figure(metrics, "quorate_node_leader_changes_total", "Changes of leader seen by a group.",
-               node.leader_changes);
-  count_figure(metrics, "quorate_node_snapshots_taken_total", "Snapshots taken.",
-               node.snapshots_taken);
-  count_figure(metrics, "quorate_node_snapshots_installed_total",
-               "Snapshots received and installed.", node.snapshots_installed);
+  set_counter(metrics, "quorate_node_turns_total", "Turns of the node's loop.", node.turns);
+  set_counter(metrics, "quorate_node_proposals_total", "Commands proposed here.", node.proposals);
+  set_counter(metrics, "quorate_node_commands_applied_total", "Commands applied.",
+              node.commands_applied);
+  set_counter(metrics, "quorate_node_entries_applied_total", "Log entries applied.",
+              node.entries_applied);
+  set_counter(metrics, "quorate_node_reads_local_total", "Reads served under a lease or locally.",
+              node.reads_local);
+  set_counter(metrics, "quorate_node_reads_by_round_total", "Reads that asked a quorum.",
+              node.reads_by_round);
+  set_counter(metrics, "quorate_node_forwarded_total", "Requests passed to another node.",
+              node.forwarded);
+  set_counter(metrics, "quorate_node_leader_changes_total", "Changes of leader seen by a group.",
+              node.leader_changes);
+  set_counter(metrics, "quorate_node_snapshots_taken_total", "Snapshots taken.",
+              node.snapshots_taken);
+  set_counter(metrics, "quorate_node_snapshots_installed_total",
+              "Snapshots received and installed.", node.snapshots_installed);
   collect_damage();
   collect_room();
   collect_layout();
   const wal::Stats wal = parts_.node.storage().wal().stats();
-  count_figure(metrics, "quorate_wal_flushes_total", "Writes of the log.", wal.flushes);
-  count_figure(metrics, "quorate_wal_syncs_total", "Syncs of the log.", wal.syncs);
-  count_figure(metrics, "quorate_wal_written_bytes_total", "Bytes written to the log.", wal.bytes);
+  set_counter(metrics, "quorate_wal_flushes_total", "Writes of the log.", wal.flushes);
+  set_counter(metrics, "quorate_wal_syncs_total", "Syncs of the log.", wal.syncs);
+  set_counter(metrics, "quorate_wal_written_bytes_total", "Bytes written to the log.", wal.bytes);
   metrics.histogram("quorate_disk_sync_seconds", "How long the disk took to make writes durable.",
                     Unit::kNanos) = parts_.disk.counters().syncs_took;
   metrics.gauge("quorate_wal_segments", "Files of the log in use.")
@@ -90,8 +90,8 @@ void NodeAdmin::collect() {
       .set(static_cast<int64_t>(usage.resident_bytes));
   metrics.gauge("quorate_process_descriptors", "Open descriptors.")
       .set(static_cast<int64_t>(usage.descriptors));
-  count_figure(metrics, "quorate_process_cpu_micros_total", "Processor time used, in microseconds.",
-               static_cast<uint64_t>((usage.user + usage.system).micros()));
+  set_counter(metrics, "quorate_process_cpu_micros_total", "Processor time used, in microseconds.",
+              static_cast<uint64_t>((usage.user + usage.system).micros()));
   metrics.gauge("quorate_process_uptime_seconds", "Since the process started.")
       .set((parts_.clock.now() - begun_).millis() / 1'000);
 }
@@ -101,14 +101,14 @@ void NodeAdmin::collect() {
 void NodeAdmin::collect_damage() {
   Metrics& metrics = parts_.metrics;
   const node::Counters& node = parts_.node.counters();
-  count_figure(metrics, "quorate_node_holes_found_total", "Log entries found damaged.",
-               node.holes_found);
-  count_figure(metrics, "quorate_node_replicas_diverged_total",
-               "Replicas replaced because their leader lacked writes that were acknowledged.",
-               node.replicas_diverged);
-  count_figure(metrics, "quorate_node_states_unequal_total",
-               "Replicas whose state was equal to their leader's, and is not any more.",
-               node.states_unequal);
+  set_counter(metrics, "quorate_node_holes_found_total", "Log entries found damaged.",
+              node.holes_found);
+  set_counter(metrics, "quorate_node_replicas_diverged_total",
+              "Replicas replaced because their leader lacked writes that were acknowledged.",
+              node.replicas_diverged);
+  set_counter(metrics, "quorate_node_states_unequal_total",
+              "Replicas whose state was equal to their leader's, and is not any more.",
+              node.states_unequal);
   for (const auto& [work, kind] : parts_.node.retries().kinds) {
     Counter& counter = metrics.counter("quorate_node_retries_total",
                                        "Failures of work in the background, which is tried again.",
@@ -121,27 +121,27 @@ void NodeAdmin::collect_damage() {
 
 void NodeAdmin::collect_room() {
   if (const Result<os::DiskSpace> space = os::disk_space(parts_.config.data); space.ok()) {
-    set_figure(parts_.metrics, "quorate_disk_free_bytes",
-               "Free space of the file system with the data directory.", space->free_bytes);
-    set_figure(parts_.metrics, "quorate_disk_bytes", "Size of that file system.",
-               space->total_bytes);
+    set_gauge(parts_.metrics, "quorate_disk_free_bytes",
+              "Free space of the file system with the data directory.", space->free_bytes);
+    set_gauge(parts_.metrics, "quorate_disk_bytes", "Size of that file system.",
+              space->total_bytes);
   }
 }
 
 void NodeAdmin::collect_layout() {
   Metrics& metrics = parts_.metrics;
-  count_figure(metrics, "quorate_node_busy_micros_total",
-               "Time in which the node has worked, without its waits for clients and the disk.",
-               static_cast<uint64_t>(parts_.loop.counters().busy.micros()));
-  set_figure(metrics, "quorate_node_round_trip_ms", "To the farthest node; 0 within a data center.",
-             static_cast<uint64_t>(parts_.node.round_trip().millis()));
-  set_figure(metrics, "quorate_node_lease_too_short",
-             "1 if leases end before the farthest node can renew them.", is_lease_short() ? 1 : 0);
-  count_figure(metrics, "quorate_net_saved_bytes_total", "Bytes that compression has saved.",
-               parts_.packing.saved_bytes());
+  set_counter(metrics, "quorate_node_busy_micros_total",
+              "Time in which the node has worked, without its waits for clients and the disk.",
+              static_cast<uint64_t>(parts_.loop.counters().busy.micros()));
+  set_gauge(metrics, "quorate_node_round_trip_ms", "To the farthest node; 0 within a data center.",
+            static_cast<uint64_t>(parts_.node.round_trip().millis()));
+  set_gauge(metrics, "quorate_node_lease_too_short",
+            "1 if leases end before the farthest node can renew them.", is_lease_short() ? 1 : 0);
+  set_counter(metrics, "quorate_net_saved_bytes_total", "Bytes that compression has saved.",
+              parts_.packing.saved_bytes());
 }
 
-void NodeAdmin::look_at_lag() {
+void NodeAdmin::update_lag() {
   if (view_ != nullptr) {  // what leaders say is a second old, so it is only a reason to look
     const std::set<GroupId> behind = view_->behind_of(parts_.node.id());
     catch_up_.doubt({behind.begin(), behind.end()}, parts_.clock.now() + kBehindGrace);
@@ -153,7 +153,7 @@ void NodeAdmin::look_at_lag() {
       continue;
     }
     for (const raft::PeerView& peer : group.raft().peers()) {
-      lag_.look(id, peer.node, peer.match, group.raft().last_index());
+      lag_.observe(id, peer.node, peer.match, group.raft().last_index());
     }
   }
 }

@@ -4,9 +4,9 @@
 #include <algorithm>
 
 #include "base/assert.h"
+#include "kv/api/describe.h"
 #include "meta/state.h"
 #include "service/cache/api/describe.h"
-#include "kv/api/describe.h"
 #include "service/lock/api/describe.h"
 #include "service/queue/api/describe.h"
 #include "service/stream/api/describe.h"
@@ -17,7 +17,7 @@ namespace quorate::server {
 std::span<const verb::ServiceInfo> all_services() {
   // In the order in which help, documentation and console show them.
   static const verb::ServiceInfo kServices[] = {
-      kv::describe_kv(),    service::describe_lock(), service::describe_queue(),
+      kv::describe_kv(),         service::describe_lock(), service::describe_queue(),
       service::describe_cache(), service::describe_task(), service::describe_stream(),
   };
   return kServices;
@@ -25,8 +25,9 @@ std::span<const verb::ServiceInfo> all_services() {
 
 const verb::ServiceInfo& info_of(state::ServiceId id) {
   const std::span<const verb::ServiceInfo> services = all_services();
-  const auto found = std::find_if(services.begin(), services.end(),
-                                  [id](const verb::ServiceInfo& service) { return service.id == id; });
+  const auto found =
+      std::find_if(services.begin(), services.end(),
+                   [id](const verb::ServiceInfo& service) { return service.id == id; });
   ASSERT(found != services.end(), "it is in the list of services");
   return *found;
 }

@@ -11,7 +11,7 @@
 namespace quorate::server {
 
 [[nodiscard]] std::span<const verb::ServiceInfo> all_services();
-// Before: it is in the list.
+// REQUIRES: it is in the list.
 [[nodiscard]] const verb::ServiceInfo& info_of(state::ServiceId id);
 
 // Adds a factory for the machine of each of them, and for that of the meta group.

@@ -14,6 +14,8 @@
 #include "http/bind_cluster.h"
 #include "http/bind_page.h"
 #include "http/docs_page.h"
+#include "kv/api/http.h"
+#include "kv/api/http_keyspaces.h"
 #include "os/heap.h"
 #include "os/probe.h"
 #include "server/access/audit.h"
@@ -23,7 +25,7 @@
 #include "server/access/root_token.h"
 #include "server/access/start_files.h"
 #include "server/admin.h"
-#include "server/all_edges.h"
+#include "server/all_frontends.h"
 #include "server/all_services.h"
 #include "server/console/console.h"
 #include "server/kv_work.h"
@@ -33,8 +35,6 @@
 #include "server/resp_topology.h"
 #include "server/version.h"
 #include "service/cache/kv_rule.h"
-#include "kv/api/http.h"
-#include "kv/api/http_keyspaces.h"
 
 namespace quorate::server {
 namespace {
@@ -54,12 +54,12 @@ uint64_t boot_number() {
 
 constexpr Duration kWatchInterval = Duration::millis(50);
 constexpr Duration kLagInterval = Duration::seconds(1);
-constexpr Duration kUnreadyPatience = Duration::seconds(3);
+constexpr Duration kUnreadyTimeout = Duration::seconds(3);
 constexpr Duration kRefusalInterval = Duration::seconds(30);
 constexpr Duration kAuditSyncInterval = Duration::seconds(1);
 // How long a shutdown waits for other nodes to take over this node's leaderships. The rest of the
 // time is for requests in progress.
-constexpr Duration kHandOverMost = Duration::seconds(3);
+constexpr Duration kHandOverMax = Duration::seconds(3);
 
 wal::SyncPolicy sync_policy(const std::string& word) {
   if (word == "interval") {
@@ -271,7 +271,7 @@ Status Assembly::open_access() {
     audit_ = std::move(*audit);
     gate_ = std::make_unique<NodeGate>(
         NodeGate::Parts{node_->clock(), *placement_, *passwords_, *audit_}, *token);
-    audit_->note({.caller = "", .peer = "", .deed = "start", .outcome = kVersion});
+    audit_->note({.caller = "", .peer = "", .action = "start", .outcome = kVersion});
     sync_audit();
   }
   access_ = std::make_unique<NodeAccess>(
@@ -316,8 +316,7 @@ Status Assembly::open_http() {
   if (gate_ == nullptr && !config_.tls()) {  // else a page gets in by neither name
     options.hosts.emplace(host_names(config_));
   }
-  http_ =
-      std::make_unique<http::Server>(loop_->context(), clock_, router_, options, &metrics_);
+  http_ = std::make_unique<http::Server>(loop_->context(), clock_, router_, options, &metrics_);
   http_->set_end_of_turn(at_end_of_turn());
   listener::ListenOptions listen;
   listen.address = config_.http_listen.host;
@@ -332,7 +331,7 @@ Status Assembly::open_http() {
   return Status::success();
 }
 
-// Before: this node serves Redis clients.
+// REQUIRES: this node serves Redis clients.
 std::string Assembly::resp_address() const {
   return advertised(config_.resp_advertise, *config_.resp_listen, config_.resp_listen->port);
 }
@@ -346,10 +345,9 @@ Status Assembly::open_resp() {
   options.server.at_end_of_turn = at_end_of_turn();
   options.version = kVersion;
   options.process = static_cast<uint64_t>(getpid());
-  options.process_figures = [this] {
+  options.process_stats = [this] {
     const os::ProcessUsage usage = os::process_usage();
-    return resp::ProcessFigures{usage.resident_bytes, usage.user, usage.system,
-                                      memory_->bytes_max()};
+    return resp::ProcessStats{usage.resident_bytes, usage.user, usage.system, memory_->bytes_max()};
   };
   options.on_subscribers_dropped = [this](size_t count, std::string_view why) {
     log_.warning("subscribers", {{"disconnected", count}, {"why", why}});
@@ -359,8 +357,7 @@ Status Assembly::open_resp() {
       std::make_unique<RespTopology>(*node_, *placement_, resp_address(), siblings_of(config_));
   resp_ = std::make_unique<resp::Frontend>(
       resp::Frontend::Parts{loop_->context(), node_->clock(), *loop_, *kv_, *keyspaces_,
-                                  services_->apis(), *resp_topology_, server::all_commands(),
-                                  &metrics_},
+                            services_->apis(), *resp_topology_, server::all_commands(), &metrics_},
       std::move(options));
   console_->set_redis([this](std::string_view question) { return answer_for(*resp_, question); });
   listener::ListenOptions listen;
@@ -399,13 +396,13 @@ void Assembly::watch() {
   const Instant now = clock_.now();
   if (now >= lag_at_) {
     lag_at_ = now + kLagInterval;
-    admin_->look_at_lag();
+    admin_->update_lag();
     tell_refusals(now);
     tell_lost_writes();
-    chronicle_.look(admin_->status());
-    chronicle_.look(node_->counters(), node_->retries(), now);
+    chronicle_.observe(admin_->status());
+    chronicle_.observe(node_->counters(), node_->retries(), now);
   }
-  memory_->look(now);
+  memory_->poll(now);
   loop_->start(now + kWatchInterval, [this] { watch(); });
 }
 
@@ -419,7 +416,7 @@ void Assembly::tell_ready(bool ready, const std::string& why) {
     why_since_ = now;
     is_told_ = false;
   }
-  if (is_told_ || (!ready && !ready_ && now - why_since_ < kUnreadyPatience)) {
+  if (is_told_ || (!ready && !ready_ && now - why_since_ < kUnreadyTimeout)) {
     return;
   }
   is_told_ = true;
@@ -489,8 +486,8 @@ void Assembly::stop(Others others) {
     loop_->stop();
   });
   caches_->save_all();
-  save_until_ = std::min(deadline, now + kHandOverMost);
-  finish_stop(others == Others::kStopToo ? now : std::min(deadline, now + kHandOverMost));
+  save_until_ = std::min(deadline, now + kHandOverMax);
+  finish_stop(others == Others::kStopToo ? now : std::min(deadline, now + kHandOverMax));
 }
 
 bool Assembly::can_hand_over() const {
@@ -529,7 +526,7 @@ void Assembly::finish_stop(Instant deadline) {
     log_.info("stopped", {{"node", config_.node}, {"leads", node_->replicas().led()}});
     loop_->stop();
   };
-  drain_edges(end);
+  drain_frontends(end);
 }
 
 // While the node waits for its clients, leaderships that it gave away might return to balance the
@@ -541,7 +538,7 @@ void Assembly::keep_leading_nothing() {
   loop_->start(clock_.now() + Duration::millis(100), [this] { keep_leading_nothing(); });
 }
 
-void Assembly::drain_edges(UniqueFunction<void()> done) {
+void Assembly::drain_frontends(UniqueFunction<void()> done) {
   auto last = [this, done = std::move(done)]() mutable {
     if (resp_ == nullptr) {
       done();

@@ -18,6 +18,8 @@
 #include "base/status.h"
 #include "http/router.h"
 #include "http/server.h"
+#include "kv/api.h"
+#include "kv/keyspaces.h"
 #include "node/node.h"
 #include "node/placement.h"
 #include "node/spill_files.h"
@@ -25,15 +27,13 @@
 #include "os/disk.h"
 #include "os/loop.h"
 #include "os/net.h"
+#include "resp/frontend.h"
 #include "rpc/packing_net.h"
 #include "server/chronicle.h"
 #include "server/config.h"
 #include "server/key_groups.h"
 #include "server/log.h"
 #include "server/services.h"
-#include "kv/api.h"
-#include "resp/frontend.h"
-#include "kv/keyspaces.h"
 #include "state/registry.h"
 
 namespace quorate::server {
@@ -116,7 +116,7 @@ class Assembly {
   void tell_lost_writes();
   void finish_stop(Instant deadline);
   void keep_leading_nothing();
-  void drain_edges(UniqueFunction<void()> done);
+  void drain_frontends(UniqueFunction<void()> done);
   // True if a group that this node leads has a peer that could take over.
   [[nodiscard]] bool can_hand_over() const;
 

@@ -13,7 +13,7 @@ namespace {
 
 using service::cache::Usage;
 
-constexpr Duration kUsagePatience = Duration::seconds(1);
+constexpr Duration kUsageTimeout = Duration::seconds(1);
 
 Usage usage_here(const node::Node& node, kv::KeyspaceId region) {
   Usage usage = service::cache::usage_of(node.cache(), region);
@@ -34,8 +34,8 @@ std::string answer_usage(const node::Node& node, std::string_view question) {
   return answer;
 }
 
-void gather_usages(node::Node& node, const std::vector<NodeId>& peers,
-                   kv::KeyspaceId region, service::cache::Caches::Usages done) {
+void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::KeyspaceId region,
+                   service::cache::Caches::Usages done) {
   struct Gathered {
     std::vector<Usage> usages;
     size_t left;
@@ -55,7 +55,7 @@ void gather_usages(node::Node& node, const std::vector<NodeId>& peers,
   writer.u8(kAsksForCache);
   writer.id(region);
   for (const NodeId peer : peers) {
-    node.requests().ask(peer, question, kUsagePatience,
+    node.requests().ask(peer, question, kUsageTimeout,
                         [all, finish_one](const Status& status, std::string_view answer) {
                           Usage usage;
                           if (status.ok() && verb::read_value(answer, usage)) {

@@ -19,7 +19,7 @@ inline constexpr uint8_t kAsksForCache = 4;
 // Answers the question of another node.
 [[nodiscard]] std::string answer_usage(const node::Node& node, std::string_view question);
 // The node's own usage and those of the peers that answer, by their numbers.
-void gather_usages(node::Node& node, const std::vector<NodeId>& peers,
-                   kv::KeyspaceId region, service::cache::Caches::Usages done);
+void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::KeyspaceId region,
+                   service::cache::Caches::Usages done);
 
 }  // namespace quorate::server

@@ -35,20 +35,19 @@ size_t CatchUp::behind(Instant now) {
 
 void CatchUp::ask(GroupId group) {
   const std::string nothing = state::encode_ready_query({});
-  node_.query(
-      {.group = group,
-       .service = group.none() ? state::ServiceId::kMeta : all_services().front().id,
-       .mode = {},
-       .body = nothing,
-       .timeout = Duration::seconds(2)},
-      [this, group, alive = alive_](const Status& status, std::string_view,
-                                    const state::Origin& origin) {
-        if (*alive && doubts_.contains(group)) {
-          Doubt& doubt = doubts_.at(group);
-          doubt.is_asked = status.ok();
-          doubt.target = status.ok() ? std::optional(origin.index) : std::nullopt;
-        }
-      });
+  node_.query({.group = group,
+               .service = group.none() ? state::ServiceId::kMeta : all_services().front().id,
+               .mode = {},
+               .body = nothing,
+               .timeout = Duration::seconds(2)},
+              [this, group, alive = alive_](const Status& status, std::string_view,
+                                            const state::Origin& origin) {
+                if (*alive && doubts_.contains(group)) {
+                  Doubt& doubt = doubts_.at(group);
+                  doubt.is_asked = status.ok();
+                  doubt.target = status.ok() ? std::optional(origin.index) : std::nullopt;
+                }
+              });
 }
 
 }  // namespace quorate::server

@@ -9,15 +9,15 @@
 
 namespace quorate::server {
 
-void Chronicle::look(const http::ClusterStatus& status) {
+void Chronicle::observe(const http::ClusterStatus& status) {
   if (!status.identity.empty()) {  // until then, the node only knows its configuration
-    look_at_peers(status);
-    look_at_leaders(status);
-    look_at_warnings(status);
+    check_peers(status);
+    check_leaders(status);
+    check_warnings(status);
   }
 }
 
-void Chronicle::look_at_peers(const http::ClusterStatus& status) {
+void Chronicle::check_peers(const http::ClusterStatus& status) {
   const bool is_first = peers_.empty();
   for (const http::NodeStatus& node : status.nodes) {
     Peer& peer = peers_.try_emplace(node.id, Peer{is_first ? node.state : "", true}).first->second;
@@ -43,7 +43,7 @@ void Chronicle::look_at_peers(const http::ClusterStatus& status) {
   }
 }
 
-void Chronicle::look_at_leaders(const http::ClusterStatus& status) {
+void Chronicle::check_leaders(const http::ClusterStatus& status) {
   std::map<std::pair<NodeId, NodeId>, std::vector<GroupId>> moved;  // from, to
   for (const http::GroupStatus& group : status.groups) {
     if (group.leader.none()) {
@@ -62,19 +62,19 @@ void Chronicle::look_at_leaders(const http::ClusterStatus& status) {
 }
 
 // While replicas move, the warnings change with each look. Only those that stay are logged.
-void Chronicle::look_at_warnings(const http::ClusterStatus& status) {
-  constexpr int kLooksAlike = 5;
+void Chronicle::check_warnings(const http::ClusterStatus& status) {
+  constexpr int kStablePolls = 5;
   std::map<std::string, int> seen;
   for (const std::string& warning : status.warnings) {
-    seen[warning] = std::min(warnings_[warning], kLooksAlike) + 1;
-    if (seen[warning] == kLooksAlike) {
+    seen[warning] = std::min(warnings_[warning], kStablePolls) + 1;
+    if (seen[warning] == kStablePolls) {
       log_.warning("layout", {{"what", warning}});
     }
   }
   warnings_ = std::move(seen);
 }
 
-void Chronicle::look(const node::Counters& counters, const node::Retries& retries, Instant now) {
+void Chronicle::observe(const node::Counters& counters, const node::Retries& retries, Instant now) {
   if (const uint64_t before = std::exchange(snapshots_installed_, counters.snapshots_installed);
       before != snapshots_installed_) {
     log_.info("rebuild", {{"replicas", snapshots_installed_ - before},

@@ -24,8 +24,8 @@ class Chronicle {
   // `log` must outlive it.
   explicit Chronicle(const Log& log) : log_(log) {}
 
-  void look(const http::ClusterStatus& status);
-  void look(const node::Counters& counters, const node::Retries& retries, Instant now);
+  void observe(const http::ClusterStatus& status);
+  void observe(const node::Counters& counters, const node::Retries& retries, Instant now);
 
  private:
   struct Peer {
@@ -37,9 +37,9 @@ class Chronicle {
     Instant again = {};
   };
 
-  void look_at_peers(const http::ClusterStatus& status);
-  void look_at_leaders(const http::ClusterStatus& status);
-  void look_at_warnings(const http::ClusterStatus& status);
+  void check_peers(const http::ClusterStatus& status);
+  void check_leaders(const http::ClusterStatus& status);
+  void check_warnings(const http::ClusterStatus& status);
 
   const Log& log_;
   std::map<NodeId, Peer> peers_;

@@ -183,8 +183,8 @@ bool collide(const Address& left, uint32_t ports, const Address& right) {
 using Keys = std::initializer_list<std::string_view>;
 
 void check_times(const Config& config, Collector& collector) {
-  constexpr std::string_view kLeast = "consensus.election_timeout_min";
-  constexpr std::string_view kMost = "consensus.election_timeout_max";
+  constexpr std::string_view kMinKey = "consensus.election_timeout_min";
+  constexpr std::string_view kMaxKey = "consensus.election_timeout_max";
   constexpr std::string_view kHeartbeat = "consensus.heartbeat_interval";
   constexpr std::string_view kLease = "consensus.lease";
   const auto require = [&collector](Keys keys, bool holds, const char* text) {
@@ -192,11 +192,11 @@ void check_times(const Config& config, Collector& collector) {
       collector.problem("config", text);
     }
   };
-  require({kLeast, kMost}, config.election_timeout_min < config.election_timeout_max,
+  require({kMinKey, kMaxKey}, config.election_timeout_min < config.election_timeout_max,
           "consensus.election_timeout_min must be less than election_timeout_max");
-  require({kLeast, kLease}, config.lease <= config.election_timeout_min,
+  require({kMinKey, kLease}, config.lease <= config.election_timeout_min,
           "consensus.election_timeout_min must be at least consensus.lease");
-  require({kLeast, kHeartbeat}, config.heartbeat_interval * 2 <= config.election_timeout_min,
+  require({kMinKey, kHeartbeat}, config.heartbeat_interval * 2 <= config.election_timeout_min,
           "consensus.heartbeat_interval must be at most half of election_timeout_min");
   require({kHeartbeat}, config.heartbeat_interval >= Duration::millis(1),
           "consensus.heartbeat_interval must be at least 1ms");

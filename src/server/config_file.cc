@@ -82,7 +82,7 @@ class Parser {
     }
   }
 
-  bool take(char c) {
+  bool consume(char c) {
     if (at_ < text_.size() && text_[at_] == c) {
       ++at_;
       return true;
@@ -99,12 +99,12 @@ class Parser {
   }
 
   Status section() {
-    take('[');
+    consume('[');
     skip_blank(false);
     section_ = bare();
     skip_blank(false);
     within_ = section_.empty() ? Within::kSection : Within::kLine;
-    if (section_.empty() || !take(']')) {
+    if (section_.empty() || !consume(']')) {
       return wrong("a section must be written as [name]");
     }
     return Status::success();
@@ -116,12 +116,12 @@ class Parser {
     const std::string name = bare();
     skip_blank(false);
     name_ = name.empty() || section_.empty() ? name : section_ + "." + name;
-    if (name.empty() || !take('=')) {
+    if (name.empty() || !consume('=')) {
       return wrong("expected 'name = value' or '[section]'");
     }
     setting.name = name_;
     skip_blank(false);
-    RETURN_IF_ERROR(take('[') ? list(setting) : value(setting));
+    RETURN_IF_ERROR(consume('[') ? list(setting) : value(setting));
     const auto other = std::find_if(out_.settings.begin(), out_.settings.end(),
                                     [this](const Setting& each) { return each.name == name_; });
     if (other != out_.settings.end()) {
@@ -135,10 +135,10 @@ class Parser {
     setting.list = true;
     within_ = Within::kList;
     skip_blank(true);
-    while (!take(']')) {
+    while (!consume(']')) {
       RETURN_IF_ERROR(value(setting));
       skip_blank(true);
-      if (!take(',') && (at_ == text_.size() || text_[at_] != ']')) {
+      if (!consume(',') && (at_ == text_.size() || text_[at_] != ']')) {
         return wrong("expected ',' or ']' in a list");
       }
       skip_blank(true);
@@ -148,7 +148,7 @@ class Parser {
   }
 
   Status value(Setting& setting) {
-    if (take('"')) {
+    if (consume('"')) {
       return quoted(setting);
     }
     const std::string text = bare();

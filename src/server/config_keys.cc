@@ -16,15 +16,15 @@ using Values = std::vector<std::string>;
 
 Status wrong(std::string expected) { return Status(Code::kInvalidArgument, std::move(expected)); }
 
-Result<uint64_t> read_count(std::string_view text, uint64_t least, uint64_t most) {
+Result<uint64_t> read_count(std::string_view text, uint64_t min, uint64_t max) {
   std::string digits(text);
   std::erase(digits, '_');
   uint64_t value = 0;
   const auto [end, error] = std::from_chars(digits.data(), digits.data() + digits.size(), value);
   if (digits.empty() || error != std::errc() || end != digits.data() + digits.size() ||
-      value < least || value > most) {
-    return wrong("must be a whole number from " + std::to_string(least) + " to " +
-                 std::to_string(most));
+      value < min || value > max) {
+    return wrong("must be a whole number from " + std::to_string(min) + " to " +
+                 std::to_string(max));
   }
   return value;
 }
@@ -60,7 +60,7 @@ Status duration(Config& config, const Values& values) {
   return Status::success();
 }
 
-template <uint64_t Config::*field, uint64_t most>
+template <uint64_t Config::*field, uint64_t max>
 Status size(Config& config, const Values& values) {
   static constexpr Suffix kSuffixes[] = {
       {"KiB", 1 << 10}, {"MiB", 1 << 20}, {"GiB", 1 << 30}, {"", 1}};
@@ -68,8 +68,8 @@ Status size(Config& config, const Values& values) {
       read_scaled(values[0], kSuffixes, "must be a size such as 65536, 64KiB, 64MiB or 1GiB");
   RETURN_IF_ERROR(bytes);
   constexpr uint64_t kMebibyte = uint64_t{1} << 20;
-  if (*bytes < kMebibyte || *bytes > most) {
-    return wrong("must be from 1MiB to " + std::to_string(most / kMebibyte) + "MiB");
+  if (*bytes < kMebibyte || *bytes > max) {
+    return wrong("must be from 1MiB to " + std::to_string(max / kMebibyte) + "MiB");
   }
   config.*field = *bytes;
   return Status::success();
@@ -83,9 +83,9 @@ Status set_state_memory(Config& config, const Values& values) {
   return size<&Config::state_memory_max, uint64_t{1} << 50>(config, values);
 }
 
-template <auto field, uint64_t least, uint64_t most>
+template <auto field, uint64_t min, uint64_t max>
 Status count(Config& config, const Values& values) {
-  const Result<uint64_t> value = read_count(values[0], least, most);
+  const Result<uint64_t> value = read_count(values[0], min, max);
   RETURN_IF_ERROR(value);
   config.*field = static_cast<std::remove_reference_t<decltype(config.*field)>>(*value);
   return Status::success();

@@ -5,8 +5,8 @@
 
 #include <vector>
 
-#include "node/node.h"
 #include "kv/api.h"
+#include "node/node.h"
 
 namespace quorate::server {
 

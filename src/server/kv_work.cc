@@ -7,16 +7,15 @@
 #include <vector>
 
 #include "base/limits.h"
-#include "node/pacer.h"
-#include "redis/command.h"
 #include "kv/commands.h"
 #include "kv/state.h"
+#include "node/pacer.h"
+#include "redis/command.h"
 #include "state/decimal.h"
 #include "verb/to_bytes.h"
 
 namespace quorate::server {
 namespace {
-
 
 template <class Verb, class Verbs = kv::Command>
 bool is(std::string_view bytes) {
@@ -122,7 +121,8 @@ class Read {
     const kv::Answer answer = without_values(query);
     const auto* const page = std::get_if<kv::Page>(&answer);
     uint64_t bytes = 0;
-    for (size_t at = 0; page != nullptr && at < page->items.size() && bytes < most(query); ++at) {
+    for (size_t at = 0; page != nullptr && at < page->items.size() && bytes < byte_limit(query);
+         ++at) {
       bytes += string_bytes(page->items[at]);
     }
     return bytes;
@@ -131,7 +131,8 @@ class Read {
     const kv::Answer answer = without_values(query);
     const auto* const found = std::get_if<kv::Hits>(&answer);
     uint64_t bytes = 0;
-    for (size_t at = 0; found != nullptr && at < found->hits.size() && bytes < most(query); ++at) {
+    for (size_t at = 0; found != nullptr && at < found->hits.size() && bytes < byte_limit(query);
+         ++at) {
       bytes += found->hits[at].item.value_bytes;
     }
     return bytes;
@@ -139,10 +140,10 @@ class Read {
   uint64_t operator()(const kv::Run& query) const { return copied_in(query, state_, now_); }
   // Backups and archives read all that there is.
   uint64_t operator()(const kv::Dump& query) const {
-    return std::min(most(query), state_.usage().bytes);
+    return std::min(byte_limit(query), state_.usage().bytes);
   }
   uint64_t operator()(const kv::Trail& query) const {
-    return query.after < state_.revision() ? std::min(most(query), state_.usage().bytes) : 0;
+    return query.after < state_.revision() ? std::min(byte_limit(query), state_.usage().bytes) : 0;
   }
   template <class Other>
   uint64_t operator()(const Other&) const {
@@ -151,7 +152,7 @@ class Read {
 
  private:
   template <class Query>
-  static uint64_t most(const Query& query) {
+  static uint64_t byte_limit(const Query& query) {
     return verb::bounded(query.bytes_max, limits::kScanBytesMax);
   }
   template <class Query>

@@ -8,14 +8,13 @@
 #include <utility>
 #include <vector>
 
-#include "node/pacer.h"
-#include "service/cache/kv_rule.h"
 #include "kv/api.h"
 #include "kv/state.h"
+#include "node/pacer.h"
+#include "service/cache/kv_rule.h"
 
 namespace quorate::server {
 namespace {
-
 
 class Time final : public env::Clock, public env::Timer {
  public:
@@ -51,18 +50,17 @@ class SlowNode final : public state::Proposer, private node::Pacer::Host {
   }
 
   void propose(const state::Command& command, state::Done done) override {
-    if (!pacer_.take(command, done)) {
+    if (!pacer_.try_defer(command, done)) {
       waiting.emplace_back(command.body, std::move(done));
     }
   }
   void query(const state::Query& query, state::Done done) override {
-    if (!pacer_.take(query, done)) {
+    if (!pacer_.try_defer(query, done)) {
       reading.emplace_back(query.body, std::move(done));
     }
   }
-  state::LocalRead read_here(GroupId group, state::ServiceId service,
-                               state::ReadMode) override {
-    return glance(group, service, true);
+  state::LocalRead read_here(GroupId group, state::ServiceId service, state::ReadMode) override {
+    return peek(group, service, true);
   }
   [[nodiscard]] uint32_t groups() const override { return 1; }
   [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return GroupId(1); }
@@ -92,7 +90,7 @@ class SlowNode final : public state::Proposer, private node::Pacer::Host {
 
  private:
   [[nodiscard]] bool leads(GroupId) const override { return false; }
-  state::LocalRead glance(GroupId, state::ServiceId, bool must_rest) override {
+  state::LocalRead peek(GroupId, state::ServiceId, bool must_rest) override {
     return {must_rest && is_occupied ? nullptr : machine.get(), Stamp::from_millis(1'000), {}};
   }
   void pass(std::unique_ptr<node::Forwarded> request) override {
@@ -157,7 +155,8 @@ TEST_F(Paced, commands_of_redis_wait_if_they_copy_a_large_value) {
     const bool writes = redis::find_command(words.front())->may_change();
     for (int each = 0; each < 2; ++each) {
       const auto ignore = [](const auto&, const auto&) {};
-      writes ? keys_.run(GroupId(1), run, {}, ignore) : keys_.look(GroupId(1), run, {}, ignore);
+      writes ? keys_.run(GroupId(1), run, {}, ignore)
+             : keys_.run_query(GroupId(1), run, {}, ignore);
     }
     const bool has_waited = node_.waiting.size() + node_.reading.size() < 2;
     time_.advance(Duration::seconds(2));

@@ -22,12 +22,12 @@ using verb::FieldInfo;
 using verb::FieldType;
 
 // The tests of each protocol cover larger values.
-constexpr uint64_t kTriedBytesMax = 1024 * 1024;
+constexpr uint64_t kTestedBytesMax = 1024 * 1024;
 
 bool has_limit(const FieldInfo& field) {
   const bool is_sized = field.type == FieldType::kText || field.type == FieldType::kList;
   return field.type != FieldType::kFlag && field.type != FieldType::kPairs &&
-         field.rule->max < (is_sized ? kTriedBytesMax : uint64_t{INT64_MAX});
+         field.rule->max < (is_sized ? kTestedBytesMax : uint64_t{INT64_MAX});
 }
 
 json::value value_of_size(const FieldInfo& field, uint64_t size) {
@@ -44,15 +44,15 @@ std::string plain(const json::value& value) {
 }
 
 // One verb, with the examples of its required fields and one field of a given size.
-struct Trial {
+struct LimitCase {
   const verb::ServiceInfo& service;
   const verb::VerbInfo& verb;
   const std::vector<FieldInfo>& fields;
-  const FieldInfo& tried;
+  const FieldInfo& tested;
   uint64_t size;
 
   [[nodiscard]] std::optional<json::value> value_of(const FieldInfo& field) const {
-    if (&field == &tried) {
+    if (&field == &tested) {
       return value_of_size(field, size);
     }
     return field.is_required ? std::optional(json::parse(example_of(field))) : std::nullopt;
@@ -60,13 +60,13 @@ struct Trial {
 };
 
 // These return the error, or an empty text.
-std::string ask_by_http(Rig& rig, const Trial& trial) {
-  const verb::HttpRoute route = verb::http_route_of(trial.service.name, trial.verb);
+std::string ask_by_http(Rig& rig, const LimitCase& limit_case) {
+  const verb::HttpRoute route = verb::http_route_of(limit_case.service.name, limit_case.verb);
   std::string path = route.pattern;
   std::string query;
   json::object body;
-  for (const FieldInfo& field : trial.fields) {
-    const std::optional<json::value> value = trial.value_of(field);
+  for (const FieldInfo& field : limit_case.fields) {
+    const std::optional<json::value> value = limit_case.value_of(field);
     if (route.names(field.name)) {
       const size_t begin = path.find("{" + std::string(field.name));
       path.replace(begin, path.find('}', begin) + 1 - begin, plain(value.value_or("a")));
@@ -87,12 +87,12 @@ std::string ask_by_http(Rig& rig, const Trial& trial) {
   return response.status >= 400 ? response.body : "";
 }
 
-std::string ask_by_words(Rig& rig, const Trial& trial) {
-  std::vector<std::string> words = {std::string(trial.service.name.one) + "." +
-                                    std::string(verb::word_of(trial.verb.verb))};
+std::string ask_by_words(Rig& rig, const LimitCase& limit_case) {
+  std::vector<std::string> words = {std::string(limit_case.service.name.one) + "." +
+                                    std::string(verb::word_of(limit_case.verb.verb))};
   for (const bool required : {true, false}) {
-    for (const FieldInfo& field : trial.fields) {
-      const std::optional<json::value> value = trial.value_of(field);
+    for (const FieldInfo& field : limit_case.fields) {
+      const std::optional<json::value> value = limit_case.value_of(field);
       if (!value.has_value() || field.is_required != required) {
         continue;
       }
@@ -101,8 +101,9 @@ std::string ask_by_words(Rig& rig, const Trial& trial) {
           words.emplace_back(word_of(field));
         }
         const bool is_time = field.type == FieldType::kDuration;
-        words.push_back(!is_time ? plain(each)
-                                 : std::to_string(&field == &trial.tried ? trial.size : 10'000));
+        words.push_back(
+            !is_time ? plain(each)
+                     : std::to_string(&field == &limit_case.tested ? limit_case.size : 10'000));
       }
     }
   }
@@ -111,16 +112,16 @@ std::string ask_by_words(Rig& rig, const Trial& trial) {
 }
 
 // Returns true if the refusal was the one for this limit.
-bool expect_limit(Trial trial, std::string (*ask)(Rig&, const Trial&)) {
-  SCOPED_TRACE(std::string(trial.service.name.one) + " " + std::string(trial.verb.verb.name) + " " +
-               std::string(trial.tried.name));
+bool expect_limit(LimitCase limit_case, std::string (*ask)(Rig&, const LimitCase&)) {
+  SCOPED_TRACE(std::string(limit_case.service.name.one) + " " +
+               std::string(limit_case.verb.verb.name) + " " + std::string(limit_case.tested.name));
   Rig rig;
-  ++trial.size;
-  const std::string beyond = ask(rig, trial);
+  ++limit_case.size;
+  const std::string beyond = ask(rig, limit_case);
   EXPECT_NE(beyond, "");
   EXPECT_EQ(rig.groups.proposals, 0u) << beyond;
-  --trial.size;
-  return ask(rig, trial) != beyond;
+  --limit_case.size;
+  return ask(rig, limit_case) != beyond;
 }
 
 TEST(limits, each_declared_field_is_taken_at_its_limit_and_refused_beyond_it) {
@@ -139,11 +140,11 @@ TEST(limits, each_declared_field_is_taken_at_its_limit_and_refused_beyond_it) {
         if (!has_limit(field)) {
           continue;
         }
-        const Trial trial{service, verb, fields, field, field.rule->max};
+        const LimitCase limit_case{service, verb, fields, field, field.rule->max};
         if (field.type != FieldType::kList || !route.asks(field)) {
-          by_http += expect_limit(trial, ask_by_http) ? 1 : 0;
+          by_http += expect_limit(limit_case, ask_by_http) ? 1 : 0;
         }
-        by_words += has_words && expect_limit(trial, ask_by_words) ? 1 : 0;
+        by_words += has_words && expect_limit(limit_case, ask_by_words) ? 1 : 0;
       }
     }
   }

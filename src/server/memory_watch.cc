@@ -5,7 +5,7 @@
 #include <string>
 
 #include "server/all_services.h"
-#include "server/figures.h"
+#include "server/set_metric.h"
 
 namespace quorate::server {
 namespace {
@@ -20,12 +20,12 @@ constexpr Duration kPausePerGroup = Duration::micros(250);
 
 // The resident size of the process does not show how much memory is left, because the heap keeps
 // some of what was freed. The size of the state does.
-void MemoryWatch::look(Instant now) {
-  if (now < look_at_) {
+void MemoryWatch::poll(Instant now) {
+  if (now < next_check_at_) {
     return;
   }
   const std::vector<GroupId> groups = parts_.node.group_ids();
-  look_at_ =
+  next_check_at_ =
       now + std::min(kPausePerGroup * static_cast<int64_t>(groups.size()), Duration::seconds(1));
   uint64_t bytes = 0;
   ByService of = {};
@@ -39,10 +39,10 @@ void MemoryWatch::look(Instant now) {
   }
   refuse_growth(bytes, of);
   return_freed(bytes);
-  set_figure(parts_.metrics, "quorate_state_bytes",
-             "Memory of all that the replicas of this node hold.", bytes);
-  set_figure(parts_.metrics, "quorate_state_bytes_max",
-             "With more, writes that need memory are refused.", bytes_max_);
+  set_gauge(parts_.metrics, "quorate_state_bytes",
+            "Memory of all that the replicas of this node hold.", bytes);
+  set_gauge(parts_.metrics, "quorate_state_bytes_max",
+            "With more, writes that need memory are refused.", bytes_max_);
 }
 
 void MemoryWatch::refuse_growth(uint64_t bytes, const ByService& of) {

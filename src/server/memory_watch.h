@@ -31,7 +31,7 @@ class MemoryWatch {
       : parts_(parts), bytes_max_(bytes_max), returns_memory_(returns_memory) {}
 
   // Should be called several times a second.
-  void look(Instant now);
+  void poll(Instant now);
   [[nodiscard]] uint64_t bytes_max() const { return bytes_max_; }
 
  private:
@@ -46,7 +46,7 @@ class MemoryWatch {
   node::Node::ServiceSet refused_;
   uint64_t peak_ = 0;  // since memory was last returned
   std::optional<os::HeapSweep> sweep_;
-  Instant look_at_;
+  Instant next_check_at_;
 };
 
 }  // namespace quorate::server

@@ -8,8 +8,8 @@
 
 #include "node/node.h"
 #include "server/key_groups.h"
-#include "service/cache/caches.h"
 #include "service/cache/api/redis_backing.h"
+#include "service/cache/caches.h"
 
 namespace quorate::server {
 

@@ -54,13 +54,13 @@ TEST(chronicle, logs_each_change_once_and_repeated_failures_now_and_then) {
                 [&lines](std::string_view line) { lines += line.substr(line.find(' ') + 1); });
   Chronicle chronicle(log);
   ClusterStatus status = status_with({true, true, true});
-  chronicle.look(status);
+  chronicle.observe(status);
   EXPECT_EQ(lines, "");
 
   status.nodes[0].alive = false;
   status.groups[0].leader = NodeId(2);
-  chronicle.look(status);
-  chronicle.look(status);
+  chronicle.observe(status);
+  chronicle.observe(status);
   EXPECT_EQ(std::exchange(lines, {}),
             "warn  peer node=1 raft=\"\" what=\"it does not respond\"\n"
             "info  leader node=2 before=1 groups=0\n");
@@ -70,7 +70,7 @@ TEST(chronicle, logs_each_change_once_and_repeated_failures_now_and_then) {
     if (second < 10) {
       retries.note("snapshot", Status(Code::kUnavailable, "full"));
     }
-    chronicle.look({}, retries, Instant() + Duration::seconds(second));
+    chronicle.observe({}, retries, Instant() + Duration::seconds(second));
   }
   EXPECT_EQ(lines,
             "warn  retry work=snapshot failures=1 why=full\n"

@@ -23,7 +23,7 @@ namespace {
 
 constexpr Duration kRestartPause = Duration::seconds(1);
 // If the first process fails so soon, a port is in use, and the user should see that at once.
-constexpr Duration kFirstMoments = Duration::seconds(2);
+constexpr Duration kStartupPeriod = Duration::seconds(2);
 
 std::string removal_mark(const Config& process) { return process.data + "/removed"; }
 
@@ -36,7 +36,8 @@ bool exists(const std::string& path) {
 Status check_ports(const Config& machine) {
   for (const Address& address :
        {machine.http_listen, machine.resp_listen.value_or(machine.http_listen)}) {
-    RETURN_IF_ERROR(listener::check_free({.address = address.host, .port = address.port, .tls = {}}));
+    RETURN_IF_ERROR(
+        listener::check_free({.address = address.host, .port = address.port, .tls = {}}));
   }
   return Status::success();
 }
@@ -117,7 +118,7 @@ class Supervisor {
       return;
     }
     const uint32_t node = config_of_process(machine_, process).node;
-    const bool never_ran = process == 0 && !was_killed && clock_.now() - begun_ < kFirstMoments;
+    const bool never_ran = process == 0 && !was_killed && clock_.now() - begun_ < kStartupPeriod;
     if (code != kExitFailed || never_ran) {
       log_.error("process", {{"node", node}, {"code", code}, {"what", "all processes stop"}});
       code_ = code;

@@ -31,7 +31,7 @@ void note_removal(const Config& process, const Log& log);
 [[nodiscard]] Status check_process_directories(const Config& machine);
 
 // Calls `serve` in a child for each process, and again when that has died. Returns the exit code.
-// Before: this process has no other thread.
+// REQUIRES: this process has no other thread.
 [[nodiscard]] int supervise(const Config& machine, const Log& log,
                             const std::function<int(Config)>& serve);
 

@@ -100,7 +100,7 @@ class RespScript final : public testing::Script {
     } else if (line.verb == "keyspace" || line.verb == "drop") {
       return change_keyspace(line);
     } else if (line.verb == "tend") {
-      kv::tend(rig_.groups);
+      kv::run_cleanup(rig_.groups);
     } else if (line.verb == "tick") {
       groups.notify();
       rig_.timer.fire();
@@ -205,22 +205,22 @@ TEST(resp, a_part_of_a_scan_has_a_limit_of_bytes_however_many_keys_are_asked_for
 
 TEST(resp, names_that_clients_give_themselves_are_short) {
   Rig rig;
-  const std::string most(limits::kRespNameBytesMax, 'n');
-  EXPECT_EQ(rig.ask("CLIENT SETNAME " + most), "+OK\r\n");
-  EXPECT_EQ(rig.ask("CLIENT SETINFO LIB-NAME " + most), "+OK\r\n");
+  const std::string longest(limits::kRespNameBytesMax, 'n');
+  EXPECT_EQ(rig.ask("CLIENT SETNAME " + longest), "+OK\r\n");
+  EXPECT_EQ(rig.ask("CLIENT SETINFO LIB-NAME " + longest), "+OK\r\n");
   const std::string longer = " cannot be longer than 256 bytes.\r\n";
-  EXPECT_EQ(rig.ask("CLIENT SETNAME n" + most), "-ERR Client names" + longer);
-  EXPECT_EQ(rig.ask("HELLO 3 SETNAME n" + most), "-ERR Client names" + longer);
-  EXPECT_EQ(rig.ask("CLIENT SETINFO LIB-NAME n" + most), "-ERR lib-name" + longer);
-  EXPECT_EQ(rig.ask("CLIENT SETINFO LIB-VER n" + most), "-ERR lib-ver" + longer);
-  EXPECT_EQ(rig.ask("CLIENT GETNAME"), "$256\r\n" + most + "\r\n");
+  EXPECT_EQ(rig.ask("CLIENT SETNAME n" + longest), "-ERR Client names" + longer);
+  EXPECT_EQ(rig.ask("HELLO 3 SETNAME n" + longest), "-ERR Client names" + longer);
+  EXPECT_EQ(rig.ask("CLIENT SETINFO LIB-NAME n" + longest), "-ERR lib-name" + longer);
+  EXPECT_EQ(rig.ask("CLIENT SETINFO LIB-VER n" + longest), "-ERR lib-ver" + longer);
+  EXPECT_EQ(rig.ask("CLIENT GETNAME"), "$256\r\n" + longest + "\r\n");
 }
 
 // The commands come from the table, so a new one is tried too. A broken invariant ends the test.
 TEST(resp, no_command_stops_the_node_with_a_word_that_is_longer_than_any_name) {
   Rig rig;
   const std::string too_long(limits::kKeyBytesMax + 2, 'n');
-  size_t tried = 0;
+  size_t attempted = 0;
   for (const Table::Entry* const entry : rig.face.context().table.commands()) {
     const auto least = static_cast<size_t>(std::abs(entry->row->arity));
     for (size_t words = std::max<size_t>(least, 2); words < least + 3; ++words) {
@@ -229,12 +229,12 @@ TEST(resp, no_command_stops_the_node_with_a_word_that_is_longer_than_any_name) {
         for (size_t word = 1; word < words; ++word) {
           command += " " + (word == at ? too_long : word == 1 ? "default" : "1");
         }
-        rig.peer(std::to_string(++tried)).say(command + "\r\n");
+        rig.peer(std::to_string(++attempted)).say(command + "\r\n");
         rig.peers.clear();
       }
     }
   }
-  EXPECT_GT(tried, 1'000u);
+  EXPECT_GT(attempted, 1'000u);
   EXPECT_EQ(rig.ask("PING"), "+PONG\r\n");
 }
 

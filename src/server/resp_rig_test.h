@@ -10,17 +10,17 @@
 #include <vector>
 
 #include "http/testing.h"
-#include "resp/protocol/testing.h"
-#include "listener/testing.h"
-#include "meta/state.h"
-#include "server/all_edges.h"
-#include "server/all_services.h"
-#include "service/cache/caches.h"
 #include "kv/api/http.h"
 #include "kv/api/http_keyspaces.h"
-#include "resp/frontend.h"
 #include "kv/founded_test.h"
 #include "kv/state.h"
+#include "listener/testing.h"
+#include "meta/state.h"
+#include "resp/frontend.h"
+#include "resp/protocol/testing.h"
+#include "server/all_frontends.h"
+#include "server/all_services.h"
+#include "service/cache/caches.h"
 #include "service/lock/api.h"
 #include "service/lock/state.h"
 #include "service/queue/state.h"
@@ -49,7 +49,7 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
     run();
   }
   state::LocalRead read_here(GroupId group, state::ServiceId service,
-                               state::ReadMode mode) override {
+                             state::ReadMode mode) override {
     const bool is_copy_enough =
         mode.consistency == state::Consistency::kEventual ||
         (mode.consistency == state::Consistency::kBounded && mode.bound >= kStaleness);
@@ -177,13 +177,13 @@ struct Rig {
   verb::Api<service::task::State> tasks{groups};
   service::cache::Caches caches{groups};
   const std::array<verb::AnyApi, 5> services = {verb::AnyApi(locks), verb::AnyApi(queues),
-                                                   verb::AnyApi(tasks), verb::AnyApi(caches),
-                                                   service::describe_stream().make_api(groups)};
+                                                verb::AnyApi(tasks), verb::AnyApi(caches),
+                                                service::describe_stream().make_api(groups)};
   Metrics metrics;
   Frontend face{
       {loop, clock, timer, kv, keyspaces, services, groups, all_commands(), &metrics},
-      {.server = {}, .version = "1.2.3", .process = 77, .process_figures = [] {
-         return ProcessFigures{uint64_t{3} << 19, Duration::millis(1'500), Duration::micros(20)};
+      {.server = {}, .version = "1.2.3", .process = 77, .process_stats = [] {
+         return ProcessStats{uint64_t{3} << 19, Duration::millis(1'500), Duration::micros(20)};
        }}};
   http::Router routes;
   std::map<std::string, std::unique_ptr<TestPeer>> peers;

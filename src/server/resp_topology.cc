@@ -12,7 +12,6 @@
 
 namespace quorate::server {
 
-
 namespace {
 
 resp::NodeView view_of(const meta::Node& node, const std::string& served_at, bool alive) {

@@ -9,8 +9,8 @@
 #include <set>
 #include <string>
 
-#include "service/cache/caches.h"
 #include "kv/state.h"
+#include "service/cache/caches.h"
 #include "service/lock/state.h"
 #include "service/queue/state.h"
 #include "service/stream/state.h"

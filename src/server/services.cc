@@ -7,7 +7,7 @@
 #include <utility>
 
 #include "server/all_services.h"
-#include "server/figures.h"
+#include "server/set_metric.h"
 #include "verb/quiet_sink.h"
 
 namespace quorate::server {
@@ -28,8 +28,8 @@ class Sums final : public verb::QuietSink {
       std::string help(rule->text);
       help.replace(help.size() - 1, 1, ", of groups led here.");
       const std::string full = prefix + std::string(name) + (rule->counter ? "_total" : "");
-      rule->counter ? count_figure(metrics, full, help, value)
-                    : set_figure(metrics, full, help, value);
+      rule->counter ? set_counter(metrics, full, help, value)
+                    : set_gauge(metrics, full, help, value);
     }
   }
 
@@ -38,25 +38,25 @@ class Sums final : public verb::QuietSink {
 };
 
 void collect_long_work(const node::Counters& node, Metrics& metrics) {
-  count_figure(metrics, "quorate_node_trials_total", "Batches with scripts that were tried here.",
-               node.trials);
-  count_figure(metrics, "quorate_node_trial_micros_total",
-               "Time in which trials kept their groups from other work.", node.trial_micros);
-  count_figure(metrics, "quorate_node_trials_stopped_total",
-               "Scripts stopped by their time limit, a client or a change of leader.",
-               node.trials_stopped);
-  count_figure(metrics, "quorate_node_pauses_total",
-               "Times that a long command or a trial let the other groups work.", node.pauses);
-  count_figure(metrics, "quorate_node_repeated_total",
-               "Forwarded commands that were repeated, exactly once, after a failure.",
-               node.repeated);
+  set_counter(metrics, "quorate_node_trials_total", "Batches with scripts that were tried here.",
+              node.speculations);
+  set_counter(metrics, "quorate_node_trial_micros_total",
+              "Time in which trials kept their groups from other work.", node.speculation_micros);
+  set_counter(metrics, "quorate_node_trials_stopped_total",
+              "Scripts stopped by their time limit, a client or a change of leader.",
+              node.speculations_stopped);
+  set_counter(metrics, "quorate_node_pauses_total",
+              "Times that a long command or a trial let the other groups work.", node.pauses);
+  set_counter(metrics, "quorate_node_repeated_total",
+              "Forwarded commands that were repeated, exactly once, after a failure.",
+              node.repeated);
 }
 
 // The machines of a service in the groups that the node leads.
 std::vector<state::LocalRead> led_machines(node::Node& node, state::ServiceId service) {
   std::vector<state::LocalRead> machines;
   for (const GroupId id : node.group_ids()) {
-    const state::LocalRead here = node.look(id, service);
+    const state::LocalRead here = node.peek(id, service);
     if (here.machine != nullptr && std::as_const(node).group(id)->leads()) {
       machines.push_back(here);
     }
@@ -95,15 +95,15 @@ void Services::collect(Metrics& metrics) {
     }
     const std::string prefix = "quorate_" + std::string(service.name.one) + "_";
     sums.export_to(metrics, prefix);
-    set_figure(metrics, prefix + "waiting_clients", "Clients that wait at this node.",
-               api.calls().waiting());
+    set_gauge(metrics, prefix + "waiting_clients", "Clients that wait at this node.",
+              api.calls().waiting());
   }
 }
 
 void Services::collect_objects(Metrics& metrics) {
   for (const verb::ServiceInfo& service : all_services()) {
     service.report_objects({.machines = led_machines(node_, service.id),
-                            .catalogue = node_.look(GroupId(), state::ServiceId::kMeta)},
+                            .catalogue = node_.peek(GroupId(), state::ServiceId::kMeta)},
                            metrics);
   }
 }

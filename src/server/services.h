@@ -9,9 +9,9 @@
 #include <vector>
 
 #include "base/metrics.h"
-#include "listener/wait_timer.h"
 #include "env/clock.h"
 #include "env/timer.h"
+#include "listener/wait_timer.h"
 #include "node/node.h"
 #include "verb/service_info.h"
 

@@ -88,7 +88,7 @@ void BatchWriter::add(const BatchCommand& command) {
   payload_.append(command.body);
 }
 
-std::string BatchWriter::take() {
+std::string BatchWriter::build() {
   count_ = 0;
   return std::exchange(payload_, {});
 }

@@ -31,7 +31,7 @@ class CommandKey {
 
   constexpr CommandKey() = default;
   [[nodiscard]] static CommandKey of(std::string_view text);
-  // Before: bytes.size() == kBytes.
+  // REQUIRES: bytes.size() == kBytes.
   [[nodiscard]] static CommandKey from_bytes(std::string_view bytes);
 
   // Another key of the same age, for a command that is encoded differently in each epoch.
@@ -69,7 +69,7 @@ class BatchWriter {
   // The highest format level that one of the commands needs.
   [[nodiscard]] uint8_t level() const;
   // Returns the payload; the writer is empty afterwards and may be used again.
-  [[nodiscard]] std::string take();
+  [[nodiscard]] std::string build();
   // The header of a command adds at most this many bytes to its body.
   static constexpr size_t kHeaderBytesMax = 1 + 10 + 10 + CommandKey::kBytes + 10;
 

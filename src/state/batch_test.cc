@@ -18,7 +18,7 @@ TEST(batch, what_is_written_is_read_back) {
   writer.add({.service = ServiceId::kLock, .session = SessionId(300), .sequence = 7, .body = ""});
   writer.add({.service = ServiceId::kNode, .session = SessionId(1), .key = key, .body = "both"});
   EXPECT_EQ(writer.count(), 3u);
-  const std::string payload = writer.take();
+  const std::string payload = writer.build();
   EXPECT_TRUE(writer.empty());
   BatchReader reader(payload);
   BatchCommand command;
@@ -40,7 +40,7 @@ TEST(batch, any_bytes_are_read_without_harm) {
   for (int round = 0; round < 20'000; ++round) {
     std::string payload(prng.below(60), 0);
     for (char& byte : payload) {
-      byte = static_cast<char>(prng.below(prng.chance(1, 2) ? 4 : 256));
+      byte = static_cast<char>(prng.below(prng.bernoulli(1, 2) ? 4 : 256));
     }
     BatchReader reader(payload);
     BatchCommand command;

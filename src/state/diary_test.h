@@ -46,7 +46,7 @@ class Diary {
     out += answer.text;
   }
 
-  Answer apply(Command command, const Moment&) {
+  Answer apply(Command command, const ApplyContext&) {
     ++count_;
     table_.put(std::to_string(count_), command);
     if (command == "full" && count_ % 2 == 1) {
@@ -102,7 +102,7 @@ class Group final : public AnswerSink {
   std::string apply(const BatchCommand& command) {
     BatchWriter batch;
     batch.add(command);
-    EXPECT_TRUE(machine.apply(batch.take(), {now, ++index}, this).ok());
+    EXPECT_TRUE(machine.apply(batch.build(), {now, ++index}, this).ok());
     return last;
   }
   std::string word(std::string_view word, SessionId session = {}, uint64_t sequence = 0) {
@@ -125,7 +125,7 @@ class Group final : public AnswerSink {
     BatchWriter batch;
     machine.add_due_commands(now, batch);
     if (!batch.empty()) {
-      EXPECT_TRUE(machine.apply(batch.take(), {now, ++index}, nullptr).ok());
+      EXPECT_TRUE(machine.apply(batch.build(), {now, ++index}, nullptr).ok());
     }
   }
 

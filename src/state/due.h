@@ -25,15 +25,15 @@ class Due {
 
   Due() : order_(entries_) {}
 
-  // Before: (at, item) is not there; at < Stamp::never().
+  // REQUIRES: (at, item) is not there; at < Stamp::never().
   void add(Stamp at, std::string_view item);
-  // Before: it is there.
+  // REQUIRES: it is there.
   void remove(Stamp at, std::string_view item);
   void clear();
 
   // Stamp::never() if nothing is there.
   [[nodiscard]] Stamp next() const;
-  // The item of next(); good until the next change. Before: not empty().
+  // The item of next(); good until the next change. REQUIRES: not empty().
   [[nodiscard]] std::string_view first_item() const;
   void remove_first();
   // Calls visit(stamp, item) for those due by `through`, in order, until it says false. The stamp

@@ -35,8 +35,8 @@ class Entries {
     return ref;
   }
 
-  // Replaces the record in its block if it fits there; false if it needs another block. Before: the
-  // parts do not lie in this entry.
+  // Replaces the record in its block if it fits there; false if it needs another block. REQUIRES:
+  // the parts do not lie in this entry.
   [[nodiscard]] bool assign(Ref ref, const RecordParts& record) {
     char* const at = slab_.at(ref);
     const Sizes sizes = sizes_at(at);

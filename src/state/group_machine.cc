@@ -169,14 +169,15 @@ uint64_t GroupMachine::prefetch(int step, std::string_view payload, uint64_t hin
   }
 }
 
-Status GroupMachine::apply(std::string_view payload, const Moment& moment, AnswerSink* sink) {
+Status GroupMachine::apply(std::string_view payload, const ApplyContext& context,
+                           AnswerSink* sink) {
   uint32_t done = 0;
-  return apply_some(payload, moment, sink, nullptr, done);
+  return apply_some(payload, context, sink, nullptr, done);
 }
 
-Status GroupMachine::apply_some(std::string_view payload, const Moment& stamped, AnswerSink* sink,
-                                Pace* pace, uint32_t& done) {
-  const Moment moment = sessions_.attended(stamped);
+Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& stamped,
+                                AnswerSink* sink, Pace* pace, uint32_t& done) {
+  const ApplyContext context = sessions_.attended(stamped);
   BatchReader reader(payload);
   if (reader.level() > registry_.level() && !MUTANT(unknown_commands_are_refused)) {
     return Status(Code::kCorrupted, too_new(reader.level(), registry_.level()));
@@ -192,7 +193,7 @@ Status GroupMachine::apply_some(std::string_view payload, const Moment& stamped,
     if (ordinal > 0 || !reader.at_end()) {
       ahead.pass(ordinal);
     }
-    const Status status = apply_one(command, moment, sink != nullptr, pace);
+    const Status status = apply_one(command, context, sink != nullptr, pace);
     if (is_paused_) {
       done = static_cast<uint32_t>(ordinal);
     }
@@ -216,7 +217,7 @@ Status GroupMachine::apply_some(std::string_view payload, const Moment& stamped,
   return Status::success();
 }
 
-Status GroupMachine::apply_one(BatchCommand& command, const Moment& moment, bool is_heard,
+Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& context, bool is_heard,
                                Pace* pace) {
   // A retry may carry another epoch than the first attempt, and is still the same command.
   const Routing routing = take_routing(command.body);
@@ -228,7 +229,7 @@ Status GroupMachine::apply_one(BatchCommand& command, const Moment& moment, bool
     answer_.clear();
   }
   if (gated && !is_paused_) {
-    Sessions::Verdict verdict = sessions_.admit(command, moment, answer_);
+    Sessions::Verdict verdict = sessions_.admit(command, context, answer_);
     if (verdict.gate != Sessions::Gate::kRun) {
       return std::move(verdict.refusal);
     }
@@ -236,18 +237,18 @@ Status GroupMachine::apply_one(BatchCommand& command, const Moment& moment, bool
   if (!is_paused_ && !routing.none() && !is_current(routing)) {
     encode_status(Status(Reason::kSettingsChanged), answer_);
   } else if (command.service == ServiceId::kNode) {
-    sessions_.apply(command.body, moment, answer_);
+    sessions_.apply(command.body, context, answer_);
   } else {
     // The gate stores the answer, even if no client waits for it here.
-    RETURN_IF_ERROR(apply_in_service(command, moment, is_heard || gated, pace));
+    RETURN_IF_ERROR(apply_in_service(command, context, is_heard || gated, pace));
   }
   if (gated && !is_paused_ && !MUTANT(answers_are_not_kept)) {
-    sessions_.keep(command, moment, answer_);
+    sessions_.keep(command, context, answer_);
   }
   return Status::success();
 }
 
-Status GroupMachine::apply_in_service(const BatchCommand& command, const Moment& moment,
+Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyContext& context,
                                       bool is_heard, Pace* pace) {
   if (!is_paused_) {
     Hosted* const machine = own(command.service);
@@ -258,7 +259,7 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const Moment&
     last_ = command.service;
     running_.machine = machine;
     running_.body = without_stand_in(command.body);
-    running_.moment = moment;
+    running_.context = context;
     running_.answer = is_heard ? &answer_ : nullptr;
     running_.work_before = machine->work();
     if (running_.body.empty() && !command.body.empty()) {
@@ -280,9 +281,9 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const Moment&
                    : Status(Code::kCorrupted, "this release does not know one of its commands");
 }
 
-void GroupMachine::Running::run(Breath* breath) {
-  moment.breath = breath;
-  is_known = machine->apply(body, moment, answer);
+void GroupMachine::Running::run(Yielder* yielder) {
+  context.yielder = yielder;
+  is_known = machine->apply(body, context, answer);
 }
 
 Effort GroupMachine::effort_of(ServiceId service, std::string_view command) const {
@@ -290,41 +291,42 @@ Effort GroupMachine::effort_of(ServiceId service, std::string_view command) cons
   return machine == nullptr ? Effort::kShort : machine->effort_of(without_routing(command));
 }
 
-void GroupMachine::try_out(BatchCommand command, const Moment& stamped, Tried& tried) {
+void GroupMachine::speculate(BatchCommand command, const ApplyContext& stamped,
+                             SpeculationResult& result) {
   const std::string_view whole = command.body;
   const Routing routing = take_routing(command.body);
-  Moment moment = sessions_.foreseen(stamped);
-  moment.breath = stamped.breath;
+  ApplyContext context = sessions_.foreseen(stamped);
+  context.yielder = stamped.yielder;
   Hosted* const machine = own(command.service);
   ASSERT(machine != nullptr, "only services with a tried command take part");
   const bool gated = !command.session.none() || !command.key.none();
-  const bool runs = (!gated || sessions_.would_run(command, moment)) && is_current(routing);
+  const bool runs = (!gated || sessions_.would_run(command, context)) && is_current(routing);
   if (runs) {
     const uint32_t bit = 1u << static_cast<uint32_t>(command.service);
-    if ((std::exchange(in_trial_, in_trial_ | bit) & bit) == 0) {
-      machine->begin_trial();
+    if ((std::exchange(in_speculation_, in_speculation_ | bit) & bit) == 0) {
+      machine->begin_speculation();
     }
-    machine->try_out(command.body, moment, tried);
+    machine->speculate(command.body, context, result);
   }
-  if (machine->effort_of(command.body) != Effort::kTried) {
+  if (machine->effort_of(command.body) != Effort::kSpeculative) {
     return;
   }
   std::string front(whole.substr(0, whole.size() - command.body.size()));
-  if (!command.key.none() || tried.command.empty()) {
+  if (!command.key.none() || result.command.empty()) {
     front += begin_stand_in(command);
   }
-  tried.command.insert(0, front);
+  result.command.insert(0, front);
   const bool is_repeat = !command.session.none() && SlotUse::of(command.sequence).is_repeat;
-  tried.changes = tried.changes || !runs || !command.key.none() || is_repeat;
+  result.changes = result.changes || !runs || !command.key.none() || is_repeat;
 }
 
-void GroupMachine::end_trial(Breath* breath) {
+void GroupMachine::end_speculation(Yielder* yielder) {
   for (size_t number = 1; number < machines_end_; ++number) {
-    if ((in_trial_ & 1u << number) != 0) {
-      machines_[number]->end_trial(breath);
+    if ((in_speculation_ & 1u << number) != 0) {
+      machines_[number]->end_speculation(yielder);
     }
   }
-  in_trial_ = 0;
+  in_speculation_ = 0;
 }
 
 Status GroupMachine::query(ServiceId service, std::string_view query, Stamp now,
@@ -417,12 +419,12 @@ bool GroupMachine::has_subject(ServiceId service, std::string_view subject) cons
   return machine != nullptr && machine->has_subject(subject);
 }
 
-uint64_t GroupMachine::news() const {
-  uint64_t news = 0;
+uint64_t GroupMachine::wake_count() const {
+  uint64_t wake_count = 0;
   for (const auto& machine : hosted()) {
-    news += machine == nullptr ? 0 : machine->news();
+    wake_count += machine == nullptr ? 0 : machine->wake_count();
   }
-  return news;
+  return wake_count;
 }
 
 std::unique_ptr<SnapshotSource> GroupMachine::freeze() {
@@ -573,7 +575,7 @@ uint64_t GroupMachine::digest() const {
 
 void GroupMachine::check_invariants() const {
   ASSERT(work_max_ <= kCommandWorkMax, "every command keeps to the budget");
-  if (is_paused_ || in_trial_ != 0) {
+  if (is_paused_ || in_speculation_ != 0) {
     return;
   }
   sessions_.check_invariants();

@@ -39,11 +39,11 @@ class AnswerSink {
   virtual void on_answer(size_t ordinal, const Status& status, std::string_view answer) = 0;
 };
 
-// Work that may pause whenever it calls `breath`, which may be null.
+// Work that may pause whenever it calls `yielder`, which may be null.
 class LongWork {
  public:
   virtual ~LongWork() = default;
-  virtual void run(Breath* breath) = 0;
+  virtual void run(Yielder* yielder) = 0;
 };
 
 // Decides whether the next command of an entry may be applied now. An entry may have thousands of
@@ -65,26 +65,27 @@ class GroupMachine {
   // at the first command of the service, because most groups use one service or none.
   GroupMachine(const Registry& registry, GroupId group);
 
-  // Before: moments never go back. `sink` may be null if no client waits here. A failure means that
-  // the payload is damaged or was written by a newer release. Commands before the unknown one may
-  // have been applied, so the machine is unusable then, and the replica must stop.
-  [[nodiscard]] Status apply(std::string_view payload, const Moment& moment, AnswerSink* sink);
+  // REQUIRES: moments never go back. `sink` may be null if no client waits here. A failure means
+  // that the payload is damaged or was written by a newer release. Commands before the unknown one
+  // may have been applied, so the machine is unusable then, and the replica must stop.
+  [[nodiscard]] Status apply(std::string_view payload, const ApplyContext& context,
+                             AnswerSink* sink);
   // The same, but skips the first `done` commands, which were applied before. Afterwards `done` is
   // the number of applied commands, or zero if the entry is complete. Until then, and while
   // is_paused(), the same entry must be passed again, before any other one.
-  [[nodiscard]] Status apply_some(std::string_view payload, const Moment& moment, AnswerSink* sink,
-                                  Pace* pace, uint32_t& done);
+  [[nodiscard]] Status apply_some(std::string_view payload, const ApplyContext& context,
+                                  AnswerSink* sink, Pace* pace, uint32_t& done);
   // True in the middle of a long command. It has views into the payload, and nothing may read the
   // machine. If the pace ends it early, the machine is unusable until restore_begin().
   [[nodiscard]] bool is_paused() const { return is_paused_; }
   [[nodiscard]] Effort effort_of(ServiceId service, std::string_view command) const;
-  // Runs a command in a trial (Hosted), which it begins if necessary. `moment` is that of the next
+  // Runs a command in a trial (Hosted), which it begins if necessary. `context` is that of the next
   // entry. For a tried command, `tried.command` is the whole body for the log, and `tried.changes`
   // is also true if the dedup gate has to see it.
-  void try_out(BatchCommand command, const Moment& moment, Tried& tried);
-  void end_trial(Breath* breath);
+  void speculate(BatchCommand command, const ApplyContext& context, SpeculationResult& result);
+  void end_speculation(Yielder* yielder);
   // Called for the first entry of a new leader. Stamps may leap from here to the next apply().
-  void on_new_leader(const Moment& moment) { sessions_.on_new_leader(moment); }
+  void on_new_leader(const ApplyContext& context) { sessions_.on_new_leader(context); }
   // Prefetches the memory that apply() will use, in steps 0 to 4 with other work between them. Each
   // step uses the data that the previous one has fetched; step 3 reads the payload. Returns the
   // hint for the next step. Changes nothing.
@@ -112,7 +113,7 @@ class GroupMachine {
   // See Hosted.
   void subjects(ServiceId service, std::string_view query, std::vector<std::string>& out) const;
   [[nodiscard]] bool has_subject(ServiceId service, std::string_view subject) const;
-  [[nodiscard]] uint64_t news() const;
+  [[nodiscard]] uint64_t wake_count() const;
 
   // There may be one source at a time; it must not outlive the machine, nor a restore_begin().
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze();
@@ -142,11 +143,11 @@ class GroupMachine {
 
   // The command at hand.
   struct Running final : LongWork {
-    void run(Breath* breath) override;
+    void run(Yielder* yielder) override;
 
     Hosted* machine = nullptr;
     std::string_view body;
-    Moment moment;
+    ApplyContext context;
     std::string* answer = nullptr;
     uint64_t work_before = 0;
     bool is_known = true;
@@ -161,10 +162,10 @@ class GroupMachine {
     return {machines_.data(), machines_end_};
   }
   // Sets is_known_ to false if this release does not know the command.
-  [[nodiscard]] Status apply_one(BatchCommand& command, const Moment& moment, bool is_heard,
+  [[nodiscard]] Status apply_one(BatchCommand& command, const ApplyContext& context, bool is_heard,
                                  Pace* pace);
   // Begins the command of a service, or continues it.
-  [[nodiscard]] Status apply_in_service(const BatchCommand& command, const Moment& moment,
+  [[nodiscard]] Status apply_in_service(const BatchCommand& command, const ApplyContext& context,
                                         bool is_heard, Pace* pace);
   [[nodiscard]] Status restore_header(std::string_view& piece);
   [[nodiscard]] Status restore_part(uint8_t part, std::string_view bytes);
@@ -178,7 +179,7 @@ class GroupMachine {
   ServiceId last_ = ServiceId::kNode;  // of the newest command: likely that of the next; no state
   uint64_t work_max_ = 0;
   Running running_;
-  uint32_t in_trial_ = 0;  // a bit for each service
+  uint32_t in_speculation_ = 0;  // a bit for each service
   bool is_paused_ = false;
   bool is_known_ = true;
   uint8_t level_ = 0;   // the highest of all payloads so far (machine.h)

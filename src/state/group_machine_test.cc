@@ -27,7 +27,7 @@ namespace {
 TEST(batch, a_payload_cut_short_says_so) {
   BatchWriter writer;
   writer.add({.service = ServiceId::kKv, .body = "hello"});
-  const std::string payload = writer.take();
+  const std::string payload = writer.build();
   Group group;
   for (size_t cut = 0; cut < payload.size(); ++cut) {
     const Status status = group.machine.apply(payload.substr(0, cut), {}, nullptr);
@@ -42,7 +42,7 @@ TEST(group_machine, what_the_next_command_looks_at_is_fetched_in_steps) {
   ASSERT_NE(journal, nullptr);
   BatchWriter batch;
   batch.add({.service = ServiceId::kKv, .body = "next"});
-  const std::string payload = batch.take();
+  const std::string payload = batch.build();
   journal->fetched.clear();
   uint64_t hint = 0;
   for (int step = 0; step < 5; ++step) {
@@ -58,7 +58,7 @@ TEST(group_machine, any_bytes_as_a_command_of_the_node_do_no_harm) {
   for (int round = 0; round < 10'000; ++round) {
     std::string body(prng.below(20), 0);
     for (char& byte : body) {
-      byte = static_cast<char>(prng.below(prng.chance(1, 2) ? 6 : 256));
+      byte = static_cast<char>(prng.below(prng.bernoulli(1, 2) ? 6 : 256));
     }
     group.apply({.service = ServiceId::kNode, .body = body});
   }
@@ -83,7 +83,7 @@ TEST(group_machine, an_entry_may_be_applied_in_parts) {
   for (const std::string_view word : {"a", "bad", "c"}) {
     batch.add({.service = ServiceId::kKv, .key = CommandKey::of(word), .body = word});
   }
-  const std::string payload = batch.take();
+  const std::string payload = batch.build();
   Group whole;
   EXPECT_TRUE(whole.machine.apply(payload, {whole.now, Index(1)}, &whole).ok());
   Group parts;
@@ -126,7 +126,7 @@ TEST(group_machine, a_command_that_this_release_does_not_know_is_a_failure_and_n
     BatchWriter batch;
     batch.add({.service = ServiceId::kKv, .body = "first"});
     batch.add(row.command);
-    const Status status = group.machine.apply(batch.take(), {group.now, Index(1)}, nullptr);
+    const Status status = group.machine.apply(batch.build(), {group.now, Index(1)}, nullptr);
     EXPECT_EQ(status.ok(), false) << row.what;
     EXPECT_EQ(group.machine.digest() != before, row.applies_others) << row.what;
   }
@@ -165,7 +165,7 @@ TEST(group_machine, a_restored_replica_knows_the_answers_and_goes_on_alike) {
     for (uint64_t step = prng.below(200); step > 0; --step) {
       group.in_slot("w" + std::to_string(step), slots++);
       group.keyed("k", "key" + std::to_string(prng.below(50)));
-      if (prng.chance(1, 30)) {
+      if (prng.bernoulli(1, 30)) {
         group.change_leader(Duration::seconds(3'600));
       }
     }

@@ -47,9 +47,9 @@ class HashIndex {
   // Prefetches the entries that may match, once their bucket is in the cache.
   void prefetch_entry(uint64_t hash) const;
 
-  // Before: no entry of this key is there.
+  // REQUIRES: no entry of this key is there.
   void insert(uint64_t hash, Ref ref);
-  // Before: it is there.
+  // REQUIRES: it is there.
   void erase(uint64_t hash, Ref ref);
   void replace(uint64_t hash, Ref from, Ref to);
   void clear();

@@ -32,7 +32,7 @@ class Journal {
                       record.has_value() ? static_cast<uint32_t>(record->size()) : kAbsent});
     bytes_ += bytes + sizeof(Sizes);
   }
-  // The views are valid until the next change of the journal. Before: size() > 0.
+  // The views are valid until the next change of the journal. REQUIRES: size() > 0.
   [[nodiscard]] Old last() const {
     const Sizes sizes = sizes_.back();
     const std::string_view block = blocks_.back();

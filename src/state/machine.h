@@ -58,27 +58,27 @@ inline constexpr uint8_t kFormatLevel = 0;
 // simulator and the fuzzer of the machines fail if a command has needed more.
 inline constexpr uint64_t kCommandWorkMax = 500'000;
 
-// Lets the loop continue in the middle of a long command. The command calls breathe() after each
-// small amount of work. The call may return turns later; nothing changes the machine meanwhile, and
-// no client reads it.
-class Breath {
+// Lets the loop continue in the middle of a long command. The command calls maybe_yield() after
+// each small amount of work. The call may return turns later; nothing changes the machine
+// meanwhile, and no client reads it.
+class Yielder {
  public:
-  virtual ~Breath() = default;
+  virtual ~Yielder() = default;
   // Returns false if the command must end at once: its trial has taken too long or was stopped, or
   // the machine is about to be replaced.
-  [[nodiscard]] virtual bool breathe() = 0;
+  [[nodiscard]] virtual bool maybe_yield() = 0;
 };
 
 enum class Effort : uint8_t {
   kShort,  // within kCommandWorkMax
-  kLong,   // calls Moment::breath
+  kLong,   // calls ApplyContext::yielder
   // Its result may differ between replicas, so only the leader runs it, in a trial. The log gets a
   // command that repeats its changes.
-  kTried,
+  kSpeculative,
 };
 
 // The result of a command in a trial.
-struct Tried {
+struct SpeculationResult {
   std::string command = {};  // goes into the log in its place
   std::string answer = {};   // that `command` will have
   bool changes = false;      // if not, the answer may be given as that of a linearizable read
@@ -90,11 +90,11 @@ struct Tried {
 // such a leap looks like time that has really passed. So a deadline that must never come early,
 // whatever the clocks do, uses measured(): that only advances while one leader measures the time
 // with its monotonic clock. It lags behind real time, and is never ahead of it.
-struct Moment {
+struct ApplyContext {
   Stamp at;
   Index index;
-  Duration leapt = {};       // the sum of what the stamps moved between two leaders, so far
-  Breath* breath = nullptr;  // null: a long command does not pause
+  Duration leapt = {};         // the sum of what the stamps moved between two leaders, so far
+  Yielder* yielder = nullptr;  // null: a long command does not pause
 
   [[nodiscard]] Stamp measured() const { return at - leapt; }
 };
@@ -111,7 +111,7 @@ class Heard {
 
 // The query that every leader understands: it stops the command that the group is trying. The
 // answer is a status: ok, or not_found if there is none.
-inline constexpr std::string_view kStopTrialQuery = "\xfe";
+inline constexpr std::string_view kStopSpeculationQuery = "\xfe";
 
 // The next step for records that are due.
 struct DueStep {
@@ -139,15 +139,17 @@ class Hosted {
   // no client waits. A command over the limits is refused in the same way on every replica. Returns
   // false if this release does not know the command: then nothing was done, and the replica must
   // stop.
-  virtual bool apply(std::string_view command, const Moment& moment, std::string* answer) = 0;
+  virtual bool apply(std::string_view command, const ApplyContext& context,
+                     std::string* answer) = 0;
   [[nodiscard]] virtual Effort effort_of(std::string_view) const { return Effort::kShort; }
   // A trial runs the commands of a batch before it is proposed, and undoes them. Between its begin
-  // and its end, nothing else may change, freeze or read the machine. try_out() takes each command
-  // of the service in order, and fills `tried` for those of Effort::kTried. Their replacements do
-  // nothing, and answer kUnavailable, unless they meet the same state and stamp as in the trial.
-  virtual void begin_trial() {}
-  virtual void try_out(std::string_view, const Moment&, Tried&) {}
-  virtual void end_trial(Breath*) {}
+  // and its end, nothing else may change, freeze or read the machine. speculate() takes each
+  // command of the service in order, and fills `result` for those of Effort::kSpeculative. Their
+  // replacements do nothing, and answer kUnavailable, unless they meet the same state and stamp as
+  // in the trial.
+  virtual void begin_speculation() {}
+  virtual void speculate(std::string_view, const ApplyContext&, SpeculationResult&) {}
+  virtual void end_speculation(Yielder*) {}
   // Prefetches the memory that apply() uses for any command, in steps 0, 1, 2 with other work
   // between them. Each step uses the data that the previous one has fetched. Changes nothing.
   virtual void prefetch_self(int) const {}
@@ -172,7 +174,7 @@ class Hosted {
   [[nodiscard]] virtual bool has_subject(std::string_view) const { return false; }
   // Grows when a wait of a client has ended, at whichever replica the client is. It is not part of
   // the state.
-  [[nodiscard]] virtual uint64_t news() const { return 0; }
+  [[nodiscard]] virtual uint64_t wake_count() const { return 0; }
   // The number of clients waiting for this subject (a queue, say) that may continue now.
   [[nodiscard]] virtual uint64_t ready(std::string_view) const { return 0; }
   // Grows with the work of commands and queries; see kCommandWorkMax.

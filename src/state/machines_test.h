@@ -34,7 +34,7 @@ class Machines final : private AnswerSink {
     return apply(command.group, batch, now);
   }
   Said apply(GroupId group, BatchWriter& batch, Stamp now) {
-    const Status applied = of(group).apply(batch.take(), {now, ++index_}, this);
+    const Status applied = of(group).apply(batch.build(), {now, ++index_}, this);
     return {applied.ok() ? said_.status : applied, said_.answer};
   }
   [[nodiscard]] Said query(const Query& query, Stamp now) {

@@ -44,7 +44,7 @@ class OneGroup final : public Proposer, public AnswerSink {
                .sequence = command.sequence,
                .key = command.key,
                .body = command.body});
-    ASSERT_TRUE(machine_->apply(batch.take(), {now, ++index}, this).ok());
+    ASSERT_TRUE(machine_->apply(batch.build(), {now, ++index}, this).ok());
     const Origin origin{command.group, index, {}, NodeId(1)};
     if (holds_answers) {
       held.push_back([status = status_, answer = answer_, origin,
@@ -55,7 +55,7 @@ class OneGroup final : public Proposer, public AnswerSink {
   }
   void query(const state::Query& query, Done done) override {
     ++queries;
-    owes_notice = owes_notice || query.mode.wants_notice;
+    owes_notification = owes_notification || query.mode.wants_notification;
     std::string answer;
     ASSERT_TRUE(machine_->query(query.service, query.body, now, answer).ok());
     done(weather, weather.ok() ? answer : "", {query.group, index, {}, NodeId(1)});
@@ -78,7 +78,7 @@ class OneGroup final : public Proposer, public AnswerSink {
   // Notifies the listener, as at the end of a turn in which an entry was applied.
   // Without a replica, only a query that has asked for a notice causes that, and only once.
   void tell() {
-    if (listener_ != nullptr && (reads_here || std::exchange(owes_notice, false))) {
+    if (listener_ != nullptr && (reads_here || std::exchange(owes_notification, false))) {
       listener_->on_applied(GroupId(1));
     }
   }
@@ -99,7 +99,7 @@ class OneGroup final : public Proposer, public AnswerSink {
     BatchWriter batch;
     machine_->add_due_commands(now, batch);
     if (!batch.empty()) {
-      ASSERT_TRUE(machine_->apply(batch.take(), {now, ++index}, nullptr).ok());
+      ASSERT_TRUE(machine_->apply(batch.build(), {now, ++index}, nullptr).ok());
     }
   }
 
@@ -107,7 +107,7 @@ class OneGroup final : public Proposer, public AnswerSink {
   Index index;
   uint64_t behind = 0;
   bool reads_here = true;
-  bool owes_notice = true;  // the first one stands for the removal of the replica
+  bool owes_notification = true;  // the first one stands for the removal of the replica
   size_t queries = 0;
   size_t heartbeats = 0;
   Duration heartbeat_timeout;

@@ -64,9 +64,9 @@ class OrderedIndex {
     size_t at_ = 0;
   };
 
-  // Before: no entry of this key is there.
+  // REQUIRES: no entry of this key is there.
   void insert(Ref ref);
-  // Before: there is an entry of this key, and it can still be read. Gives it.
+  // REQUIRES: there is an entry of this key, and it can still be read. Gives it.
   Ref erase(std::string_view key);
   // The root, and some time later what a search in it, if it is a leaf, looks at.
   void prefetch() const { fetch_ahead(root_); }
@@ -82,7 +82,7 @@ class OrderedIndex {
       entries_.prefetch(root_->refs[0]);
     }
   }
-  // The same key in another block. Before: both blocks are readable.
+  // The same key in another block. REQUIRES: both blocks are readable.
   void replace(Ref from, Ref to);
   // Frees no entries but the separators.
   void clear();

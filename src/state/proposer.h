@@ -51,11 +51,11 @@ struct ReadMode {
   Consistency consistency = Consistency::kLinearizable;
   Duration bound;
   // If another node answers, the listeners of this one are notified of the group's next entry.
-  bool wants_notice = false;
+  bool wants_notification = false;
 };
 
 // For a query that is repeated when its group has changed.
-inline constexpr ReadMode kWithNotice = {Consistency::kLinearizable, {}, true};
+inline constexpr ReadMode kWithNotification = {Consistency::kLinearizable, {}, true};
 
 struct Query {
   GroupId group;
@@ -73,7 +73,7 @@ struct LocalRead {
 };
 
 // Is notified when a replica of this node has applied an entry, was replaced by a snapshot, or was
-// removed. For other groups, see ReadMode::wants_notice.
+// removed. For other groups, see ReadMode::wants_notification.
 class AppliedListener {
  public:
   virtual ~AppliedListener() = default;
@@ -90,7 +90,7 @@ class Proposer {
   // only remembers it in memory. An ok answer means that no leader will let these leases expire
   // sooner than their full length after this call.
   virtual void heartbeat(const Query& beat, Done done) { query(beat, std::move(done)); }
-  // Before: the listener is not registered; it must be removed before it is destroyed. A caller
+  // REQUIRES: the listener is not registered; it must be removed before it is destroyed. A caller
   // whose listener is never called must poll.
   virtual void add_listener(AppliedListener&) {}
   virtual void remove_listener(AppliedListener&) {}

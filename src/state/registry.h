@@ -32,13 +32,13 @@ namespace quorate::state {
 template <class M>
 concept Machine = requires(M machine, const M& seen, const typename M::Command& command,
                            const typename M::Query& query, const typename M::Answer& answer,
-                           const Moment& moment, Stamp now, std::string_view bytes,
+                           const ApplyContext& context, Stamp now, std::string_view bytes,
                            std::string& out, Status status) {
   requires std::constructible_from<typename M::Answer, Status>;
   { M::decode_command(bytes) } -> std::same_as<Result<typename M::Command>>;
   { M::decode_query(bytes) } -> std::same_as<Result<typename M::Query>>;
   { M::encode_answer(answer, out) } -> std::same_as<void>;
-  { machine.apply(command, moment) } -> std::same_as<typename M::Answer>;
+  { machine.apply(command, context) } -> std::same_as<typename M::Answer>;
   { seen.query(query, now) } -> std::same_as<typename M::Answer>;
   { seen.next_due() } -> std::same_as<Stamp>;
   { seen.due_command(now) } -> std::same_as<std::string>;
@@ -54,7 +54,7 @@ concept Machine = requires(M machine, const M& seen, const typename M::Command& 
 // A machine whose clients may wait for the actions of others.
 template <class M>
 concept Telling = requires(const M& seen) {
-  { seen.news() } -> std::same_as<uint64_t>;
+  { seen.wake_count() } -> std::same_as<uint64_t>;
 };
 
 // A machine that reports how many waiting clients may continue.
@@ -75,18 +75,19 @@ concept Leased = requires(const M& seen, const typename M::Query& query, const H
 // A machine with a fast path for its most frequent command. It returns false, and does nothing, for
 // another command or an invalid one.
 template <class M>
-concept Quick = requires(M machine, std::string_view command, const Moment& moment,
+concept Quick = requires(M machine, std::string_view command, const ApplyContext& context,
                          std::string* answer) {
-  { machine.apply_quickly(command, moment, answer) } -> std::same_as<bool>;
+  { machine.apply_quickly(command, context, answer) } -> std::same_as<bool>;
 };
 
 // A machine with long or tried commands; see Hosted.
 template <class M>
-concept Trying = requires(M machine, std::string_view command, const Moment& moment, Tried& tried) {
+concept Speculating = requires(M machine, std::string_view command, const ApplyContext& context,
+                               SpeculationResult& result) {
   { M::effort_of(command) } -> std::same_as<Effort>;
-  machine.begin_trial();
-  machine.try_out(command, moment, tried);
-  machine.end_trial(moment.breath);
+  machine.begin_speculation();
+  machine.speculate(command, context, result);
+  machine.end_speculation(context.yielder);
 };
 
 // A machine that can prefetch; see Hosted.
@@ -130,9 +131,9 @@ class HostedMachine final : public Hosted {
   template <class... Args>
   explicit HostedMachine(Args&&... args) : machine_(std::forward<Args>(args)...) {}
 
-  bool apply(std::string_view command, const Moment& moment, std::string* answer) override {
+  bool apply(std::string_view command, const ApplyContext& context, std::string* answer) override {
     if constexpr (Quick<M>) {
-      if (machine_.apply_quickly(command, moment, answer)) {
+      if (machine_.apply_quickly(command, context, answer)) {
         return true;
       }
     }
@@ -141,31 +142,32 @@ class HostedMachine final : public Hosted {
       return false;
     }
     const auto said =
-        decoded.ok() ? machine_.apply(*decoded, moment) : typename M::Answer(decoded.status());
+        decoded.ok() ? machine_.apply(*decoded, context) : typename M::Answer(decoded.status());
     if (answer != nullptr) {
       M::encode_answer(said, *answer);
     }
     return true;
   }
   [[nodiscard]] Effort effort_of(std::string_view command) const override {
-    if constexpr (Trying<M>) {
+    if constexpr (Speculating<M>) {
       return M::effort_of(command);
     }
     return Effort::kShort;
   }
-  void begin_trial() override {
-    if constexpr (Trying<M>) {
-      machine_.begin_trial();
+  void begin_speculation() override {
+    if constexpr (Speculating<M>) {
+      machine_.begin_speculation();
     }
   }
-  void try_out(std::string_view command, const Moment& moment, Tried& tried) override {
-    if constexpr (Trying<M>) {
-      machine_.try_out(command, moment, tried);
+  void speculate(std::string_view command, const ApplyContext& context,
+                 SpeculationResult& result) override {
+    if constexpr (Speculating<M>) {
+      machine_.speculate(command, context, result);
     }
   }
-  void end_trial(Breath* breath) override {
-    if constexpr (Trying<M>) {
-      machine_.end_trial(breath);
+  void end_speculation(Yielder* yielder) override {
+    if constexpr (Speculating<M>) {
+      machine_.end_speculation(yielder);
     }
   }
   void prefetch_self(int step) const override {
@@ -220,9 +222,9 @@ class HostedMachine final : public Hosted {
     }
     return false;
   }
-  [[nodiscard]] uint64_t news() const override {
+  [[nodiscard]] uint64_t wake_count() const override {
     if constexpr (Telling<M>) {
-      return machine_.news();
+      return machine_.wake_count();
     }
     return 0;
   }
@@ -285,12 +287,12 @@ class Registry {
   explicit Registry(uint8_t level = kFormatLevel) : level_(level) {}
   [[nodiscard]] uint8_t level() const { return level_; }
 
-  // Before: `id` is not kNode and was not added.
+  // REQUIRES: `id` is not kNode and was not added.
   void add(ServiceId id, Factory factory);
   [[nodiscard]] bool has(ServiceId id) const;
-  // Creates a new, empty machine. Before: has(id).
+  // Creates a new, empty machine. REQUIRES: has(id).
   [[nodiscard]] std::unique_ptr<Hosted> make(ServiceId id) const;
-  // A machine that is always empty, for reads of services without any data. Before: has(id).
+  // A machine that is always empty, for reads of services without any data. REQUIRES: has(id).
   [[nodiscard]] const Hosted& empty(ServiceId id) const;
 
  private:

@@ -120,16 +120,16 @@ CommandKey repeated(const CommandKey& key, Duration since) {
   return CommandKey::from_bytes(bytes);
 }
 
-void Sessions::on_new_leader(const Moment& moment) {
+void Sessions::on_new_leader(const ApplyContext& context) {
   if (leader_since_ == Stamp()) {
-    leader_since_ = moment.at;
+    leader_since_ = context.at;
     store_leap();
   }
 }
 
-Moment Sessions::foreseen(const Moment& moment) const {
+ApplyContext Sessions::foreseen(const ApplyContext& context) const {
   const bool leaps = leader_since_ != Stamp() && !MUTANT(leaps_count_as_time);
-  return {moment.at, moment.index, leaps ? leapt_ + (moment.at - leader_since_) : leapt_};
+  return {context.at, context.index, leaps ? leapt_ + (context.at - leader_since_) : leapt_};
 }
 
 void Sessions::count_leap(Stamp at) {
@@ -145,12 +145,12 @@ void Sessions::store_leap() {
   table_.put(kLeapKey, record.view());
 }
 
-bool Sessions::would_run(const BatchCommand& command, const Moment& moment) const {
+bool Sessions::would_run(const BatchCommand& command, const ApplyContext& context) const {
   std::string answer;
-  return admit(command, moment, answer).gate == Gate::kRun;
+  return admit(command, context, answer).gate == Gate::kRun;
 }
 
-Sessions::Verdict Sessions::admit(const BatchCommand& command, const Moment& moment,
+Sessions::Verdict Sessions::admit(const BatchCommand& command, const ApplyContext& context,
                                   std::string& answer) const {
   ASSERT(!command.session.none() || !command.key.none());
   if (!command.session.none()) {
@@ -159,7 +159,7 @@ Sessions::Verdict Sessions::admit(const BatchCommand& command, const Moment& mom
       return verdict;
     }
   }
-  return admit_key(command, moment, answer);
+  return admit_key(command, context, answer);
 }
 
 Sessions::Verdict Sessions::admit_slot(const BatchCommand& command, std::string& answer) const {
@@ -175,12 +175,12 @@ Sessions::Verdict Sessions::admit_slot(const BatchCommand& command, std::string&
   return {Gate::kRepeat, Status::success()};
 }
 
-Sessions::Verdict Sessions::admit_key(const BatchCommand& command, const Moment& moment,
+Sessions::Verdict Sessions::admit_key(const BatchCommand& command, const ApplyContext& context,
                                       std::string& answer) const {
   const auto kept = table_.find(keyed_key(command.key));
   if (!kept.has_value()) {
     const Duration age = age_of(command.key);
-    return age == Duration() || !may_have_forgotten(moment.measured() - age, moment.measured())
+    return age == Duration() || !may_have_forgotten(context.measured() - age, context.measured())
                ? Verdict{}
                : Verdict{Gate::kRefuse, Status(Reason::kForgotten)};
   }
@@ -200,32 +200,33 @@ bool Sessions::may_have_forgotten(Stamp sent, Stamp now) const {
          (forgotten.has_value() && sent <= Reader(*forgotten).stamp());
 }
 
-void Sessions::keep(const BatchCommand& command, const Moment& moment, std::string_view answer) {
+void Sessions::keep(const BatchCommand& command, const ApplyContext& context,
+                    std::string_view answer) {
   // A node has only one outcome for each use of a slot, so a late copy must not get another one.
   if (!command.session.none()) {
-    keep_in_slot(command, moment, answer);
+    keep_in_slot(command, context, answer);
   }
   if (!command.key.none() && !is_for_now(answer)) {
     std::string room;
-    keep_by_key(command, moment, without_words(answer, room));
+    keep_by_key(command, context, without_words(answer, room));
   }
-  make_room(moment.measured());
+  make_room(context.measured());
 }
 
-void Sessions::keep_in_slot(const BatchCommand& command, const Moment& moment,
+void Sessions::keep_in_slot(const BatchCommand& command, const ApplyContext& context,
                             std::string_view answer) {
   const SlotUse use = SlotUse::of(command.sequence);
-  renew(command.session, moment.measured());
+  renew(command.session, context.measured());
   ShortWriter<16> record;
   record.varint(use.generation);
   table_.put(slot_key(command.session, use.slot), record.view());
   slot_answers_.keep(command.session, use, answer);
 }
 
-void Sessions::keep_by_key(const BatchCommand& command, const Moment& moment,
+void Sessions::keep_by_key(const BatchCommand& command, const ApplyContext& context,
                            std::string_view answer) {
   const bool fits = answer.size() <= limits::kSessionAnswerBytesMax;
-  const Stamp due = moment.measured() + Duration::millis(limits::kKeyedAnswerMillis);
+  const Stamp due = context.measured() + Duration::millis(limits::kKeyedAnswerMillis);
   ShortWriter<32> head;
   head.u64(static_cast<uint64_t>(due.micros()));
   head.u64(fingerprint_of(command));
@@ -254,7 +255,7 @@ void Sessions::make_room(Stamp now) {
   }
 }
 
-// Before: there are keyed answers.
+// REQUIRES: there are keyed answers.
 void Sessions::forget_oldest_keys() {
   Stamp done;
   for (int count = 0; count < kForgottenAtOnce && !keyed_.empty(); ++count) {
@@ -266,7 +267,7 @@ void Sessions::forget_oldest_keys() {
   table_.put(kForgottenKey, record.view());
 }
 
-void Sessions::apply(std::string_view body, const Moment& moment, std::string& answer) {
+void Sessions::apply(std::string_view body, const ApplyContext& context, std::string& answer) {
   Reader reader(body);
   ExpireSessions command;
   command.through = reader.stamp();
@@ -275,7 +276,7 @@ void Sessions::apply(std::string_view body, const Moment& moment, std::string& a
     encode_status(Status(Code::kInvalidArgument, "not a command of the node"), answer);
     return;
   }
-  expire(command, moment);
+  expire(command, context);
   encode_status(Status::success(), answer);
 }
 
@@ -301,10 +302,10 @@ void Sessions::renew(SessionId id, Stamp now) {
   leases_.add(end, key);
 }
 
-void Sessions::expire(const ExpireSessions& command, const Moment& moment) {
-  const Stamp through = std::min(command.through, moment.at) - moment.leapt;
-  const uint64_t most = std::min<uint64_t>(command.records_max, limits::kExpireItemsMax);
-  for (uint64_t removed = 0; removed < most && first_due() <= through;) {
+void Sessions::expire(const ExpireSessions& command, const ApplyContext& context) {
+  const Stamp through = std::min(command.through, context.at) - context.leapt;
+  const uint64_t max = std::min<uint64_t>(command.records_max, limits::kExpireItemsMax);
+  for (uint64_t removed = 0; removed < max && first_due() <= through;) {
     if (keyed_.next() <= leases_.next()) {
       remove_first_key();
       ++removed;

@@ -111,27 +111,27 @@ class Sessions : private Table::RestoreObserver {
   };
 
   // No clock measures the time between a new leader's first entry and the first commands after it.
-  void on_new_leader(const Moment& moment);
+  void on_new_leader(const ApplyContext& context);
   // Returns the moment of an entry with commands, with `leapt` filled in. All functions below need
   // it.
-  [[nodiscard]] Moment attended(const Moment& moment) {
+  [[nodiscard]] ApplyContext attended(const ApplyContext& context) {
     if (leader_since_ != Stamp()) {
-      count_leap(moment.at);
+      count_leap(context.at);
     }
-    return {moment.at, moment.index, leapt_};
+    return {context.at, context.index, leapt_};
   }
 
-  // Decides whether the command is new. Before: it has a session or a key.
-  [[nodiscard]] Verdict admit(const BatchCommand& command, const Moment& moment,
+  // Decides whether the command is new. REQUIRES: it has a session or a key.
+  [[nodiscard]] Verdict admit(const BatchCommand& command, const ApplyContext& context,
                               std::string& answer) const;
   // Returns what attended() will return for the next entry.
-  [[nodiscard]] Moment foreseen(const Moment& moment) const;
-  // True if admit() would return kRun now. Before: as for admit().
-  [[nodiscard]] bool would_run(const BatchCommand& command, const Moment& moment) const;
-  // Before: admit() returned kRun for this command, and it was run.
-  void keep(const BatchCommand& command, const Moment& moment, std::string_view answer);
+  [[nodiscard]] ApplyContext foreseen(const ApplyContext& context) const;
+  // True if admit() would return kRun now. REQUIRES: as for admit().
+  [[nodiscard]] bool would_run(const BatchCommand& command, const ApplyContext& context) const;
+  // REQUIRES: admit() returned kRun for this command, and it was run.
+  void keep(const BatchCommand& command, const ApplyContext& context, std::string_view answer);
   // Applies an encoded ExpireSessions, and appends the encoded answer.
-  void apply(std::string_view body, const Moment& moment, std::string& answer);
+  void apply(std::string_view body, const ApplyContext& context, std::string& answer);
 
   [[nodiscard]] bool is_open(SessionId id) const;
 
@@ -158,17 +158,19 @@ class Sessions : private Table::RestoreObserver {
   void store_leap();
   [[nodiscard]] Stamp first_due() const { return std::min(leases_.next(), keyed_.next()); }
   [[nodiscard]] Verdict admit_slot(const BatchCommand& command, std::string& answer) const;
-  [[nodiscard]] Verdict admit_key(const BatchCommand& command, const Moment& moment,
+  [[nodiscard]] Verdict admit_key(const BatchCommand& command, const ApplyContext& context,
                                   std::string& answer) const;
   [[nodiscard]] bool may_have_forgotten(Stamp sent, Stamp now) const;
-  void keep_in_slot(const BatchCommand& command, const Moment& moment, std::string_view answer);
-  void keep_by_key(const BatchCommand& command, const Moment& moment, std::string_view answer);
+  void keep_in_slot(const BatchCommand& command, const ApplyContext& context,
+                    std::string_view answer);
+  void keep_by_key(const BatchCommand& command, const ApplyContext& context,
+                   std::string_view answer);
   void make_room(Stamp now);
   void forget_oldest_keys();
 
   // Opens the session, or extends its lease.
   void renew(SessionId id, Stamp now);
-  void expire(const ExpireSessions& command, const Moment& moment);
+  void expire(const ExpireSessions& command, const ApplyContext& context);
   size_t close_first_due();
   void remove_first_key();
 

@@ -60,9 +60,9 @@ class Slab {
   Slab& operator=(const Slab&) = delete;
   ~Slab();
 
-  // Before: bytes > 0. The block is not cleared.
+  // REQUIRES: bytes > 0. The block is not cleared.
   [[nodiscard]] Ref allocate(size_t bytes);
-  // Before: `bytes` is the size with which the block was allocated, or one of the same capacity.
+  // REQUIRES: `bytes` is the size with which the block was allocated, or one of the same capacity.
   void free(Ref ref, size_t bytes);
   void clear();
 

@@ -50,18 +50,18 @@ class Spill {
   Spill& operator=(const Spill&) = delete;
   ~Spill() { clear(); }
 
-  // Without a disk everything stays in memory. Before: the spill is empty; the disk must outlive
+  // Without a disk everything stays in memory. REQUIRES: the spill is empty; the disk must outlive
   // it.
   void use(SpillDisk& disk);
 
-  // The place of the next item. `end` is the end of the last one, and is advanced. Before:
+  // The place of the next item. `end` is the end of the last one, and is advanced. REQUIRES:
   // !empty().
   [[nodiscard]] Spilled place(std::string_view bytes, uint64_t& end) const;
 
   // True if place() can have returned this item and then `end`.
   [[nodiscard]] bool is_place(const Spilled& item, uint64_t end) const;
 
-  // Before: the place is free. While a machine is restored, items come in any order and the loop
+  // REQUIRES: the place is free. While a machine is restored, items come in any order and the loop
   // does not run, so writes are made at once.
   enum class When : uint8_t { kNow, kRestoring };
   void put(const Spilled& item, std::string_view bytes, When when = When::kNow);

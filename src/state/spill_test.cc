@@ -233,17 +233,17 @@ TEST(spill, any_order_of_puts_and_removals_leaves_what_it_should) {
     spill.use(disk);
     Filled filled(spill);
     for (int step = 0; step < 3'000; ++step) {
-      if (prng.chance(1, 2) && !filled.items.empty()) {
-        const size_t at = prng.chance(3, 4) ? 0 : prng.below(filled.items.size());
+      if (prng.bernoulli(1, 2) && !filled.items.empty()) {
+        const size_t at = prng.bernoulli(3, 4) ? 0 : prng.below(filled.items.size());
         spill.remove(filled.items[at].first);
         filled.items.erase(filled.items.begin() + static_cast<ptrdiff_t>(at));
       } else {
-        (void)filled.put(1 + prng.below(prng.chance(1, 50) ? 400'000 : 3'000));
+        (void)filled.put(1 + prng.below(prng.bernoulli(1, 50) ? 400'000 : 3'000));
       }
-      if (prng.chance(1, 3)) {
+      if (prng.bernoulli(1, 3)) {
         disk.work();
       }
-      disk.is_full = prng.chance(1, 10);
+      disk.is_full = prng.bernoulli(1, 10);
     }
     filled.check();
     if (::testing::Test::HasFatalFailure()) {

@@ -148,10 +148,10 @@ std::optional<std::string_view> Table::find(std::string_view key) const {
 }
 
 Table::Cursor Table::any_between(std::string_view begin, std::string_view end,
-                                 uint64_t chance) const {
+                                 uint64_t random) const {
   const size_t first = rank(begin);
   const size_t behind = rank(end);
-  return at_rank(first < behind ? first + mix64(chance) % (behind - first) : size());
+  return at_rank(first < behind ? first + mix64(random) % (behind - first) : size());
 }
 
 void Table::put(const Place& place, const RecordParts& record) {
@@ -217,7 +217,8 @@ bool Table::erase(std::string_view key) {
   return place.found();
 }
 
-// The first change since freeze() of a key that the image has not reached. Before: freeze_ is set.
+// The first change since freeze() of a key that the image has not reached. REQUIRES: freeze_ is
+// set.
 void Table::keep_old(const Place& place) {
   if ((freeze_->has_cursor && place.key_ <= freeze_->cursor) || place.key_ > freeze_->last_key ||
       MUTANT(snapshot_misses_changed_entry)) {

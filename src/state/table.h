@@ -45,7 +45,7 @@ class Table {
   explicit Table(uint64_t seed = 0);
   Table(const Table&) = delete;
   Table& operator=(const Table&) = delete;
-  // Before: no snapshot source is alive.
+  // REQUIRES: no snapshot source is alive.
   ~Table();
 
   // The position of a key, or the one that it would have. Valid until the next change; contains a
@@ -84,18 +84,18 @@ class Table {
     hash_.prefetch_entry(hash);
     order_.prefetch_first();
   }
-  // Before: found(). The view is valid until the next change.
+  // REQUIRES: found(). The view is valid until the next change.
   [[nodiscard]] std::string_view record(const Place& place) const;
   [[nodiscard]] std::optional<std::string_view> find(std::string_view key) const;
 
   // Inserts or replaces a record. The parts must not point into the table.
   void put(const Place& place, const RecordParts& record);
   void put(std::string_view key, std::string_view record) { put(locate(key), {record, {}}); }
-  // Before: found().
+  // REQUIRES: found().
   void erase(const Place& place);
   // Returns true if the key existed.
   bool erase(std::string_view key);
-  // Before: there is no freeze.
+  // REQUIRES: there is no freeze.
   void clear();
 
   // Iterates in the order of keys; any change of the table invalidates it.
@@ -134,9 +134,9 @@ class Table {
   // The entry that has so many before it.
   [[nodiscard]] Cursor at_rank(size_t rank) const { return {*this, order_.at_rank(rank)}; }
   // A random entry with begin <= key < end, each with the same probability; invalid if there is
-  // none. Equal tables find the same entry for the same `chance`, which is any number.
+  // none. Equal tables find the same entry for the same `random`, which is any number.
   [[nodiscard]] Cursor any_between(std::string_view begin, std::string_view end,
-                                   uint64_t chance) const;
+                                   uint64_t random) const;
 
   // From now on each change first writes the old record to the journal; null ends that.
   void set_journal(Journal* journal) { journal_ = journal; }

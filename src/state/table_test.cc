@@ -31,7 +31,9 @@ std::string bytes_of(Prng& prng, size_t size) {
 std::vector<KeyMaker> key_makers() {
   return {
       [](Prng& prng) { return "key:" + std::to_string(100'000 + prng.below(3'000)); },
-      [](Prng& prng) { return std::string(prng.below(40), '\0') + (prng.chance(1, 2) ? "a" : ""); },
+      [](Prng& prng) {
+        return std::string(prng.below(40), '\0') + (prng.bernoulli(1, 2) ? "a" : "");
+      },
       [](Prng& prng) { return bytes_of(prng, prng.below(3)); },
       [](Prng& prng) {
         return std::string(300, 'p') + bytes_of(prng, 1) + std::string(prng.below(9), 'q');
@@ -39,20 +41,20 @@ std::vector<KeyMaker> key_makers() {
       [](Prng& prng) { return bytes_of(prng, 16 + prng.below(2)); },
       // Keys like those of sessions: they differ at both ends, with only zeros in between.
       [](Prng& prng) {
-        return std::string(1, prng.chance(1, 8) ? 's' : 'a') + std::string(7, '\0') +
+        return std::string(1, prng.bernoulli(1, 8) ? 's' : 'a') + std::string(7, '\0') +
                std::to_string(prng.below(1'000));
       },
   };
 }
 
 size_t record_size(Prng& prng) {
-  return prng.chance(1, 200) ? 5'000 + prng.below(20'000) : prng.below(200);
+  return prng.bernoulli(1, 200) ? 5'000 + prng.below(20'000) : prng.below(200);
 }
 
 // Makes one random change in both.
 void change(Prng& prng, const KeyMaker& make_key, Table& table, Model& model) {
   const std::string key = make_key(prng);
-  if (prng.chance(2, 5)) {
+  if (prng.bernoulli(2, 5)) {
     EXPECT_EQ(table.erase(key), model.erase(key) == 1);
     return;
   }
@@ -419,8 +421,9 @@ TEST(slab, references_stay_apart_and_chunks_return) {
   Slab slab;
   std::vector<std::pair<Slab::Ref, std::string>> blocks;
   for (int step = 0; step < 30'000; ++step) {
-    if (prng.chance(1, 2) || blocks.empty()) {
-      const std::string bytes = bytes_of(prng, 1 + prng.below(prng.chance(1, 50) ? 30'000 : 2'000));
+    if (prng.bernoulli(1, 2) || blocks.empty()) {
+      const std::string bytes =
+          bytes_of(prng, 1 + prng.below(prng.bernoulli(1, 50) ? 30'000 : 2'000));
       const Slab::Ref ref = slab.allocate(bytes.size());
       std::memcpy(slab.at(ref), bytes.data(), bytes.size());
       blocks.emplace_back(ref, bytes);

@@ -140,7 +140,7 @@ class AnyApi {
   }
   void give_up(uint64_t call) const { api_->give_up(call); }
   [[nodiscard]] AnyCalls& calls() const { return *api_; }
-  // Before: it is the Api of this machine.
+  // REQUIRES: it is the Api of this machine.
   template <class M>
   [[nodiscard]] ApiOf<M>& typed() const {
     ASSERT(service_ == M::kService);

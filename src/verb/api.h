@@ -190,7 +190,7 @@ template <class V>
 uint64_t Api<M>::route(Checked<V> checked, const CallOptions& options, DoneOf<V> done) {
   if constexpr (Spreading<M>) {
     uint64_t waiting = 0;
-    if (spread_.take(checked, options, done, waiting)) {
+    if (spread_.try_route(checked, options, done, waiting)) {
       return waiting;
     }
   }
@@ -429,7 +429,7 @@ Waiters::Wait Api<M>::wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send
     const Waiters::Outcome outcome = is_empty     ? Waiters::Outcome::kEmpty
                                      : has_failed ? Waiters::Outcome::kFailed
                                                   : Waiters::Outcome::kServed;
-    const Waiters::Next next = waiters_.settle(id, outcome, origin.index);
+    const Waiters::Next next = waiters_.end_attempt(id, outcome, origin.index);
     if (next == Waiters::Next::kAnswer) {
       kept->done(answer, origin);
     }

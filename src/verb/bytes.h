@@ -53,12 +53,12 @@ class FromBytes {
   template <class T>
   [[gnu::always_inline]] void operator()(std::string_view, T& value, const Rule& rule = kAnyValue) {
     if (rule.since <= version_ && !rule.is_local) {
-      take(value);
+      decode_into(value);
     }
   }
 
   template <class T>
-  [[gnu::always_inline]] void take(T& value) {
+  [[gnu::always_inline]] void decode_into(T& value) {
     if constexpr (std::same_as<T, std::string_view> || std::same_as<T, std::string>) {
       value = reader_.bytes();
     } else if constexpr (std::same_as<T, bool>) {
@@ -79,7 +79,7 @@ class FromBytes {
       value = reader_.stamp();
     } else if constexpr (kIsOptional<T>) {
       if (reader_.boolean()) {
-        take(value.emplace());
+        decode_into(value.emplace());
       }
     } else if constexpr (kIsList<T>) {
       take_list(value);
@@ -114,8 +114,8 @@ class FromBytes {
     return words.empty() ? std::move(refusal) : refusal.saying(std::string(words));
   }
 
-  [[nodiscard]] uint64_t value_within(uint64_t value, uint64_t most) {
-    return value > most ? reader_.fail() : value;
+  [[nodiscard]] uint64_t value_within(uint64_t value, uint64_t max) {
+    return value > max ? reader_.fail() : value;
   }
 
   template <class T>
@@ -129,7 +129,7 @@ class FromBytes {
   template <class T>
   void take_list(std::vector<T>& list) {
     for (uint64_t left = reader_.count(1); left > 0 && reader_.ok(); --left) {
-      take(list.emplace_back());
+      decode_into(list.emplace_back());
     }
   }
 
@@ -165,9 +165,9 @@ class RecordFromBytes {
   template <class T>
   [[gnu::always_inline]] void operator()(std::string_view, T& value, const Rule& rule = kAnyValue) {
     if (rule.since == 0) {
-      from_.take(value);
+      from_.decode_into(value);
     } else if (reader_.left() > 0) {
-      from_.take(value);
+      from_.decode_into(value);
       ends_unset_ = value == T();
     }
   }
@@ -223,7 +223,7 @@ template <class T>
     T::fields(value, from);
     return from.done();
   } else {
-    FromBytes(reader).take(value);
+    FromBytes(reader).decode_into(value);
     return reader.done();
   }
 }
@@ -235,7 +235,7 @@ template <class Record>
   return bytes;
 }
 
-// Before: encoded() made the bytes.
+// REQUIRES: encoded() made the bytes.
 template <class Record>
 [[nodiscard]] Record parsed(std::string_view bytes) {
   Record record;
@@ -253,7 +253,7 @@ class OwnedVerb {
     ToBytes to(*bytes_, nullptr, kEveryVersion);
     to("", verb);
     Reader reader(*bytes_);
-    FromBytes(reader, {}, kEveryVersion).take(verb_);
+    FromBytes(reader, {}, kEveryVersion).decode_into(verb_);
     ASSERT(reader.done());
   }
   V& operator*() { return verb_; }

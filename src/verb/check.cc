@@ -56,13 +56,13 @@ Status refusal_of(std::string_view field, uint64_t value, const Rule& rule, Meas
                   must + (rule.min == 1 ? "not be empty"
                                         : "have at least " + shown_amount(rule.min, measure)));
   }
-  const uint64_t most =
+  const uint64_t max =
       measure == Measure::kMillis ? std::min<uint64_t>(rule.max, limits::kTtlMillisMax) : rule.max;
   std::string range =
-      most == UINT64_MAX ? "at least " + shown_amount(rule.min, measure)
+      max == UINT64_MAX ? "at least " + shown_amount(rule.min, measure)
       : rule.min == 0 && measure == Measure::kMillis
-          ? "at most " + shown_amount(most, measure)
-          : "from " + shown_amount(rule.min, measure) + " to " + shown_amount(most, measure);
+          ? "at most " + shown_amount(max, measure)
+          : "from " + shown_amount(rule.min, measure) + " to " + shown_amount(max, measure);
   range += rule.or_zero ? ", or 0" : "";
   return Status(Code::kInvalidArgument, must + "be " + range);
 }
@@ -87,9 +87,9 @@ void Explain::refuse(uint64_t size, const Rule& rule, Measure measure) {
   }
 }
 
-void Explain::refuse(const Fault& fault) {
-  if (fault.code != Code::kOk) {
-    status_ = Status(fault.code, std::string(fault.text));
+void Explain::refuse(const FieldError& error) {
+  if (error.code != Code::kOk) {
+    status_ = Status(error.code, std::string(error.text));
   }
 }
 

@@ -8,7 +8,7 @@
 // 9".
 //
 // Texts and lists over their maximum are kTooLarge, everything else is kInvalidArgument. A struct
-// whose fields depend on each other has a method `Fault error() const`.
+// whose fields depend on each other has a method `FieldError error() const`.
 #pragma once
 
 #include <algorithm>
@@ -58,7 +58,7 @@ template <class T>
 }
 
 template <class T>
-[[gnu::always_inline]] constexpr uint64_t most_of(const Rule& rule) {
+[[gnu::always_inline]] constexpr uint64_t upper_limit(const Rule& rule) {
   return std::same_as<T, Duration> ? std::min<uint64_t>(rule.max, limits::kTtlMillisMax) : rule.max;
 }
 
@@ -68,7 +68,7 @@ template <class T>
     return true;
   } else {
     const uint64_t size = size_of(value);
-    return (size >= rule.min && size <= most_of<T>(rule)) || (rule.or_zero && value == T());
+    return (size >= rule.min && size <= upper_limit<T>(rule)) || (rule.or_zero && value == T());
   }
 }
 
@@ -114,7 +114,7 @@ class Explain {
   template <class T>
   void operator()(std::string_view name, const T& value, const Rule& rule = kAnyValue) {
     const size_t outer = enter_field(name);
-    look(value, rule);
+    check_value(value, rule);
     leave(outer);
   }
 
@@ -122,13 +122,13 @@ class Explain {
 
  private:
   template <class T>
-  void look(const T& value, const Rule& rule) {
+  void check_value(const T& value, const Rule& rule) {
     if constexpr (kIsOptional<T>) {
       if (value.has_value()) {
-        look(*value, rule);
+        check_value(*value, rule);
       }
     } else if constexpr (kIsVariant<T>) {
-      std::visit([this](const auto& chosen) { look(chosen, kAnyValue); }, value);
+      std::visit([this](const auto& chosen) { check_value(chosen, kAnyValue); }, value);
     } else if constexpr (requires(Explain & io) { T::fields(value, io); }) {
       T::fields(value, *this);
       if constexpr (HasError<T>) {
@@ -141,7 +141,7 @@ class Explain {
     } else if constexpr (kIsList<T>) {
       for (size_t at = 0; at < value.size() && status_.ok(); ++at) {
         const size_t outer = enter_item(at);
-        look(value[at], rule.each == nullptr ? kAnyValue : *rule.each);
+        check_value(value[at], rule.each == nullptr ? kAnyValue : *rule.each);
         leave(outer);
       }
     }
@@ -153,7 +153,7 @@ class Explain {
   void leave(size_t outer);
   // The first refusal stays.
   void refuse(uint64_t size, const Rule& rule, Measure measure);
-  void refuse(const Fault& fault);
+  void refuse(const FieldError& error);
 
   std::string path_;  // "tasks[3].name"
   Status status_;

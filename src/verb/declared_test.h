@@ -52,8 +52,8 @@ template <class T>
 size_t fields_of() {
   CountFields counter;
   T value = {};
-  if constexpr (requires { value.is_tried; }) {  // which adds a field
-    value.is_tried = true;
+  if constexpr (requires { value.is_speculative; }) {  // which adds a field
+    value.is_speculative = true;
   }
   T::fields(value, counter);
   if constexpr (requires { value.kind; }) {  // which may decide about the other fields
@@ -94,7 +94,7 @@ inline std::string hex(std::string_view bytes) {
 inline std::string noise(Prng& prng) {
   std::string bytes(prng.below(80), 0);
   for (char& byte : bytes) {
-    byte = static_cast<char>(prng.below(prng.chance(2, 3) ? 16 : 256));
+    byte = static_cast<char>(prng.below(prng.bernoulli(2, 3) ? 16 : 256));
   }
   return bytes;
 }
@@ -151,13 +151,14 @@ void expect_golden(const std::vector<Golden<Variant>>& all) {
 // test that sends the longest texts and lists ends here if a machine keeps more than a record may
 // have.
 template <class State>
-Code code_from_bytes(State& state, const typename State::Command& command, const Moment& moment) {
+Code code_from_bytes(State& state, const typename State::Command& command,
+                     const ApplyContext& context) {
   const std::string bytes = verb_bytes(command);
   const Result<typename State::Command> decoded = State::decode_command(bytes);
   if (!decoded.ok()) {
     return decoded.status().code();
   }
-  const typename State::Answer answer = state.apply(*decoded, moment);
+  const typename State::Answer answer = state.apply(*decoded, context);
   const Status* const refusal = std::get_if<Status>(&answer);
   return refusal == nullptr ? Code::kOk : refusal->code();
 }

@@ -70,7 +70,7 @@ struct FenceMark {
 // Reads bytes that may be anything.
 [[nodiscard]] bool parse_mark(std::string_view record, FenceMark& mark);
 
-// Before: `record` was made by encode_mark().
+// REQUIRES: `record` was made by encode_mark().
 [[nodiscard]] FenceMark mark_of(std::string_view record);
 
 // Returns the mark to keep from now on, which often is `before`; or precondition_failed, with both

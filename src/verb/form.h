@@ -102,18 +102,19 @@ class FieldInput {
       if constexpr (std::same_as<T, Duration>) {
         value = rule.preset == 0 ? value : Duration::millis(static_cast<int64_t>(rule.preset));
       }
-      (void)take({.name = name, .rule = rule, .is_required = !Fits::fits(value, rule)}, value);
+      (void)read_field({.name = name, .rule = rule, .is_required = !Fits::fits(value, rule)},
+                       value);
     }
   }
 
  private:
   // False if it was not given.
   template <class T>
-  bool take(Field field, T& value) {
+  bool read_field(Field field, T& value) {
     if constexpr (kIsOptional<T>) {
       field.is_optional = true;
       typename T::value_type inner = {};
-      if (take(field, inner)) {
+      if (read_field(field, inner)) {
         value = inner;
         return true;
       }

@@ -13,10 +13,10 @@
 
 namespace quorate::verb {
 
-// The items of all pages in the order of `before`, at most `most`.
+// The items of all pages in the order of `before`, at most `max`.
 template <class Page, class Item, class Before>
 [[nodiscard]] Page merge_pages(const std::vector<Page>& pages, std::vector<Item> Page::*items,
-                               Before before, size_t most = SIZE_MAX) {
+                               Before before, size_t max = SIZE_MAX) {
   Page merged;
   std::vector<Item>& all = merged.*items;
   for (const Page& page : pages) {
@@ -24,14 +24,14 @@ template <class Page, class Item, class Before>
   }
   std::stable_sort(all.begin(), all.end(), before);
   if constexpr (requires { merged.more; }) {
-    merged.more = all.size() > most || std::any_of(pages.begin(), pages.end(),
-                                                   [](const Page& page) { return page.more; });
-    all.resize(std::min(all.size(), most));
+    merged.more = all.size() > max || std::any_of(pages.begin(), pages.end(),
+                                                  [](const Page& page) { return page.more; });
+    all.resize(std::min(all.size(), max));
   }
   return merged;
 }
 
-// Adds each number to that of the same field. Before: all fields are numbers.
+// Adds each number to that of the same field. REQUIRES: all fields are numbers.
 template <class Counts>
 void add_up(const Counts& counts, Counts& sum) {
   std::array<uint64_t, sizeof(Counts) / sizeof(uint64_t)> numbers{};

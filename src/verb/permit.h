@@ -35,7 +35,7 @@ class ResourcesOf {
     } else if constexpr (kIsList<T>) {
       if (rule.resource == Resource::kName) {
         for (const auto& item : value) {
-          look_into(item, rule.each == nullptr ? kAnyValue : *rule.each);
+          descend(item, rule.each == nullptr ? kAnyValue : *rule.each);
         }
       }
     } else if constexpr (requires { T::fields(value, *this); }) {
@@ -47,7 +47,7 @@ class ResourcesOf {
 
  private:
   template <class T>
-  void look_into(const T& item, const Rule& rule) {
+  void descend(const T& item, const Rule& rule) {
     if constexpr (requires { T::fields(item, *this); }) {
       T::fields(item, *this);
     } else {

@@ -83,9 +83,9 @@ struct Rule {
 };
 inline constexpr Rule kAnyValue = {};
 
-// Returns `asked`, limited to `most`; 0 asks for the maximum.
-[[nodiscard]] constexpr uint64_t bounded(uint64_t asked, uint64_t most) {
-  return asked == 0 || asked > most ? most : asked;
+// Returns `asked`, limited to `max`; 0 asks for the maximum.
+[[nodiscard]] constexpr uint64_t bounded(uint64_t asked, uint64_t max) {
+  return asked == 0 || asked > max ? max : asked;
 }
 
 struct Verb {
@@ -117,7 +117,7 @@ struct ServiceName {
 };
 
 // Fault: returned by error() of a struct, for a mistake that involves several fields.
-struct Fault {
+struct FieldError {
   Code code = Code::kOk;
   std::string_view text = {};
 };
@@ -198,7 +198,7 @@ constexpr const Verb& verb_of() {
 
 template <class T>
 concept HasError = requires(const T& value) {
-  { value.error() } -> std::same_as<Fault>;
+  { value.error() } -> std::same_as<FieldError>;
 };
 
 // The position of a type in a variant.

@@ -29,23 +29,23 @@ class VersionOf {
     if (rule.since > version && value != T()) {
       version = rule.since;
     }
-    look_into(value);
+    descend(value);
   }
   uint8_t version = 0;
 
  private:
   // The alternatives of a variant have versions of their own.
   template <class T>
-  void look_into(const T& value) {
+  void descend(const T& value) {
     if constexpr (FieldsValue<T>) {
       T::fields(value, *this);
     } else if constexpr (kIsList<T>) {
       for (const auto& item : value) {
-        look_into(item);
+        descend(item);
       }
     } else if constexpr (kIsOptional<T>) {
       if (value.has_value()) {
-        look_into(*value);
+        descend(*value);
       }
     }
   }

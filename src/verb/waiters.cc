@@ -26,8 +26,8 @@ constexpr uint32_t kPassesMax = 100;
 
 }  // namespace
 
-Waiters::Waiters(Proposer& proposer, ServiceId service, size_t most)
-    : proposer_(proposer), service_(service), most_(most) {}
+Waiters::Waiters(Proposer& proposer, ServiceId service, size_t max)
+    : proposer_(proposer), service_(service), size_max_(max) {}
 
 Waiters::~Waiters() {
   *alive_ = false;
@@ -104,7 +104,7 @@ void Waiters::begin(uint64_t client, std::vector<Wait> waits) {
     choice->waits.push_back(id);
   }
   if (do_wait) {
-    look_at_all(*choice);
+    poll_choice(*choice);
     wake();
   } else {
     attempt(choice->waits[choice->attempted++]);
@@ -121,7 +121,7 @@ bool Waiters::passes_over(GroupId id) {
 }
 
 // Continues until an attempt is in progress, or the client was served.
-void Waiters::look_at_all(const Choice& choice) {
+void Waiters::poll_choice(const Choice& choice) {
   const std::vector<uint64_t> waits = choice.waits;
   for (const uint64_t id : waits) {
     const auto found = waits_.find(id);
@@ -129,7 +129,7 @@ void Waiters::look_at_all(const Choice& choice) {
       return;
     }
     const Wait& wait = found->second->wait;
-    look_at(wait.group, std::string(wait.subject));
+    poll_subject(wait.group, std::string(wait.subject));
   }
 }
 
@@ -190,7 +190,7 @@ bool Waiters::goes_on(const Waiting& waiting, Outcome outcome) {
   return true;
 }
 
-Waiters::Next Waiters::settle(uint64_t id, Outcome outcome, Index index) {
+Waiters::Next Waiters::end_attempt(uint64_t id, Outcome outcome, Index index) {
   const auto found = waits_.find(id);
   ASSERT(found != waits_.end() && found->second->is_asked, "an attempt is settled once");
   const std::shared_ptr<Waiting> waiting = found->second;
@@ -217,12 +217,12 @@ Waiters::Next Waiters::settle(uint64_t id, Outcome outcome, Index index) {
     waiting->index = index;
   }
   groups_[group].lines[waiting->wait.subject].idle.insert(id);
-  look_at(group, waiting->wait.subject);  // something may have come since
+  poll_subject(group, waiting->wait.subject);  // something may have come since
   if (had_failed || outcome == Outcome::kFailed) {
-    look(group);  // others may try this group now
+    poll_group(group);  // others may try this group now
   }
   if (choice != nullptr) {
-    look_at_all(*choice);
+    poll_choice(*choice);
   }
   wake();
   return Next::kWait;
@@ -265,7 +265,7 @@ void Waiters::give_up(uint64_t id) {
   }
   forget_end(id, *waiting);
   waiting->has_left = true;
-  if (!waiting->is_asked) {  // else settle() ends it
+  if (!waiting->is_asked) {  // else end_attempt() ends it
     end(id);
   }
 }
@@ -284,7 +284,7 @@ void Waiters::on_applied(GroupId id) {
   if (const auto group = groups_.find(id); group != groups_.end()) {
     group->second.passes = 0;
     group->second.unseen = group->second.lines.size();
-    look(id);
+    poll_group(id);
     if (group->second.is_remote) {
       wake();  // the leader must be asked
     }
@@ -298,7 +298,7 @@ LocalRead Waiters::replica_of(GroupId id) {
   return here;
 }
 
-void Waiters::look_at(GroupId id, const std::string& subject) {
+void Waiters::poll_subject(GroupId id, const std::string& subject) {
   const LocalRead here = replica_of(id);
   const auto line = groups_[id].lines.find(subject);
   if (here.machine == nullptr) {
@@ -309,10 +309,10 @@ void Waiters::look_at(GroupId id, const std::string& subject) {
 }
 
 // Continues where the last call has ended.
-std::vector<std::string> Waiters::next_subjects(Group& group, size_t most) {
+std::vector<std::string> Waiters::next_subjects(Group& group, size_t max) {
   std::vector<std::string> subjects;
   auto line = group.lines.lower_bound(group.next_subject);
-  for (size_t left = std::min(most, group.lines.size()); left > 0; --left, ++line) {
+  for (size_t left = std::min(max, group.lines.size()); left > 0; --left, ++line) {
     line = line == group.lines.end() ? group.lines.begin() : line;
     if (!line->second.idle.empty()) {
       subjects.push_back(line->first);
@@ -322,7 +322,7 @@ std::vector<std::string> Waiters::next_subjects(Group& group, size_t most) {
   return subjects;
 }
 
-void Waiters::look(GroupId id) {
+void Waiters::poll_group(GroupId id) {
   const auto found = groups_.find(id);
   if (found == groups_.end() || found->second.lines.empty()) {
     return;
@@ -422,7 +422,7 @@ void Waiters::poll(Instant now) {
     groups.push_back(id);
   }
   for (const GroupId id : groups) {
-    look(id);
+    poll_group(id);
     ask_leader(id);
   }
 }
@@ -464,7 +464,7 @@ void Waiters::ask_leader(GroupId id) {
   }
   group.is_asked = true;
   const std::string query = encode_ready_query(*subjects);
-  proposer_.query({.group = id, .service = service_, .mode = kWithNotice, .body = query},
+  proposer_.query({.group = id, .service = service_, .mode = kWithNotification, .body = query},
                   [this, id, subjects, alive = alive_](
                       const Status& status, std::string_view answer, const Origin& origin) {
                     if (!*alive) {

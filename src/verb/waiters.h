@@ -39,7 +39,7 @@ class Waiters final : public Polled, private AppliedListener {
     std::string subject = {};
     uint64_t demand = 1;  // how much of what is ready it may take
     Instant until = {};   // zero: it does not wait, and only attempts once
-    // Sends the verb; settle() must follow, now or later, but not after `alive` is false.
+    // Sends the verb; end_attempt() must follow, now or later, but not after `alive` is false.
     UniqueFunction<void(uint64_t id)> attempt = {};
     // The time is over: the client will not be served any more.
     UniqueFunction<void()> expire = {};
@@ -55,23 +55,23 @@ class Waiters final : public Polled, private AppliedListener {
     kUndo,    // the client has gone: what it was given goes back
   };
 
-  Waiters(Proposer& proposer, ServiceId service, size_t most);
+  Waiters(Proposer& proposer, ServiceId service, size_t max);
   ~Waiters() override;
   Waiters(const Waiters&) = delete;
   Waiters& operator=(const Waiters&) = delete;
 
-  [[nodiscard]] bool is_full() const { return waits_.size() >= most_; }
-  // Makes the first attempt at once. Before: !is_full().
+  [[nodiscard]] bool is_full() const { return waits_.size() >= size_max_; }
+  // Makes the first attempt at once. REQUIRES: !is_full().
   uint64_t add(Wait wait);
   // One client waits for whatever comes first of these, which end at the same time and are in
   // different groups. One attempt at a time is under way; if they do not wait, each is attempted
-  // until one has something. Before: !is_full(), and there is one.
+  // until one has something. REQUIRES: !is_full(), and there is one.
   uint64_t add_any(std::vector<Wait> waits);
-  // The alternative to settle(): the client continues with these waits. Its id for give_up() stays
-  // the same.
+  // The alternative to end_attempt(): the client continues with these waits. Its id for give_up()
+  // stays the same.
   void change(uint64_t id, std::vector<Wait> waits);
   // Ends an attempt; `index` is that of its response.
-  [[nodiscard]] Next settle(uint64_t id, Outcome outcome, Index index);
+  [[nodiscard]] Next end_attempt(uint64_t id, Outcome outcome, Index index);
   // The client has gone: neither attempt() nor expire() will be called.
   void give_up(uint64_t id);
   void poll(Instant now) override;
@@ -131,10 +131,10 @@ class Waiters final : public Polled, private AppliedListener {
   void release(Waiting& waiting);
   void end(uint64_t id);
   void forget_end(uint64_t id, const Waiting& waiting);
-  void look_at_all(const Choice& choice);
-  void look_at(GroupId group, const std::string& subject);
-  void look(GroupId group);
-  [[nodiscard]] static std::vector<std::string> next_subjects(Group& group, size_t most);
+  void poll_choice(const Choice& choice);
+  void poll_subject(GroupId group, const std::string& subject);
+  void poll_group(GroupId group);
+  [[nodiscard]] static std::vector<std::string> next_subjects(Group& group, size_t max);
   // Null if this node has no replica of the group.
   [[nodiscard]] LocalRead replica_of(GroupId group);
   void serve(GroupId group, const std::string& subject, uint64_t ready, Index index);
@@ -147,7 +147,7 @@ class Waiters final : public Polled, private AppliedListener {
 
   Proposer& proposer_;
   const ServiceId service_;
-  const size_t most_;
+  const size_t size_max_;
   UniqueFunction<void()> wake_;
   std::map<uint64_t, std::shared_ptr<Waiting>> waits_;
   std::set<std::pair<Instant, uint64_t>> ends_;  // of those that wait

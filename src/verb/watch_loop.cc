@@ -218,7 +218,7 @@ void WatchLoop::take_turn(Watch& watch, size_t place) {
     return stop(watch.id_);
   }
   const LocalRead& here = replica_of(watch.places_[place].group);
-  if (!watch.has_news(place, here) || !may_send(watch)) {
+  if (!watch.has_changes(place, here) || !may_send(watch)) {
     return;
   }
   if (!client.has_room()) {

@@ -68,7 +68,7 @@ class Watch : public std::enable_shared_from_this<Watch> {
 
   [[nodiscard]] virtual Status permit(const Caller* caller) const = 0;
   // `here.machine` is null if this node cannot read a replica of the group.
-  [[nodiscard]] virtual bool has_news(size_t place, const LocalRead& here) const = 0;
+  [[nodiscard]] virtual bool has_changes(size_t place, const LocalRead& here) const = 0;
   // Sends some of the news, or asks the leader for them. Returns the time of the next turn, or
   // never if an event will cause it.
   [[nodiscard]] virtual Instant advance(size_t place, const LocalRead& here, Instant now) = 0;

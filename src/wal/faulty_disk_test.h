@@ -65,13 +65,13 @@ class FaultyDisk final : public env::Disk {
 
   void crash(Crash mode, Prng& prng) {
     for (NameChange& change : changes_) {
-      if (mode == Crash::kKeep || (mode == Crash::kTear && prng.chance(1, 2))) {
+      if (mode == Crash::kKeep || (mode == Crash::kTear && prng.bernoulli(1, 2))) {
         change.apply(durable_names_);
       }
     }
     changes_.clear();
     for (auto& [path, node] : durable_names_) {
-      settle(*node, mode, prng);
+      resolve_unsynced(*node, mode, prng);
     }
     names_ = durable_names_;
     fail_never();
@@ -192,10 +192,10 @@ class FaultyDisk final : public env::Disk {
     }
     std::copy(what.begin(), what.end(), bytes.begin() + static_cast<ptrdiff_t>(offset));
   }
-  static void settle(Node& node, Crash mode, Prng& prng) {
+  static void resolve_unsynced(Node& node, Crash mode, Prng& prng) {
     for (const Node::Write& write : node.unsynced) {
       std::string_view part = write.bytes;
-      if (mode == Crash::kLose || (mode == Crash::kTear && prng.chance(1, 3))) {
+      if (mode == Crash::kLose || (mode == Crash::kTear && prng.bernoulli(1, 3))) {
         continue;
       }
       if (write.truncates) {
@@ -203,9 +203,9 @@ class FaultyDisk final : public env::Disk {
         continue;
       }
       uint64_t offset = write.offset;
-      if (mode == Crash::kTear && prng.chance(1, 2)) {
+      if (mode == Crash::kTear && prng.bernoulli(1, 2)) {
         // The write may be torn at any byte, at either end.
-        const uint64_t begin = prng.chance(1, 3) ? prng.below(part.size() + 1) : 0;
+        const uint64_t begin = prng.bernoulli(1, 3) ? prng.below(part.size() + 1) : 0;
         part = part.substr(begin, prng.below(part.size() - begin + 1));
         offset += begin;
       }

@@ -123,10 +123,12 @@ void read_item_body(Reader& in, Item& item) {
 
 }  // namespace
 
-std::string_view magic_of(Edge edge) { return edge == Edge::kHead ? kHeadMagic : kTailMagic; }
+std::string_view magic_of(HeaderSide side) {
+  return side == HeaderSide::kHead ? kHeadMagic : kTailMagic;
+}
 
 // The checksum stands behind the magic and covers the rest, so it is filled in last.
-std::string encode_header(const BatchHeader& header, Edge edge) {
+std::string encode_header(const BatchHeader& header, HeaderSide side) {
   ShortWriter<kHeaderBytes> out;
   out.u64(0);
   out.u32(kFormatVersion);
@@ -142,14 +144,14 @@ std::string encode_header(const BatchHeader& header, Edge edge) {
   out.u32(header.depth);
   std::string bytes(out.view());
   ASSERT(bytes.size() == kHeaderBytes);
-  magic_of(edge).copy(bytes.data(), 4);
+  magic_of(side).copy(bytes.data(), 4);
   const uint32_t crc = crc32c(std::string_view(bytes).substr(8));
   std::memcpy(bytes.data() + 4, &crc, sizeof(crc));
   return bytes;
 }
 
-std::optional<BatchHeader> decode_header(std::string_view bytes, Edge edge) {
-  if (bytes.size() < kHeaderBytes || bytes.substr(0, 4) != magic_of(edge)) {
+std::optional<BatchHeader> decode_header(std::string_view bytes, HeaderSide side) {
+  if (bytes.size() < kHeaderBytes || bytes.substr(0, 4) != magic_of(side)) {
     return std::nullopt;
   }
   Reader in(bytes.substr(4, kHeaderBytes - 4));

@@ -37,7 +37,7 @@ inline constexpr size_t kItemPrefixBytes = 6;
 inline constexpr size_t kItemFixedBytesMax = kItemPrefixBytes + 2 + 14 * 10;
 static_assert(kItemFixedBytesMax + kItemRecordsMax * kItemRecordBytesMax < 65'536);
 
-enum class Edge : uint8_t { kHead, kTail };
+enum class HeaderSide : uint8_t { kHead, kTail };
 
 struct BatchHeader {
   uint64_t log = 0;      // random, one per log
@@ -61,11 +61,11 @@ struct BatchHeader {
   bool operator==(const BatchHeader&) const = default;
 };
 
-[[nodiscard]] std::string encode_header(const BatchHeader& header, Edge edge);
+[[nodiscard]] std::string encode_header(const BatchHeader& header, HeaderSide side);
 // Nothing if magic, version or checksum is wrong, or the sizes are not those of a batch.
-[[nodiscard]] std::optional<BatchHeader> decode_header(std::string_view bytes, Edge edge);
+[[nodiscard]] std::optional<BatchHeader> decode_header(std::string_view bytes, HeaderSide side);
 // The first four bytes of a header, for a search.
-[[nodiscard]] std::string_view magic_of(Edge edge);
+[[nodiscard]] std::string_view magic_of(HeaderSide side);
 
 // The numbers are on disk; append only.
 enum class ItemKind : uint8_t {

@@ -38,7 +38,7 @@ BatchHeader some_header() {
 Item some_item(Prng& prng, ItemKind kind) {
   Item item;
   item.kind = kind;
-  item.suspect = prng.chance(1, 2);
+  item.suspect = prng.bernoulli(1, 2);
   item.group = GroupId(static_cast<uint32_t>(prng.next()));
   item.life = static_cast<uint16_t>(prng.next());
   item.back = prng.next() >> prng.below(64);
@@ -84,17 +84,19 @@ constexpr ItemKind kKinds[] = {ItemKind::kAppend, ItemKind::kPut,     ItemKind::
 
 TEST(wal_format, a_header_comes_back_and_no_altered_one_does) {
   const BatchHeader header = some_header();
-  for (const Edge edge : {Edge::kHead, Edge::kTail}) {
-    const std::string bytes = encode_header(header, edge);
-    EXPECT_EQ(decode_header(bytes, edge), header);
-    EXPECT_EQ(decode_header(bytes, edge == Edge::kHead ? Edge::kTail : Edge::kHead), std::nullopt);
+  for (const HeaderSide side : {HeaderSide::kHead, HeaderSide::kTail}) {
+    const std::string bytes = encode_header(header, side);
+    EXPECT_EQ(decode_header(bytes, side), header);
+    EXPECT_EQ(
+        decode_header(bytes, side == HeaderSide::kHead ? HeaderSide::kTail : HeaderSide::kHead),
+        std::nullopt);
     for (size_t bit = 0; bit < bytes.size() * 8; ++bit) {
       std::string flipped = bytes;
       flipped[bit / 8] = static_cast<char>(flipped[bit / 8] ^ (1 << (bit % 8)));
-      EXPECT_EQ(decode_header(flipped, edge), std::nullopt) << bit;
+      EXPECT_EQ(decode_header(flipped, side), std::nullopt) << bit;
     }
     for (size_t size = 0; size < bytes.size(); ++size) {
-      EXPECT_EQ(decode_header(std::string_view(bytes).substr(0, size), edge), std::nullopt);
+      EXPECT_EQ(decode_header(std::string_view(bytes).substr(0, size), side), std::nullopt);
     }
   }
 }
@@ -138,7 +140,7 @@ TEST(wal_format, any_bytes_are_survived) {
     segment.number = 1;
     segment.bytes.resize(prng.below(300));
     for (char& byte : segment.bytes) {
-      byte = prng.chance(1, 2) ? '\xff' : static_cast<char>(prng.next());
+      byte = prng.bernoulli(1, 2) ? '\xff' : static_cast<char>(prng.next());
     }
     (void)decode_item(segment.bytes, 1, read);
     (void)next_batch(segment, 0, 0);

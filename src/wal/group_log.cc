@@ -25,7 +25,7 @@ void cut_from(std::vector<Part>& parts, Index index) {
   }
 }
 
-// first..last become `part`; what lay on either side keeps its meaning. Before: the parts cover
+// first..last become `part`; what lay on either side keeps its meaning. REQUIRES: the parts cover
 // first..log_last, or end right before `first` (then log_last is `last`).
 template <class Part>
 void assign(std::vector<Part>& parts, Index last, Index log_last, Part part) {
@@ -46,7 +46,7 @@ void assign(std::vector<Part>& parts, Index last, Index log_last, Part part) {
   parts.insert(at, {part, rest});
 }
 
-// Before: the parts reach beyond `index`.
+// REQUIRES: the parts reach beyond `index`.
 template <class Part>
 void drop_through(std::vector<Part>& parts, Index index) {
   const auto keep = static_cast<ptrdiff_t>(part_of(parts, index.next()));

@@ -36,7 +36,7 @@ class GroupLog {
   explicit GroupLog(GroupId group) : group_(group) {}
 
   // Entries first..last stand in `run`; whatever was at `first` and after goes.
-  // Before: compacted < first <= last() + 1.
+  // REQUIRES: compacted < first <= last() + 1.
   void append(Index first, Index last, Run run);
   // Entries first..last stand in `run`; the others stay. Grows the log if `last` is beyond it; a
   // gap that this leaves is an untold hole. Parts that are compacted are ignored.
@@ -56,7 +56,7 @@ class GroupLog {
   [[nodiscard]] Term term_at(Index index) const;
   [[nodiscard]] Term last_term() const { return term_at(last_); }
   [[nodiscard]] const std::vector<Run>& runs() const { return runs_; }
-  // Before: compacted < index <= last. Where the run ends follows from the next one.
+  // REQUIRES: compacted < index <= last. Where the run ends follows from the next one.
   [[nodiscard]] size_t run_of(Index index) const;
   [[nodiscard]] Index end_of(size_t run) const;
   [[nodiscard]] bool hole_at(Index index) const { return runs_[run_of(index)].hole(); }

@@ -528,7 +528,7 @@ void Log::start_write() {
     return;
   }
   if (sealed_.empty()) {
-    tend();
+    maintain();
   }
   auto pieces = launch();
   if (!pieces.ok()) {
@@ -769,7 +769,7 @@ Result<Buffer> Log::load_payloads(const Where& where, uint64_t batch, uint32_t o
     RETURN_IF_ERROR(got);
     out.resize(*got);
   }
-  return Buffer::take(std::move(out));
+  return Buffer::build(std::move(out));
 }
 
 // Reads the records of `item` in the half-open `range`, with one read for all payloads. If the disk
@@ -945,14 +945,14 @@ void Log::unpin(PinnedGroup& group) {
 }
 
 // Called before a batch is closed, so that what it adds needs no flush of its own.
-void Log::tend() {
+void Log::maintain() {
   uint64_t budget = limits::kWalUpkeepBytesMax;
   for (size_t i = 0; i + 1 < segments_.size() && budget > 0; ++i) {
     Segment& segment = segments_.at(i);
     if (segment.number < oldest_) {
       continue;  // waits for a durable batch to say so
     }
-    if (!tend_oldest(segment, budget)) {
+    if (!maintain_oldest(segment, budget)) {
       return;
     }
     // The batch that is open now is the last that holds anything this took.
@@ -977,7 +977,7 @@ uint64_t Log::window() {
 }
 
 // True if no group needs the segment any more.
-bool Log::tend_oldest(Segment& segment, uint64_t& budget) {
+bool Log::maintain_oldest(Segment& segment, uint64_t& budget) {
   const bool far_back = segments_.newest().number - segment.number >= window();
   while (segment.pinned != nullptr) {
     if (budget == 0 || (segment.pinned_by_entries > 0 && !far_back)) {
@@ -1086,8 +1086,8 @@ std::vector<std::string_view> Batch::seal(BatchHeader& header) {
   header.directory_bytes = static_cast<uint32_t>(directory_.size());
   header.payload_bytes = static_cast<uint32_t>(payload_bytes_);
   header.items = items_;
-  head_ = encode_header(header, Edge::kHead);
-  tail_ = encode_header(header, Edge::kTail);
+  head_ = encode_header(header, HeaderSide::kHead);
+  tail_ = encode_header(header, HeaderSide::kTail);
   std::vector<std::string_view> bytes;
   bytes.reserve(pieces_.size() + 4);
   bytes.emplace_back(head_);

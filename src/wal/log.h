@@ -179,8 +179,8 @@ class Log final : public Wal {
   // Upkeep: pins, repeating state, rewriting entries.
   void pin(PinnedGroup& group);
   void unpin(PinnedGroup& group);
-  void tend();
-  [[nodiscard]] bool tend_oldest(Segment& segment, uint64_t& budget);
+  void maintain();
+  [[nodiscard]] bool maintain_oldest(Segment& segment, uint64_t& budget);
   // How many segments back an entry may be before it is rewritten into the newest one.
   [[nodiscard]] uint64_t window();
   [[nodiscard]] bool rewrite(PinnedGroup& group, Segment& segment, uint64_t& budget);

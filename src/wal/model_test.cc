@@ -84,7 +84,7 @@ class ModelRun {
     const auto id = static_cast<uint32_t>(1 + prng_.below(5));
     ModelGroup& group = next[id];
     const uint64_t term = std::max<uint64_t>(group.state.term.value(), 1) + prng_.below(2);
-    const uint64_t back = prng_.chance(1, 8) ? prng_.below(4) : 0;
+    const uint64_t back = prng_.bernoulli(1, 8) ? prng_.below(4) : 0;
     const uint64_t first = std::max(group.compacted, group.last - std::min(group.last, back)) + 1;
     const uint64_t count = prng_.below(4);
     const State state{Term(term), NodeId(static_cast<uint32_t>(prng_.below(4))),
@@ -94,7 +94,7 @@ class ModelRun {
       const std::string payload(prng_.below(30), static_cast<char>('a' + prng_.below(26)));
       records.push_back({Index(i), Term(term), 1, Stamp::from_micros(7), Buffer::copy(payload)});
     }
-    const bool with_state = count == 0 || prng_.chance(1, 2);
+    const bool with_state = count == 0 || prng_.bernoulli(1, 2);
     if (with_state) {
       group.state = state;
     }

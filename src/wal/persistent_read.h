@@ -12,7 +12,8 @@ template <class Read>
 auto read_persistently(Read read) {
   constexpr int kTries = 5;
   auto result = read();
-  for (int tried = 1; tried < kTries && result.status().code() == Code::kUnavailable; ++tried) {
+  for (int attempted = 1; attempted < kTries && result.status().code() == Code::kUnavailable;
+       ++attempted) {
     result = read();
   }
   return result;

@@ -319,7 +319,7 @@ class Recovery {
   Result<SegmentBytes*> load(size_t i);
   uint64_t first_number(size_t i);
   Status replay_segment(size_t i);
-  bool take(const SegmentBytes& bytes, const FoundBatch& batch, Segment& segment);
+  bool recover_batch(const SegmentBytes& bytes, const FoundBatch& batch, Segment& segment);
   void lose(uint64_t last, const std::string& where);
   void end_at(size_t file, const std::string& why);
   void finish();
@@ -466,7 +466,7 @@ uint64_t Recovery::first_number(size_t i) {
     // Usually the first bytes show it; if they are damaged, the whole segment is searched.
     std::string head(kHeaderBytes, '\0');
     const auto got = (*file)->read(0, head);
-    const auto header = decode_header(head, Edge::kHead);
+    const auto header = decode_header(head, HeaderSide::kHead);
     if (got.ok() && header && header->segment == files_[i].number && header->log == out_.log) {
       return header->number;
     }
@@ -514,7 +514,7 @@ Status Recovery::replay_segment(size_t i) {
       lose(found->header.number - 1, files_[i].name);
       segment.places.resize(expected_ - segment.first_batch);
     }
-    if (!take(loaded_, *found, segment)) {
+    if (!recover_batch(loaded_, *found, segment)) {
       end_at(i, "batch " + std::to_string(expected_) + " was never synced and is not whole");
     }
   }
@@ -537,7 +537,7 @@ Status Recovery::replay_segment(size_t i) {
 }
 
 // Returns false if the log ends before this batch.
-bool Recovery::take(const SegmentBytes& bytes, const FoundBatch& batch, Segment& segment) {
+bool Recovery::recover_batch(const SegmentBytes& bytes, const FoundBatch& batch, Segment& segment) {
   const BatchCheck check = check_batch(bytes, batch);
   const std::string name = "batch " + std::to_string(batch.header.number);
   bool synced = batch.header.number <= durable_;

@@ -23,20 +23,20 @@ bool matches(const std::optional<BatchHeader>& header, const SegmentBytes& segme
 
 std::optional<FoundBatch> head_at(const SegmentBytes& segment, uint64_t log, uint64_t at) {
   const std::string_view bytes(segment.bytes);
-  const auto header = decode_header(part(bytes, at, kHeaderBytes), Edge::kHead);
+  const auto header = decode_header(part(bytes, at, kHeaderBytes), HeaderSide::kHead);
   if (!matches(header, segment, log)) {
     return std::nullopt;
   }
   FoundBatch found{*header, at, false, true};
   const auto tail =
-      decode_header(part(bytes, found.end() - kHeaderBytes, kHeaderBytes), Edge::kTail);
+      decode_header(part(bytes, found.end() - kHeaderBytes, kHeaderBytes), HeaderSide::kTail);
   found.tail_damaged = tail != header;
   return found;
 }
 
 std::optional<FoundBatch> tail_at(const SegmentBytes& segment, uint64_t log, uint64_t at,
                                   uint64_t from) {
-  const auto header = decode_header(part(segment.bytes, at, kHeaderBytes), Edge::kTail);
+  const auto header = decode_header(part(segment.bytes, at, kHeaderBytes), HeaderSide::kTail);
   if (!matches(header, segment, log) || header->total_bytes() > at + kHeaderBytes ||
       at + kHeaderBytes - header->total_bytes() < from) {
     return std::nullopt;
@@ -78,7 +78,7 @@ Result<SegmentBytes> load_segment(env::File& file, uint32_t number, std::string 
 
 std::optional<FoundBatch> next_batch(const SegmentBytes& segment, uint64_t log, uint64_t from) {
   const std::string_view bytes(segment.bytes);
-  const std::string_view common = magic_of(Edge::kHead).substr(0, 2);
+  const std::string_view common = magic_of(HeaderSide::kHead).substr(0, 2);
   for (size_t at = from; at < bytes.size(); ++at) {
     at = bytes.find(common, at);
     if (at == std::string_view::npos) {

@@ -19,7 +19,7 @@ constexpr size_t kPieceBytes = env::File::kZeroBytesMax;
 // Between two pieces; leaves the disk to the flushes for most of the time.
 constexpr Duration kPause = Duration::millis(1);
 // While there is time, this often it is asked whether there still is.
-constexpr Duration kLook = Duration::millis(8);
+constexpr Duration kIdleCheckInterval = Duration::millis(8);
 
 // The number after `prefix`, or 0 if the name is not of that form.
 uint32_t number_in(std::string_view name, std::string_view prefix) {
@@ -167,9 +167,9 @@ void Segments::wait_and_write_ahead() {
   const bool log_is_busy = std::exchange(end_seen_, newest.end) != newest.end;
   const bool is_ready = !spares_.empty() || filled_ >= newest.end + newest.end / 4;
   const bool there_is_time = log_is_busy && newest.end <= newest.ahead && is_ready;
-  pause_ = timer_.start(clock_.now() + (there_is_time ? kLook : kPause), [this, there_is_time] {
-    there_is_time ? wait_and_write_ahead() : write_ahead();
-  });
+  pause_ = timer_.start(
+      clock_.now() + (there_is_time ? kIdleCheckInterval : kPause),
+      [this, there_is_time] { there_is_time ? wait_and_write_ahead() : write_ahead(); });
 }
 
 void Segments::write_ahead() {

@@ -100,9 +100,9 @@ TEST(snapshot_store, a_finished_snapshot_is_there_after_a_crash) {
 
 // The log's syncs stand behind it on the disk, and clients wait for those.
 TEST(snapshot_store, little_of_what_is_taken_is_left_for_one_sync) {
-  constexpr size_t kMost = 1024 * 1024;
+  constexpr size_t kUnsyncedMax = 1024 * 1024;
   Fixture test;
-  const std::string body = body_of(5 * kMost);
+  const std::string body = body_of(5 * kUnsyncedMax);
   auto writer = test.store->create(Fixture::info());
   ASSERT_TRUE(writer.ok());
   constexpr size_t kPiece = 100'000;
@@ -114,7 +114,7 @@ TEST(snapshot_store, little_of_what_is_taken_is_left_for_one_sync) {
     for (const auto& write : test.disk.node(kFile + ".new").unsynced) {
       unsynced += write.bytes.size();
     }
-    ASSERT_LE(unsynced, kMost) << "after " << at + kPiece;
+    ASSERT_LE(unsynced, kUnsyncedMax) << "after " << at + kPiece;
   }
 }
 

@@ -121,7 +121,7 @@ class Wal {
   virtual ~Wal() = default;
 
   // Appends to the batch. Records are contiguous; a first index at or below the last one replaces
-  // everything from there. Before: the first index is at most last + 1 (or it fills a hole).
+  // everything from there. REQUIRES: the first index is at most last + 1 (or it fills a hole).
   virtual void append(GroupId group, const State* state, std::span<const Record> records) = 0;
   // Begins to fetch what append() will look at.
   virtual void fetch_ahead(GroupId group) const = 0;

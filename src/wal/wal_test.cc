@@ -342,10 +342,10 @@ TEST(wal, starts_that_fail_leave_nothing_behind_that_the_next_one_minds) {
   ASSERT_TRUE(log.flush().ok());
   const std::map<std::string, std::string> used = log.disk.image();
   // The first start gets so far, and those after it, which have more to clear away, to `again`.
-  for (uint64_t trial = 0; trial < 2 * 12 * 12; ++trial) {
-    const bool is_new = trial % 2 == 0;
-    const uint64_t first = 1 + trial / 2 % 12;
-    const uint64_t again = 1 + trial / 24;
+  for (uint64_t iteration = 0; iteration < 2 * 12 * 12; ++iteration) {
+    const bool is_new = iteration % 2 == 0;
+    const uint64_t first = 1 + iteration / 2 % 12;
+    const uint64_t again = 1 + iteration / 24;
     log.wal.reset();
     log.loop.forget();
     log.disk.restore(is_new ? std::map<std::string, std::string>() : used);

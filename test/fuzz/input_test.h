@@ -24,14 +24,14 @@ class Input {
   [[nodiscard]] bool empty() const { return at_ == bytes_.size(); }
   [[nodiscard]] uint8_t byte() { return empty() ? 0 : static_cast<uint8_t>(bytes_[at_++]); }
   [[nodiscard]] bool flag() { return (byte() & 1) != 0; }
-  // Before: count > 0.
+  // REQUIRES: count > 0.
   [[nodiscard]] size_t below(size_t count) {
     const size_t low = byte();
     return (count <= 256 ? low : low | size_t{byte()} << 8) % count;
   }
   [[nodiscard]] const auto& one_of(const auto& list) { return list[below(std::size(list))]; }
-  [[nodiscard]] std::string_view bytes(size_t most) {
-    const size_t size = below(most + 1);
+  [[nodiscard]] std::string_view bytes(size_t max) {
+    const size_t size = below(max + 1);
     const std::string_view some = bytes_.substr(at_, size);
     at_ += some.size();
     return some;
@@ -45,9 +45,9 @@ class Input {
       return std::min(rule.min + choice, rule.max);
     }
     const uint64_t power = uint64_t{1} << (choice < 0xf8 ? below(64) : 0);
-    const uint64_t edges[] = {rule.max, rule.max - 1, rule.max + 1, rule.min - 1,
-                              0,        INT64_MAX,    UINT32_MAX,   UINT64_MAX};
-    return choice >= 0xf8 ? edges[choice - 0xf8]
+    const uint64_t boundaries[] = {rule.max, rule.max - 1, rule.max + 1, rule.min - 1,
+                                   0,        INT64_MAX,    UINT32_MAX,   UINT64_MAX};
+    return choice >= 0xf8 ? boundaries[choice - 0xf8]
                           : std::clamp(power - choice % 2, rule.min, rule.max);
   }
 

@@ -5,16 +5,16 @@
 #include <string>
 
 #include "coherence/state.h"
-#include "test/fuzz/any_verb_test.h"
-#include "meta/state.h"
-#include "server/all_services.h"
 #include "kv/founded_test.h"
 #include "kv/state.h"
+#include "meta/state.h"
+#include "server/all_services.h"
 #include "service/lock/state.h"
 #include "service/queue/state.h"
 #include "service/stream/state.h"
 #include "service/task/state.h"
 #include "state/group_machine.h"
+#include "test/fuzz/any_verb_test.h"
 #include "verb/bytes.h"
 
 namespace quorate::fuzz {
@@ -101,14 +101,14 @@ class Replicas final : private state::AnswerSink {
 
  private:
   void apply(state::BatchWriter& batch) {
-    const std::string payload = batch.take();
-    const state::Moment moment{now_, ++index_};
+    const std::string payload = batch.build();
+    const state::ApplyContext context{now_, ++index_};
     answers_.clear();
-    ASSERT(first_.apply(payload, moment, this).ok());
+    ASSERT(first_.apply(payload, context, this).ok());
     ASSERT(first_.work_max() <= state::kCommandWorkMax, "every command keeps to the budget");
     if (second_ != nullptr) {
       const std::string answers = std::exchange(answers_, {});
-      ASSERT(second_->apply(payload, moment, this).ok());
+      ASSERT(second_->apply(payload, context, this).ok());
       ASSERT(second_->digest() == first_.digest(), "a restored replica stays equal");
       ASSERT(answers_ == answers, "a restored replica gives the same answers");
     }

@@ -10,17 +10,16 @@
 #include "coherence/messages.h"
 #include "http/credentials.h"
 #include "http/encoding.h"
-#include "test/fuzz/input_test.h"
 #include "node/forward.h"
 #include "node/group.h"
 #include "raft/message.h"
 #include "rpc/frame.h"
 #include "server/console/sample.h"
 #include "server/resp_rig_test.h"
+#include "test/fuzz/input_test.h"
 
 namespace quorate::fuzz {
 namespace {
-
 
 // ---- the Redis protocol -------------------------------------------------------------------------
 
@@ -175,14 +174,14 @@ void read_raft_item(const Buffer& bytes) {
   if (message.ok()) {
     std::string again;
     raft::encode(*message, again);
-    const Result<raft::Message> back = raft::decode_message(Buffer::take(std::move(again)));
+    const Result<raft::Message> back = raft::decode_message(Buffer::build(std::move(again)));
     ASSERT(back.ok() && *back == *message);
   }
 }
 
 // Every decoder gets every item, whatever its kind says.
 void run_frames(Input& input) {
-  rpc::FrameReader reader(Buffer::take(std::string(input.rest())));
+  rpc::FrameReader reader(Buffer::build(std::string(input.rest())));
   for (rpc::Item item; reader.next(item);) {
     std::string_view bytes = item.bytes.view();
     read_raft_item(item.bytes);

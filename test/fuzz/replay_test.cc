@@ -64,7 +64,7 @@ TEST(replay, each_target_takes_random_bytes) {
     for (int round = 0; round < 20; ++round) {
       std::string bytes(prng.below(200), 0);
       for (char& byte : bytes) {
-        byte = static_cast<char>(prng.below(prng.chance(9, 10) ? 16 : 0xf8));
+        byte = static_cast<char>(prng.below(prng.bernoulli(9, 10) ? 16 : 0xf8));
       }
       Input input(bytes);
       target.run(input);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Scripts of Lua, and the inputs of the libraries that we have written for them.
-#include "test/fuzz/input_test.h"
 #include "redis/rig_test.h"
+#include "test/fuzz/input_test.h"
 
 namespace quorate::fuzz {
 namespace {
@@ -22,17 +22,17 @@ constexpr std::string_view kLuaExamples[] = {
     "end}",
 };
 
-struct FewBreaths : state::Breath {
-  bool breathe() override { return --left > 0; }
+struct LimitedYielder : state::Yielder {
+  bool maybe_yield() override { return --left > 0; }
   int left = 0;
 };
 
 void run_lua(Input& input) {
   redis::Rig rig;
-  FewBreaths breath;
-  rig.breath = &breath;
+  LimitedYielder yielder;
+  rig.yielder = &yielder;
   while (!input.empty()) {
-    breath.left = 100;
+    yielder.left = 100;
     rig.is_resp3 = input.flag();
     const std::string source = input.changed(input.one_of(kLuaExamples));
     std::vector<std::string> words = {"eval", source, "0", std::string(input.bytes(60)),

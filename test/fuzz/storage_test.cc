@@ -8,10 +8,10 @@
 #include <map>
 #include <string>
 
-#include "programs/quorate/backup/backup_file.h"
-#include "programs/quorate/backup/plan.h"
 #include "base/codec.h"
 #include "base/crc.h"
+#include "programs/quorate/backup/backup_file.h"
+#include "programs/quorate/backup/plan.h"
 #include "test/fuzz/input_test.h"
 #include "wal/log_fixture_test.h"
 #include "wal/snapshot_store.h"
@@ -83,7 +83,7 @@ void write_log(Input& input, wal::LogFixture& log) {
       const wal::State state{end.term, NodeId(1), end.compacted};
       std::string payload =
           payload_for(group, ++end.last, end.term) + input.text().substr(0, 20'000);
-      const wal::Record record{end.last, end.term, 0, {}, Buffer::take(std::move(payload))};
+      const wal::Record record{end.last, end.term, 0, {}, Buffer::build(std::move(payload))};
       log.wal->append(group, &state, {&record, 1});
     }
     if (input.flag()) {

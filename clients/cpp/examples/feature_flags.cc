@@ -25,7 +25,7 @@ class Flags {
     uint64_t version = 0;
   };
   // For people: the newest, and its version.
-  Seen look(const std::string& name) {
+  Seen get_latest(const std::string& name) {
     const auto entry = database_.get("flag:" + name);
     return entry.ok() ? Seen{entry->value == "on", entry->version} : Seen{};
   }
@@ -49,15 +49,15 @@ int main(int count, char** arguments) {
   Flags there(*cluster.back());
 
   example::check(!there.is_on("new-checkout"), "a flag that was never set is off");
-  const Flags::Seen seen = here.look("new-checkout");
+  const Flags::Seen seen = here.get_latest("new-checkout");
   example::check(here.set("new-checkout", true, seen), "turned on");
   example::check(!there.set("new-checkout", false, seen), "what one saw is not what there is now");
-  example::check(there.look("new-checkout").on, "a linearizable read sees it at once");
+  example::check(there.get_latest("new-checkout").on, "a linearizable read sees it at once");
   for (int tries = 0; !there.is_on("new-checkout"); ++tries) {
     example::check(tries < 10'000, "the copy hears of it soon");
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }
-  example::check(there.set("new-checkout", false, there.look("new-checkout")), "turned off");
+  example::check(there.set("new-checkout", false, there.get_latest("new-checkout")), "turned off");
   std::cout << "feature flags: ok\n";
   return 0;
 }

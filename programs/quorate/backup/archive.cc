@@ -8,8 +8,8 @@
 #include <cstdio>
 #include <filesystem>
 
-#include "programs/quorate/backup/cluster_copy.h"
 #include "cli/requests.h"
+#include "programs/quorate/backup/cluster_copy.h"
 
 namespace quorate::cli {
 

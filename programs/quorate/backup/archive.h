@@ -21,9 +21,9 @@
 #include <string>
 #include <vector>
 
+#include "base/status.h"
 #include "programs/quorate/backup/backup_file.h"
 #include "programs/quorate/backup/settings_copy.h"
-#include "base/status.h"
 
 namespace quorate::cli {
 
@@ -77,7 +77,7 @@ class Archive {
   [[nodiscard]] const std::vector<ChangeFile>& changes() const { return changes_; }
   // Returns kCorrupted if that file is missing or damaged.
   [[nodiscard]] const Result<Revisions>& archived() const { return archived_; }
-  // Raises these revisions. Before: all changes up to them are durable.
+  // Raises these revisions. REQUIRES: all changes up to them are durable.
   [[nodiscard]] Status note_archived(const Revisions& revisions);
   [[nodiscard]] uint64_t last_number() const { return last_number_; }
   [[nodiscard]] std::string base_path(uint64_t number) const;

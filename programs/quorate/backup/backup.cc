@@ -8,12 +8,12 @@
 #include <csignal>
 #include <filesystem>
 
+#include "cli/commands.h"
+#include "cli/requests.h"
 #include "programs/quorate/backup/cluster_copy.h"
 #include "programs/quorate/backup/follower.h"
 #include "programs/quorate/backup/plan.h"
 #include "programs/quorate/backup/restore.h"
-#include "cli/commands.h"
-#include "cli/requests.h"
 
 namespace quorate::cli {
 namespace {
@@ -136,7 +136,7 @@ struct Stretched {
 Stretched check_stretch(const std::string& path, uint64_t end) {
   Plan::Wishes wishes{.takes_less = true};
   if (end != 0) {
-    wishes.moment.at_ms = end;
+    wishes.point.at_ms = end;
   }
   const Result<Plan> plan = Plan::make(path, wishes);
   if (!plan.ok()) {

@@ -68,7 +68,7 @@ class BackupWriter {
 // a BackupWriter does.
 class ChangeWriter {
  public:
-  // Before: the file does not exist.
+  // REQUIRES: the file does not exist.
   [[nodiscard]] static Result<ChangeWriter> open(const std::string& path);
   [[nodiscard]] Status write(BlockKind kind, std::string_view body);
   [[nodiscard]] Status sync();

@@ -4,10 +4,10 @@
 #include <algorithm>
 #include <boost/json/serialize.hpp>
 
-#include "programs/quorate/backup/moment.h"
 #include "cli/requests.h"
 #include "kv/api/cli_upload.h"
 #include "kv/keyspaces.h"
+#include "programs/quorate/backup/restore_point.h"
 
 namespace quorate::cli {
 

@@ -9,10 +9,10 @@
 #include <string>
 #include <vector>
 
+#include "cli/session.h"
 #include "programs/quorate/backup/backup_file.h"
 #include "programs/quorate/backup/queue_copy.h"
 #include "programs/quorate/backup/settings_copy.h"
-#include "cli/session.h"
 
 namespace quorate::cli {
 

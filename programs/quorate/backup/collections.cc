@@ -4,13 +4,13 @@
 #include <algorithm>
 #include <set>
 
-#include "programs/quorate/backup/plan.h"
 #include "base/limits.h"
 #include "cli/requests.h"
 #include "cli/table.h"
-#include "redis/call.h"
 #include "kv/api/cli_copy.h"
 #include "kv/api/cli_upload.h"
+#include "programs/quorate/backup/plan.h"
+#include "redis/call.h"
 
 namespace quorate::cli {
 namespace {
@@ -72,7 +72,7 @@ class Collections::Image final : public redis::View, public Peer {
   const uint64_t keyspace_;
 };
 
-void Collections::take(uint64_t group, uint64_t keyspace, const boost::json::object& entry) {
+void Collections::add_entry(uint64_t group, uint64_t keyspace, const boost::json::object& entry) {
   Group& into = groups_[group];
   if (is_row(entry)) {
     const std::string row = get_bytes(entry, "row").substr(0, state::Table::kKeyBytesMax);
@@ -129,15 +129,16 @@ Status Collections::restore_keys(Session& session, uint64_t keyspace, const std:
 
 // Each group of the keyspace has all shelves. Scripts that only EVAL has cached are left out:
 // SCRIPT LOAD would keep them for ever.
-Status Collections::restore_shelves(Session& session, uint64_t keyspace, const std::string& name) {
-  const std::string shelves = redis::shelves_prefix(static_cast<uint32_t>(keyspace));
-  const std::string settings = shelves + static_cast<char>(redis::Shelf::kSettings);
-  const std::string scripts = shelves + static_cast<char>(redis::Shelf::kScripts) + 's';
+Status Collections::restore_meta_rows(Session& session, uint64_t keyspace,
+                                      const std::string& name) {
+  const std::string meta_prefix = redis::meta_rows_prefix(static_cast<uint32_t>(keyspace));
+  const std::string settings = meta_prefix + static_cast<char>(redis::MetaRows::kSettings);
+  const std::string scripts = meta_prefix + static_cast<char>(redis::MetaRows::kScripts) + 's';
   const std::string no_age(sizeof(uint64_t), '\0');  // see redis/scripts.cc
   std::set<Strings> commands;
   for (auto& [number, group] : groups_) {
-    for (auto at = group.rows.at_or_after(shelves); at.valid() && at.key().starts_with(shelves);
-         at.next()) {
+    for (auto at = group.rows.at_or_after(meta_prefix);
+         at.valid() && at.key().starts_with(meta_prefix); at.next()) {
       if (at.key().starts_with(settings)) {
         commands.insert({"CONFIG", "SET", std::string(at.key().substr(settings.size())),
                          std::string(at.record())});

@@ -24,7 +24,7 @@ class Collections {
   explicit Collections(std::optional<uint64_t> then) : then_(then) {}
 
   // Takes every entry of Plan::replay(), in order.
-  void take(uint64_t group, uint64_t keyspace, const boost::json::object& entry);
+  void add_entry(uint64_t group, uint64_t keyspace, const boost::json::object& entry);
 
   struct Wishes {
     std::string prefix = {};
@@ -41,8 +41,8 @@ class Collections {
   // These restore a keyspace of the backup into the one with this name.
   [[nodiscard]] Status restore_keys(Session& session, uint64_t keyspace, const std::string& name,
                                     const Wishes& wishes, Count& count);
-  [[nodiscard]] Status restore_shelves(Session& session, uint64_t keyspace,
-                                       const std::string& name);
+  [[nodiscard]] Status restore_meta_rows(Session& session, uint64_t keyspace,
+                                         const std::string& name);
 
  private:
   struct Stored {

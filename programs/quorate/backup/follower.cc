@@ -8,11 +8,11 @@
 #include <filesystem>
 #include <thread>
 
-#include "programs/quorate/backup/moment.h"
-#include "programs/quorate/backup/plan.h"
 #include "base/assert.h"
 #include "cli/requests.h"
 #include "kv/api/cli_upload.h"
+#include "programs/quorate/backup/plan.h"
+#include "programs/quorate/backup/restore_point.h"
 
 namespace quorate::cli {
 
@@ -374,13 +374,13 @@ Status Follower::take_changes(uint64_t group, const json::object& trail) {
 // Writes names and settings of keyspaces before the first change that uses a new one or new
 // settings.
 Status Follower::note_keyspaces(const json::array& changes) {
-  const bool has_news =
+  const bool has_changes =
       changes.empty() || std::any_of(changes.begin(), changes.end(), [this](const auto& each) {
         const json::object& change = each.get_object();
         return get_bytes(change, "type") == "settle" ||
                !keyspaces_.contains(get_number(change, "keyspace"));
       });
-  if (!has_news) {
+  if (!has_changes) {
     return Status::success();
   }
   const Result<std::vector<json::object>> keyspaces = keyspaces_of(session_);

@@ -17,9 +17,9 @@
 #include <set>
 #include <string>
 
+#include "cli/session.h"
 #include "programs/quorate/backup/archive.h"
 #include "programs/quorate/backup/cluster_copy.h"
-#include "cli/session.h"
 
 namespace quorate::cli {
 

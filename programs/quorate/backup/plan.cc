@@ -5,9 +5,9 @@
 #include <filesystem>
 #include <utility>
 
-#include "programs/quorate/backup/cluster_copy.h"
 #include "cli/requests.h"
 #include "kv/keyspaces.h"
+#include "programs/quorate/backup/cluster_copy.h"
 
 namespace quorate::cli {
 
@@ -16,39 +16,39 @@ namespace json = boost::json;
 namespace {
 
 // True if the change was made at or before the moment.
-bool is_by(const Moment& moment, uint64_t group, const json::object& change) {
-  if (moment.at_ms.has_value()) {
-    return get_number(change, "at_ms") <= *moment.at_ms;
+bool is_by(const RestorePoint& point, uint64_t group, const json::object& change) {
+  if (point.at_ms.has_value()) {
+    return get_number(change, "at_ms") <= *point.at_ms;
   }
-  const auto revision = moment.revisions.find(group);
-  return revision == moment.revisions.end() || get_number(change, "revision") <= revision->second;
+  const auto revision = point.revisions.find(group);
+  return revision == point.revisions.end() || get_number(change, "revision") <= revision->second;
 }
 
 // True if the base is not later than the moment.
-bool is_by(const Moment& moment, const Contents& base) {
-  if (moment.at_ms.has_value()) {
-    return base.end_ms <= *moment.at_ms;
+bool is_by(const RestorePoint& point, const Contents& base) {
+  if (point.at_ms.has_value()) {
+    return base.end_ms <= *point.at_ms;
   }
-  return std::all_of(base.complete.begin(), base.complete.end(), [&moment](const auto& each) {
-    const auto revision = moment.revisions.find(each.first);
-    return revision == moment.revisions.end() || each.second <= revision->second;
+  return std::all_of(base.complete.begin(), base.complete.end(), [&point](const auto& each) {
+    const auto revision = point.revisions.find(each.first);
+    return revision == point.revisions.end() || each.second <= revision->second;
   });
 }
 
 // A revision without a group is only valid if there is a single group; this returns it with that
 // group.
-Result<Moment> placed(Moment moment, uint64_t groups) {
-  const auto alone = moment.revisions.find(0);
-  if (alone == moment.revisions.end()) {
-    return moment;
+Result<RestorePoint> placed(RestorePoint point, uint64_t groups) {
+  const auto alone = point.revisions.find(0);
+  if (alone == point.revisions.end()) {
+    return point;
   }
   if (groups != 1) {
     return Status(Code::kInvalidArgument,
                   "--at: each of " + std::to_string(groups) +
                       " groups has revisions of its own; say GROUP:REVISION, or a time");
   }
-  moment.revisions = {{1, alone->second}};
-  return moment;
+  point.revisions = {{1, alone->second}};
+  return point;
 }
 
 std::string key_of(const json::object& entry) { return get_bytes(entry, "key"); }
@@ -63,9 +63,9 @@ bool is_row(const json::object& entry) {
 
 Result<Plan> Plan::make(const std::string& path, const Wishes& wishes) {
   Plan plan;
-  Result<Moment> moment = wishes.moment;
+  Result<RestorePoint> point = wishes.point;
   if (!std::filesystem::is_directory(path)) {
-    if (!wishes.moment.is_newest()) {
+    if (!wishes.point.is_newest()) {
       return Status(Code::kInvalidArgument, "--at is for archives: " + path + " is one backup");
     }
     Result<Contents> contents = read_contents(path);
@@ -74,19 +74,19 @@ Result<Plan> Plan::make(const std::string& path, const Wishes& wishes) {
   } else {
     const Result<Archive> archive = Archive::open(path);
     RETURN_IF_ERROR(archive);
-    RETURN_IF_ERROR(plan.choose_base(*archive, wishes.moment));
-    moment = placed(wishes.moment, plan.base_.groups);
-    RETURN_IF_ERROR(moment);
-    plan.shortfall_ = plan.read_trail(*archive, *moment);
+    RETURN_IF_ERROR(plan.choose_base(*archive, wishes.point));
+    point = placed(wishes.point, plan.base_.groups);
+    RETURN_IF_ERROR(point);
+    plan.shortfall_ = plan.read_trail(*archive, *point);
     RETURN_IF_ERROR(wishes.takes_less ? Status::success() : plan.shortfall_);
   }
   plan.name_databases();
   if (wishes.keyspace.has_value()) {
-    RETURN_IF_ERROR(plan.choose_keyspace(*wishes.keyspace, *moment));
+    RETURN_IF_ERROR(plan.choose_keyspace(*wishes.keyspace, *point));
     return plan;
   }
   for (const auto& [group, revision] : plan.base_.complete) {
-    const bool is_named = moment->revisions.empty() || moment->revisions.contains(group);
+    const bool is_named = point->revisions.empty() || point->revisions.contains(group);
     if (!is_named) {
       return Status(Code::kInvalidArgument,
                     "--at says nothing of group " + std::to_string(group) +
@@ -97,7 +97,7 @@ Result<Plan> Plan::make(const std::string& path, const Wishes& wishes) {
 }
 
 // Chooses the newest base that is complete and not later than the moment.
-Status Plan::choose_base(const Archive& archive, const Moment& wanted) {
+Status Plan::choose_base(const Archive& archive, const RestorePoint& wanted) {
   Status damage;
   std::string begins;
   for (size_t number = archive.bases().size(); number > 0; --number) {
@@ -106,9 +106,9 @@ Status Plan::choose_base(const Archive& archive, const Moment& wanted) {
       damage = contents.status();
       continue;
     }
-    const Result<Moment> moment = placed(wanted, contents->groups);
-    RETURN_IF_ERROR(moment);
-    if (is_by(*moment, *contents)) {
+    const Result<RestorePoint> point = placed(wanted, contents->groups);
+    RETURN_IF_ERROR(point);
+    if (is_by(*point, *contents)) {
       return take_base(std::move(*contents));
     }
     begins = time_text(contents->end_ms);
@@ -150,13 +150,12 @@ void Plan::name_databases() {
     const uint64_t id = kv::keyspace_of({}, db).value();
     const auto index = indexes_.lower_bound({id, ""});
     if (base_.places.contains(id) || (index != indexes_.end() && index->first.first == id)) {
-      name_keyspace({{"name", kv::name_of_database(db)}, {"id", id}, {"database", db}},
-                    true);
+      name_keyspace({{"name", kv::name_of_database(db)}, {"id", id}, {"database", db}}, true);
     }
   }
 }
 
-Status Plan::read_trail(const Archive& archive, const Moment& moment) {
+Status Plan::read_trail(const Archive& archive, const RestorePoint& point) {
   Status damage;
   for (size_t at = archive.first_after(base_.complete); at < archive.changes().size(); ++at) {
     const std::string& path = archive.changes()[at].path;
@@ -165,10 +164,10 @@ Status Plan::read_trail(const Archive& archive, const Moment& moment) {
       if (kind == BlockKind::kKeyspace) {
         name_keyspace(body, false);
       } else if (kind == BlockKind::kChanges) {
-        take_stretch(stretch_of(body), body, moment);
+        take_stretch(stretch_of(body), body, point);
       } else if (kind == BlockKind::kHeader || kind == BlockKind::kTimes) {
         for (const Stretch& stretch : stretches_of(body)) {
-          take_stretch(stretch, {}, moment);
+          take_stretch(stretch, {}, point);
         }
       }
       return Status::success();
@@ -178,10 +177,10 @@ Status Plan::read_trail(const Archive& archive, const Moment& moment) {
   }
   const Result<Revisions>& archived = archive.archived();
   for (const auto& [group, revision] : archived.ok() ? *archived : Revisions()) {
-    take_stretch({group, revision, revision, 0}, {}, moment);
+    take_stretch({group, revision, revision, 0}, {}, point);
   }
-  Status reached = check_reached(moment, gaps_.empty() && archived.ok() ? Status() : damage);
-  if (!moment.is_newest()) {
+  Status reached = check_reached(point, gaps_.empty() && archived.ok() ? Status() : damage);
+  if (!point.is_newest()) {
     return reached;
   }
   reached = reached.ok() ? archived.status() : reached;
@@ -192,7 +191,8 @@ Status Plan::read_trail(const Archive& archive, const Moment& moment) {
 
 // Uses a block only if it begins no later than the present position of its group; otherwise there
 // is a gap.
-void Plan::take_stretch(const Stretch& stretch, const json::object& body, const Moment& moment) {
+void Plan::take_stretch(const Stretch& stretch, const json::object& body,
+                        const RestorePoint& point) {
   const auto seen = seen_.find(stretch.group);
   if (seen == seen_.end() || stretch.through < seen->second) {
     return;
@@ -215,7 +215,7 @@ void Plan::take_stretch(const Stretch& stretch, const json::object& body, const 
     }
     command.push_back(change);
     if (!change.contains("more")) {
-      take_command(stretch.group, std::exchange(command, {}), moment);
+      take_command(stretch.group, std::exchange(command, {}), point);
     }
   }
   seen->second = stretch.through;
@@ -223,8 +223,8 @@ void Plan::take_stretch(const Stretch& stretch, const json::object& body, const 
 
 // Takes all changes of a command or none, because transactions are atomic.
 void Plan::take_command(uint64_t group, const std::vector<json::object>& changes,
-                        const Moment& moment) {
-  passed_[group] = !is_by(moment, group, changes.back());
+                        const RestorePoint& point) {
+  passed_[group] = !is_by(point, group, changes.back());
   if (passed_[group]) {
     return;
   }
@@ -276,22 +276,22 @@ uint64_t Plan::known_ms() const {
 
 // A group that has a change after the moment has all changes before it. Otherwise a block of times
 // must show that there were none.
-bool Plan::has_reached(const Moment& moment, uint64_t group) const {
+bool Plan::has_reached(const RestorePoint& point, uint64_t group) const {
   const auto passed = passed_.find(group);
   if (passed != passed_.end() && passed->second) {
     return true;
   }
-  if (moment.at_ms.has_value()) {
-    return time_of(group) >= *moment.at_ms;
+  if (point.at_ms.has_value()) {
+    return time_of(group) >= *point.at_ms;
   }
-  const auto named = moment.revisions.find(group);
-  return named == moment.revisions.end() ? !moment.is_newest() || !gaps_.contains(group)
-                                         : seen_.at(group) >= named->second;
+  const auto named = point.revisions.find(group);
+  return named == point.revisions.end() ? !point.is_newest() || !gaps_.contains(group)
+                                        : seen_.at(group) >= named->second;
 }
 
-Status Plan::check_reached(const Moment& moment, const Status& damage) const {
+Status Plan::check_reached(const RestorePoint& point, const Status& damage) const {
   for (const auto& [group, revision] : base_.complete) {
-    if (has_reached(moment, group)) {
+    if (has_reached(point, group)) {
       continue;
     }
     const auto gap = gaps_.find(group);
@@ -305,13 +305,13 @@ Status Plan::check_reached(const Moment& moment, const Status& damage) const {
   return Status::success();
 }
 
-Status Plan::choose_keyspace(const std::string& name, const Moment& moment) {
+Status Plan::choose_keyspace(const std::string& name, const RestorePoint& point) {
   for (const auto& [id, named] : keyspaces_) {
     if (named.exists && !named.by_revision.empty() &&
         get_bytes(named.by_revision.begin()->second, "name") == name) {
       only_ = id;
       for (const uint64_t group : base_.places[id]) {
-        if (!moment.revisions.empty() && !moment.revisions.contains(group)) {
+        if (!point.revisions.empty() && !point.revisions.contains(group)) {
           return Status(Code::kInvalidArgument, "--at says nothing of group " +
                                                     std::to_string(group) + ", where keys of '" +
                                                     name + "' are");

@@ -12,9 +12,9 @@
 #include <utility>
 #include <vector>
 
-#include "programs/quorate/backup/archive.h"
-#include "programs/quorate/backup/moment.h"
 #include "base/status.h"
+#include "programs/quorate/backup/archive.h"
+#include "programs/quorate/backup/restore_point.h"
 
 namespace quorate::cli {
 
@@ -26,7 +26,7 @@ using PlacedKey = std::pair<uint64_t, std::string>;
 class Plan {
  public:
   struct Wishes {
-    Moment moment = {};
+    RestorePoint point = {};
     std::optional<std::string> keyspace = {};  // this one alone
     bool takes_less = false;  // as far as everything is known, if that is before the moment
   };
@@ -70,17 +70,18 @@ class Plan {
     uint64_t expires_at_ms = 0;  // 0: never
   };
 
-  [[nodiscard]] Status choose_base(const Archive& archive, const Moment& moment);
+  [[nodiscard]] Status choose_base(const Archive& archive, const RestorePoint& point);
   [[nodiscard]] Status take_base(Contents contents);
-  [[nodiscard]] Status read_trail(const Archive& archive, const Moment& moment);
-  void take_stretch(const Stretch& stretch, const boost::json::object& body, const Moment& moment);
+  [[nodiscard]] Status read_trail(const Archive& archive, const RestorePoint& point);
+  void take_stretch(const Stretch& stretch, const boost::json::object& body,
+                    const RestorePoint& point);
   void take_command(uint64_t group, const std::vector<boost::json::object>& changes,
-                    const Moment& moment);
+                    const RestorePoint& point);
   void take_change(uint64_t group, const boost::json::object& change);
-  [[nodiscard]] Status check_reached(const Moment& moment, const Status& damage) const;
-  [[nodiscard]] bool has_reached(const Moment& moment, uint64_t group) const;
+  [[nodiscard]] Status check_reached(const RestorePoint& point, const Status& damage) const;
+  [[nodiscard]] bool has_reached(const RestorePoint& point, uint64_t group) const;
   [[nodiscard]] uint64_t time_of(uint64_t group) const;
-  [[nodiscard]] Status choose_keyspace(const std::string& name, const Moment& moment);
+  [[nodiscard]] Status choose_keyspace(const std::string& name, const RestorePoint& point);
   void name_keyspace(const boost::json::object& keyspace, bool exists);
   void name_databases();
   [[nodiscard]] bool is_wanted(uint64_t keyspace) const;

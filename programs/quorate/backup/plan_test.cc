@@ -89,11 +89,11 @@ class PlanOfArchive : public ::testing::Test {
   }
 
   Result<Plan> plan(const std::string& at, std::optional<std::string> keyspace = {}) const {
-    Plan::Wishes wishes{.moment = {}, .keyspace = std::move(keyspace)};
+    Plan::Wishes wishes{.point = {}, .keyspace = std::move(keyspace)};
     if (!at.empty()) {
-      const Result<Moment> moment = parse_moment(at);
-      RETURN_IF_ERROR(moment);
-      wishes.moment = *moment;
+      const Result<RestorePoint> point = parse_restore_point(at);
+      RETURN_IF_ERROR(point);
+      wishes.point = *point;
     }
     return Plan::make(directory_.string(), wishes);
   }

@@ -5,9 +5,9 @@
 #include <boost/json/serialize.hpp>
 #include <utility>
 
-#include "programs/quorate/backup/cluster_copy.h"
 #include "base/text.h"
 #include "cli/requests.h"
+#include "programs/quorate/backup/cluster_copy.h"
 
 namespace quorate::cli {
 

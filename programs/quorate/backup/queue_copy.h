@@ -12,8 +12,8 @@
 #include <optional>
 #include <string>
 
-#include "programs/quorate/backup/backup_file.h"
 #include "cli/session.h"
+#include "programs/quorate/backup/backup_file.h"
 
 namespace quorate::cli {
 

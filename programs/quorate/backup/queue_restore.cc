@@ -3,14 +3,14 @@
 #include <boost/json/serialize.hpp>
 #include <utility>
 
-#include "programs/quorate/backup/cluster_copy.h"
-#include "programs/quorate/backup/moment.h"
-#include "programs/quorate/backup/queue_copy.h"
 #include "base/limits.h"
 #include "base/text.h"
 #include "cli/requests.h"
 #include "cli/table.h"
 #include "kv/api/cli_upload.h"
+#include "programs/quorate/backup/cluster_copy.h"
+#include "programs/quorate/backup/queue_copy.h"
+#include "programs/quorate/backup/restore_point.h"
 
 namespace quorate::cli {
 namespace {

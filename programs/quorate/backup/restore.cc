@@ -4,16 +4,16 @@
 #include <algorithm>
 #include <boost/json/serialize.hpp>
 
-#include "programs/quorate/backup/cluster_copy.h"
-#include "programs/quorate/backup/collections.h"
-#include "programs/quorate/backup/plan.h"
-#include "programs/quorate/backup/queue_copy.h"
-#include "programs/quorate/backup/settings_copy.h"
 #include "base/limits.h"
 #include "base/text.h"
 #include "cli/requests.h"
 #include "kv/api/cli_upload.h"
 #include "kv/keyspaces.h"
+#include "programs/quorate/backup/cluster_copy.h"
+#include "programs/quorate/backup/collections.h"
+#include "programs/quorate/backup/plan.h"
+#include "programs/quorate/backup/queue_copy.h"
+#include "programs/quorate/backup/settings_copy.h"
 
 namespace quorate::cli {
 namespace {
@@ -193,9 +193,9 @@ Result<Plan::Wishes> read_wishes(const Arguments& arguments) {
     wishes.keyspace = "default";
   }
   if (const auto text = arguments.value("--at")) {
-    Result<Moment> moment = parse_moment(*text);
-    RETURN_IF_ERROR(moment);
-    wishes.moment = std::move(*moment);
+    Result<RestorePoint> point = parse_restore_point(*text);
+    RETURN_IF_ERROR(point);
+    wishes.point = std::move(*point);
   }
   return wishes;
 }
@@ -222,7 +222,7 @@ Status restore_prefix(Session& session, const Plan& plan, std::optional<uint64_t
   std::map<std::string, json::object> found;
   Collections collections(then);
   RETURN_IF_ERROR(plan.replay([&](uint64_t group, uint64_t keyspace, const json::object& entry) {
-    collections.take(group, keyspace, entry);
+    collections.add_entry(group, keyspace, entry);
     const std::string key = get_bytes(entry, "key");
     if (entry.contains("gone") || entry.contains("key_type") || is_row(entry)) {
       found.erase(key);
@@ -263,7 +263,7 @@ Status restore_keys(Session& session, const Plan& plan,
   Batch batch(session, names, then);
   Collections collections(then);
   Status status = plan.replay([&](uint64_t group, uint64_t keyspace, const json::object& entry) {
-    collections.take(group, keyspace, entry);
+    collections.add_entry(group, keyspace, entry);
     if (!entry.contains("key_type")) {
       return is_row(entry) ? Status::success() : batch.add(keyspace, entry);
     }
@@ -280,15 +280,16 @@ Status restore_keys(Session& session, const Plan& plan,
     restored.keys += std::exchange(count.keys, 0);
     restored.failed = count.failed;
     restored.first_failure = count.first_failure;
-    RETURN_IF_ERROR(collections.restore_shelves(session, id, name));
+    RETURN_IF_ERROR(collections.restore_meta_rows(session, id, name));
   }
   return Status::success();
 }
 
-Status carry_out(Session& session, const Plan& plan, const Moment& moment, Restored& restored) {
+Status carry_out(Session& session, const Plan& plan, const RestorePoint& point,
+                 Restored& restored) {
   const Arguments& arguments = session.arguments();
   const std::optional<uint64_t> then = arguments.has("--shift-ends")
-                                           ? std::optional(moment.at_ms.value_or(plan.to_ms()))
+                                           ? std::optional(point.at_ms.value_or(plan.to_ms()))
                                            : std::nullopt;
   if (arguments.has("--prefix")) {
     return restore_prefix(session, plan, then, restored);
@@ -318,13 +319,13 @@ Status carry_out(Session& session, const Plan& plan, const Moment& moment, Resto
 
 // A backup copies one group after the other. Only the changes of an archive bring them all to one
 // moment.
-std::string moment_of(const Plan& plan) {
+std::string time_range_of(const Plan& plan) {
   uint64_t first = plan.to_ms();
   for (const auto& [group, at_ms] : plan.base().times) {
     first = plan.to_ms() > plan.base().end_ms || at_ms == 0 ? first : std::min(first, at_ms);
   }
-  const bool is_one_moment = plan.to_ms() - first < 1'000;
-  return is_one_moment ? time_text(first) : time_text(first) + " to " + time_text(plan.to_ms());
+  const bool is_one_instant = plan.to_ms() - first < 1'000;
+  return is_one_instant ? time_text(first) : time_text(first) + " to " + time_text(plan.to_ms());
 }
 
 // The changes of an archive are of keys alone.
@@ -332,7 +333,7 @@ std::string describe(const Plan& plan, const Restored& restored) {
   std::string text = "ok, " + std::to_string(restored.keys) + " stored";
   text += restored.kept == 0 ? "" : ", " + std::to_string(restored.kept) + " exist and were kept";
   text += restored.ended == 0 ? "" : ", " + std::to_string(restored.ended) + " have expired since";
-  text += plan.to_ms() == 0 ? "" : ", as of " + moment_of(plan);
+  text += plan.to_ms() == 0 ? "" : ", as of " + time_range_of(plan);
   text += ", revisions " + cursor_of(plan.through());
   const bool are_older = restored.queues.queues > 0 && plan.base().end_ms < plan.to_ms();
   text += describe_queues(restored.queues.queues, restored.queues.messages);
@@ -365,7 +366,7 @@ Exit restore(Session& session) {
     return session.fail_input(plan.status());
   }
   Restored restored;
-  Status status = carry_out(session, *plan, wishes->moment, restored);
+  Status status = carry_out(session, *plan, wishes->point, restored);
   if (status.ok() && restored.failed != 0) {
     status = Status(Code::kPreconditionFailed,
                     std::to_string(restored.failed) +

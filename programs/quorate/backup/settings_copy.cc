@@ -3,9 +3,9 @@
 
 #include <boost/json/serialize.hpp>
 
-#include "programs/quorate/backup/cluster_copy.h"
 #include "base/text.h"
 #include "cli/requests.h"
+#include "programs/quorate/backup/cluster_copy.h"
 
 namespace quorate::cli {
 

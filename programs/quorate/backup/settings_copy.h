@@ -15,8 +15,8 @@
 #include <string>
 #include <vector>
 
-#include "programs/quorate/backup/backup_file.h"
 #include "cli/session.h"
+#include "programs/quorate/backup/backup_file.h"
 
 namespace quorate::cli {
 

@@ -29,7 +29,7 @@ enum class Conclusion : uint8_t {
 inline constexpr std::string_view kPytestSession = "pytest session";
 // The results of a pytest process that is lost say nothing about the end of its session, which may
 // have failed. So its tests run again, at most so many times.
-inline constexpr int kRepetitionsMost = 10;
+inline constexpr int kRepetitionsMax = 10;
 [[nodiscard]] std::string repetition_in_words(size_t tests);
 // Makes the failure for tests whose session still has no known end after that.
 [[nodiscard]] Report loss_of_session(size_t tests);

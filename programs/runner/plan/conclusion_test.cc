@@ -100,7 +100,7 @@ TEST(conclusion, a_run_has_passed_exactly_if_each_test_and_each_check_has_passed
       run.add_file({name, {}, false, {}, 0, {}});
     }
     RandomPytest pytest(run, prng);
-    while (const auto process = run.take()) {
+    while (const auto process = run.next_process()) {
       pytest.play(*process);
     }
     const bool check_fails = below(10) == 0;
@@ -151,7 +151,7 @@ TEST(conclusion, a_suite_has_passed_exactly_if_its_last_run_has_and_no_failed_te
     std::set<std::string> failed;
     std::set<std::string> ever_failed;
     std::set<std::string> missing;  // in the last run
-    while (const auto process = run.take()) {
+    while (const auto process = run.next_process()) {
       missing = {"p::a", "p::b"};
       failed = play_suite(run, *process, prng, missing);
       ever_failed.insert(failed.begin(), failed.end());
@@ -171,7 +171,7 @@ TEST(conclusion, a_run_without_tests_or_without_a_result_has_not_passed) {
   runner::Run run({1, 0, 0, {}}, {});
   EXPECT_EQ(conclude(run), Conclusion::kEmpty);
   run.add_file({"f", {}, false, {}, 0, {}});
-  const auto process = run.take();
+  const auto process = run.next_process();
   run.handle({Event::Type::kFound, process->id, {}, {}, {"f::a"}});
   run.stop();
   run.handle({Event::Type::kComplete, process->id, {}});
@@ -182,11 +182,11 @@ TEST(conclusion, a_run_without_tests_or_without_a_result_has_not_passed) {
 Conclusion conclude_after(const std::vector<std::string>& passed, Outcome of_task) {
   Tracker tracker;
   (void)tracker.add_task({"f::a[10:00]", "f::b"}, {});
-  TaskNews news = {1, "f", TaskNews::State::kEnded, "w", "7-1-50", report_with(of_task)};
+  TaskUpdate update = {1, "f", TaskUpdate::State::kEnded, "w", "7-1-50", report_with(of_task)};
   for (const std::string& name : passed) {
-    news.records.push_back({name, std::vector<Attempt>(1), true});
+    update.records.push_back({name, std::vector<Attempt>(1), true});
   }
-  tracker.take({news}, {});
+  tracker.record_progress({update}, {});
   return conclude(tracker);
 }
 

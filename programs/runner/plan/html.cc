@@ -11,9 +11,9 @@ namespace {
 
 constexpr int64_t kWidth = 1'000;  // of the timeline, in its own units
 constexpr int64_t kRow = 22;
-constexpr size_t kSlowestMost = 20;
+constexpr size_t kSlowestMax = 20;
 // The clocks of a cluster are not exact: boxes of one slot may seem to overlap a little.
-constexpr Duration kOverlapMost = Duration::millis(20);
+constexpr Duration kOverlapMax = Duration::millis(20);
 
 constexpr std::string_view kStyle = R"(
 :root { color-scheme: light dark; --line: #8884; --pass: #2da44e; --fail: #cf222e; --skip: #9a9a9a;
@@ -61,7 +61,7 @@ std::vector<Box> boxes_of(const std::string& worker, const std::vector<Record>& 
   std::vector<Instant> free_at;  // by row
   for (Box& box : boxes) {
     free_at.resize(std::max<size_t>(free_at.size(), box.row + 1));
-    const auto is_free = [&](Instant end) { return end <= box.attempt->started + kOverlapMost; };
+    const auto is_free = [&](Instant end) { return end <= box.attempt->started + kOverlapMax; };
     if (!is_free(free_at[box.row])) {
       const auto free = std::find_if(free_at.begin(), free_at.end(), is_free);
       box.row = static_cast<uint32_t>(free - free_at.begin());
@@ -139,7 +139,7 @@ std::string slowest(const std::vector<Record>& records) {
   std::stable_sort(order.begin(), order.end(), [](const Record* a, const Record* b) {
     return a->report().duration > b->report().duration;
   });
-  order.resize(std::min(order.size(), kSlowestMost));
+  order.resize(std::min(order.size(), kSlowestMax));
   std::string text = "<h2>Slowest</h2>\n<table>\n";
   for (const Record* record : order) {
     text += "<tr><td class=\"time\">" + in_words(record->report().duration) +

@@ -38,7 +38,7 @@ bool Ledger::close(RecordId test, Attempt attempt, bool may_retry) {
   ++counts_[static_cast<size_t>(outcome)];
   failures_ += is_failure(outcome) ? 1 : 0;
   if (is_failure(outcome) || record.is_flaky()) {
-    news_.push_back(test);
+    updates_.push_back(test);
   }
   return true;
 }

@@ -30,7 +30,7 @@ struct Record {
   std::vector<Attempt> attempts;
   bool is_done = false;
 
-  // Before: is_done.
+  // REQUIRES: is_done.
   [[nodiscard]] const Report& report() const { return attempts.back().report; }
   [[nodiscard]] bool has_failed() const { return is_done && is_failure(report().outcome); }
   [[nodiscard]] bool is_flaky() const {
@@ -58,13 +58,13 @@ class Ledger {
   [[nodiscard]] size_t failures() const { return failures_; }
 
   // Tests that failed or turned out to be flaky since the last call, in the order of events.
-  [[nodiscard]] std::vector<RecordId> take_news() { return std::exchange(news_, {}); }
+  [[nodiscard]] std::vector<RecordId> drain_updates() { return std::exchange(updates_, {}); }
 
  private:
   const uint32_t retries_;
   const bool keeps_output_;
   std::vector<Record> records_;
-  std::vector<RecordId> news_;
+  std::vector<RecordId> updates_;
   std::array<size_t, kOutcomes> counts_ = {};
   size_t done_ = 0;
   size_t failures_ = 0;

@@ -48,7 +48,7 @@ struct Story {
   }
 
   uint32_t start() {
-    const auto process = run.take();
+    const auto process = run.next_process();
     run.handle({Event::Type::kBegun, process->id, now});
     run.handle({Event::Type::kStarted, process->id, now, ""});
     return process->id;
@@ -64,7 +64,7 @@ struct Story {
   }
 };
 
-Look terminal(size_t width) { return {true, false, width, 24}; }
+TerminalInfo terminal(size_t width) { return {true, false, width, 24}; }
 
 TEST(screen, shows_the_bar_and_what_runs) {
   Story story;
@@ -92,8 +92,8 @@ TEST(screen, a_failure_tells_its_reason_and_the_next_command) {
   story.end(story.start(), Outcome::kFailed, "x.cc:7: Failure\nexpected 1\n");
   story.end(story.start(), Outcome::kFailed, "x.cc:7: Failure\nexpected 1\n");
   const Screen screen(story.run, terminal(60), began);
-  ASSERT_EQ(story.run.take_news(), (std::vector<RecordId>{0}));
-  EXPECT_EQ(screen.news(0),
+  ASSERT_EQ(story.run.drain_updates(), (std::vector<RecordId>{0}));
+  EXPECT_EQ(screen.update_text(0),
             "FAIL     a                                             1.5 s\n"
             "         x.cc:7: expected 1\n");
   EXPECT_EQ(screen.summary(story.now),
@@ -103,7 +103,7 @@ TEST(screen, a_failure_tells_its_reason_and_the_next_command) {
             "         expected 1\n"
             "slowest  1.5 s  a\n"
             "again    quorate test --last-failed\n");
-  EXPECT_EQ(Screen(story.run, {}, began).news(0),
+  EXPECT_EQ(Screen(story.run, {}, began).update_text(0),
             "FAIL a (1.5 s, attempt 2)\n"
             "    x.cc:7: expected 1\n"
             "    x.cc:7: Failure\n"
@@ -123,16 +123,16 @@ TEST(screen, shows_the_workers_of_a_cluster) {
   (void)tracker.add_task({"b"}, Duration::seconds(2));
   (void)tracker.take_workers({{"build-1", 4, 2}, {"laptop", 2, 0}, {"x", 2, 1}}, {});
   const Instant began = Instant() + Duration::seconds(100);
-  TaskNews news;
-  news.task = 1;
-  news.state = TaskNews::State::kRunning;
-  news.worker = "build-1";
-  news.attempt = "3-1-50";
-  TaskNews other = news;
+  TaskUpdate update;
+  update.task = 1;
+  update.state = TaskUpdate::State::kRunning;
+  update.worker = "build-1";
+  update.attempt = "3-1-50";
+  TaskUpdate other = update;
   other.task = 2;
   other.worker = "x";
   other.attempt = "3-2-60";
-  tracker.take({news, other}, began);
+  tracker.record_progress({update, other}, began);
   const auto lost =
       tracker.take_workers({{"build-1", 4, 2}, {"laptop", 2, 0}}, began + Duration::seconds(1));
   ASSERT_EQ(lost.size(), 1U);

@@ -27,12 +27,12 @@ bool Resources::can_hold(const std::vector<ResourceGroup>& groups) const {
       amount.free = amount.total;
     }
   }
-  return idle.take(groups).has_value();
+  return idle.allocate(groups).has_value();
 }
 
 // Large requirements first, each from the fullest resource that still has room: that leaves whole
 // resources free for the large requirements of other tests.
-std::optional<std::vector<GroupAllocation>> Resources::take(
+std::optional<std::vector<GroupAllocation>> Resources::allocate(
     const std::vector<ResourceGroup>& groups) {
   std::vector<std::pair<size_t, const Requirement*>> order;
   for (size_t group = 0; group < groups.size(); ++group) {

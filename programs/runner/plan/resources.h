@@ -37,7 +37,7 @@ class Resources {
   // True if the groups fit into an idle machine.
   [[nodiscard]] bool can_hold(const std::vector<ResourceGroup>& groups) const;
   // Takes what the groups need, or nothing if it is not free.
-  [[nodiscard]] std::optional<std::vector<GroupAllocation>> take(
+  [[nodiscard]] std::optional<std::vector<GroupAllocation>> allocate(
       const std::vector<ResourceGroup>& groups);
   void release(const std::vector<GroupAllocation>& groups);
 

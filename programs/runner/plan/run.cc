@@ -100,9 +100,9 @@ Status Run::begin() {
   return Status::success();
 }
 
-std::optional<Process> Run::take() {
+std::optional<Process> Run::next_process() {
   while (!is_stopped_) {
-    std::optional<Process> next = schedule_.take();
+    std::optional<Process> next = schedule_.next_process();
     if (!next) {
       return std::nullopt;
     }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Run: all tests of one call of `quorate test`, from the plan to the final verdicts.
 //
-// A state machine without input and output: take() names the next process, handle() takes in what
-// happened to it. The rules that matter:
+// A state machine without input and output: next_process() names the next process, handle() takes
+// in what happened to it. The rules that matter:
 //   1. A test has passed only if there is a report that says so. A process that ends with code 0
 //      and leaves tests without a report has failed.
 //   2. If a process with several tests crashes, one test is to blame: the one that was running. The
@@ -67,7 +67,7 @@ class Run final : public Progress {
   [[nodiscard]] Status begin();
 
   // Returns nothing if no process can start now.
-  [[nodiscard]] std::optional<Process> take();
+  [[nodiscard]] std::optional<Process> next_process();
   void handle(const Event& event);
   // No further process starts.
   void stop() { is_stopped_ = true; }
@@ -84,7 +84,7 @@ class Run final : public Progress {
   [[nodiscard]] uint32_t slots() const override { return schedule_.slots(); }
   [[nodiscard]] size_t failures_max() const { return options_.failures_max; }
   [[nodiscard]] bool has_retries() const { return options_.retries > 0; }
-  [[nodiscard]] std::vector<RecordId> take_news() { return ledger_.take_news(); }
+  [[nodiscard]] std::vector<RecordId> drain_updates() { return ledger_.drain_updates(); }
   [[nodiscard]] const Ledger& ledger() const override { return ledger_; }
   [[nodiscard]] std::vector<Running> running() const override;
   // Zero if some files of pytest are new.

@@ -38,7 +38,7 @@ class Player {
   std::vector<std::string> log;  // the tests of each process
 
   void run_all() {
-    while (const auto process = run_.take()) {
+    while (const auto process = run_.next_process()) {
       run(*process);
     }
   }
@@ -225,7 +225,7 @@ TEST(run, an_interrupt_leaves_no_failures) {
   test.name = "a";
   test.command.words = {"a"};
   run.add_test(test);
-  const auto process = run.take();
+  const auto process = run.next_process();
   ASSERT_TRUE(process);
   run.interrupt();
   run.handle({Event::Type::kResult, process->id, {}, "", {}, report(Outcome::kCrashed)});
@@ -241,14 +241,14 @@ FilePart file(const std::string& name) { return {name, {}, false, {}, 0, {}}; }
 TEST(run, the_rest_of_a_file_runs_again_after_a_crash) {
   runner::Run run({1, 0, 0, {}}, {});
   run.add_file(file("f"));
-  auto process = run.take();
+  auto process = run.next_process();
   ASSERT_TRUE(process);
   run.handle({Event::Type::kFound, process->id, {}, {}, {"f::a", "f::b", "f::c", "f::d"}});
   run.handle({Event::Type::kStarted, process->id, {}, "f::a"});
   run.handle({Event::Type::kResult, process->id, {}, "f::a", {}, report(Outcome::kPassed)});
   run.handle({Event::Type::kStarted, process->id, {}, "f::b"});
   run.handle({Event::Type::kEnded, process->id, {}, {}, {}, {}, exited(0, 11)});
-  process = run.take();
+  process = run.next_process();
   ASSERT_TRUE(process);
   EXPECT_EQ(process->names, (std::vector<std::string>{"f::c", "f::d"}));
   EXPECT_EQ(verdicts(run), "f::a passed, f::b crashed, f::c not run, f::d not run");
@@ -257,7 +257,7 @@ TEST(run, the_rest_of_a_file_runs_again_after_a_crash) {
 TEST(run, a_file_that_ends_without_a_result_of_a_test_is_not_green) {
   runner::Run run({1, 0, 0, {}}, {});
   run.add_file(file("f"));
-  const auto process = run.take();
+  const auto process = run.next_process();
   run.handle({Event::Type::kFound, process->id, {}, {}, {"f::a"}});
   run.handle({Event::Type::kComplete, process->id, {}});
   EXPECT_EQ(verdicts(run), "f::a failed");
@@ -266,7 +266,7 @@ TEST(run, a_file_that_ends_without_a_result_of_a_test_is_not_green) {
 TEST(run, a_crash_while_a_file_is_imported_is_the_files_failure) {
   runner::Run run({1, 0, 0, {}}, {});
   run.add_file(file("f"));
-  const auto process = run.take();
+  const auto process = run.next_process();
   run.handle({Event::Type::kBegun, process->id, {}});
   run.handle({Event::Type::kEnded, process->id, {}, {}, {}, {}, exited(0, 11)});
   EXPECT_EQ(verdicts(run), "f crashed");
@@ -277,15 +277,15 @@ TEST(run, a_ready_worker_gets_more_before_its_last_result) {
   runner::Run run({1, 0, 0, {}}, {});
   run.add_file(file("f"));
   run.add_file(file("g"));
-  const auto first = run.take();
-  EXPECT_FALSE(run.take());
+  const auto first = run.next_process();
+  EXPECT_FALSE(run.next_process());
   run.handle({Event::Type::kReady, first->id, {}});
-  const auto second = run.take();
+  const auto second = run.next_process();
   ASSERT_TRUE(second);
   EXPECT_EQ(second->slot, first->slot);
   run.handle({Event::Type::kComplete, first->id, {}});
   run.handle({Event::Type::kReturned, second->id, {}});
-  EXPECT_EQ(run.take()->file, "g");  // its worker died before it began
+  EXPECT_EQ(run.next_process()->file, "g");  // its worker died before it began
 }
 
 }  // namespace

@@ -10,13 +10,13 @@ namespace quorate::runner {
 namespace {
 
 // Tests share a process for at most this long: when the run ends, no slot waits longer for another.
-constexpr Duration kProcessMost = Duration::seconds(1);
+constexpr Duration kProcessTimeMax = Duration::seconds(1);
 // With fewer tests, a process would take longer to start than to run them.
 constexpr Duration kProcessLeast = Duration::millis(20);
 // Processes per slot that the rest of the run is divided into.
 constexpr uint32_t kShares = 4;
 // Tests without a recorded time may be slow: few of them share a process.
-constexpr size_t kUnknownMost = 64;
+constexpr size_t kUnknownMax = 64;
 
 }  // namespace
 
@@ -92,7 +92,7 @@ bool Schedule::may_start(const Entry& entry) const {
                       [this](const std::string& name) { return locks_.contains(name); });
 }
 
-std::optional<Process> Schedule::take() {
+std::optional<Process> Schedule::next_process() {
   for (const Rank& rank : ready_) {
     if (used_slots_ == slots_ || serial_runs_) {
       break;
@@ -104,7 +104,7 @@ std::optional<Process> Schedule::take() {
     Process process;
     process.tests = {rank.id};
     if (resources_.known() && !entry.groups.empty()) {
-      auto taken = resources_.take(entry.groups);
+      auto taken = resources_.allocate(entry.groups);
       if (!taken) {
         continue;
       }
@@ -141,9 +141,9 @@ void Schedule::fill(Process& process) {
   if (model.family.empty()) {
     return;
   }
-  const Duration most =
-      std::clamp(expected_left_ / (kShares * slots_), kProcessLeast, kProcessMost);
-  const size_t unknown_most = std::clamp<size_t>(waiting_ / (kShares * slots_), 1, kUnknownMost);
+  const Duration max =
+      std::clamp(expected_left_ / (kShares * slots_), kProcessLeast, kProcessTimeMax);
+  const size_t unknown_max = std::clamp<size_t>(waiting_ / (kShares * slots_), 1, kUnknownMax);
   const bool is_whole = families_ == Families::kWhole;
   Duration length = model.expected;
   size_t unknown = model.expected == Duration() ? 1 : 0;
@@ -151,7 +151,7 @@ void Schedule::fill(Process& process) {
     const Entry& entry = entries_[id];
     const bool is_unknown = entry.expected == Duration();
     const bool has_room =
-        length + entry.expected <= most && unknown + (is_unknown ? 1 : 0) <= unknown_most;
+        length + entry.expected <= max && unknown + (is_unknown ? 1 : 0) <= unknown_max;
     return entry.state == State::kReady && entry.family == model.family && (is_whole || has_room);
   };
   const auto add = [&](TestId id) {
@@ -160,7 +160,7 @@ void Schedule::fill(Process& process) {
     unknown += entries_[id].expected == Duration() ? 1 : 0;
   };
   for (TestId id = first + 1;
-       id < entries_.size() && entries_[id].family == model.family && (is_whole || length <= most);
+       id < entries_.size() && entries_[id].family == model.family && (is_whole || length <= max);
        ++id) {
     if (fits(id)) {
       add(id);

@@ -40,7 +40,7 @@ class Schedule {
   }
 
   // Returns a process with its tests and resources, or nothing if no test can start now.
-  [[nodiscard]] std::optional<Process> take();
+  [[nodiscard]] std::optional<Process> next_process();
   // A test that cannot run any more because one that it needs has failed. It counts as ended.
   [[nodiscard]] std::optional<TestId> take_blocked();
 

@@ -17,7 +17,7 @@ runner::Test lasting(int64_t millis) {
 // The tests that start at once, in order, by process.
 std::vector<std::vector<TestId>> take_all(Schedule& schedule) {
   std::vector<std::vector<TestId>> all;
-  while (const auto process = schedule.take()) {
+  while (const auto process = schedule.next_process()) {
     all.push_back(process->tests);
   }
   return all;
@@ -130,7 +130,7 @@ TEST(schedule, short_neighbours_share_a_process) {
   schedule.finish(5, true);
   EXPECT_EQ(take_all(schedule), (Processes{{0}}));
   schedule.finish(0, true);
-  EXPECT_EQ(schedule.take()->tests.front(), TestId{1});
+  EXPECT_EQ(schedule.next_process()->tests.front(), TestId{1});
 }
 
 TEST(schedule, a_whole_family_shares_one_process_however_long_it_takes) {
@@ -154,16 +154,16 @@ TEST(schedule, resources_are_shared_out_and_given_back) {
   small.groups = {{{"gpus", 2}}};
   schedule.add(large);
   schedule.add(small);
-  const auto process = schedule.take();
+  const auto process = schedule.next_process();
   ASSERT_TRUE(process);
   EXPECT_EQ(resource_environment(process->resources),
             (std::vector<std::string>{
                 "CTEST_RESOURCE_GROUP_COUNT=2", "CTEST_RESOURCE_GROUP_0_GPUS=id:a,slots:4",
                 "CTEST_RESOURCE_GROUP_0=gpus", "CTEST_RESOURCE_GROUP_1_GPUS=id:b,slots:1",
                 "CTEST_RESOURCE_GROUP_1=gpus"}));
-  EXPECT_FALSE(schedule.take());
+  EXPECT_FALSE(schedule.next_process());
   schedule.finish(0, true);
-  EXPECT_TRUE(schedule.take());
+  EXPECT_TRUE(schedule.next_process());
   EXPECT_FALSE(schedule.can_hold({{{"gpus", 5}}}));
   EXPECT_FALSE(schedule.can_hold({{{"tpus", 1}}}));
 }

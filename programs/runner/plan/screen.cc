@@ -17,8 +17,8 @@ constexpr size_t kNarrowBarWidth = 15;
 constexpr size_t kTimeWidth = 12;
 constexpr size_t kDetailedFailuresMax = 20;
 constexpr size_t kListedFailuresMax = 100;
-constexpr size_t kRunningMost = 8;
-constexpr size_t kWorkersMost = 16;
+constexpr size_t kRunningMax = 8;
+constexpr size_t kWorkersMax = 16;
 constexpr size_t kWorkerWidthMax = 20;
 constexpr size_t kBusyWidth = 11;
 // A test that runs for less has no time beside it.
@@ -64,14 +64,14 @@ std::string files_in_words(const Progress& run) {
 }  // namespace
 
 void Screen::resize(size_t width, size_t height) {
-  look_.width = width;
-  look_.height = height;
+  tty_.width = width;
+  tty_.height = height;
 }
 
 std::string Screen::paint(std::string_view text, Colour colour) const {
-  return !look_.has_colours ? std::string(text)
-                            : "\x1b[" + std::to_string(static_cast<int>(colour)) + "m" +
-                                  std::string(text) + "\x1b[0m";
+  return !tty_.has_colours ? std::string(text)
+                           : "\x1b[" + std::to_string(static_cast<int>(colour)) + "m" +
+                                 std::string(text) + "\x1b[0m";
 }
 
 std::string Screen::label(std::string_view word, Colour colour) const {
@@ -79,7 +79,7 @@ std::string Screen::label(std::string_view word, Colour colour) const {
 }
 
 std::string Screen::opening() const {
-  std::string text = look_.is_terminal ? "" : "quorate: ";
+  std::string text = tty_.is_terminal ? "" : "quorate: ";
   text += run_.planned() == 0 ? files_in_words(run_) : in_words(run_.planned(), "test");
   const size_t workers = run_.workers().size();
   text += workers == 0
@@ -103,10 +103,10 @@ std::string Screen::lost(const std::string& worker, size_t tests) const {
   const std::string text =
       plain_text(worker) + " does not respond. " +
       (tests == 1 ? "Its test runs" : "Its " + in_words(tests) + " tests run") + " elsewhere.\n";
-  return look_.is_terminal ? label("LOST", Colour::kYellow) + text : "LOST " + text;
+  return tty_.is_terminal ? label("LOST", Colour::kYellow) + text : "LOST " + text;
 }
 
-std::string Screen::news(RecordId test) const {
+std::string Screen::update_text(RecordId test) const {
   const Record& record = run_.ledger().records()[test];
   const Report& report =
       record.is_flaky() ? record.attempts.front().report : record.attempts.back().report;
@@ -114,7 +114,7 @@ std::string Screen::news(RecordId test) const {
   const Colour colour = record.is_flaky() ? Colour::kYellow : Colour::kRed;
   const std::string reason = record.is_flaky() ? reason_of_flaky(record) : reason_of(report);
   const std::string name = plain_text(record.name);
-  if (!look_.is_terminal) {
+  if (!tty_.is_terminal) {
     std::string text = std::string(word) + " " + name + " (" + in_words(report.duration);
     text += record.attempts.back().worker.empty() ? "" : " on " + record.attempts.back().worker;
     if (record.attempts.size() > 1) {
@@ -123,7 +123,7 @@ std::string Screen::news(RecordId test) const {
     text += ")\n" + indented(reason, 4);
     return record.is_flaky() ? text : text + indented(report.output, 4);
   }
-  const size_t width = std::min(look_.width, kWidthMax);
+  const size_t width = std::min(tty_.width, kWidthMax);
   if (width < kNarrow) {
     return label(word, colour) + without_begin(name, width - std::min(width, kLabelWidth)) + "\n";
   }
@@ -144,7 +144,7 @@ std::string Screen::time_left(Instant now) const {
 
 // The filled part stands for recorded time. Without it, for tests or files.
 std::string Screen::bar(Instant now) const {
-  const size_t width = look_.width < kNarrow ? kNarrowBarWidth : kBarWidth;
+  const size_t width = tty_.width < kNarrow ? kNarrowBarWidth : kBarWidth;
   const int64_t expected = run_.expected().nanos();
   size_t filled = 0;
   if (expected > 0) {
@@ -169,7 +169,7 @@ std::string Screen::bar(Instant now) const {
 
 std::string Screen::running_line(const Running& running, Instant now) const {
   const Duration passed = now - running.started;
-  const size_t width = std::min(look_.width, kWidthMax);
+  const size_t width = std::min(tty_.width, kWidthMax);
   const std::string slot = padded_left(std::to_string(running.slot + 1), 3) + "  ";
   const size_t room = width - slot.size() - kTimeWidth;
   const std::string name = without_begin(plain_text(running.name), room);
@@ -181,7 +181,7 @@ std::string Screen::running_line(const Running& running, Instant now) const {
 }
 
 // One line per worker, with the test that has been running longest there.
-std::string Screen::worker_lines(Instant now, size_t most) const {
+std::string Screen::worker_lines(Instant now, size_t max) const {
   std::map<std::string, const Running*> longest;
   const std::vector<Running> all = run_.running();
   for (const Running& each : all) {
@@ -193,9 +193,9 @@ std::string Screen::worker_lines(Instant now, size_t most) const {
   for (const WorkerState& worker : workers) {
     name_width = std::max(name_width, std::min(kWorkerWidthMax, width_of(worker.name)));
   }
-  const size_t width = std::min(look_.width, kWidthMax);
+  const size_t width = std::min(tty_.width, kWidthMax);
   std::string text;
-  for (size_t at = 0; at < std::min(most, workers.size()); ++at) {
+  for (size_t at = 0; at < std::min(max, workers.size()); ++at) {
     const WorkerState& worker = workers[at];
     text += "\n  " + padded(without_end(plain_text(worker.name), name_width), name_width + 2);
     if (worker.is_lost) {
@@ -220,7 +220,7 @@ std::string Screen::worker_lines(Instant now, size_t most) const {
 
 std::string Screen::area(Instant now) const {
   const Ledger& ledger = run_.ledger();
-  const bool is_narrow = look_.width < kNarrow;
+  const bool is_narrow = tty_.width < kNarrow;
   const std::string gap = is_narrow ? "  " : ", ";
   std::string text = bar(now) + "  ";
   if (run_.planned() == 0) {
@@ -235,16 +235,16 @@ std::string Screen::area(Instant now) const {
   if (is_narrow) {
     return text;
   }
-  const size_t room = look_.height > 6 ? look_.height - 6 : 1;
+  const size_t room = tty_.height > 6 ? tty_.height - 6 : 1;
   if (!run_.workers().empty()) {
-    return text + worker_lines(now, std::min(kWorkersMost, room));
+    return text + worker_lines(now, std::min(kWorkersMax, room));
   }
   std::vector<Running> running = run_.running();
-  const size_t most = std::min(kRunningMost, room);
-  if (running.size() > most) {  // those that have been running longest
+  const size_t max = std::min(kRunningMax, room);
+  if (running.size() > max) {  // those that have been running longest
     std::sort(running.begin(), running.end(),
               [](const Running& a, const Running& b) { return a.started < b.started; });
-    running.resize(most);
+    running.resize(max);
   }
   for (const Running& each : running) {
     text += "\n" + running_line(each, now);
@@ -291,7 +291,7 @@ std::string Screen::failures() const {
       continue;
     }
     text += label("FAILED", Colour::kRed) + plain_text(record.name) + "\n";
-    if (look_.is_terminal && shown <= kDetailedFailuresMax) {
+    if (tty_.is_terminal && shown <= kDetailedFailuresMax) {
       text += indented(record.report().detail, kLabelWidth);
     }
   }

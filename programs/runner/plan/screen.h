@@ -13,7 +13,7 @@
 
 namespace quorate::runner {
 
-struct Look {
+struct TerminalInfo {
   bool is_terminal = false;
   bool has_colours = false;
   size_t width = 80;
@@ -25,13 +25,14 @@ struct Look {
 
 class Screen {
  public:
-  Screen(const Progress& run, Look look, Instant began) : run_(run), look_(look), began_(began) {}
+  Screen(const Progress& run, TerminalInfo info, Instant began)
+      : run_(run), tty_(info), began_(began) {}
 
   void resize(size_t width, size_t height);
   // The first line of the run.
   [[nodiscard]] std::string opening() const;
   // Reports a test that failed or turned out to be flaky.
-  [[nodiscard]] std::string news(RecordId test) const;
+  [[nodiscard]] std::string update_text(RecordId test) const;
   // Reports a worker of the cluster that does not respond any more.
   [[nodiscard]] std::string lost(const std::string& worker, size_t tests) const;
   // The area below the failures; several lines, each at most as wide as the terminal.
@@ -47,7 +48,7 @@ class Screen {
   [[nodiscard]] std::string label(std::string_view word, Colour colour) const;
   [[nodiscard]] std::string bar(Instant now) const;
   [[nodiscard]] std::string running_line(const Running& running, Instant now) const;
-  [[nodiscard]] std::string worker_lines(Instant now, size_t most) const;
+  [[nodiscard]] std::string worker_lines(Instant now, size_t max) const;
   [[nodiscard]] std::string reason_of_flaky(const Record& record) const;
   [[nodiscard]] std::string time_left(Instant now) const;
   [[nodiscard]] std::string failures() const;
@@ -55,7 +56,7 @@ class Screen {
   [[nodiscard]] std::string slowest() const;
 
   const Progress& run_;
-  Look look_;
+  TerminalInfo tty_;
   const Instant began_;
 };
 

@@ -47,43 +47,43 @@ void Tracker::record_rest(const std::vector<std::string>& unlisted) {
   }
 }
 
-void Tracker::take(const std::vector<TaskNews>& news, Instant now) {
+void Tracker::record_progress(const std::vector<TaskUpdate>& updates, Instant now) {
   // If tasks of a batch ended before this client saw them run, they began one after the other.
   std::map<std::string, Duration> lengths;
-  for (const TaskNews& each : news) {
-    if (each.state == TaskNews::State::kEnded && each.report) {
+  for (const TaskUpdate& each : updates) {
+    if (each.state == TaskUpdate::State::kEnded && each.report) {
       Duration& length = lengths[batch_of(each.attempt)];
       length = length + each.report->duration;
     }
   }
-  for (const TaskNews& each : news) {
+  for (const TaskUpdate& each : updates) {
     if (each.task == 0 || each.task > tasks_.size() || tasks_[each.task - 1].has_ended) {
       continue;
     }
     Task& task = tasks_[each.task - 1];
-    if (each.state != TaskNews::State::kWaiting && !each.attempt.empty()) {
+    if (each.state != TaskUpdate::State::kWaiting && !each.attempt.empty()) {
       begin(task, each, now - lengths[batch_of(each.attempt)]);
     }
-    if (each.state == TaskNews::State::kEnded) {
+    if (each.state == TaskUpdate::State::kEnded) {
       end(task, each, now);
     }
-    if (each.state != TaskNews::State::kRunning) {
+    if (each.state != TaskUpdate::State::kRunning) {
       stop(task, each.task);
     }
   }
 }
 
-void Tracker::begin(Task& task, const TaskNews& news, Instant at) {
-  const std::string token = batch_of(news.attempt);
+void Tracker::begin(Task& task, const TaskUpdate& update, Instant at) {
+  const std::string token = batch_of(update.attempt);
   if (task.token == token) {
     return;
   }
-  stop(task, news.task);
+  stop(task, update.task);
   const auto [found, is_new] = batches_.try_emplace(token);
   if (is_new) {
-    found->second = {news.worker, free_slot(news.worker), at, {}};
+    found->second = {update.worker, free_slot(update.worker), at, {}};
   }
-  found->second.tasks.insert(news.task);
+  found->second.tasks.insert(update.task);
   task.token = token;
 }
 
@@ -118,53 +118,54 @@ RecordId Tracker::test_named(const std::string& name) {
   return known->second;
 }
 
-void Tracker::end(Task& task, const TaskNews& news, Instant now) {
+void Tracker::end(Task& task, const TaskUpdate& update, Instant now) {
   task.has_ended = true;
   ++ended_;
   expected_left_ = expected_left_ - task.expected;
   const auto found = batches_.find(task.token);
-  Batch batch = found == batches_.end() ? Batch{news.worker, 0, now, {}} : found->second;
+  Batch batch = found == batches_.end() ? Batch{update.worker, 0, now, {}} : found->second;
   if (task.is_repetition) {
-    end_repetition(news);
+    end_repetition(update);
     return;
   }
-  const bool has_passed = news.report && !is_failure(news.report->outcome);
-  if (!news.records.empty() || (news.has_records && has_passed)) {
+  const bool has_passed = update.report && !is_failure(update.report->outcome);
+  if (!update.records.empty() || (update.has_records && has_passed)) {
     task.file.clear();
-    close_records(task, news, batch);
+    close_records(task, update, batch);
     return;
   }
-  if (!news.report) {
+  if (!update.report) {
     return;
   }
   if (found != batches_.end()) {
-    found->second.next = batch.next + news.report->duration;
+    found->second.next = batch.next + update.report->duration;
   }
   task.file.clear();
   if (task.tests.empty()) {  // nobody could tell which tests it has
-    task.tests.push_back(test_named(news.name));
+    task.tests.push_back(test_named(update.name));
   }
   for (const RecordId test : task.tests) {
-    for (Attempt failure : news.failures) {
+    for (Attempt failure : update.failures) {
       failure.started = batch.next + (failure.started - Instant());
       ledger_.close(test, std::move(failure));
     }
-    ledger_.close(test, {*news.report, batch.slot, batch.next, news.worker, news.attempt}, false);
+    ledger_.close(test, {*update.report, batch.slot, batch.next, update.worker, update.attempt},
+                  false);
   }
 }
 
-void Tracker::end_repetition(const TaskNews& news) {
-  if (!news.report || !is_failure(news.report->outcome)) {
+void Tracker::end_repetition(const TaskUpdate& update) {
+  if (!update.report || !is_failure(update.report->outcome)) {
     return;
   }
-  const auto failed = std::find_if(news.records.begin(), news.records.end(),
+  const auto failed = std::find_if(update.records.begin(), update.records.end(),
                                    [](const Record& record) { return record.has_failed(); });
-  Report report = *news.report;
-  report.output = failed != news.records.end() ? failed->report().output
-                  : news.has_records           ? ""
-                                               : report.output;
-  ledger_.close(ledger_.add(news.name + " (repeated)"),
-                {std::move(report), 0, Instant(), news.worker, news.attempt}, false);
+  Report report = *update.report;
+  report.output = failed != update.records.end() ? failed->report().output
+                  : update.has_records           ? ""
+                                                 : report.output;
+  ledger_.close(ledger_.add(update.name + " (repeated)"),
+                {std::move(report), 0, Instant(), update.worker, update.attempt}, false);
 }
 
 // Returns the test of each record. The parameters in the id of a pytest test may differ between
@@ -195,10 +196,10 @@ std::vector<RecordId> Tracker::match(const Task& task, const std::vector<Record>
 }
 
 // The worker recorded when each test began, counted from the begin of the task.
-void Tracker::close_records(const Task& task, const TaskNews& news, const Batch& batch) {
-  const std::vector<RecordId> tests = match(task, news.records);
+void Tracker::close_records(const Task& task, const TaskUpdate& update, const Batch& batch) {
+  const std::vector<RecordId> tests = match(task, update.records);
   for (size_t number = 0; number < tests.size(); ++number) {
-    const Record& record = news.records[number];
+    const Record& record = update.records[number];
     const RecordId test = tests[number];
     if (ledger_.records()[test].is_done || !record.is_done) {
       continue;
@@ -207,23 +208,23 @@ void Tracker::close_records(const Task& task, const TaskNews& news, const Batch&
       Attempt attempt = record.attempts[at];
       attempt.started = batch.next + (attempt.started - Instant());
       attempt.slot += batch.slot;
-      attempt.worker = news.worker;
-      attempt.attempt = news.attempt;
+      attempt.worker = update.worker;
+      attempt.attempt = update.attempt;
       ledger_.close(test, std::move(attempt), at + 1 < record.attempts.size());
     }
   }
   // The task has failed, but the records that fit into its result may not show that.
-  if (news.report && is_failure(news.report->outcome) &&
+  if (update.report && is_failure(update.report->outcome) &&
       std::none_of(tests.begin(), tests.end(),
                    [this](RecordId test) { return ledger_.records()[test].has_failed(); })) {
-    add_result(news.name + " (task)", *news.report);
+    add_result(update.name + " (task)", *update.report);
   }
   for (const RecordId test : task.tests) {
     if (!ledger_.records()[test].is_done) {
       Report report;
       report.outcome = Outcome::kFailed;
       report.message = "the worker has reported no result of this test";
-      ledger_.close(test, {report, batch.slot, batch.next, news.worker, news.attempt}, false);
+      ledger_.close(test, {report, batch.slot, batch.next, update.worker, update.attempt}, false);
     }
   }
 }

@@ -29,7 +29,7 @@ using TaskPosition = uint32_t;
 [[nodiscard]] std::string batch_of(const std::string& attempt);
 
 // The newest state of a task.
-struct TaskNews {
+struct TaskUpdate {
   enum class State : uint8_t { kWaiting, kRunning, kEnded };
   TaskPosition task = 0;
   std::string name = {};
@@ -69,12 +69,12 @@ class Tracker final : public Progress {
   // not run. `unlisted`: files that are not in any task.
   void record_rest(const std::vector<std::string>& unlisted);
 
-  void take(const std::vector<TaskNews>& news, Instant now);
+  void record_progress(const std::vector<TaskUpdate>& updates, Instant now);
   // Updates the list of the cluster's workers. Returns the missing ones that had tests of this run,
   // and the number of these tests.
   std::vector<std::pair<std::string, size_t>> take_workers(std::vector<WorkerState> workers,
                                                            Instant now);
-  [[nodiscard]] std::vector<RecordId> take_news() { return ledger_.take_news(); }
+  [[nodiscard]] std::vector<RecordId> drain_updates() { return ledger_.drain_updates(); }
 
   [[nodiscard]] bool has_open_tasks() const { return ended_ < tasks_.size(); }
   [[nodiscard]] const Ledger& ledger() const override { return ledger_; }
@@ -111,11 +111,11 @@ class Tracker final : public Progress {
     std::set<TaskPosition> tasks;
   };
 
-  void begin(Task& task, const TaskNews& news, Instant at);
+  void begin(Task& task, const TaskUpdate& update, Instant at);
   void stop(Task& task, TaskPosition position);
-  void end(Task& task, const TaskNews& news, Instant now);
-  void end_repetition(const TaskNews& news);
-  void close_records(const Task& task, const TaskNews& news, const Batch& batch);
+  void end(Task& task, const TaskUpdate& update, Instant now);
+  void end_repetition(const TaskUpdate& update);
+  void close_records(const Task& task, const TaskUpdate& update, const Batch& batch);
   [[nodiscard]] std::vector<RecordId> match(const Task& task, const std::vector<Record>& records);
   [[nodiscard]] RecordId test_named(const std::string& name);
   [[nodiscard]] uint32_t free_slot(const std::string& worker) const;

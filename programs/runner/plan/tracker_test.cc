@@ -7,27 +7,27 @@
 namespace quorate::runner {
 namespace {
 
-using State = TaskNews::State;
+using State = TaskUpdate::State;
 
 Instant at(int64_t millis) { return Instant() + Duration::millis(1'000'000 + millis); }
 
-TaskNews runs(TaskPosition task, const std::string& worker, const std::string& attempt) {
-  TaskNews news;
-  news.task = task;
-  news.state = State::kRunning;
-  news.worker = worker;
-  news.attempt = attempt;
-  return news;
+TaskUpdate runs(TaskPosition task, const std::string& worker, const std::string& attempt) {
+  TaskUpdate update;
+  update.task = task;
+  update.state = State::kRunning;
+  update.worker = worker;
+  update.attempt = attempt;
+  return update;
 }
 
-TaskNews ended(TaskPosition task, const std::string& worker, const std::string& attempt,
-               Outcome outcome, int64_t millis = 10) {
-  TaskNews news = runs(task, worker, attempt);
-  news.state = State::kEnded;
-  news.report.emplace();
-  news.report->outcome = outcome;
-  news.report->duration = Duration::millis(millis);
-  return news;
+TaskUpdate ended(TaskPosition task, const std::string& worker, const std::string& attempt,
+                 Outcome outcome, int64_t millis = 10) {
+  TaskUpdate update = runs(task, worker, attempt);
+  update.state = State::kEnded;
+  update.report.emplace();
+  update.report->outcome = outcome;
+  update.report->duration = Duration::millis(millis);
+  return update;
 }
 
 std::vector<WorkerState> workers(const std::vector<std::string>& names) {
@@ -43,11 +43,12 @@ TEST(tracker, tests_of_a_batch_share_a_slot_and_follow_each_other) {
   for (const char* name : {"a", "b", "c", "d"}) {
     (void)tracker.add_task({name}, Duration::millis(10));
   }
-  tracker.take({runs(1, "w", "7-1-50"), runs(2, "w", "7-2-50"), runs(3, "w", "7-3-60")}, at(0));
+  tracker.record_progress({runs(1, "w", "7-1-50"), runs(2, "w", "7-2-50"), runs(3, "w", "7-3-60")},
+                          at(0));
   ASSERT_EQ(tracker.running().size(), 2U);
   EXPECT_EQ(tracker.running()[0].name, "a");
   EXPECT_EQ(tracker.running()[1].name, "c");
-  tracker.take(
+  tracker.record_progress(
       {ended(1, "w", "7-1-50", Outcome::kPassed), ended(2, "w", "7-2-50", Outcome::kPassed),
        ended(3, "w", "7-3-60", Outcome::kPassed)},
       at(20));
@@ -58,7 +59,7 @@ TEST(tracker, tests_of_a_batch_share_a_slot_and_follow_each_other) {
   EXPECT_EQ(records[1].attempts[0].started - records[0].attempts[0].started, Duration::millis(10));
   EXPECT_FALSE(tracker.is_complete());
   // There was no event for the start of this one.
-  tracker.take({ended(4, "w", "7-4-70", Outcome::kPassed, 5)}, at(30));
+  tracker.record_progress({ended(4, "w", "7-4-70", Outcome::kPassed, 5)}, at(30));
   EXPECT_EQ(records[3].attempts[0].started, at(25));
   EXPECT_TRUE(tracker.is_complete());
   EXPECT_EQ(tracker.expected_left(at(30)), Duration());
@@ -69,14 +70,14 @@ TEST(tracker, files_that_did_not_run_are_in_the_ledger_of_a_stopped_run) {
   for (const char* file : {"a.py", "b.py", "c.py"}) {
     (void)tracker.add_task({}, {}, file);
   }
-  TaskNews whole = ended(1, "w", "7-1-50", Outcome::kPassed);
+  TaskUpdate whole = ended(1, "w", "7-1-50", Outcome::kPassed);
   Record& record = whole.records.emplace_back();
   record.name = "a.py::test";
   record.is_done = true;
   record.attempts.resize(1);
-  TaskNews cancelled = runs(2, "w", "7-2-60");
+  TaskUpdate cancelled = runs(2, "w", "7-2-60");
   cancelled.state = State::kEnded;
-  tracker.take({whole, cancelled}, at(0));
+  tracker.record_progress({whole, cancelled}, at(0));
   tracker.record_rest({"d.py"});
   std::string rest;
   for (const Record& each : tracker.ledger().records()) {
@@ -89,8 +90,8 @@ TEST(tracker, files_that_did_not_run_are_in_the_ledger_of_a_stopped_run) {
 TEST(tracker, a_result_counts_once_however_often_it_is_told) {
   Tracker tracker;
   (void)tracker.add_task({"a"}, {});
-  tracker.take({ended(1, "w", "7-1-50", Outcome::kPassed)}, at(0));
-  tracker.take(
+  tracker.record_progress({ended(1, "w", "7-1-50", Outcome::kPassed)}, at(0));
+  tracker.record_progress(
       {ended(1, "w", "7-1-50", Outcome::kFailed), ended(9, "w", "7-9-50", Outcome::kFailed)},
       at(1));
   EXPECT_EQ(tracker.ledger().done(), 1U);
@@ -100,12 +101,12 @@ TEST(tracker, a_result_counts_once_however_often_it_is_told) {
 TEST(tracker, a_flaky_test_keeps_the_worker_on_which_it_failed) {
   Tracker tracker;
   (void)tracker.add_task({"a"}, {});
-  TaskNews news = ended(1, "build-1", "7-1-60", Outcome::kPassed);
+  TaskUpdate update = ended(1, "build-1", "7-1-60", Outcome::kPassed);
   Attempt failure;
   failure.report.outcome = Outcome::kFailed;
   failure.worker = "build-3";
-  news.failures = {failure};
-  tracker.take({news}, at(0));
+  update.failures = {failure};
+  tracker.record_progress({update}, at(0));
   const Record& record = tracker.ledger().records()[0];
   EXPECT_TRUE(record.is_flaky());
   EXPECT_EQ(record.attempts[0].worker, "build-3");
@@ -117,7 +118,7 @@ TEST(tracker, a_worker_is_lost_only_if_it_had_tests) {
   (void)tracker.add_task({"a"}, {});
   EXPECT_TRUE(tracker.take_workers(workers({"idle", "busy"}), at(0)).empty());
   EXPECT_EQ(tracker.slots(), 8U);
-  tracker.take({runs(1, "busy", "7-1-50")}, at(0));
+  tracker.record_progress({runs(1, "busy", "7-1-50")}, at(0));
   const auto lost = tracker.take_workers({}, at(5));
   ASSERT_EQ(lost.size(), 1U);
   EXPECT_EQ(lost[0], std::pair(std::string("busy"), size_t{1}));
@@ -133,8 +134,9 @@ TEST(tracker, a_worker_is_lost_though_its_test_runs_elsewhere_already) {
   (void)tracker.add_task({"a"}, {});
   (void)tracker.add_task({"b"}, {});
   (void)tracker.take_workers(workers({"v", "w"}), at(0));
-  tracker.take({runs(1, "w", "7-1-50"), ended(2, "v", "7-2-50", Outcome::kPassed)}, at(1));
-  tracker.take({runs(1, "v", "7-1-60")}, at(5));
+  tracker.record_progress({runs(1, "w", "7-1-50"), ended(2, "v", "7-2-50", Outcome::kPassed)},
+                          at(1));
+  tracker.record_progress({runs(1, "v", "7-1-60")}, at(5));
   const auto lost = tracker.take_workers(workers({"v"}), at(6));
   ASSERT_EQ(lost.size(), 1U);
   EXPECT_EQ(lost[0], std::pair(std::string("w"), size_t{1}));
@@ -144,7 +146,7 @@ TEST(tracker, a_task_may_consist_of_several_tests) {
   Tracker tracker;
   (void)tracker.add_task({"setup", "uses it"}, {});
   (void)tracker.add_task({}, {});
-  TaskNews group = ended(1, "w", "7-1-50", Outcome::kFailed);
+  TaskUpdate group = ended(1, "w", "7-1-50", Outcome::kFailed);
   for (const char* name : {"setup", "uses it"}) {
     Record& record = group.records.emplace_back();
     record.name = name;
@@ -153,9 +155,9 @@ TEST(tracker, a_task_may_consist_of_several_tests) {
     record.attempts[0].started = Instant() + Duration::millis(3);
   }
   group.records[1].attempts[0].report.outcome = Outcome::kFailed;
-  TaskNews file = ended(2, "w", "7-2-60", Outcome::kLost);
+  TaskUpdate file = ended(2, "w", "7-2-60", Outcome::kLost);
   file.name = "tests/test_a.py";
-  tracker.take({group, file}, at(0));
+  tracker.record_progress({group, file}, at(0));
   EXPECT_TRUE(tracker.is_complete());
   ASSERT_EQ(tracker.ledger().records().size(), 3U);
   EXPECT_FALSE(tracker.ledger().records()[0].has_failed());
@@ -167,10 +169,10 @@ TEST(tracker, a_task_may_consist_of_several_tests) {
 TEST(tracker, a_cancelled_test_has_no_result) {
   Tracker tracker;
   (void)tracker.add_task({"a"}, {});
-  TaskNews news = runs(1, "w", "7-1-50");
-  tracker.take({news}, at(0));
-  news.state = State::kEnded;
-  tracker.take({news}, at(1));
+  TaskUpdate update = runs(1, "w", "7-1-50");
+  tracker.record_progress({update}, at(0));
+  update.state = State::kEnded;
+  tracker.record_progress({update}, at(1));
   EXPECT_TRUE(tracker.running().empty());
   EXPECT_FALSE(tracker.is_complete());
   EXPECT_FALSE(tracker.ledger().records()[0].is_done);

@@ -7,7 +7,7 @@ namespace {
 namespace queue = service::queue;
 
 constexpr Duration kAdministeredLease = Duration::seconds(77);
-constexpr Duration kAdministratorPatience = Duration::seconds(2);
+constexpr Duration kAdministratorTimeout = Duration::seconds(2);
 // The keys of the messages, which spread them over the partitions.
 constexpr std::string_view kAdministeredKeys[] = {"a", "b", "c", "d", "e", "f"};
 
@@ -16,7 +16,7 @@ constexpr std::string_view kAdministeredKeys[] = {"a", "b", "c", "d", "e", "f"};
 // A node may lag only just after a change, so half of the requests follow at once.
 void Administrator::attempt_later() {
   ++attempt_;
-  world_.after(Duration::millis(prng_.chance(1, 2) ? 1 : prng_.between(1, 600)),
+  world_.after(Duration::millis(prng_.bernoulli(1, 2) ? 1 : prng_.between(1, 600)),
                [this] { attempt(); });
 }
 
@@ -47,7 +47,7 @@ void Administrator::attempt() {
 template <class Verb>
 void Administrator::send(const Verb& verb) {
   NodeId node;
-  AdministratorDoor* const via = any_door<AdministratorDoor>(node);
+  AdministratorFrontend* const via = any_frontend<AdministratorFrontend>(node);
   if (via == nullptr) {
     return attempt_later();
   }
@@ -57,7 +57,7 @@ void Administrator::send(const Verb& verb) {
       on_answer(answer);
     }
   };
-  world_.after(kAdministratorPatience,
+  world_.after(kAdministratorTimeout,
                [on_result] { on_result(Status(Code::kUnknownOutcome, "the node is silent"), {}); });
   via->queues.call(verb, {.timeout = Duration::seconds(1)}, on_result);
 }

@@ -16,17 +16,17 @@
 #include <cstdint>
 #include <string>
 
-#include "service/queue/state.h"
-#include "programs/sim/world/door.h"
+#include "programs/sim/world/frontend.h"
 #include "programs/sim/world/workload.h"
+#include "service/queue/state.h"
 #include "verb/api.h"
 
 namespace quorate::sim {
 
 // No client waits at this door.
-class AdministratorDoor final : public Door {
+class AdministratorFrontend final : public Frontend {
  public:
-  explicit AdministratorDoor(node::Node& node) : queues(node) {}
+  explicit AdministratorFrontend(node::Node& node) : queues(node) {}
   [[nodiscard]] bool needs_polls() const override { return false; }
   void poll(Instant) override {}
 

@@ -5,9 +5,9 @@
 #include <utility>
 
 #include "base/text.h"
+#include "kv/state.h"
 #include "redis/command.h"
 #include "redis/wire/part.h"
-#include "kv/state.h"
 #include "state/slots.h"
 
 namespace quorate::sim {
@@ -23,7 +23,7 @@ constexpr int64_t kSetMembers = 70;
 constexpr Duration kRunTimeout = Duration::seconds(4);
 constexpr Duration kAuditEvery = Duration::seconds(1);
 // Half the time after which the group gives a held job back.
-constexpr Duration kHeldForCertain = Duration::seconds(5);
+constexpr Duration kUnackedForCertain = Duration::seconds(5);
 
 // The field is negative while the script runs. The member that the last script drew must be the one
 // that its replicas have removed.
@@ -100,10 +100,11 @@ void Commands::operate(uint32_t client, uint32_t key) {
   operation.client = client;
   operation.start = world_.now();
   Request request = reading(key);
-  if (!prng_.chance(cluster_.plan().reads_percent, 100)) {
+  if (!prng_.bernoulli(cluster_.plan().reads_percent, 100)) {
     request = change(key, operation);
-  } else if (shape_of(key) == Shape::kHash && prng_.chance(2, 3)) {
-    request = run_of(key, {{"EVAL_RO", kReadingScript, "1", number_key(key)}}, {.is_tried = true});
+  } else if (shape_of(key) == Shape::kHash && prng_.bernoulli(2, 3)) {
+    request =
+        run_of(key, {{"EVAL_RO", kReadingScript, "1", number_key(key)}}, {.is_speculative = true});
   }
   send(request, [this, client, key, operation, request](const Outcome& first) {
     record(key, operation, first);
@@ -125,11 +126,11 @@ Commands::Request Commands::change(uint32_t key, Operation& operation) {
   operation.kind = OpKind::kAdd;
   operation.argument = 1;
   if (shape_of(key) == Shape::kHash) {
-    if (prng_.chance(1, 3)) {
+    if (prng_.bernoulli(1, 3)) {
       return run_of(key, {{"HINCRBY", name, "n", "1"}});
     }
-    Request request = run_of(key, {{"EVAL", kAddingScript, "1", name}}, {.is_tried = true});
-    if (prng_.chance(1, 5)) {
+    Request request = run_of(key, {{"EVAL", kAddingScript, "1", name}}, {.is_speculative = true});
+    if (prng_.bernoulli(1, 5)) {
       request.key = state::CommandKey::of("script " + std::to_string(++numbers_));
     }
     return request;
@@ -143,7 +144,7 @@ Commands::Request Commands::change(uint32_t key, Operation& operation) {
     }
     return run_of(key, {add, {"RENAME", name + ":next", name}}, {.kind = KvRun::Kind::kAtomic});
   }
-  if (prng_.chance(1, 4)) {
+  if (prng_.bernoulli(1, 4)) {
     operation.kind = OpKind::kDelete;
     return run_of(key, {{"DEL", name}});
   }
@@ -219,7 +220,7 @@ void Commands::after_event(NodeId id) {
 
 void Commands::trespass(uint32_t client) {
   const KvRun limited{
-      .is_tried = true,
+      .is_speculative = true,
       .access = {.user = "guest", .is_limited = true, .grants = {{"guest", UINT8_MAX}}}};
   const Words script = {"EVAL", "return redis.pcall('GET', 'secret')", "1", "guest"};
   send(run_of(0, {script}, limited), [this, client](const Outcome& outcome) {
@@ -267,34 +268,34 @@ void Commands::push(uint32_t client) {
 
 // Each pop comes from a new connection, so none ends the hold of an earlier one.
 void Commands::pop(uint32_t client) {
-  const std::string holder = std::to_string(++numbers_);
-  const KvRun blocking{.kind = KvRun::Kind::kBlocking, .holder = holder};
+  const std::string pop_id = std::to_string(++numbers_);
+  const KvRun blocking{.kind = KvRun::Kind::kBlocking, .pop_id = pop_id};
   send(run_of(0, {{"BLPOP", "jobs", "1"}}, blocking),
-       [this, client, holder, begun = world_.now()](const Outcome& outcome) {
+       [this, client, pop_id, begun = world_.now()](const Outcome& outcome) {
          std::string_view reply = outcome.last;
          if (first_part(reply).kind != '*') {
            return rest(client);
          }
          (void)first_part(reply);
-         release(client, holder, leading_number(first_part(reply).text), begun);
+         release(client, pop_id, leading_number(first_part(reply).text), begun);
        });
 }
 
 // The client has taken the job, or has left before the reply.
-void Commands::release(uint32_t client, const std::string& holder, int64_t job, Instant popped) {
+void Commands::release(uint32_t client, const std::string& pop_id, int64_t job, Instant popped) {
   if (jobs_released_.contains(job)) {
     complain("job " + std::to_string(job) + " was popped again after its release");
   }
-  const bool has_left = !stopped_ && prng_.chance(1, 5);
+  const bool has_left = !stopped_ && prng_.bernoulli(1, 5);
   world_.count(has_left ? "redis_job_given_back" : "redis_job_taken");
   if (!has_left) {
     jobs_open_.erase(job);
     jobs_taken_.insert(job);
   }
   Request request{group_of(0), {}};
-  kv::encode(kv::Command(kv::Release{{holder}, has_left}), request.body);
+  kv::encode(kv::Command(kv::Release{{pop_id}, has_left}), request.body);
   send(request, [this, client, job, has_left, popped](const Outcome& outcome) {
-    if (outcome.is_done && !has_left && world_.now() - popped < kHeldForCertain) {
+    if (outcome.is_done && !has_left && world_.now() - popped < kUnackedForCertain) {
       jobs_released_.insert(job);
     }
     rest(client);
@@ -323,7 +324,7 @@ Commands::Request Commands::run_of(uint32_t key, const std::vector<Words>& comma
 
 // The request is an event of the node's process: a paused one answers late, a dead one never.
 void Commands::send(const Request& request, Then then) {
-  const NodeId id = cluster_.any_door(prng_);
+  const NodeId id = cluster_.any_entry_node(prng_);
   if (!cluster_.running(id)) {
     return then({});
   }
@@ -353,8 +354,7 @@ void Commands::send(const Request& request, Then then) {
 
 Commands::Outcome Commands::outcome_of(const Status& status, std::string_view answer) {
   const kv::Answer said = status.ok() ? kv::decode_answer(answer) : status;
-  if (const auto* const ran = std::get_if<kv::Ran>(&said);
-      ran != nullptr && !ran->sizes.empty()) {
+  if (const auto* const ran = std::get_if<kv::Ran>(&said); ran != nullptr && !ran->sizes.empty()) {
     world_.count("redis_run");
     return {true, false, std::string(ran->replies.substr(ran->replies.size() - ran->sizes.back()))};
   }

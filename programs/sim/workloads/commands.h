@@ -62,7 +62,7 @@ class Commands final : public Workload {
   void trespass(uint32_t client);
   void push(uint32_t client);
   void pop(uint32_t client);
-  void release(uint32_t client, const std::string& holder, int64_t job, Instant popped);
+  void release(uint32_t client, const std::string& pop_id, int64_t job, Instant popped);
   void audit();
 
   [[nodiscard]] GroupId group_of(uint32_t key) const;

@@ -10,11 +10,10 @@
 namespace quorate::sim {
 namespace {
 
-
 constexpr kv::KeyspaceId kSpace{7};
 constexpr GroupId kHome{1};
 constexpr Duration kTimeout = Duration::seconds(1);
-constexpr Duration kDocumentPatience =
+constexpr Duration kDocumentTimeout =
     Duration::millis(1'500);  // a process may die with its question
 constexpr uint64_t kDocuments = 16;
 constexpr uint64_t kDocumentOwners = 4;
@@ -34,7 +33,7 @@ std::string ordered_of(std::string_view value, std::string_view field) {
 Documents::Documents(Cluster& cluster)
     : Workload(cluster, cluster.plan().document_clients),
       clients_(cluster.plan().document_clients),
-      needs_badges_(prng_.chance(3, 4)) {
+      needs_badges_(prng_.bernoulli(3, 4)) {
   for (uint32_t i = 0; i < clients_.size(); ++i) {
     clients_[i].number = i;
   }
@@ -50,9 +49,9 @@ void Documents::rest(Client& client) {
   const uint64_t step = ++client.step;
   // The watcher sleeps for long now and then: its place in the history may be gone when it wakes
   // up.
-  const bool sleeps = client.number == 0 && !stopped_ && prng_.chance(1, 30);
-  const Duration most = sleeps ? Duration::seconds(4) : cluster_.plan().think * 2;
-  world_.after(Duration::nanos(prng_.between(0, most.nanos())), [this, &client, step] {
+  const bool sleeps = client.number == 0 && !stopped_ && prng_.bernoulli(1, 30);
+  const Duration max = sleeps ? Duration::seconds(4) : cluster_.plan().think * 2;
+  world_.after(Duration::nanos(prng_.between(0, max.nanos())), [this, &client, step] {
     if (client.step == step) {
       begin(client);
     }
@@ -65,13 +64,13 @@ void Documents::next(Client& client, uint64_t step) {
   }
 }
 
-LockDoor* Documents::any_lock_door() {
+LockFrontend* Documents::any_lock_frontend() {
   NodeId node;
-  LockDoor* const door = any_door<LockDoor>(node);
-  if (door != nullptr) {
-    door->kv().define(kSpace, {kHome});
+  LockFrontend* const frontend = any_frontend<LockFrontend>(node);
+  if (frontend != nullptr) {
+    frontend->kv().define(kSpace, {kHome});
   }
-  return door;
+  return frontend;
 }
 
 void Documents::begin(Client& client) {
@@ -79,15 +78,15 @@ void Documents::begin(Client& client) {
     return;
   }
   const uint64_t step = ++client.step;
-  world_.after(kDocumentPatience, [this, &client, step] { next(client, step); });
-  LockDoor* const via = any_lock_door();
+  world_.after(kDocumentTimeout, [this, &client, step] { next(client, step); });
+  LockFrontend* const via = any_lock_frontend();
   if (via == nullptr) {
     rest(client);
   } else if (client.number == 0) {
     watch_is_lost_ ? start_watch_anew(client, *via) : watch(client, *via);
-  } else if (needs_badges_ || prng_.chance(1, 16)) {
+  } else if (needs_badges_ || prng_.bernoulli(1, 16)) {
     declare(client, *via);
-  } else if (stopped_ || prng_.chance(1, 3)) {
+  } else if (stopped_ || prng_.bernoulli(1, 3)) {
     compare(client, *via);
   } else {
     write(client, *via);
@@ -106,10 +105,10 @@ state::ReadMode Documents::any_mode() {
 
 // ---- writing -----------------------------------------------------------------------------------
 
-void Documents::write(Client& client, LockDoor& via) {
+void Documents::write(Client& client, LockFrontend& via) {
   const std::string key = "d" + std::to_string(prng_.below(kDocuments));
   const uint64_t step = client.step;
-  if (prng_.chance(1, 5)) {
+  if (prng_.bernoulli(1, 5)) {
     via.kv().write(
         kv::Delete{.keyspace = kSpace, .key = key}, {.timeout = kTimeout},
         [this, &client, step, key](const Result<kv::Removed>& removed, const state::Origin&) {
@@ -122,7 +121,7 @@ void Documents::write(Client& client, LockDoor& via) {
   }
   std::string value = R"({"owner":"o)" + std::to_string(prng_.below(kDocumentOwners)) +
                       R"(","badge":)" + std::to_string(prng_.below(kBadges));
-  if (prng_.chance(1, 6)) {  // long enough to be kept compressed
+  if (prng_.bernoulli(1, 6)) {  // long enough to be kept compressed
     value += R"(,"text":")" + std::string(1'500, 'x') + '"';
   }
   value += '}';
@@ -146,23 +145,23 @@ void Documents::note_written(Revision revision, const Document& document) {
   }
   written_[revision] = document;
   if (revision <= watched_) {
-    look_for_lost(Revision(revision.value() - 1), revision);
+    check_for_lost(Revision(revision.value() - 1), revision);
   }
 }
 
-void Documents::declare(Client& client, LockDoor& via) {
+void Documents::declare(Client& client, LockFrontend& via) {
   const uint64_t step = client.step;
   auto done = [this, &client, step](const Result<kv::Settled>& settled, const state::Origin&) {
     needs_badges_ = needs_badges_ && !settled.ok();
     if (settled.ok() && settled->steps != 0) {
       world_.count("index_declared");
-      look_at_building();
+      check_building();
     }
     next(client, step);
   };
-  if (!needs_badges_ && !stopped_ && prng_.chance(1, 3)) {
+  if (!needs_badges_ && !stopped_ && prng_.bernoulli(1, 3)) {
     via.kv().drop_index({.keyspace = kSpace, .index = kOwner}, {.timeout = kTimeout}, done);
-  } else if (!needs_badges_ && prng_.chance(1, 2)) {
+  } else if (!needs_badges_ && prng_.bernoulli(1, 2)) {
     via.kv().create_index({.keyspace = kSpace, .index = kOwner, .path = kOwner},
                           {.timeout = kTimeout}, done);
   } else {
@@ -172,8 +171,8 @@ void Documents::declare(Client& client, LockDoor& via) {
 }
 
 // Other clients write meanwhile, so that the index is built while keys change.
-void Documents::look_at_building() {
-  LockDoor* const via = any_lock_door();
+void Documents::check_building() {
+  LockFrontend* const via = any_lock_frontend();
   if (via == nullptr) {
     return;
   }
@@ -192,10 +191,10 @@ void Documents::look_at_building() {
 
 // ---- what an index gives -----------------------------------------------------------------------
 
-void Documents::compare(Client& client, LockDoor& via) {
+void Documents::compare(Client& client, LockFrontend& via) {
   const state::ReadMode mode = any_mode();
   auto comparison = std::make_shared<Comparison>();
-  comparison->index = prng_.chance(1, 2) ? kOwner : kBadge;
+  comparison->index = prng_.bernoulli(1, 2) ? kOwner : kBadge;
   comparison->least = mode.consistency == state::Consistency::kEventual ? Revision() : newest_;
   const uint64_t step = client.step;
   const auto end = [this, &client, step](Comparison& both) {
@@ -281,7 +280,7 @@ void Documents::check_unique(const Comparison& comparison) {
 
 // ---- the watch ---------------------------------------------------------------------------------
 
-void Documents::watch(Client& client, LockDoor& via) {
+void Documents::watch(Client& client, LockFrontend& via) {
   const state::ReadMode mode = any_mode();
   const uint64_t step = client.step;
   via.kv().changes(
@@ -320,11 +319,11 @@ void Documents::on_changes(const state::ReadMode& mode, const Status& status,
   }
   const Revision from = watched_;
   watched_ = std::max(watched_, list.through);
-  look_for_lost(from, watched_);
+  check_for_lost(from, watched_);
 }
 
 // Checks that the watch saw all writes after `from` and up to `through`, with the right values.
-void Documents::look_for_lost(Revision from, Revision through) {
+void Documents::check_for_lost(Revision from, Revision through) {
   for (auto write = written_.upper_bound(from); write != written_.end() && write->first <= through;
        ++write) {
     const auto seen = seen_.find(write->first);
@@ -337,7 +336,7 @@ void Documents::look_for_lost(Revision from, Revision through) {
 }
 
 // Starts at the newest revision. The watch was told that the changes in between are lost.
-void Documents::start_watch_anew(Client& client, LockDoor& via) {
+void Documents::start_watch_anew(Client& client, LockFrontend& via) {
   const uint64_t step = client.step;
   via.kv().stats_of(kHome, {.keyspace = kSpace}, {.timeout = kTimeout},
                     [this, &client, step](const Result<kv::Usage>& usage, const state::Origin&) {

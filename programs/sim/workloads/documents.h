@@ -20,7 +20,7 @@
 #include <vector>
 
 #include "kv/api.h"
-#include "programs/sim/workloads/lock_door.h"
+#include "programs/sim/workloads/lock_frontend.h"
 #include "programs/sim/world/cluster.h"
 #include "programs/sim/world/workload.h"
 
@@ -56,23 +56,22 @@ class Documents final : public Workload {
 
   void rest(Client& client);
   void begin(Client& client);
-  void write(Client& client, LockDoor& via);
-  void declare(Client& client, LockDoor& via);
-  void look_at_building();
-  void compare(Client& client, LockDoor& via);
+  void write(Client& client, LockFrontend& via);
+  void declare(Client& client, LockFrontend& via);
+  void check_building();
+  void compare(Client& client, LockFrontend& via);
   void take_hits(Comparison& comparison, const Status& status, const kv::Hits& hits);
   void take_page(Comparison& comparison, const Status& status, const kv::Page& page);
   void end_comparison(const Comparison& comparison);
   void check_unique(const Comparison& comparison);
-  void watch(Client& client, LockDoor& via);
-  void on_changes(const state::ReadMode& mode, const Status& status,
-                  const kv::ChangeList& list);
-  void look_for_lost(Revision from, Revision through);
-  void start_watch_anew(Client& client, LockDoor& via);
+  void watch(Client& client, LockFrontend& via);
+  void on_changes(const state::ReadMode& mode, const Status& status, const kv::ChangeList& list);
+  void check_for_lost(Revision from, Revision through);
+  void start_watch_anew(Client& client, LockFrontend& via);
   void note_written(Revision revision, const Document& document);
   void next(Client& client, uint64_t step);
   [[nodiscard]] state::ReadMode any_mode();
-  [[nodiscard]] LockDoor* any_lock_door();
+  [[nodiscard]] LockFrontend* any_lock_frontend();
 
   std::vector<Client> clients_;
   // The acknowledged writes. A document without a value was deleted.

@@ -8,22 +8,21 @@
 
 namespace quorate::sim {
 
-
-void Fenced::write(LockDoor& via, const LockKey& lock, Token token) {
+void Fenced::write(LockFrontend& via, const LockKey& lock, Token token) {
   Resource& resource = resources_[lock];
   resource.sent = std::max(resource.sent, token);
   const std::string key = "guarded-" + std::to_string(lock.first) + "-" + lock.second;
   const std::string value = std::to_string(token.value());
-  via.kv().write(kv::Put{.key = key, .value = value},
-                 {.timeout = Duration::seconds(1),
-                  .fence = {verb::DomainId(lock.first), lock.second, token}},
-                 [this, lock, token](const Result<kv::Written>& written, const state::Origin&) {
-                   if (written.ok()) {
-                     on_written(lock, token, written->revision);
-                   } else if (written.status().code() == Code::kPreconditionFailed) {
-                     on_refused(lock, token);
-                   }
-                 });
+  via.kv().write(
+      kv::Put{.key = key, .value = value},
+      {.timeout = Duration::seconds(1), .fence = {verb::DomainId(lock.first), lock.second, token}},
+      [this, lock, token](const Result<kv::Written>& written, const state::Origin&) {
+        if (written.ok()) {
+          on_written(lock, token, written->revision);
+        } else if (written.status().code() == Code::kPreconditionFailed) {
+          on_refused(lock, token);
+        }
+      });
 }
 
 void Fenced::on_written(const LockKey& lock, Token token, Revision revision) {

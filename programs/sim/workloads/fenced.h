@@ -15,7 +15,7 @@
 
 #include "base/ids.h"
 #include "base/status.h"
-#include "programs/sim/workloads/lock_door.h"
+#include "programs/sim/workloads/lock_frontend.h"
 #include "programs/sim/world/world.h"
 
 namespace quorate::sim {
@@ -28,7 +28,7 @@ class Fenced {
 
   // Writes through a running process. The token is that of an exclusive hold, which may have
   // expired.
-  void write(LockDoor& via, const LockKey& lock, Token token);
+  void write(LockFrontend& via, const LockKey& lock, Token token);
   // The first problem, or "".
   [[nodiscard]] const std::string& complaint() const { return complaint_; }
 

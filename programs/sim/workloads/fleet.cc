@@ -61,14 +61,14 @@ void Fleet::submit() {
   for (uint64_t at = 0; at < run.tasks.size(); ++at) {
     Task& task = run.tasks[at];
     task.cpu = 1 + prng_.below(2);
-    task.lock = prng_.chance(1, 3) ? "lock-" + std::to_string(prng_.below(kFleetLocks)) : "";
-    task.needs_success = prng_.chance(1, 2);
-    while (at > 0 && prng_.chance(1, 3)) {
+    task.lock = prng_.bernoulli(1, 3) ? "lock-" + std::to_string(prng_.below(kFleetLocks)) : "";
+    task.needs_success = prng_.bernoulli(1, 2);
+    while (at > 0 && prng_.bernoulli(1, 3)) {
       task.after.emplace_back(static_cast<uint32_t>(1 + prng_.below(at)));
     }
   }
   send(number);
-  if (prng_.chance(1, 10)) {
+  if (prng_.bernoulli(1, 10)) {
     world_.after(Duration::millis(prng_.between(1, 1'500)), [this, number] { cancel(number); });
   }
 }
@@ -81,7 +81,7 @@ void Fleet::send(uint64_t number) {
   }
   world_.after(kAgain, [this, number] { send(number); });
   NodeId node;
-  TaskDoor* const via = any_door<TaskDoor>(node);
+  TaskFrontend* const via = any_frontend<TaskFrontend>(node);
   if (via == nullptr) {
     return;
   }
@@ -100,27 +100,26 @@ void Fleet::send(uint64_t number) {
     }
     (task.needs_success ? sent.after_success : sent.after) = task.after;
   }
-  via->api().call(
-      part, {.timeout = kFleetTimeout},
-      [this, number, end](const Result<task::Submitted>& answer, const state::Origin&) {
-        Run& sent = runs_.at(number);
-        if (answer.ok() && end > sent.sent) {
-          world_.count(answer->known > 0 ? "task_known" : "task_submitted");
-          const bool is_first = std::exchange(sent.sent, end) == 0;
-          is_first ? follow(number) : static_cast<void>(0);
-          send(number);
-        } else if (!answer.ok() && sent.is_cancelled &&
-                   answer.status().code() == Code::kPreconditionFailed) {
-          sent.tasks.resize(sent.sent);  // the rest will never come
-        }
-      });
+  via->api().call(part, {.timeout = kFleetTimeout},
+                  [this, number, end](const Result<task::Submitted>& answer, const state::Origin&) {
+                    Run& sent = runs_.at(number);
+                    if (answer.ok() && end > sent.sent) {
+                      world_.count(answer->known > 0 ? "task_known" : "task_submitted");
+                      const bool is_first = std::exchange(sent.sent, end) == 0;
+                      is_first ? follow(number) : static_cast<void>(0);
+                      send(number);
+                    } else if (!answer.ok() && sent.is_cancelled &&
+                               answer.status().code() == Code::kPreconditionFailed) {
+                      sent.tasks.resize(sent.sent);  // the rest will never come
+                    }
+                  });
 }
 
 void Fleet::cancel(uint64_t number) {
   Run& run = runs_.at(number);
   run.is_cancelled = true;
   NodeId node;
-  if (TaskDoor* const via = any_door<TaskDoor>(node)) {
+  if (TaskFrontend* const via = any_frontend<TaskFrontend>(node)) {
     via->api().call(task::Cancel{.run = run.name, .pool = run.pool}, {.timeout = kFleetTimeout},
                     [this](const Result<task::Cancelled>& answer, const state::Origin&) {
                       world_.count(answer.ok() ? "task_run_cancelled" : "task_run_not_cancelled");
@@ -136,16 +135,16 @@ void Fleet::follow(uint64_t number) {
     return;
   }
   NodeId node;
-  TaskDoor* const via = any_door<TaskDoor>(node);
+  TaskFrontend* const via = any_frontend<TaskFrontend>(node);
   if (via == nullptr) {
     world_.after(Duration::millis(50), [this, number] { follow(number); });
     return;
   }
   const auto heard = std::make_shared<bool>(false);
-  const state::ReadMode mode = {.consistency = prng_.chance(1, 2)
-                                                     ? state::Consistency::kEventual
-                                                     : state::Consistency::kLinearizable,
-                                  .bound = {}};
+  const state::ReadMode mode = {.consistency = prng_.bernoulli(1, 2)
+                                                   ? state::Consistency::kEventual
+                                                   : state::Consistency::kLinearizable,
+                                .bound = {}};
   via->api().call(
       task::Events{.run = run.name,
                    .pool = run.pool,
@@ -191,29 +190,28 @@ void Fleet::on_events(uint64_t number, const task::EventPage& page) {
 void Fleet::audit(uint64_t number, uint64_t after) {
   Run& run = runs_.at(number);
   NodeId node;
-  TaskDoor* const via = any_door<TaskDoor>(node);
+  TaskFrontend* const via = any_frontend<TaskFrontend>(node);
   if (via == nullptr) {
     world_.after(Duration::millis(50), [this, number, after] { audit(number, after); });
     return;
   }
-  via->api().call(
-      task::Audit{run.name, run.pool, after, 3}, {.timeout = kFleetTimeout},
-      [this, number, after](const Result<task::ProofPage>& page, const state::Origin&) {
-        if (!page.ok()) {
-          world_.after(kAgain, [this, number, after] { audit(number, after); });
-          return;
-        }
-        Run& ended = runs_.at(number);
-        if (page->submitted != page->ended || page->submitted < ended.sent) {
-          complain("run " + ended.name + " has tasks without an end");
-        }
-        for (const task::Proof& proof : page->tasks) {
-          check_proof(ended, proof, proofs_[number]);
-        }
-        if (page->more) {
-          audit(number, page->tasks.back().task.value());
-        }
-      });
+  via->api().call(task::Audit{run.name, run.pool, after, 3}, {.timeout = kFleetTimeout},
+                  [this, number, after](const Result<task::ProofPage>& page, const state::Origin&) {
+                    if (!page.ok()) {
+                      world_.after(kAgain, [this, number, after] { audit(number, after); });
+                      return;
+                    }
+                    Run& ended = runs_.at(number);
+                    if (page->submitted != page->ended || page->submitted < ended.sent) {
+                      complain("run " + ended.name + " has tasks without an end");
+                    }
+                    for (const task::Proof& proof : page->tasks) {
+                      check_proof(ended, proof, proofs_[number]);
+                    }
+                    if (page->more) {
+                      audit(number, page->tasks.back().task.value());
+                    }
+                  });
 }
 
 void Fleet::check_proof(Run& run, const task::Proof& proof,

@@ -25,14 +25,14 @@
 #include <utility>
 #include <vector>
 
-#include "service/task/state.h"
 #include "programs/sim/world/cluster.h"
-#include "programs/sim/world/verb_door.h"
+#include "programs/sim/world/verb_frontend.h"
 #include "programs/sim/world/workload.h"
+#include "service/task/state.h"
 
 namespace quorate::sim {
 
-using TaskDoor = VerbDoor<service::task::State>;
+using TaskFrontend = VerbFrontend<service::task::State>;
 
 class Fleet final : public Workload {
  public:
@@ -105,7 +105,7 @@ class Fleet final : public Workload {
   void begin(Worker& worker);
   void disturb(Worker& worker);
   void enlist(Worker& worker);
-  void take(Worker& worker);
+  void request_tasks(Worker& worker);
   void on_taken(Worker& worker, const service::task::Taken& taken, Index at);
   void check_locks(const Worker& worker, const Attempt& attempt);
   [[nodiscard]] bool is_registered(const Worker& worker) const;

@@ -21,8 +21,8 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "service/lock/commands.h"
 #include "programs/sim/workloads/fenced.h"
+#include "service/lock/commands.h"
 
 namespace quorate::sim {
 

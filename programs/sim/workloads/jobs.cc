@@ -58,18 +58,18 @@ void Jobs::submit() {
   }
   world_.after(pause() * 4, [this] { submit(); });
   NodeId node;
-  StreamDoor* const via = any_door<StreamDoor>(node);
+  StreamFrontend* const via = any_frontend<StreamFrontend>(node);
   if (via == nullptr) {
     return;
   }
   const uint64_t number = jobs_.size() + 1;
   Job& job = jobs_[number];
-  job.name = prng_.chance(2, 3) ? "steady-" + std::to_string(prng_.below(kSteadyNames))
-                                : "brief-" + std::to_string(number);
+  job.name = prng_.bernoulli(2, 3) ? "steady-" + std::to_string(prng_.below(kSteadyNames))
+                                   : "brief-" + std::to_string(number);
   job.pool = kJobPools[prng_.below(std::size(kJobPools))];
   job.length = 1 + prng_.below(12);
-  job.is_slow = prng_.chance(1, 5);
-  job.is_hopeless = prng_.chance(1, 8);
+  job.is_slow = prng_.bernoulli(1, 5);
+  job.is_hopeless = prng_.bernoulli(1, 8);
   const std::string script = std::to_string(number);
   via->api().call(
       stream::Submit{.job = job.name, .script = script, .pool = job.pool, .failures_max = 1'000},
@@ -90,10 +90,10 @@ void Jobs::cancel() {
   }
   world_.after(Duration::seconds(1), [this] { cancel(); });
   NodeId node;
-  StreamDoor* const via = any_door<StreamDoor>(node);
+  StreamFrontend* const via = any_frontend<StreamFrontend>(node);
   for (auto& [number, job] : jobs_) {
     if (via != nullptr && !job.may_have_ended && job.name.starts_with("brief") &&
-        prng_.chance(1, 3)) {
+        prng_.bernoulli(1, 3)) {
       job.may_have_ended = true;
       via->api().call(stream::Cancel{job.name, job.pool}, {.timeout = kJobTimeout},
                       [this](const Result<stream::Ended>& ended, const state::Origin&) {
@@ -115,7 +115,7 @@ void Jobs::begin(Worker& worker) {
                   .slots = 1 + prng_.below(2),
                   .lease = Duration::millis(prng_.between(500, 1'500))};
   later(worker, pause(), [this, &worker] {
-    take(worker);
+    request_jobs(worker);
     beat(worker);
   });
   later(worker, Duration::millis(prng_.between(1'000, 8'000)),
@@ -138,7 +138,8 @@ void Jobs::disturb(Worker& worker) {
     return;
   }
   NodeId node;
-  if (StreamDoor* const via = any_door<StreamDoor>(node); choice == 1 && via != nullptr) {
+  if (StreamFrontend* const via = any_frontend<StreamFrontend>(node);
+      choice == 1 && via != nullptr) {
     via->api().call(stream::Leave{worker.name, worker.pool}, {.timeout = kJobTimeout},
                     [this](const Result<stream::Left>& left, const state::Origin&) {
                       world_.count(left.ok() ? "stream_left" : "stream_left_unheard");
@@ -148,11 +149,11 @@ void Jobs::disturb(Worker& worker) {
   begin(worker);
 }
 
-void Jobs::take(Worker& worker) {
+void Jobs::request_jobs(Worker& worker) {
   NodeId node;
-  StreamDoor* const via = any_door<StreamDoor>(node);
+  StreamFrontend* const via = any_frontend<StreamFrontend>(node);
   if (via == nullptr || worker.attempts.size() >= worker.slots) {
-    later(worker, Duration::millis(50), [this, &worker] { take(worker); });
+    later(worker, Duration::millis(50), [this, &worker] { request_jobs(worker); });
     return;
   }
   const auto heard = std::make_shared<bool>(false);
@@ -167,17 +168,17 @@ void Jobs::take(Worker& worker) {
         if (taken.ok()) {
           on_taken(worker, *taken);
         }
-        later(worker, pause(), [this, &worker] { take(worker); });
+        later(worker, pause(), [this, &worker] { request_jobs(worker); });
       });
   later(worker, kJobTimeout * 3, [=, this, &worker, node_life = cluster_.life(node)] {
     if (std::exchange(*heard, true)) {
       return;
     }
     if (cluster_.running(node) && cluster_.life(node) == node_life) {
-      cluster_.door<StreamDoor>(node)->api().give_up(wait);
+      cluster_.frontend<StreamFrontend>(node)->api().give_up(wait);
     }
     world_.count("stream_take_unheard");
-    take(worker);
+    request_jobs(worker);
   });
 }
 
@@ -203,7 +204,7 @@ void Jobs::on_taken(Worker& worker, const stream::Taken& taken) {
 void Jobs::beat(Worker& worker) {
   later(worker, worker.lease / 5, [this, &worker] { beat(worker); });
   NodeId node;
-  StreamDoor* const via = any_door<StreamDoor>(node);
+  StreamFrontend* const via = any_frontend<StreamFrontend>(node);
   if (via == nullptr) {
     return;
   }
@@ -240,7 +241,7 @@ void Jobs::on_beat(Worker& worker, const Beat& beat, const Result<stream::Beaten
     const auto known = worker.missing.find(job.token);
     const Instant since = known == worker.missing.end() ? world_.now() : known->second;
     missing[job.token] = since;
-    // The answer to take() may still be on its way for as long as it may take.
+    // The answer to request_jobs() may still be on its way for as long as it may take.
     if (world_.now() - since > kJobTimeout * 3) {
       return_job(worker, job.name, job.token);
     }
@@ -255,7 +256,7 @@ void Jobs::on_beat(Worker& worker, const Beat& beat, const Result<stream::Beaten
 
 void Jobs::return_job(Worker& worker, std::string_view job, Token token) {
   NodeId node;
-  if (StreamDoor* const via = any_door<StreamDoor>(node)) {
+  if (StreamFrontend* const via = any_frontend<StreamFrontend>(node)) {
     via->api().call(stream::End{worker.name, worker.pool, job, token, Outcome::kReturned, {}},
                     {.timeout = kJobTimeout},
                     [this](const Result<stream::Ended>& ended, const state::Origin&) {
@@ -276,12 +277,12 @@ void Jobs::work(Worker& worker, Token token) {
     end(worker, token, Outcome::kHopeless);
   } else if (attempt->second.complete >= job.length) {
     end(worker, token, Outcome::kFinished);
-  } else if (job.failures < kFailuresPerJobMax && prng_.chance(1, 20)) {
+  } else if (job.failures < kFailuresPerJobMax && prng_.bernoulli(1, 20)) {
     ++job.failures;
     end(worker, token, Outcome::kBroken);
   } else {
     // Some workers do not wait for the answer before they send the next one.
-    const uint64_t count = prng_.chance(1, 4) ? 2 : 1;
+    const uint64_t count = prng_.bernoulli(1, 4) ? 2 : 1;
     const uint64_t next = attempt->second.complete + 1;
     attempt->second.sent = next + count - 1;
     for (uint64_t number = next; number < next + count; ++number) {
@@ -298,7 +299,7 @@ void Jobs::complete(Worker& worker, Token token, uint64_t number) {
   }
   later(worker, kRepeat, [=, this, &worker] { complete(worker, token, number); });
   NodeId node;
-  StreamDoor* const via = any_door<StreamDoor>(node);
+  StreamFrontend* const via = any_frontend<StreamFrontend>(node);
   if (via == nullptr) {
     return;
   }
@@ -345,7 +346,7 @@ void Jobs::end(Worker& worker, Token token, Outcome outcome) {
   }
   later(worker, kRepeat, [=, this, &worker] { end(worker, token, outcome); });
   NodeId node;
-  StreamDoor* const via = any_door<StreamDoor>(node);
+  StreamFrontend* const via = any_frontend<StreamFrontend>(node);
   if (via == nullptr) {
     return;
   }

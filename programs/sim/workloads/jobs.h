@@ -21,14 +21,14 @@
 #include <string_view>
 #include <vector>
 
-#include "service/stream/state.h"
 #include "programs/sim/world/cluster.h"
-#include "programs/sim/world/verb_door.h"
+#include "programs/sim/world/verb_frontend.h"
 #include "programs/sim/world/workload.h"
+#include "service/stream/state.h"
 
 namespace quorate::sim {
 
-using StreamDoor = VerbDoor<service::stream::State>;
+using StreamFrontend = VerbFrontend<service::stream::State>;
 
 class Jobs final : public Workload {
  public:
@@ -88,7 +88,7 @@ class Jobs final : public Workload {
 
   void begin(Worker& worker);
   void disturb(Worker& worker);
-  void take(Worker& worker);
+  void request_jobs(Worker& worker);
   void on_taken(Worker& worker, const service::stream::Taken& taken);
   void beat(Worker& worker);
   void on_beat(Worker& worker, const Beat& beat, const Result<service::stream::Beaten>& beaten);

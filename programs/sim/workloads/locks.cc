@@ -10,7 +10,7 @@ namespace {
 namespace lock = service::lock;
 
 // Longer than any wait: after this time the client considers its request lost.
-constexpr Duration kLockPatience = Duration::seconds(2);
+constexpr Duration kLockTimeout = Duration::seconds(2);
 constexpr std::string_view kSemaphore = "permits";
 constexpr uint64_t kPermits = 3;
 
@@ -37,7 +37,7 @@ void Locks::start() {
     rest(client);
   }
   if (!clients_.empty()) {
-    look();
+    check_waits();
   }
 }
 
@@ -61,17 +61,17 @@ void Locks::begin(Client& client) {
   client.lease = Duration::millis(prng_.between(1'000, 3'000));
   client.steps_left = static_cast<int>(prng_.between(1, 4));
   client.silent = false;
-  client.node = cluster_.any_door(prng_);
+  client.node = cluster_.any_entry_node(prng_);
   beat(client, client.session);
   step(client);
 }
 
-LockDoor* Locks::door(Client& client) {
+LockFrontend* Locks::frontend(Client& client) {
   if (!cluster_.running(client.node) || cluster_.is_paused(client.node)) {
-    client.node = cluster_.any_door(prng_);
+    client.node = cluster_.any_entry_node(prng_);
   }
   return cluster_.running(client.node) && !cluster_.is_paused(client.node)
-             ? cluster_.door<LockDoor>(client.node)
+             ? cluster_.frontend<LockFrontend>(client.node)
              : nullptr;
 }
 
@@ -82,7 +82,7 @@ void Locks::beat(Client& client, uint64_t session) {
     return;
   }
   world_.after(client.lease / 4, [this, &client, session] { beat(client, session); });
-  LockDoor* const via = door(client);
+  LockFrontend* const via = frontend(client);
   for (const auto& [domain, until] : client.valid) {
     if (via == nullptr) {
       return;
@@ -163,7 +163,7 @@ void Locks::check_belief(const Client& client, const Held& held) {
 void Locks::step(Client& client) {
   const uint64_t step = ++client.step;
   if (stopped_ || client.steps_left-- <= 0) {
-    prng_.chance(1, 6) ? abandon(client) : give_back(client);
+    prng_.bernoulli(1, 6) ? abandon(client) : give_back(client);
     return;
   }
   world_.after(Duration::nanos(prng_.between(0, cluster_.plan().think.nanos())),
@@ -175,9 +175,9 @@ void Locks::step(Client& client) {
 }
 
 void Locks::write(Client& client) {
-  LockDoor* const via = door(client);
+  LockFrontend* const via = frontend(client);
   for (const Held& held : client.held) {
-    if (via != nullptr && held.mode == lock::Mode::kExclusive && prng_.chance(1, 2)) {
+    if (via != nullptr && held.mode == lock::Mode::kExclusive && prng_.bernoulli(1, 2)) {
       fenced_.write(*via, held.key, held.token);
     }
   }
@@ -187,7 +187,7 @@ void Locks::write(Client& client) {
 // first lock is granted it at the moment in which this client begins to wait. The order matters: a
 // waiting owner releases nothing.
 void Locks::part_with_one(Client& client) {
-  LockDoor* const via = door(client);
+  LockFrontend* const via = frontend(client);
   if (via == nullptr) {
     go_on(client);
     return;
@@ -206,7 +206,7 @@ void Locks::part_with_one(Client& client) {
           go_on(client);
         }
       });
-  world_.after(kLockPatience, [this, &client, step] {
+  world_.after(kLockTimeout, [this, &client, step] {
     if (client.step == step) {
       give_back(client);  // what became of it is not known
     }
@@ -215,7 +215,7 @@ void Locks::part_with_one(Client& client) {
 
 void Locks::use(Client& client) {
   write(client);
-  if (!client.held.empty() && prng_.chance(1, 3)) {
+  if (!client.held.empty() && prng_.bernoulli(1, 3)) {
     part_with_one(client);
   } else {
     go_on(client);
@@ -226,7 +226,7 @@ void Locks::go_on(Client& client) {
   const auto shared = std::find_if(client.held.begin(), client.held.end(), [](const Held& held) {
     return held.mode == lock::Mode::kShared;
   });
-  if (shared != client.held.end() && prng_.chance(1, 4)) {
+  if (shared != client.held.end() && prng_.bernoulli(1, 4)) {
     client.is_upgrade = true;
     client.names = {shared->key.second};
     client.asked = {};
@@ -235,7 +235,7 @@ void Locks::go_on(Client& client) {
   } else {
     choose(client);
   }
-  ask(client, prng_.chance(1, 5) ? Duration() : Duration::millis(prng_.between(200, 3'000)));
+  ask(client, prng_.bernoulli(1, 5) ? Duration() : Duration::millis(prng_.between(200, 3'000)));
 }
 
 void Locks::choose(Client& client) {
@@ -246,10 +246,11 @@ void Locks::choose(Client& client) {
   const auto domain = static_cast<uint32_t>(prng_.below(plan.lock_domains));
   client.asked.who = {lock::DomainId(domain), client.owner};
   client.asked.lease = client.lease;
-  const size_t count = prng_.chance(1, 4) ? 2 : 1;
+  const size_t count = prng_.bernoulli(1, 4) ? 2 : 1;
   for (int tries = 0; tries < 8 && client.names.size() < count; ++tries) {
-    const std::string name = prng_.chance(1, 8) ? std::string(kSemaphore)
-                                                : "lock-" + std::to_string(prng_.below(plan.locks));
+    const std::string name = prng_.bernoulli(1, 8)
+                                 ? std::string(kSemaphore)
+                                 : "lock-" + std::to_string(prng_.below(plan.locks));
     const bool is_had = client.parted.contains(LockKey(domain, name)) ||
                         std::any_of(client.held.begin(), client.held.end(), [&](const Held& held) {
                           return held.key == LockKey(domain, name);
@@ -265,7 +266,7 @@ void Locks::choose(Client& client) {
       item.mode = lock::Mode::kPermits;
       item.permits = 1 + prng_.below(2);
       item.limit = kPermits;
-    } else if (prng_.chance(2, 5)) {
+    } else if (prng_.bernoulli(2, 5)) {
       item.mode = lock::Mode::kShared;
     }
     client.asked.items.push_back(item);
@@ -273,7 +274,7 @@ void Locks::choose(Client& client) {
 }
 
 void Locks::ask(Client& client, Duration wait) {
-  LockDoor* const via = door(client);
+  LockFrontend* const via = frontend(client);
   if (client.asked.items.empty() || via == nullptr) {
     step(client);
     return;
@@ -303,9 +304,9 @@ void Locks::ask(Client& client, Duration wait) {
           ? via->api().call(lock::Upgrade{client.asked.who, client.names.front(), wait}, options,
                             on_end)
           : via->api().call(client.asked, options, on_end);
-  const bool leaves = prng_.chance(1, 10);
-  const Duration patience = leaves ? Duration::millis(prng_.between(5, 400)) : wait + kLockPatience;
-  world_.after(patience, [this, &client, step, id, leaves, life = cluster_.life(client.node)] {
+  const bool leaves = prng_.bernoulli(1, 10);
+  const Duration timeout = leaves ? Duration::millis(prng_.between(5, 400)) : wait + kLockTimeout;
+  world_.after(timeout, [this, &client, step, id, leaves, life = cluster_.life(client.node)] {
     if (client.step != step) {
       return;
     }
@@ -313,7 +314,7 @@ void Locks::ask(Client& client, Duration wait) {
       complain(client.owner + " was never told what became of its wait");
     }
     if (cluster_.running(client.node) && cluster_.life(client.node) == life) {
-      cluster_.door<LockDoor>(client.node)->api().give_up(id);
+      cluster_.frontend<LockFrontend>(client.node)->api().give_up(id);
     }
     give_back(client);
   });
@@ -402,13 +403,13 @@ void Locks::check_fair(const Client& client, Token token) {
 }
 
 void Locks::give_back(Client& client) {
-  if (LockDoor* const via = door(client)) {
+  if (LockFrontend* const via = frontend(client)) {
     const auto heard_by_nobody = [](const auto&, const state::Origin&) {};
     // Some locks are released by name, and late: a client that lost its lock must not release the
     // hold of the next owner.
     for (const Held& held : client.held) {
       const lock::OwnerRef who{lock::DomainId(held.key.first), client.owner};
-      if (prng_.chance(1, 2)) {
+      if (prng_.bernoulli(1, 2)) {
         via->api().call(lock::Release{who, held.key.second, 0, {}}, {}, heard_by_nobody);
       }
     }
@@ -429,7 +430,7 @@ void Locks::abandon(Client& client) {
   world_.after(sleep, [this, &client, step] {
     if (client.step == step) {
       write(client);  // by now mostly somebody else has what it has
-      prng_.chance(1, 2) ? give_back(client) : rest(client);
+      prng_.bernoulli(1, 2) ? give_back(client) : rest(client);
     }
   });
 }

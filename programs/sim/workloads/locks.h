@@ -34,13 +34,13 @@
 #include <utility>
 #include <vector>
 
-#include "service/lock/state.h"
 #include "programs/sim/workloads/fenced.h"
 #include "programs/sim/workloads/given.h"
-#include "programs/sim/workloads/lock_door.h"
+#include "programs/sim/workloads/lock_frontend.h"
 #include "programs/sim/workloads/waits.h"
 #include "programs/sim/world/cluster.h"
 #include "programs/sim/world/workload.h"
+#include "service/lock/state.h"
 
 namespace quorate::sim {
 
@@ -108,11 +108,11 @@ class Locks final : public Workload {
   void granted(Client& client, Token token);
   void give_back(Client& client);
   void abandon(Client& client);
-  [[nodiscard]] LockDoor* door(Client& client);
+  [[nodiscard]] LockFrontend* frontend(Client& client);
 
-  void look();
-  void look_at_domain(const Waits& waits);
-  void look_at_circles(const std::set<std::string>& owners);
+  void check_waits();
+  void check_domain(const Waits& waits);
+  void check_cycles(const std::set<std::string>& owners);
   // One for each domain in which clients may wait.
   [[nodiscard]] std::vector<Waits> waits_by_domain();
   // According to the replica that has applied most; null if there is none.

@@ -10,7 +10,7 @@ namespace {
 
 namespace lock = service::lock;
 
-constexpr Duration kLookInterval = Duration::millis(10);
+constexpr Duration kWaitCheckInterval = Duration::millis(10);
 // How long a deadlock may last on a healthy cluster in one region.
 constexpr Duration kDeadlockMax = Duration::millis(100);
 
@@ -43,7 +43,7 @@ lock::Usage usage_of(const lock::State* state) {
 GroupId Locks::group_of(uint32_t domain) const {
   for (const NodeId id : cluster_.ids()) {
     if (cluster_.running(id)) {
-      return cluster_.door<LockDoor>(id)->api().group_of(lock::DomainId(domain));
+      return cluster_.frontend<LockFrontend>(id)->api().group_of(lock::DomainId(domain));
     }
   }
   return GroupId(1);
@@ -93,20 +93,20 @@ std::vector<Waits> Locks::waits_by_domain() {
   return found;
 }
 
-void Locks::look() {
+void Locks::check_waits() {
   if (!fenced_.complaint().empty()) {
     complain(fenced_.complaint());
   }
   Waits all;
   for (const Waits& waits : waits_by_domain()) {
-    look_at_domain(waits);
+    check_domain(waits);
     all.join(waits);
   }
-  look_at_circles(all.in_circles());
-  world_.after(kLookInterval, [this] { look(); });
+  check_cycles(all.in_circles());
+  world_.after(kWaitCheckInterval, [this] { check_waits(); });
 }
 
-void Locks::look_at_domain(const Waits& waits) {
+void Locks::check_domain(const Waits& waits) {
   for (const auto& [owner, domain] : waits.all()) {
     for (Client& client : clients_) {
       if (client.owner == owner && client.queued == Instant::never() &&
@@ -124,7 +124,7 @@ void Locks::look_at_domain(const Waits& waits) {
   }
 }
 
-void Locks::look_at_circles(const std::set<std::string>& owners) {
+void Locks::check_cycles(const std::set<std::string>& owners) {
   std::map<std::pair<std::string, uint64_t>, Instant> since;
   for (const std::string& owner : owners) {
     const auto client = std::find_if(clients_.begin(), clients_.end(),
@@ -156,8 +156,7 @@ void Locks::judge_deadlock(const Client& client, const Status& status,
 
 // A wait is refused when it begins, and a refusal changes nothing. So as long as no other entry has
 // been applied since, the cause of the refusal is still in the state.
-void Locks::check_refused(const Client& client, const Status& status,
-                          const state::Origin& origin) {
+void Locks::check_refused(const Client& client, const Status& status, const state::Origin& origin) {
   const GroupId group = group_of(client.asked.who.domain.value());
   const state::LocalRead here = newest(group, state::ServiceId::kLock);
   const auto* const state = state::typed<lock::State>(here.machine);

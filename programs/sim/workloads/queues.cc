@@ -17,7 +17,7 @@ constexpr uint64_t kDeliveriesMax = 3;
 constexpr uint64_t kQueueKeys = 3;
 constexpr std::string_view kLock = "leader";
 // Longer than any request: after this time the client repeats it.
-constexpr Duration kQueuePatience = Duration::seconds(2);
+constexpr Duration kQueueTimeout = Duration::seconds(2);
 
 // Most bodies are long enough to be stored in a file.
 std::string body_of(uint64_t number) {
@@ -48,9 +48,9 @@ void Queues::produce(uint32_t client) {
   }
   Message message{.number = ++last_number_, .queue = prng_.below(std::size(kNames))};
   message.queue = message.queue == kSpread && !has_partitions_ ? 0 : message.queue;
-  message.key = prng_.chance(2, 3) ? "k" + std::to_string(prng_.below(kQueueKeys)) : "";
+  message.key = prng_.bernoulli(2, 3) ? "k" + std::to_string(prng_.below(kQueueKeys)) : "";
   messages_.emplace(message.number, message);
-  send(message.number, cluster_.any_door(prng_));
+  send(message.number, cluster_.any_entry_node(prng_));
   world_.after(pause(), [this, client] { produce(client); });
 }
 
@@ -60,8 +60,8 @@ void Queues::send(uint64_t number, NodeId node) {
   if (message.is_taken) {
     return;
   }
-  world_.after(kQueuePatience, [this, number, node] { send(number, node); });
-  QueueDoor* const via = any_door<QueueDoor>(node);
+  world_.after(kQueueTimeout, [this, number, node] { send(number, node); });
+  QueueFrontend* const via = any_frontend<QueueFrontend>(node);
   if (via == nullptr) {
     return;
   }
@@ -69,7 +69,7 @@ void Queues::send(uint64_t number, NodeId node) {
   const std::string body = body_of(number);
   queue::Produce::Message sent{.body = body, .key = message.key, .dedup = text};
   sent.priority = prng_.below(3);
-  sent.delay = prng_.chance(1, 5) ? Duration::millis(prng_.between(1, 400)) : Duration();
+  sent.delay = prng_.bernoulli(1, 5) ? Duration::millis(prng_.between(1, 400)) : Duration();
   via->api().call(queue::Produce{kNames[message.queue], {sent}}, {.timeout = Duration::seconds(1)},
                   [this, number](const Result<queue::Produced>& produced, const state::Origin&) {
                     if (!produced.ok()) {
@@ -86,14 +86,14 @@ void Queues::send(uint64_t number, NodeId node) {
 
 void Queues::consume(uint32_t client) {
   NodeId node;
-  QueueDoor* const via = any_door<QueueDoor>(node);
+  QueueFrontend* const via = any_frontend<QueueFrontend>(node);
   if (via == nullptr) {
     world_.after(Duration::millis(50), [this, client] { consume(client); });
     return;
   }
   const size_t at = prng_.below(std::size(kNames));
   // Once all other consumers have stopped, fences would only cause refusals.
-  const bool is_fenced = !stopped_ && at != kSpread && prng_.chance(1, 4);
+  const bool is_fenced = !stopped_ && at != kSpread && prng_.bernoulli(1, 4);
   const Token token = is_fenced ? ++last_token_ : Token();
   verb::Fence fence;
   if (!token.none()) {
@@ -110,26 +110,26 @@ void Queues::consume(uint32_t client) {
        .until = world_.now() + Duration::millis(prng_.between(0, stopped_ ? 50 : 1'000))},
       [=, this](const Result<queue::Delivered>& delivered, const state::Origin& origin) {
         if (!std::exchange(*heard, true)) {
-          take(client, at, token, delivered, origin);
+          on_consumed(client, at, token, delivered, origin);
         }
       });
   // Some consumers leave before they get an answer, and the process may end.
-  const bool leaves = prng_.chance(1, 10);
-  world_.after(leaves ? Duration::millis(prng_.between(1, 300)) : kQueuePatience * 2,
+  const bool leaves = prng_.bernoulli(1, 10);
+  world_.after(leaves ? Duration::millis(prng_.between(1, 300)) : kQueueTimeout * 2,
                [=, this, life = cluster_.life(node)] {
                  if (std::exchange(*heard, true)) {
                    return;
                  }
                  if (cluster_.running(node) && cluster_.life(node) == life) {
-                   cluster_.door<QueueDoor>(node)->api().give_up(wait);
+                   cluster_.frontend<QueueFrontend>(node)->api().give_up(wait);
                  }
                  world_.count("queue_left");
                  consume(client);
                });
 }
 
-void Queues::take(uint32_t client, size_t at, Token token,
-                  const Result<queue::Delivered>& delivered, const state::Origin& origin) {
+void Queues::on_consumed(uint32_t client, size_t at, Token token,
+                         const Result<queue::Delivered>& delivered, const state::Origin& origin) {
   if (delivered.ok() && !delivered->messages.empty()) {
     if (!token.none()) {
       fences_[at].used[origin.index] = std::max(fences_[at].used[origin.index], token);
@@ -144,7 +144,7 @@ void Queues::take(uint32_t client, size_t at, Token token,
       check_delivery(found->second, view, origin.index);
       const Taken taken{found->first, delivered->receipt_of(view), token};
       world_.after(Duration::millis(prng_.between(0, stopped_ ? 50 : 800)),
-                   [this, taken] { settle(taken); });
+                   [this, taken] { ack_or_nack(taken); });
     }
   }
   world_.after(pause(), [this, client] { consume(client); });
@@ -185,10 +185,10 @@ void Queues::check_order(const Message& message) {
   }
 }
 
-void Queues::settle(const Taken& taken) {
+void Queues::ack_or_nack(const Taken& taken) {
   const uint64_t choice = stopped_ ? 9 : prng_.below(10);
   NodeId node;
-  QueueDoor* const via = any_door<QueueDoor>(node);
+  QueueFrontend* const via = any_frontend<QueueFrontend>(node);
   if (choice == 0 || via == nullptr) {
     world_.count("queue_forsaken");
     return;
@@ -200,17 +200,17 @@ void Queues::settle(const Taken& taken) {
   const std::string_view name = kNames[messages_.at(taken.message).queue];
   const auto unheard = [](const Result<queue::Settled>&, const state::Origin&) {};
   if (choice == 1) {
-    const Duration delay = prng_.chance(1, 2) ? Duration::millis(100) : Duration();
+    const Duration delay = prng_.bernoulli(1, 2) ? Duration::millis(100) : Duration();
     via->api().call(queue::Nack{name, {taken.receipt}, delay, false}, {}, unheard);
   } else {
     via->api().call(queue::Extend{name, {taken.receipt}, Duration::seconds(1)}, {}, unheard);
-    world_.after(Duration::millis(500), [this, taken] { settle(taken); });
+    world_.after(Duration::millis(500), [this, taken] { ack_or_nack(taken); });
   }
 }
 
 void Queues::acknowledge(const Taken& taken) {
   NodeId node;
-  QueueDoor* const via = any_door<QueueDoor>(node);
+  QueueFrontend* const via = any_frontend<QueueFrontend>(node);
   if (via == nullptr) {
     return;
   }
@@ -257,7 +257,7 @@ void Queues::on_acknowledged(const Taken& taken, Index at) {
 void Queues::redrive() {
   world_.after(Duration::seconds(1), [this] { redrive(); });
   NodeId node;
-  if (QueueDoor* const via = any_door<QueueDoor>(node)) {
+  if (QueueFrontend* const via = any_frontend<QueueFrontend>(node)) {
     const auto unheard = [](const Result<queue::Configured>&, const state::Origin&) {};
     via->api().call(queue::Configure{.queue = kNames[kStrict], .deliveries_max = kDeliveriesMax},
                     {}, unheard);

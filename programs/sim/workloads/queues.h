@@ -22,14 +22,14 @@
 #include <string_view>
 #include <vector>
 
-#include "service/queue/state.h"
 #include "programs/sim/world/cluster.h"
-#include "programs/sim/world/verb_door.h"
+#include "programs/sim/world/verb_frontend.h"
 #include "programs/sim/world/workload.h"
+#include "service/queue/state.h"
 
 namespace quorate::sim {
 
-using QueueDoor = VerbDoor<service::queue::State>;
+using QueueFrontend = VerbFrontend<service::queue::State>;
 
 class Queues final : public Workload {
  public:
@@ -65,11 +65,11 @@ class Queues final : public Workload {
   void produce(uint32_t client);
   void send(uint64_t number, NodeId node);
   void consume(uint32_t client);
-  void take(uint32_t client, size_t queue, Token token,
-            const Result<service::queue::Delivered>& delivered, const state::Origin& origin);
+  void on_consumed(uint32_t client, size_t queue, Token token,
+                   const Result<service::queue::Delivered>& delivered, const state::Origin& origin);
   void check_delivery(Message& message, const service::queue::MessageView& view, Index at);
   void check_order(const Message& message);
-  void settle(const Taken& taken);
+  void ack_or_nack(const Taken& taken);
   void acknowledge(const Taken& taken);
   void on_acknowledged(const Taken& taken, Index at);
   void redrive();

@@ -11,7 +11,7 @@ namespace {
 
 constexpr state::ServiceId kService = kRegisters;
 // The node's own timeout comes first; this one is for nodes that died or are suspended.
-constexpr int64_t kPatiencePerMille = 1250;
+constexpr int64_t kTimeoutPerMille = 1250;
 constexpr Duration kGiveUpAfter = Duration::seconds(8);
 constexpr Duration kBounds[] = {Duration::millis(50), Duration::millis(300), Duration::seconds(2)};
 // The error of the clocks that measure a bound, in per mille.
@@ -70,7 +70,7 @@ void Registers::begin(Client& client) {
     return;
   } else {
     client.key = static_cast<uint32_t>(prng_.below(cluster_.plan().keys));
-    if (prng_.chance(cluster_.plan().reads_percent, 100)) {
+    if (prng_.bernoulli(cluster_.plan().reads_percent, 100)) {
       choose_read(client);
     } else {
       choose_write(client);
@@ -81,7 +81,7 @@ void Registers::begin(Client& client) {
 
 void Registers::choose_read(Client& client) {
   const uint64_t cached_percent = cluster_.plan().cached_percent;
-  if (cached_percent != 0 && prng_.chance(cached_percent, 100)) {
+  if (cached_percent != 0 && prng_.bernoulli(cached_percent, 100)) {
     client.is_cached = true;
     return;
   }
@@ -116,9 +116,9 @@ void Registers::choose_write(Client& client) {
     op.kind = OpKind::kCas;
     // A recent value, as far as this workload knows.
     const std::vector<Operation>& past = histories_[client.key];
-    op.expected = past.empty() || prng_.chance(1, 10) ? kAbsent
-                  : past.back().kind == OpKind::kRead ? past.back().result
-                                                      : past.back().argument;
+    op.expected = past.empty() || prng_.bernoulli(1, 10) ? kAbsent
+                  : past.back().kind == OpKind::kRead    ? past.back().result
+                                                         : past.back().argument;
   } else {
     op.kind = OpKind::kDelete;
   }
@@ -145,8 +145,8 @@ void Registers::launch(Client& client) {
 // never.
 void Registers::attempt(Client& client) {
   const uint64_t number = ++client.attempt;
-  if (client.node.none() || !cluster_.running(client.node) || prng_.chance(1, 8)) {
-    client.node = cluster_.any_door(prng_);
+  if (client.node.none() || !cluster_.running(client.node) || prng_.bernoulli(1, 8)) {
+    client.node = cluster_.any_entry_node(prng_);
   }
   if (!cluster_.running(client.node)) {
     retry(client);
@@ -157,7 +157,7 @@ void Registers::attempt(Client& client) {
       send(client, *cluster_.node(client.node));
     }
   });
-  world_.after(cluster_.plan().attempt * kPatiencePerMille / 1000, [this, &client, number] {
+  world_.after(cluster_.plan().attempt * kTimeoutPerMille / 1000, [this, &client, number] {
     if (client.attempt == number) {
       on_failure(client, Status(Code::kUnknownOutcome, "no answer"));
     }
@@ -207,7 +207,7 @@ void Registers::send(Client& client, node::Node& node) {
     command.session = state::kOwnSession;
   } else if (client.dedup == Dedup::kKey) {
     command.key = state::CommandKey::of(std::to_string(client.number) + "/" +
-                                          std::to_string(client.operation));
+                                        std::to_string(client.operation));
   }
   command.body = client.body;
   command.timeout = cluster_.plan().attempt;

@@ -82,8 +82,7 @@ class Registers final : public Workload {
   void on_answer(Client& client, const Asked& asked, const Status& status, std::string_view answer,
                  const state::Origin& origin);
   void on_failure(Client& client, const Status& status);
-  void on_value(Client& client, NodeId asked, std::string_view answer,
-                const state::Origin& origin);
+  void on_value(Client& client, NodeId asked, std::string_view answer, const state::Origin& origin);
   void conclude(Client& client, bool known);
   void check_eventual(const Client& client, NodeId asked, const state::Origin& origin);
 

@@ -2,19 +2,19 @@
 #include "programs/sim/workloads/services.h"
 
 #include "coherence/state.h"
+#include "kv/state.h"
 #include "meta/state.h"
+#include "programs/sim/workloads/administrator.h"
+#include "programs/sim/workloads/lock_frontend.h"
+#include "programs/sim/workloads/store_frontend.h"
+#include "programs/sim/world/verb_frontend.h"
 #include "redis/lua/lua.h"
 #include "service/cache/caches.h"
 #include "service/cache/kv_rule.h"
-#include "kv/state.h"
 #include "service/lock/state.h"
 #include "service/queue/state.h"
 #include "service/stream/state.h"
 #include "service/task/state.h"
-#include "programs/sim/workloads/administrator.h"
-#include "programs/sim/workloads/lock_door.h"
-#include "programs/sim/workloads/store_door.h"
-#include "programs/sim/world/verb_door.h"
 
 namespace quorate::sim {
 namespace {
@@ -33,14 +33,13 @@ void add_queues(const Plan&, state::SpillDisk& disk, state::Registry& registry) 
 
 void add_keys(const Plan& plan, state::SpillDisk&, state::Registry& registry) {
   kv::State::Options options;
-  options.tend_items = plan.tend_items;
+  options.cleanup_items = plan.cleanup_items;
   options.make_interpreter = redis::make_lua;
-  registry.add(state::ServiceId::kKv,
-               [options] { return state::host<kv::State>(options); });
+  registry.add(state::ServiceId::kKv, [options] { return state::host<kv::State>(options); });
 }
 
 template <class D>
-std::unique_ptr<Door> open_door(node::Node& node) {
+std::unique_ptr<Frontend> open_frontend(node::Node& node) {
   return std::make_unique<D>(node);
 }
 
@@ -48,23 +47,22 @@ constexpr SimulatedService kSimulated[] = {
     {.is_used = [](const Plan& plan) { return plan.cached_percent + plan.write_back_clients != 0; },
      .add =
          [](const Plan&, state::SpillDisk&, state::Registry& registry) {
-           registry.add(state::ServiceId::kCache,
-                        [] { return state::host<coherence::State>(); });
+           registry.add(state::ServiceId::kCache, [] { return state::host<coherence::State>(); });
          }},
     {.is_used = [](const Plan& plan) { return plan.lock_clients + plan.document_clients != 0; },
      .add = add_machine<service::lock::State>,
-     .open = open_door<LockDoor>},
+     .open = open_frontend<LockFrontend>},
     {.is_used = [](const Plan&) { return true; },
      .add = add_queues,
-     .open = open_door<AdministratorDoor>},
+     .open = open_frontend<AdministratorFrontend>},
     {.is_used = [](const Plan& plan) { return plan.queue_clients != 0; },
-     .open = open_door<VerbDoor<service::queue::State>>},
+     .open = open_frontend<VerbFrontend<service::queue::State>>},
     {.is_used = [](const Plan& plan) { return plan.stream_workers != 0; },
      .add = add_machine<service::stream::State>,
-     .open = open_door<VerbDoor<service::stream::State>>},
+     .open = open_frontend<VerbFrontend<service::stream::State>>},
     {.is_used = [](const Plan& plan) { return plan.task_workers != 0; },
      .add = add_machine<service::task::State>,
-     .open = open_door<VerbDoor<service::task::State>>},
+     .open = open_frontend<VerbFrontend<service::task::State>>},
     {.is_used =
          [](const Plan& plan) {
            return plan.lock_clients + plan.document_clients + plan.store_clients +
@@ -73,14 +71,13 @@ constexpr SimulatedService kSimulated[] = {
          },
      .add = add_keys},
     {.is_used = [](const Plan& plan) { return plan.store_clients != 0; },
-     .open = open_door<StoreDoor>},
+     .open = open_frontend<StoreFrontend>},
     {.is_used = [](const Plan& plan) { return plan.write_back_clients != 0; },
      .add =
          [](const Plan&, state::SpillDisk&, state::Registry& registry) {
-           registry.add(state::ServiceId::kMeta,
-                        [] { return state::host<meta::State>(); });
+           registry.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
          },
-     .open = open_door<VerbDoor<service::cache::Verbs>>,
+     .open = open_frontend<VerbFrontend<service::cache::Verbs>>,
      .cached =
          [](coherence::Rules& rules) {
            rules.add(state::ServiceId::kKv, service::cache::kv_rule());

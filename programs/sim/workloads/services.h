@@ -2,7 +2,7 @@
 // The services of a simulation. A plan has those that it names clients for.
 #pragma once
 
-#include "programs/sim/world/door.h"
+#include "programs/sim/world/frontend.h"
 
 namespace quorate::sim {
 

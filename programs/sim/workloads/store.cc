@@ -9,7 +9,6 @@
 namespace quorate::sim {
 namespace {
 
-
 constexpr uint64_t kWatchers = 4;
 constexpr uint64_t kStoreKeys = 16;
 // This includes the pair of keys that transactions write. It is less than all keys, so that the
@@ -104,7 +103,7 @@ void Store::rest(Client& client) {
 void Store::begin(Client& client) {
   const uint64_t operation = ++client.operation;
   client.group = GroupId(static_cast<uint32_t>(1 + prng_.below(cluster_.plan().groups)));
-  client.node = cluster_.any_door(prng_);
+  client.node = cluster_.any_entry_node(prng_);
   client.floor = judge_.known(client.group);
   if (!cluster_.running(client.node)) {
     rest(client);
@@ -114,10 +113,11 @@ void Store::begin(Client& client) {
   ++operations_;
   // The request is an event of that node's process: a paused node answers late, a dead one never.
   world_.after(cluster_.life(client.node), Duration(), [this, &client, operation] {
-    StoreDoor* const door = cluster_.door<StoreDoor>(client.node);
-    if (client.operation == operation && door != nullptr && cluster_.speaks(client.node)) {
+    StoreFrontend* const frontend = cluster_.frontend<StoreFrontend>(client.node);
+    if (client.operation == operation && frontend != nullptr && cluster_.speaks(client.node)) {
       const uint64_t step = prepared_[client.group];
-      step < kStepsOfPreparing ? prepare(client, door->api(), step) : act(client, door->api());
+      step < kStepsOfPreparing ? prepare(client, frontend->api(), step)
+                               : act(client, frontend->api());
     }
   });
   world_.after(cluster_.plan().attempt * 5 / 4, [this, &client, operation] {
@@ -152,9 +152,9 @@ void Store::prepare(Client& client, kv::Api& api, uint64_t step) {
     case 1: api.create_index({keyspace, "owners", "u", true}, options, done); break;
     case 2: put_pair(client, api, true); break;
     default:
-      api.settle(client.group,
-                 kv::SetKeyspace{.keyspace = keyspace, .revision = 1, .keys_max = kKeysMax},
-                 options, done);
+      api.send_control(client.group,
+                       kv::SetKeyspace{.keyspace = keyspace, .revision = 1, .keys_max = kKeysMax},
+                       options, done);
   }
 }
 
@@ -187,10 +187,10 @@ void Store::act(Client& client, kv::Api& api) {
 
 StoreValue Store::any_value() {
   StoreValue value;
-  if (prng_.chance(4, 5)) {
+  if (prng_.bernoulli(4, 5)) {
     value.number = prng_.below(kNumbers);
   }
-  if (prng_.chance(3, 5)) {
+  if (prng_.bernoulli(3, 5)) {
     value.owner = prng_.below(kStoreOwners);
   }
   return value;
@@ -216,7 +216,7 @@ void Store::put(Client& client, kv::Api& api) {
   const std::string text = make(value);
   kv::Lifetime lifetime;
   Duration lasts;
-  if (prng_.chance(1, 4)) {
+  if (prng_.bernoulli(1, 4)) {
     lasts = Duration::millis(prng_.between(200, 1'500));
     lifetime = kv::Lifetime::lasting(lasts);
   }
@@ -236,7 +236,7 @@ void Store::put(Client& client, kv::Api& api) {
             // This is about the time at which the key expires, and before the leader has removed
             // it.
             world_.after(lasts - Duration::micros(prng_.between(0, 4'000)),
-                         [this, at = client.group, key] { look(at, key); });
+                         [this, at = client.group, key] { background_read(at, key); });
           }
         } else if (written.status().code() == Code::kAlreadyExists) {
           world_.count("store_not_unique");
@@ -308,7 +308,7 @@ void Store::turn_index(Client& client, kv::Api& api) {
                         const Result<kv::Settled>& settled, const state::Origin&) {
     (void)hears(client, operation, node, settled.status());
   };
-  if (prng_.chance(1, 2)) {
+  if (prng_.bernoulli(1, 2)) {
     api.create_index({keyspace_of(client.group), "late", "n", false}, options, done);
   } else {
     api.drop_index({keyspace_of(client.group), "late"}, options, done);
@@ -353,7 +353,7 @@ void Store::take_token(Client& client, kv::Api& api) {
 void Store::get(Client& client, kv::Api& api) {
   const std::string key = "k" + std::to_string(prng_.below(kStoreKeys));
   const auto mode =
-      prng_.chance(1, 2) ? state::Consistency::kLinearizable : state::Consistency::kFollower;
+      prng_.bernoulli(1, 2) ? state::Consistency::kLinearizable : state::Consistency::kFollower;
   api.get({keyspace_of(client.group), key},
           {.mode = {.consistency = mode, .bound = {}}, .timeout = cluster_.plan().attempt},
           [this, &client, operation = client.operation, node = client.node, key,
@@ -379,13 +379,13 @@ Stamp Store::clock_of(NodeId node) {
 }
 
 // Reads a key in the background: no client waits for the result.
-void Store::look(GroupId group, const std::string& key) {
-  const NodeId node = cluster_.any_door(prng_);
-  StoreDoor* const door = cluster_.door<StoreDoor>(node);
-  if (stopped_ || door == nullptr || !cluster_.speaks(node)) {
+void Store::background_read(GroupId group, const std::string& key) {
+  const NodeId node = cluster_.any_entry_node(prng_);
+  StoreFrontend* const frontend = cluster_.frontend<StoreFrontend>(node);
+  if (stopped_ || frontend == nullptr || !cluster_.speaks(node)) {
     return;
   }
-  door->api().get(
+  frontend->api().get(
       {keyspace_of(group), key}, {.timeout = cluster_.plan().attempt},
       [this, group, node, key, floor = judge_.known(group), asked = clock_of(node),
        when = world_.now()](const Result<kv::Found>& found, const state::Origin&) {
@@ -399,11 +399,11 @@ void Store::look(GroupId group, const std::string& key) {
 void Store::find(Client& client, kv::Api& api) {
   StoreJudge::Search search;
   search.floor = client.floor;
-  const bool is_late = prng_.chance(1, 4);
-  search.by_owner = !is_late && prng_.chance(1, 3);
+  const bool is_late = prng_.bernoulli(1, 4);
+  search.by_owner = !is_late && prng_.bernoulli(1, 3);
   std::string begin;
   std::string end;
-  if (prng_.chance(1, 2)) {
+  if (prng_.bernoulli(1, 2)) {
     search.wanted = prng_.below(search.by_owner ? kStoreOwners : kNumbers);
     const std::string number = std::to_string(*search.wanted);
     const std::string scalar = search.by_owner ? "\"o" + number + "\"" : number;
@@ -411,14 +411,14 @@ void Store::find(Client& client, kv::Api& api) {
     end = kv::prefix_end(begin);
   }
   const auto mode =
-      prng_.chance(1, 2) ? state::Consistency::kLinearizable : state::Consistency::kFollower;
+      prng_.bernoulli(1, 2) ? state::Consistency::kLinearizable : state::Consistency::kFollower;
   kv::Find query{.keyspace = keyspace_of(client.group),
                  .index = is_late           ? "late"
                           : search.by_owner ? "owners"
                                             : "numbers",
                  .begin = begin,
                  .end = end,
-                 .backwards = prng_.chance(1, 4)};
+                 .backwards = prng_.bernoulli(1, 4)};
   api.find(query, {.mode = {.consistency = mode, .bound = {}}, .timeout = cluster_.plan().attempt},
            [this, &client, operation = client.operation, node = client.node, search, is_late](
                const Result<kv::Hits>& hits, const state::Origin&) mutable {
@@ -445,7 +445,7 @@ void Store::follow(Watcher& watcher) {
   const bool is_lost = watcher.ear == nullptr || watcher.ear->has_left() ||
                        cluster_.life(watcher.node) != watcher.life ||
                        cluster_.is_paused(watcher.node);
-  if (is_lost || (!stopped_ && prng_.chance(1, 60))) {
+  if (is_lost || (!stopped_ && prng_.bernoulli(1, 60))) {
     open(watcher);
   }
   world_.after(kFollow, [this, &watcher] { follow(watcher); });
@@ -456,15 +456,15 @@ void Store::open(Watcher& watcher) {
     watcher.ear->leave();
     watcher.ear.reset();
   }
-  watcher.node = cluster_.any_door(prng_);
+  watcher.node = cluster_.any_entry_node(prng_);
   watcher.life = cluster_.life(watcher.node);
-  StoreDoor* const door = cluster_.door<StoreDoor>(watcher.node);
-  if (door == nullptr || cluster_.is_paused(watcher.node)) {
+  StoreFrontend* const frontend = cluster_.frontend<StoreFrontend>(watcher.node);
+  if (frontend == nullptr || cluster_.is_paused(watcher.node)) {
     return;
   }
   watcher.ear = std::make_shared<Ear>(*this, watcher);
   world_.after(watcher.life, Duration(), [this, &watcher, ear = watcher.ear] {
-    StoreDoor* const open = cluster_.door<StoreDoor>(watcher.node);
+    StoreFrontend* const open = cluster_.frontend<StoreFrontend>(watcher.node);
     if (ear->has_left() || open == nullptr) {
       return;
     }
@@ -502,9 +502,8 @@ void Store::after_event(NodeId id) {
         std::exchange(applied_[{id, group}], replica->applied()) == replica->applied()) {
       continue;
     }
-    const state::LocalRead here =
-        node->read_here(group, state::ServiceId::kKv,
-                        {.consistency = state::Consistency::kEventual, .bound = {}});
+    const state::LocalRead here = node->read_here(
+        group, state::ServiceId::kKv, {.consistency = state::Consistency::kEventual, .bound = {}});
     if (const kv::State* const state = state::typed<kv::State>(here.machine)) {
       judge_.learn(group, *state, world_.now());
     }

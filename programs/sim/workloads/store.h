@@ -14,7 +14,7 @@
 #include <string>
 #include <vector>
 
-#include "programs/sim/workloads/store_door.h"
+#include "programs/sim/workloads/store_frontend.h"
 #include "programs/sim/workloads/store_judge.h"
 #include "programs/sim/world/cluster.h"
 #include "programs/sim/world/workload.h"
@@ -71,7 +71,7 @@ class Store final : public Workload {
   void remove(Client& client, kv::Api& api);
   void get(Client& client, kv::Api& api);
   [[nodiscard]] Stamp clock_of(NodeId node);
-  void look(GroupId group, const std::string& key);
+  void background_read(GroupId group, const std::string& key);
   void find(Client& client, kv::Api& api);
   void take_token(Client& client, kv::Api& api);
   void turn_index(Client& client, kv::Api& api);

@@ -16,7 +16,7 @@ using coherence::HomeAnswer;
 using coherence::HomeRequest;
 
 constexpr uint32_t kUnloggedRegion = 9;
-constexpr Duration kUnloggedPatience = Duration::seconds(2);
+constexpr Duration kUnloggedTimeout = Duration::seconds(2);
 constexpr uint64_t kUnloggedReadsPercent = 75;
 
 }  // namespace
@@ -49,18 +49,18 @@ void Unlogged::rest(Client& client) {
 
 // Asks a node, as an event of that node's process: a paused one answers late, a dead one never.
 void Unlogged::begin(Client& client) {
-  const NodeId id = cluster_.any_door(prng_);
+  const NodeId id = cluster_.any_entry_node(prng_);
   if (!cluster_.running(id)) {
     return rest(client);
   }
-  const bool reads = prng_.chance(kUnloggedReadsPercent, 100);
+  const bool reads = prng_.bernoulli(kUnloggedReadsPercent, 100);
   const uint64_t step = ++client.step;
   world_.after(cluster_.life(id), Duration(), [this, &client, id, step, reads] {
     if (client.step == step && cluster_.speaks(id)) {
       reads ? read(client, *cluster_.node(id)) : write(client, *cluster_.node(id));
     }
   });
-  world_.after(kUnloggedPatience, [this, &client, step, reads] {
+  world_.after(kUnloggedTimeout, [this, &client, step, reads] {
     if (client.step == step) {
       client = reads ? client : Client{client.number, client.step, client.epoch + 1};
       rest(client);

@@ -31,7 +31,7 @@ class Waits {
   void add(const LockKey& key, const service::lock::LockDetails& shown);
   // Adds the waits of other domains.
   void join(const Waits& other);
-  // A wait that is not there, as it would be. Before: its locks that are in use were added.
+  // A wait that is not there, as it would be. REQUIRES: its locks that are in use were added.
   void ask(const service::lock::Acquire& asked, bool is_upgrade);
 
   // All waiting owners, including those that wait for no other one.

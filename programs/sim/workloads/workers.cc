@@ -42,7 +42,7 @@ void Fleet::disturb(Worker& worker) {
   if (stopped_) {
     return;
   }
-  if (prng_.chance(1, 2)) {
+  if (prng_.bernoulli(1, 2)) {
     world_.count("task_worker_stalled");
     const LifeId life = worker.life;
     world_.pause(life);
@@ -67,7 +67,7 @@ void Fleet::doubt(const Worker& worker) {
 
 void Fleet::enlist(Worker& worker) {
   NodeId node;
-  TaskDoor* const via = any_door<TaskDoor>(node);
+  TaskFrontend* const via = any_frontend<TaskFrontend>(node);
   if (via == nullptr) {
     later(worker, Duration::millis(50), [this, &worker] { enlist(worker); });
     return;
@@ -84,7 +84,7 @@ void Fleet::enlist(Worker& worker) {
         }
         worker.instance = answer->instance;
         later(worker, {}, [this, &worker] {
-          take(worker);
+          request_tasks(worker);
           beat(worker);
         });
       });
@@ -97,15 +97,15 @@ void Fleet::enlist(Worker& worker) {
 
 // ---- taking -------------------------------------------------------------------------------------
 
-void Fleet::take(Worker& worker) {
+void Fleet::request_tasks(Worker& worker) {
   NodeId node;
-  TaskDoor* const via = any_door<TaskDoor>(node);
+  TaskFrontend* const via = any_frontend<TaskFrontend>(node);
   if (via == nullptr || worker.instance.none()) {
-    later(worker, Duration::millis(50), [this, &worker] { take(worker); });
+    later(worker, Duration::millis(50), [this, &worker] { request_tasks(worker); });
     return;
   }
   ++worker.takes;
-  const bool is_next = worker.is_pushed && !prng_.chance(1, 4);
+  const bool is_next = worker.is_pushed && !prng_.bernoulli(1, 4);
   worker.is_pushed = is_next;  // a take decides that anew, once its response has come
   const auto heard = std::make_shared<bool>(false);
   const auto on_answer = [this, &worker, heard, life = worker.life, number = worker.takes](
@@ -126,7 +126,7 @@ void Fleet::take(Worker& worker) {
       later(worker, pause(), [this, &worker] { enlist(worker); });
       return;
     }
-    later(worker, pause(), [this, &worker] { take(worker); });
+    later(worker, pause(), [this, &worker] { request_tasks(worker); });
   };
   const verb::CallOptions options = {
       .timeout = kWorkerTimeout, .until = world_.now() + Duration::millis(prng_.between(0, 700))};
@@ -140,7 +140,7 @@ void Fleet::take(Worker& worker) {
                        .instance = worker.instance,
                        .number = worker.takes,
                        .limit = 1 + prng_.below(3),
-                       .push = prng_.chance(1, 2)};
+                       .push = prng_.bernoulli(1, 2)};
     command.held.assign(worker.running.begin(), worker.running.end());
     command.held.insert(command.held.end(), worker.done.begin(), worker.done.end());
     wait = via->api().call(command, options, on_answer);
@@ -150,11 +150,11 @@ void Fleet::take(Worker& worker) {
       return;
     }
     if (cluster_.running(node) && cluster_.life(node) == node_life) {
-      cluster_.door<TaskDoor>(node)->api().give_up(wait);
+      cluster_.frontend<TaskFrontend>(node)->api().give_up(wait);
     }
     world_.count("task_take_unheard");
     worker.is_pushed = false;
-    take(worker);
+    request_tasks(worker);
   });
 }
 
@@ -173,7 +173,7 @@ void Fleet::on_taken(Worker& worker, const task::Taken& taken, Index at) {
     world_.count(worker.is_pushed ? "task_pushed" : "task_asked_for");
     check_locks(worker, given.attempt);
     worker.running.insert(given.attempt);
-    later(worker, Duration::millis(prng_.between(1, prng_.chance(1, 8) ? 2'000 : 200)),
+    later(worker, Duration::millis(prng_.between(1, prng_.bernoulli(1, 8) ? 2'000 : 200)),
           [this, &worker, attempt = given.attempt] { finish(worker, attempt); });
   }
 }
@@ -215,7 +215,7 @@ void Fleet::beat(Worker& worker) {
     }
   });
   NodeId node;
-  TaskDoor* const via = any_door<TaskDoor>(node);
+  TaskFrontend* const via = any_frontend<TaskFrontend>(node);
   if (via == nullptr) {
     return;
   }
@@ -277,7 +277,7 @@ void Fleet::stop_process(Worker& worker, const Attempt& attempt) {
 // If this is lost, the next take says the same.
 void Fleet::confirm_stop(const Worker& worker, const Attempt& attempt) {
   NodeId node;
-  if (TaskDoor* const via = any_door<TaskDoor>(node)) {
+  if (TaskFrontend* const via = any_frontend<TaskFrontend>(node)) {
     via->api().call(task::Report{worker.pool, {{attempt, task::Verdict::kLost}}},
                     {.timeout = kWorkerTimeout},
                     [](const Result<task::Reported>&, const state::Origin&) {});
@@ -318,13 +318,13 @@ void Fleet::finish(Worker& worker, const Attempt& attempt) {
   }
   worker.done.insert(attempt);
   leases_.at({worker.pool, attempt}).reported =
-      prng_.chance(1, 6) ? task::Verdict::kFailed : task::Verdict::kPassed;
+      prng_.bernoulli(1, 6) ? task::Verdict::kFailed : task::Verdict::kPassed;
 }
 
 void Fleet::report(Worker& worker) {
   later(worker, Duration::millis(prng_.between(1, 300)), [this, &worker] { report(worker); });
   NodeId node;
-  TaskDoor* const via = worker.done.empty() ? nullptr : any_door<TaskDoor>(node);
+  TaskFrontend* const via = worker.done.empty() ? nullptr : any_frontend<TaskFrontend>(node);
   if (via == nullptr) {
     return;
   }
@@ -347,8 +347,7 @@ void Fleet::report(Worker& worker) {
 }
 
 void Fleet::on_fate(const Named& attempt, task::Fate fate, Index at) {
-  world_.count("task_result_" +
-               std::string(verb::kNamesOf<task::Fate>[static_cast<size_t>(fate)]));
+  world_.count("task_result_" + std::string(verb::kNamesOf<task::Fate>[static_cast<size_t>(fate)]));
   if (fate != task::Fate::kCounted) {
     return;
   }

@@ -13,7 +13,7 @@ namespace {
 constexpr std::string_view kSavedRegion = "saved-later";
 constexpr uint64_t kSavedEntries = 4;
 constexpr Duration kSavedAfter = Duration::millis(50);
-constexpr Duration kSavedPatience = Duration::seconds(2);
+constexpr Duration kSavedTimeout = Duration::seconds(2);
 constexpr uint64_t kSavedReadsPercent = 70;
 constexpr service::cache::Configure kSavedSettings = {
     .region = kSavedRegion, .entries_max = kSavedEntries, .write_back = kSavedAfter};
@@ -40,7 +40,7 @@ void WrittenBack::configure() {
     return;
   }
   world_.after(Duration::millis(300), [this] { configure(); });
-  const NodeId id = cluster_.any_door(prng_);
+  const NodeId id = cluster_.any_entry_node(prng_);
   if (!cluster_.running(id) || cluster_.is_paused(id)) {
     return;
   }
@@ -55,7 +55,7 @@ void WrittenBack::configure() {
       node.addresses.raft = Network::address_of(member);
     }
     meta::Api(*cluster_.node(id)).apply(cluster, [](const auto&, const auto&) {});
-    cluster_.door<CacheDoor>(id)->api().call(
+    cluster_.frontend<CacheFrontend>(id)->api().call(
         kSavedSettings, {},
         [this](const Result<service::cache::Configured>& done, const state::Origin&) {
           if (done.ok() && !std::exchange(is_configured_, true)) {
@@ -74,19 +74,19 @@ void WrittenBack::move() {
   if (stopped_) {
     return;
   }
-  world_.after(world_.between(kSavedAfter, kSavedPatience), [this] { move(); });
-  const NodeId id = cluster_.any_door(prng_);
+  world_.after(world_.between(kSavedAfter, kSavedTimeout), [this] { move(); });
+  const NodeId id = cluster_.any_entry_node(prng_);
   if (!cluster_.running(id)) {
     return;
   }
-  world_.after(cluster_.life(id), Duration(), [this, id, removes = prng_.chance(1, 3)] {
+  world_.after(cluster_.life(id), Duration(), [this, id, removes = prng_.bernoulli(1, 3)] {
     if (!cluster_.speaks(id)) {
       return;
     }
     const auto count = [this](const auto& done, const state::Origin&) {
       world_.count(done.ok() ? "saved_later_moved" : "saved_later_not_moved");
     };
-    auto& api = cluster_.door<CacheDoor>(id)->api();
+    auto& api = cluster_.frontend<CacheFrontend>(id)->api();
     removes ? api.call(service::cache::Drop{kSavedRegion}, {}, count)
             : api.call(kSavedSettings, {}, count);
   });
@@ -106,19 +106,19 @@ void WrittenBack::rest(Client& client) {
 
 // Asks a node, as an event of that node's process: a paused one answers late, a dead one never.
 void WrittenBack::begin(Client& client) {
-  const NodeId id = cluster_.any_door(prng_);
+  const NodeId id = cluster_.any_entry_node(prng_);
   if (!cluster_.running(id)) {
     return rest(client);
   }
-  const bool reads = prng_.chance(kSavedReadsPercent, 100);
+  const bool reads = prng_.bernoulli(kSavedReadsPercent, 100);
   const uint64_t step = ++client.step;
   world_.after(cluster_.life(id), Duration(), [this, &client, id, step, reads] {
     if (client.step == step && cluster_.speaks(id)) {
-      reads ? read(client, *cluster_.door<CacheDoor>(id))
-            : write(client, *cluster_.door<CacheDoor>(id));
+      reads ? read(client, *cluster_.frontend<CacheFrontend>(id))
+            : write(client, *cluster_.frontend<CacheFrontend>(id));
     }
   });
-  world_.after(kSavedPatience, [this, &client, step, reads] {
+  world_.after(kSavedTimeout, [this, &client, step, reads] {
     if (client.step == step) {
       client = reads ? client : Client{client.number, client.step, client.epoch + 1};
       rest(client);
@@ -126,30 +126,31 @@ void WrittenBack::begin(Client& client) {
   });
 }
 
-void WrittenBack::write(Client& client, CacheDoor& door) {
+void WrittenBack::write(Client& client, CacheFrontend& frontend) {
   const std::string key = key_of(client);
   const std::string value = std::to_string(++client.written);
-  door.api().call(service::cache::Put{.region = kSavedRegion, .key = key, .value = value},
-                  {.timeout = cluster_.plan().attempt},
-                  [this, &client, step = client.step](
-                      const Result<service::cache::Written>& written, const state::Origin&) {
-                    if (client.step != step) {
-                      return;
-                    }
-                    if (written.ok()) {
-                      world_.count("saved_later_written");
-                      client.floors[coherence::term_of_number(written->version)] = client.written;
-                    } else if (row_of(written.status().code()).retry != Retry::kSafe) {
-                      client = Client{client.number, client.step, client.epoch + 1};
-                    }
-                    rest(client);
-                  });
+  frontend.api().call(service::cache::Put{.region = kSavedRegion, .key = key, .value = value},
+                      {.timeout = cluster_.plan().attempt},
+                      [this, &client, step = client.step](
+                          const Result<service::cache::Written>& written, const state::Origin&) {
+                        if (client.step != step) {
+                          return;
+                        }
+                        if (written.ok()) {
+                          world_.count("saved_later_written");
+                          client.floors[coherence::term_of_number(written->version)] =
+                              client.written;
+                        } else if (row_of(written.status().code()).retry != Retry::kSafe) {
+                          client = Client{client.number, client.step, client.epoch + 1};
+                        }
+                        rest(client);
+                      });
 }
 
-void WrittenBack::read(Client& client, CacheDoor& door) {
+void WrittenBack::read(Client& client, CacheFrontend& frontend) {
   Client& owner = clients_[prng_.below(clients_.size())];
   const std::string key = key_of(owner);
-  door.api().call(
+  frontend.api().call(
       service::cache::Get{.region = kSavedRegion, .key = key}, {.timeout = cluster_.plan().attempt},
       [this, &client, step = client.step, &owner, epoch = owner.epoch, floors = owner.floors](
           const Result<service::cache::Entry>& entry, const state::Origin&) {

@@ -15,15 +15,15 @@
 #include <vector>
 
 #include "base/prng.h"
-#include "service/cache/caches.h"
 #include "programs/sim/world/cluster.h"
-#include "programs/sim/world/verb_door.h"
+#include "programs/sim/world/verb_frontend.h"
 #include "programs/sim/world/workload.h"
 #include "programs/sim/world/world.h"
+#include "service/cache/caches.h"
 
 namespace quorate::sim {
 
-using CacheDoor = VerbDoor<service::cache::Verbs>;
+using CacheFrontend = VerbFrontend<service::cache::Verbs>;
 
 class WrittenBack final : public Workload {
  public:
@@ -45,8 +45,8 @@ class WrittenBack final : public Workload {
   void move();
   void rest(Client& client);
   void begin(Client& client);
-  void write(Client& client, CacheDoor& door);
-  void read(Client& client, CacheDoor& door);
+  void write(Client& client, CacheFrontend& frontend);
+  void read(Client& client, CacheFrontend& frontend);
   void judge(const Client& owner, const Floors& floors, Term term, uint64_t seen);
   [[nodiscard]] static std::string key_of(const Client& client);
 

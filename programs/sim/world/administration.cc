@@ -111,7 +111,7 @@ void Nemesis::cut_off(NodeId id, const std::vector<NodeId>& others, bool cut) {
 void Nemesis::membership(const FaultRule&) {
   const GroupId group(static_cast<uint32_t>(prng_.below(cluster_.plan().groups + 1)));
   change_members(group);
-  if (prng_.chance(1, 2)) {
+  if (prng_.bernoulli(1, 2)) {
     // The same change is requested again before the first is committed: it must be refused.
     world_.after(Duration::micros(prng_.between(0, 3'000)), [this, group] {
       if (!stopped_) {
@@ -163,8 +163,8 @@ raft::ConfigChange Nemesis::random_change(const raft::Node& leader, std::string&
   };
   raft::ConfigChange change;
   const bool full = inside.size() >= cluster_.plan().replication;
-  for (uint64_t i = prng_.chance(1, 3) ? 2 : 1; i > 0; --i) {
-    if (!outside.empty() && (!full || prng_.chance(1, 2))) {
+  for (uint64_t i = prng_.bernoulli(1, 3) ? 2 : 1; i > 0; --i) {
+    if (!outside.empty() && (!full || prng_.bernoulli(1, 2))) {
       const NodeId in = take(outside);
       const bool votes = caught_up(in);
       change.changes.push_back(
@@ -177,7 +177,7 @@ raft::ConfigChange Nemesis::random_change(const raft::Node& leader, std::string&
       text += " -n" + std::to_string(out.value());
     }
   }
-  change.joint = prng_.chance(1, 3);
+  change.joint = prng_.bernoulli(1, 3);
   for (const raft::Change& one : change.changes) {
     if (one.kind == raft::ChangeKind::kAddVoter) {
       inside.push_back(one.node);
@@ -216,7 +216,7 @@ void Nemesis::lose_zone(const FaultRule& rule) {
     (plan.zone_of(id) == zone ? inside : outside).push_back(id);
   }
   const bool was_well = plan.placement != 0 && cluster_.unsettled().empty();
-  const bool loses_power = prng_.chance(1, 2);
+  const bool loses_power = prng_.bernoulli(1, 2);
   note("zone " + std::to_string(zone) + (loses_power ? " loses its power" : " is cut off"));
   world_.count("zone_lost");
   for (const NodeId id : inside) {
@@ -241,7 +241,7 @@ void Nemesis::lose_directory(const FaultRule& rule) {
   if (victim.none()) {
     return;
   }
-  if (prng_.chance(1, 3) || cluster_.ids().size() != 3) {
+  if (prng_.bernoulli(1, 3) || cluster_.ids().size() != 3) {
     operator_.lose_directory(victim, around(rule.length));
     return;
   }

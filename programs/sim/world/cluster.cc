@@ -5,13 +5,12 @@
 #include <set>
 
 #include "meta/state.h"
-#include "raft/config_change.h"
 #include "programs/sim/world/register_machine.h"
+#include "raft/config_change.h"
 
 namespace quorate::sim {
 
 namespace {
-
 
 constexpr Duration kPlacementInterval = Duration::millis(200);
 constexpr Duration kPollInterval = Duration::millis(5);
@@ -31,8 +30,7 @@ Cluster::Cluster(World& world, const Plan& plan, SimulatedServices services)
   }
 }
 
-void Cluster::add_services(state::Registry& registry, bool is_newer,
-                           state::SpillDisk& disk) const {
+void Cluster::add_services(state::Registry& registry, bool is_newer, state::SpillDisk& disk) const {
   registry.add(kRegisters, [is_newer]() -> std::unique_ptr<state::Hosted> {
     return is_newer ? state::host<RegisterMachine>() : state::host<OlderRegisterMachine>();
   });
@@ -109,7 +107,7 @@ node::Options Cluster::options_of(NodeId id, uint64_t start) const {
     options.crowd = 1;
     options.block = 2;
   }
-  options.breaths_per_turn = static_cast<uint32_t>(1 + (start + id.value()) % 3);
+  options.yield_points_per_turn = static_cast<uint32_t>(1 + (start + id.value()) % 3);
   if (plan_.cached_percent != 0) {
     options.cache.rules.add(kRegisters, register_rule());
   }
@@ -182,9 +180,9 @@ bool Cluster::start(NodeId id) {
 void Cluster::enter(NodeId id, Process& process) {
   for (const SimulatedService& service : services_) {
     if (service.open != nullptr && service.is_used(plan_)) {
-      process.doors.push_back(service.open(*process.node));
-      if (process.doors.back()->needs_polls()) {
-        poll(process.life, *process.doors.back());
+      process.frontends.push_back(service.open(*process.node));
+      if (process.frontends.back()->needs_polls()) {
+        poll(process.life, *process.frontends.back());
       }
     }
   }
@@ -207,9 +205,9 @@ void Cluster::enter(NodeId id, Process& process) {
   }
 }
 
-void Cluster::poll(LifeId life, Door& door) {
-  door.poll(world_.now());
-  world_.after(life, kPollInterval, [this, life, &door] { poll(life, door); });
+void Cluster::poll(LifeId life, Frontend& frontend) {
+  frontend.poll(world_.now());
+  world_.after(life, kPollInterval, [this, life, &frontend] { poll(life, frontend); });
 }
 
 void Cluster::open_failed(NodeId id, const Status& status) {
@@ -237,7 +235,7 @@ void Cluster::end(NodeId id, End how) {
   if (m.process == nullptr) {
     return;
   }
-  harvest(*m.process->node);
+  collect_counters(*m.process->node);
   if (m.process->spill->budget().in_files != 0) {
     world_.count("ended_with_spill");
   }
@@ -369,7 +367,7 @@ std::string Cluster::unsettled(NodeId id, const meta::Map& map) {
 }
 
 // Adds the counters of a process to those of the run. They are lost when the process ends.
-void Cluster::harvest(const node::Node& node) {
+void Cluster::collect_counters(const node::Node& node) {
   const node::Counters& counters = node.counters();
   world_.count("snapshot_taken", counters.snapshots_taken);
   world_.count("snapshot_sent", counters.snapshots_sent);
@@ -379,8 +377,8 @@ void Cluster::harvest(const node::Node& node) {
   world_.count("displaced", counters.displaced);
   world_.count("repeated", counters.repeated);
   world_.count("command_paused", counters.pauses);
-  world_.count("trial", counters.trials);
-  world_.count("trial_stopped", counters.trials_stopped);
+  world_.count("trial", counters.speculations);
+  world_.count("trial_stopped", counters.speculations_stopped);
   world_.count("read_by_round", counters.reads_by_round);
   world_.count("read_local", counters.reads_local);
   world_.count("flush_failed", counters.flush_failures);
@@ -405,10 +403,10 @@ void Cluster::harvest(const node::Node& node) {
   }
 }
 
-void Cluster::harvest_all() {
+void Cluster::collect_all_counters() {
   for (const NodeId id : ids_) {
     if (running(id)) {
-      harvest(*node(id));
+      collect_counters(*node(id));
     }
   }
 }
@@ -465,7 +463,7 @@ node::Placement* Cluster::placement(NodeId id) {
   return m.process == nullptr ? nullptr : m.process->placement.get();
 }
 
-NodeId Cluster::any_door(Prng& prng) const {
+NodeId Cluster::any_entry_node(Prng& prng) const {
   return ids_[prng.below(plan_.placement != 0 ? ids_.size() : plan_.nodes)];
 }
 

@@ -21,7 +21,7 @@
 #include "node/placement.h"
 #include "node/spill_files.h"
 #include "programs/sim/world/disk.h"
-#include "programs/sim/world/door.h"
+#include "programs/sim/world/frontend.h"
 #include "programs/sim/world/net.h"
 #include "programs/sim/world/plan.h"
 #include "programs/sim/world/process.h"
@@ -84,12 +84,12 @@ class Cluster {
   [[nodiscard]] node::Placement* placement(NodeId id);
   // The door of this type. Null while no process runs, and in plans that do not use its service.
   template <class D>
-  [[nodiscard]] D* door(NodeId id) {
+  [[nodiscard]] D* frontend(NodeId id) {
     const Machine& m = machine(id);
-    for (size_t i = 0; m.process != nullptr && i < m.process->doors.size(); ++i) {
-      Door& door = *m.process->doors[i];
-      if (typeid(door) == typeid(D)) {
-        return &static_cast<D&>(door);
+    for (size_t i = 0; m.process != nullptr && i < m.process->frontends.size(); ++i) {
+      Frontend& frontend = *m.process->frontends[i];
+      if (typeid(frontend) == typeid(D)) {
+        return &static_cast<D&>(frontend);
       }
     }
     return nullptr;
@@ -97,7 +97,7 @@ class Cluster {
   // All machines: first the original members of the cluster, then the spares.
   [[nodiscard]] const std::vector<NodeId>& ids() const { return ids_; }
   // A random machine that a client may use.
-  [[nodiscard]] NodeId any_door(Prng& prng) const;
+  [[nodiscard]] NodeId any_entry_node(Prng& prng) const;
   // Grows when a process creates a replica of the group again. Earlier observations of the replica
   // are void then.
   [[nodiscard]] uint64_t birth(NodeId id, GroupId group) const;
@@ -128,7 +128,7 @@ class Cluster {
   [[nodiscard]] NodeId node_of(LifeId life) const;
   // Adds the counters of all running processes to the world's; those of ended processes are there
   // already.
-  void harvest_all();
+  void collect_all_counters();
   void forgive_damage(NodeId id) { machine(id).damaged = true; }
   [[nodiscard]] bool damaged(NodeId id) const { return machine(id).damaged; }
 
@@ -143,9 +143,9 @@ class Cluster {
     state::Registry registry;
     std::unique_ptr<node::Node> node;
     std::unique_ptr<node::Placement> placement;
-    std::vector<std::unique_ptr<Door>> doors;
+    std::vector<std::unique_ptr<Frontend>> frontends;
     ~Process() {
-      doors.clear();
+      frontends.clear();
       placement.reset();
       spill->end();
       node.reset();
@@ -174,17 +174,16 @@ class Cluster {
   void add_services(state::Registry& registry, bool is_newer, state::SpillDisk& disk) const;
   void add_machine();
   void enter(NodeId id, Process& process);
-  void poll(LifeId life, Door& door);
+  void poll(LifeId life, Frontend& frontend);
   void count_births(Machine& machine);
   [[nodiscard]] std::string unsettled(NodeId id, const meta::Map& map);
-  [[nodiscard]] bool is_exposed(const std::vector<NodeId>& voters,
-                                const meta::Map& map) const;
+  [[nodiscard]] bool is_exposed(const std::vector<NodeId>& voters, const meta::Map& map) const;
   // Replaces the placement of a real cluster. Each node that is a member of a group, by the
   // configuration of any replica (the leader that proposed it may be gone), gets a replica of that
   // group.
   void place();
   void invite(GroupId group, const raft::Config& config);
-  void harvest(const node::Node& node);
+  void collect_counters(const node::Node& node);
   void open_failed(NodeId id, const Status& status);
 
   World& world_;

@@ -42,7 +42,7 @@ class File : public env::File {
       return gone();
     }
     if (image_.model_.read_fails_ppm != 0 &&
-        image_.prng_.chance(image_.model_.read_fails_ppm, 1'000'000)) {
+        image_.prng_.bernoulli(image_.model_.read_fails_ppm, 1'000'000)) {
       image_.world_.count("read_failed");
       return input_output_error();
     }
@@ -195,7 +195,7 @@ bool DiskImage::admit() {
 Status DiskImage::check(bool sync) {
   stats_.syncs += sync ? 1 : 0;
   const uint32_t ppm = sync ? model_.sync_fails_ppm : model_.write_fails_ppm;
-  if (ppm > 0 && prng_.chance(ppm, 1'000'000)) {
+  if (ppm > 0 && prng_.bernoulli(ppm, 1'000'000)) {
     world_.count(sync ? "sync_failed" : "write_failed");
     return input_output_error();
   }
@@ -254,7 +254,7 @@ void DiskImage::cover(Inode& inode) {
 }
 
 void DiskImage::crash() {
-  settle();
+  resolve_unsynced();
   frozen_ = false;
   freeze_after_ = 0;
 }
@@ -271,7 +271,7 @@ void DiskImage::process_exit() {
       continue;
     }
     for (Change& one : inode->under_way) {
-      if (prng_.chance(1, 2)) {
+      if (prng_.bernoulli(1, 2)) {
         (void)change(*inode, std::move(one));
       }
     }
@@ -279,7 +279,7 @@ void DiskImage::process_exit() {
   }
 }
 
-void DiskImage::settle() {
+void DiskImage::resolve_unsynced() {
   // Inodes come first: a file may be reachable by its durable name, its present one, or both.
   std::vector<InodeRef> inodes;
   for (const Tree* tree : {&durable_, &now_}) {
@@ -290,7 +290,7 @@ void DiskImage::settle() {
     }
   }
   for (const InodeRef& inode : inodes) {
-    settle(*inode);
+    resolve_unsynced(*inode);
   }
   settle_names();
   bytes_ = 0;
@@ -299,14 +299,14 @@ void DiskImage::settle() {
   }
 }
 
-void DiskImage::settle(Inode& inode) {
+void DiskImage::resolve_unsynced(Inode& inode) {
   std::vector<Change> changes = std::move(inode.limbo);
   std::move(inode.unsynced.begin(), inode.unsynced.end(), std::back_inserter(changes));
   std::move(inode.under_way.begin(), inode.under_way.end(), std::back_inserter(changes));
   inode.limbo.clear();
   inode.unsynced.clear();
   inode.under_way.clear();
-  if (changes.size() > 1 && prng_.chance(1, 3)) {
+  if (changes.size() > 1 && prng_.bernoulli(1, 3)) {
     for (size_t i = changes.size() - 1; i > 0; --i) {
       std::swap(changes[i], changes[prng_.below(i + 1)]);
     }
@@ -342,7 +342,7 @@ void DiskImage::settle_change(Inode& inode, const Change& change) {
     const uint64_t end = change.offset + change.bytes.size();
     for (uint64_t at = change.offset; at < end;) {
       const uint64_t next = std::min(end, (at / kSector + 1) * kSector);
-      if (prng_.chance(1, 2)) {
+      if (prng_.bernoulli(1, 2)) {
         put(inode.durable, {at, change.bytes.substr(at - change.offset, next - at), false, 0});
       }
       at = next;
@@ -359,7 +359,7 @@ void DiskImage::settle_names() {
     });
   };
   for (const NameChange& change : names_unsynced_) {
-    if (hit(change.source) || hit(change.target) || !prng_.chance(1, 2)) {
+    if (hit(change.source) || hit(change.target) || !prng_.bernoulli(1, 2)) {
       world_.count("name_lost");
       lost.push_back(change.source);
       if (!change.target.empty()) {
@@ -560,8 +560,8 @@ Status Disk::sync_directory(const std::string& raw) {
 
 void Disk::rename_durably(const std::string& source, const std::string& target, RenameDone done) {
   const DiskModel& model = image_.model_;
-  const auto some = [this](Duration least, Duration most) {
-    return Duration::nanos(image_.prng_.between(least.nanos(), most.nanos()));
+  const auto some = [this](Duration min, Duration max) {
+    return Duration::nanos(image_.prng_.between(min.nanos(), max.nanos()));
   };
   const Instant renamed = image_.world_.now() + some(model.write_min, model.write_max);
   const Instant synced = renamed + some(model.sync_min, model.sync_max);

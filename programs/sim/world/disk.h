@@ -76,7 +76,7 @@ class DiskImage {
   // bit of its very end cannot tell this from a torn write.
   std::string garble(const std::string& part);
   void wipe();
-  // A snapshot of the machine's disk, and its restoration. Before: no process uses the image.
+  // A snapshot of the machine's disk, and its restoration. REQUIRES: no process uses the image.
   using Copy = std::map<std::string, std::optional<std::string>>;  // nothing: a directory
   [[nodiscard]] Copy copy() const {
     Copy copy;
@@ -138,8 +138,8 @@ class DiskImage {
   // Counts an operation; false once the image is frozen.
   bool admit();
   [[nodiscard]] Status check(bool sync);
-  void settle();
-  void settle(Inode& inode);
+  void resolve_unsynced();
+  void resolve_unsynced(Inode& inode);
   void settle_names();
   void settle_change(Inode& inode, const Change& change);
   Status grow(Inode& inode, uint64_t size);

@@ -95,11 +95,11 @@ class Search {
   Verdict run();
 
  private:
-  struct Moment {
+  struct TimePoint {
     Instant when;
     bool is_return;
     uint32_t op;
-    bool operator<(const Moment& other) const {
+    bool operator<(const TimePoint& other) const {
       if (when != other.when) {
         return when < other.when;
       }
@@ -122,38 +122,38 @@ class Search {
   std::vector<size_t> slot_of_op_;
   Slots under_way_;
   Slots unknown_;
-  size_t most_ = 1;
+  size_t configurations_max_ = 1;
 };
 
 Verdict Search::run() {
-  std::vector<Moment> moments;
+  std::vector<TimePoint> points;
   slot_of_op_.resize(history_.size());
   for (uint32_t i = 0; i < history_.size(); ++i) {
     // An unknown read gives no information.
     if (history_[i].unknown && history_[i].kind == OpKind::kRead) {
       continue;
     }
-    moments.push_back({history_[i].start, false, i});
+    points.push_back({history_[i].start, false, i});
     if (!history_[i].unknown) {
-      moments.push_back({history_[i].end, true, i});
+      points.push_back({history_[i].end, true, i});
     }
   }
-  std::sort(moments.begin(), moments.end());
+  std::sort(points.begin(), points.end());
   Verdict verdict;
-  for (const Moment& moment : moments) {
-    const bool within = moment.is_return ? finish(moment.op) : start(moment.op);
+  for (const TimePoint& point : points) {
+    const bool within = point.is_return ? finish(point.op) : start(point.op);
     if (!within) {
       verdict.kind = Verdict::Kind::kUndecided;
-      verdict.story = "too many possible pasts at " + show(history_[moment.op]);
+      verdict.story = "too many possible pasts at " + show(history_[point.op]);
       break;
     }
     if (configurations_.empty()) {
       verdict.kind = Verdict::Kind::kViolated;
-      verdict.story = story(moment.op);
+      verdict.story = story(point.op);
       break;
     }
   }
-  verdict.configurations_max = most_;
+  verdict.configurations_max = configurations_max_;
   return verdict;
 }
 
@@ -192,7 +192,7 @@ bool Search::finish(uint32_t op) {
     c.done.reset(slot);
   }
   under_way_.reset(slot);
-  most_ = std::max(most_, configurations_.size());
+  configurations_max_ = std::max(configurations_max_, configurations_.size());
   return true;
 }
 

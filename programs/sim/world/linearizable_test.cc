@@ -119,7 +119,7 @@ std::vector<Operation> honest_history(uint64_t seed, size_t operations, int clie
     op.end = Instant::from_nanos(end);
     op.kind = static_cast<OpKind>(prng.below(4));
     op.argument = static_cast<int64_t>(1000 + i);
-    op.unknown = prng.chance(1, 100);
+    op.unknown = prng.bernoulli(1, 100);
     // An unknown one may take effect long after its client went on.
     const int64_t effect = op.unknown ? start + prng.between(1, 5000) : prng.between(start, end);
     order.emplace_back(effect, i);
@@ -129,7 +129,8 @@ std::vector<Operation> honest_history(uint64_t seed, size_t operations, int clie
   int64_t state = kAbsent;
   for (const auto& [when, i] : order) {
     Operation& op = history[i];
-    op.expected = prng.chance(1, 2) ? state : 1000 + static_cast<int64_t>(prng.below(operations));
+    op.expected =
+        prng.bernoulli(1, 2) ? state : 1000 + static_cast<int64_t>(prng.below(operations));
     op.result = state;
     op.ok = op.kind == OpKind::kCas ? state == op.expected : state != kAbsent;
     if (op.kind == OpKind::kWrite || (op.kind == OpKind::kCas && op.ok)) {

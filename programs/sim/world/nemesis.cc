@@ -165,7 +165,7 @@ void Nemesis::crash(const FaultRule& rule) {
   if (id.none()) {
     return;
   }
-  const auto how = prng_.chance(2, 3) ? Cluster::End::kPowerCut : Cluster::End::kKill;
+  const auto how = prng_.bernoulli(2, 3) ? Cluster::End::kPowerCut : Cluster::End::kKill;
   world_.count("crashed");
   cluster_.restart_after(id, how, around(rule.length));
 }
@@ -176,7 +176,7 @@ void Nemesis::crash_leader(const FaultRule& rule) {
     return;
   }
   world_.count("crashed");
-  const auto how = prng_.chance(2, 3) ? Cluster::End::kPowerCut : Cluster::End::kKill;
+  const auto how = prng_.bernoulli(2, 3) ? Cluster::End::kPowerCut : Cluster::End::kKill;
   cluster_.restart_after(id, how, around(rule.length));
 }
 
@@ -184,11 +184,11 @@ void Nemesis::crash_leader(const FaultRule& rule) {
 // or between the completion of a write and the node's reaction to it.
 void Nemesis::crash_inside(const FaultRule&) {
   const NodeId id = any_node();
-  const uint64_t operations = 1 + prng_.below(prng_.chance(1, 2) ? 8 : 200);
+  const uint64_t operations = 1 + prng_.below(prng_.bernoulli(1, 2) ? 8 : 200);
   note("n" + std::to_string(id.value()) + " will lose power at its disk operation " +
        std::to_string(operations));
   cluster_.disk(id).arm_freeze(operations);
-  if (cluster_.running(id) && prng_.chance(1, 3)) {
+  if (cluster_.running(id) && prng_.bernoulli(1, 3)) {
     // The short delay makes some crashes interrupt the recovery itself.
     cluster_.restart_after(id, Cluster::End::kKill, Duration::millis(prng_.between(1, 300)));
     cluster_.disk(id).arm_freeze(operations);
@@ -206,7 +206,7 @@ void Nemesis::crash_all(const FaultRule& rule) {
 }
 
 void Nemesis::pause(const FaultRule& rule) {
-  const NodeId id = prng_.chance(1, 2) ? any_leader() : any_running();
+  const NodeId id = prng_.bernoulli(1, 2) ? any_leader() : any_running();
   if (id.none()) {
     return;
   }
@@ -219,7 +219,7 @@ void Nemesis::pause(const FaultRule& rule) {
 void Nemesis::partition(const FaultRule& rule) {
   std::vector<NodeId> one, other;
   for (const NodeId id : cluster_.ids()) {
-    (prng_.chance(1, 2) ? one : other).push_back(id);
+    (prng_.bernoulli(1, 2) ? one : other).push_back(id);
   }
   std::string text = "partition:";
   for (const NodeId a : one) {
@@ -255,14 +255,14 @@ void Nemesis::isolate_leader(const FaultRule& rule) {
 // Simulates a rolling upgrade, node by node, and the downgrade after the rule's length.
 void Nemesis::upgrade(const FaultRule& rule) {
   note("a rolling upgrade begins");
-  roll(true);
+  rolling_upgrade(true);
   mend_after(rule, [this] {
     note("a rolling downgrade begins");
-    roll(false);
+    rolling_upgrade(false);
   });
 }
 
-void Nemesis::roll(bool to_newer) {
+void Nemesis::rolling_upgrade(bool to_newer) {
   constexpr Duration kPause = Duration::millis(800);
   Duration delay;
   for (const NodeId id : cluster_.ids()) {
@@ -281,11 +281,11 @@ void Nemesis::isolate(NodeId id, bool cut) {
 }
 
 void Nemesis::one_way(const FaultRule& rule) {
-  const NodeId from = prng_.chance(1, 2) ? any_leader() : any_node();
-  const bool outgoing = prng_.chance(1, 2);
+  const NodeId from = prng_.bernoulli(1, 2) ? any_leader() : any_node();
+  const bool outgoing = prng_.bernoulli(1, 2);
   std::vector<std::pair<NodeId, NodeId>> cuts;
   for (const NodeId id : cluster_.ids()) {
-    if (id != from && !from.none() && prng_.chance(2, 3)) {
+    if (id != from && !from.none() && prng_.bernoulli(2, 3)) {
       cuts.emplace_back(outgoing ? from : id, outgoing ? id : from);
     }
   }
@@ -332,12 +332,12 @@ void Nemesis::half_told(const FaultRule& rule) {
   world_.count("half_told");
   for (const NodeId id : others) {
     cluster_.network().cut(leader, id);
-    if (prng_.chance(1, 2)) {
+    if (prng_.bernoulli(1, 2)) {
       cluster_.network().cut(id, leader);
     }
   }
   mend_after(rule, [this, leader, others] {
-    if (prng_.chance(2, 3) && cluster_.running(leader)) {
+    if (prng_.bernoulli(2, 3) && cluster_.running(leader)) {
       cluster_.restart_after(leader, Cluster::End::kPowerCut,
                              Duration::millis(prng_.between(1, 250)));
     }
@@ -409,7 +409,7 @@ void Nemesis::flicker_again(NodeId victim, Instant until) {
   const uint64_t cut_percent = prng_.below(100);
   for (const NodeId other : cluster_.ids()) {
     for (const auto& [from, to] : {std::pair(victim, other), std::pair(other, victim)}) {
-      if (!over && prng_.chance(cut_percent, 100)) {
+      if (!over && prng_.bernoulli(cut_percent, 100)) {
         network.cut(from, to);
       } else {
         network.heal(from, to);
@@ -487,15 +487,15 @@ void Nemesis::bit_rot(const FaultRule& rule) {
   const uint64_t bits = 1 + prng_.below(4);
   for (uint64_t i = 0; i < bits; ++i) {
     DiskImage& disk = cluster_.disk(id);
-    const bool garbles = prng_.chance(1, 3);
+    const bool garbles = prng_.bernoulli(1, 3);
     const std::string where =
-        garbles ? disk.garble("wal") : disk.rot(prng_.chance(2, 3) ? "wal" : "");
+        garbles ? disk.garble("wal") : disk.rot(prng_.bernoulli(2, 3) ? "wal" : "");
     if (!where.empty()) {
       note("n" + std::to_string(id.value()) + (garbles ? " garbled " : " bit rot in ") + where);
     }
   }
   // Damage on a disk only shows when it is read, so the node is often restarted.
-  if (cluster_.running(id) && prng_.chance(2, 3)) {
+  if (cluster_.running(id) && prng_.bernoulli(2, 3)) {
     cluster_.restart_after(id, Cluster::End::kPowerCut, around(rule.length));
   }
 }
@@ -507,9 +507,9 @@ void Nemesis::drift(const FaultRule&) {
   constexpr int64_t kDriftPpmMax = 45'000;
   const NodeId id = any_node();
   // Leases are most likely to fail at the edge of the allowed drift, so that is tried most.
-  const int64_t drift = prng_.chance(1, 3)   ? prng_.between(-kDriftPpmMax, kDriftPpmMax)
-                        : prng_.chance(1, 2) ? kDriftPpmMax
-                                             : -kDriftPpmMax;
+  const int64_t drift = prng_.bernoulli(1, 3)   ? prng_.between(-kDriftPpmMax, kDriftPpmMax)
+                        : prng_.bernoulli(1, 2) ? kDriftPpmMax
+                                                : -kDriftPpmMax;
   cluster_.clock(id).set_drift(drift);
   note("n" + std::to_string(id.value()) + " clock drifts by " + std::to_string(drift) + " ppm");
   world_.count("clock_drifted");
@@ -547,7 +547,7 @@ void Nemesis::start_late(NodeId id, const FaultRule& rule) {
   note("n" + std::to_string(id.value()) + " starts with its clock off by " +
        std::to_string(by.millis()) + "ms");
   world_.count("clock_wrong_at_start");
-  const bool reboots = prng_.chance(1, 2);
+  const bool reboots = prng_.bernoulli(1, 2);
   cluster_.restart_after(id, reboots ? Cluster::End::kPowerCut : Cluster::End::kKill,
                          around(rule.length));
 }

@@ -90,7 +90,7 @@ class Nemesis {
   void lose_node(const FaultRule& rule);
   void lose_zone(const FaultRule& rule);
   void upgrade(const FaultRule& rule);
-  void roll(bool to_newer);
+  void rolling_upgrade(bool to_newer);
   void isolate(NodeId id, bool cut);
   void cut_off(NodeId id, const std::vector<NodeId>& others, bool cut);
   void hand_over(GroupId group, NodeId leader);

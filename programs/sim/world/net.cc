@@ -11,8 +11,8 @@ namespace {
 constexpr Duration kReconnectMin = Duration::millis(2);
 constexpr Duration kReconnectMax = Duration::millis(60);
 // How long unacknowledged bytes are borne before the transport gives the link up.
-constexpr Duration kPatienceMin = Duration::millis(500);
-constexpr Duration kPatienceMax = Duration::seconds(4);
+constexpr Duration kLinkTimeoutMin = Duration::millis(500);
+constexpr Duration kLinkTimeoutMax = Duration::seconds(4);
 
 }  // namespace
 
@@ -167,15 +167,15 @@ size_t Net::queued_bytes(NodeId peer) const {
   return it == links_.end() ? 0 : it->second.queued_bytes;
 }
 
-void Net::transmit(NodeId peer, Link& link, Link::Lane& lane, std::string frame) {
+void Net::transmit(NodeId peer, Link& link, Link::Channel& channel, std::string frame) {
   const LinkModel& model = network_.model_;
   Prng& prng = network_.prng_;
   const size_t size = frame.size();
-  lane.free_at =
-      std::max(lane.free_at, world_.now()) +
+  channel.free_at =
+      std::max(channel.free_at, world_.now()) +
       Duration::nanos(static_cast<int64_t>(size * 1'000'000'000 / model.bytes_per_second));
   link.queued_bytes += size;
-  world_.at(life_, lane.free_at, [this, peer, size, epoch = link.epoch] {
+  world_.at(life_, channel.free_at, [this, peer, size, epoch = link.epoch] {
     const auto it = links_.find(peer);
     if (it != links_.end() && it->second.epoch == epoch) {
       it->second.queued_bytes -= size;
@@ -186,25 +186,25 @@ void Net::transmit(NodeId peer, Link& link, Link::Lane& lane, std::string frame)
     stall(peer, link);
     return;
   }
-  if (prng.chance(model.loss_ppm, 1'000'000)) {
+  if (prng.bernoulli(model.loss_ppm, 1'000'000)) {
     ++network_.stats_.lost;
     return;
   }
-  const bool rare = prng.chance(model.rare_ppm, 1'000'000);
+  const bool rare = prng.bernoulli(model.rare_ppm, 1'000'000);
   const Duration longest = rare ? model.delay_rare_max : model.delay_max;
   Instant arrival =
-      lane.free_at + Duration::nanos(prng.between(model.delay_min.nanos(),
-                                                  std::max(model.delay_min, longest).nanos()));
+      channel.free_at + Duration::nanos(prng.between(model.delay_min.nanos(),
+                                                     std::max(model.delay_min, longest).nanos()));
   if (network_.round_trip_) {
     arrival = arrival + network_.round_trip_(self_, peer) / 2;
   }
-  if (prng.chance(model.reorder_ppm, 1'000'000)) {
+  if (prng.bernoulli(model.reorder_ppm, 1'000'000)) {
     ++network_.stats_.reordered;
   } else {
-    arrival = std::max(arrival, lane.last_arrival);
-    lane.last_arrival = arrival;
+    arrival = std::max(arrival, channel.last_arrival);
+    channel.last_arrival = arrival;
   }
-  if (prng.chance(model.duplicate_ppm, 1'000'000)) {
+  if (prng.bernoulli(model.duplicate_ppm, 1'000'000)) {
     ++network_.stats_.doubled;
     deliver(peer, link, arrival + Duration::nanos(prng.between(0, model.delay_rare_max.nanos())),
             frame);
@@ -270,9 +270,9 @@ void Net::stall(NodeId peer, Link& link) {
     return;
   }
   link.stalled = true;
-  const Duration patience =
-      Duration::nanos(network_.prng_.between(kPatienceMin.nanos(), kPatienceMax.nanos()));
-  world_.after(life_, patience, [this, peer, epoch = link.epoch] {
+  const Duration timeout =
+      Duration::nanos(network_.prng_.between(kLinkTimeoutMin.nanos(), kLinkTimeoutMax.nanos()));
+  world_.after(life_, timeout, [this, peer, epoch = link.epoch] {
     const auto it = links_.find(peer);
     if (it == links_.end() || it->second.epoch != epoch) {
       return;

@@ -111,12 +111,12 @@ class Net : public env::Net {
     LifeId target{};       // the process at the other end: one that follows it resets the link
     size_t queued_bytes = 0;
     // Urgent frames have a lane of their own, so that they can overtake the others.
-    struct Lane {
+    struct Channel {
       Instant free_at;  // when the last byte queued so far will have left
       Instant last_arrival;
     };
-    Lane in_turn;
-    Lane first;
+    Channel in_turn;
+    Channel first;
   };
 
   void try_connect(NodeId peer, uint64_t epoch);
@@ -124,7 +124,7 @@ class Net : public env::Net {
   void stall(NodeId peer, Link& link);
   void go_down(NodeId peer);
   bool send(NodeId peer, std::string frame, bool first);
-  void transmit(NodeId peer, Link& link, Link::Lane& lane, std::string frame);
+  void transmit(NodeId peer, Link& link, Link::Channel& channel, std::string frame);
   void deliver(NodeId peer, const Link& link, Instant when, std::string frame);
   void arrive(NodeId from, const std::string& frame);
   [[nodiscard]] bool is_outlived(NodeId peer, LifeId life) const;

@@ -8,7 +8,6 @@
 namespace quorate::sim {
 namespace {
 
-
 constexpr Duration kWorkInterval = Duration::millis(400);
 // Beyond those that the cluster was born with.
 constexpr size_t kExtraNodesMax = 2;
@@ -151,18 +150,18 @@ bool Operator::done(const Errand& errand, const meta::Map& map) {
 }
 
 void Operator::say(const Errand& errand) {
-  std::vector<NodeId> doors;
+  std::vector<NodeId> entry_nodes;
   for (const NodeId id : cluster_.ids()) {
     const node::Placement* const placement = cluster_.placement(id);
     if (placement != nullptr && placement->map() != nullptr) {
-      doors.push_back(id);
+      entry_nodes.push_back(id);
     }
   }
-  if (doors.empty()) {
+  if (entry_nodes.empty()) {
     return;
   }
-  const NodeId door = doors[prng_.below(doors.size())];
-  world_.after(cluster_.life(door), Duration(), [this, door, errand] {
+  const NodeId entry_node = entry_nodes[prng_.below(entry_nodes.size())];
+  world_.after(cluster_.life(entry_node), Duration(), [this, entry_node, errand] {
     meta::Command command;
     switch (errand.kind) {
       case Kind::kJoin: {
@@ -177,8 +176,9 @@ void Operator::say(const Errand& errand) {
       case Kind::kDrain: command = meta::DrainNode{errand.node, false}; break;
       case Kind::kResume: command = meta::ResumeNode{errand.node}; break;
     }
-    cluster_.placement(door)->propose(
-        command, [this, errand](const meta::Answer& answer) { answered(errand, answer.status()); });
+    cluster_.placement(entry_node)->propose(command, [this, errand](const meta::Answer& answer) {
+      answered(errand, answer.status());
+    });
   });
 }
 
@@ -221,7 +221,7 @@ void Operator::switch_off_removed(const meta::Map& map) {
     const meta::Node* const node = map.node(id);
     const bool forgotten = node == nullptr && id <= map.ids_spent;
     const bool removed = node != nullptr && node->state == meta::NodeState::kRemoved;
-    if ((forgotten || removed) && prng_.chance(1, stopped_ ? 1 : 4)) {
+    if ((forgotten || removed) && prng_.bernoulli(1, stopped_ ? 1 : 4)) {
       note("n" + std::to_string(id.value()) + " is switched off");
       world_.count("node_left");
       cluster_.retire(id);

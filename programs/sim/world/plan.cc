@@ -59,7 +59,7 @@ std::vector<Setting> settings_of(Plan& plan) {
       {"task_workers", &plan.task_workers},
       {"store_clients", &plan.store_clients},
       {"redis_clients", &plan.redis_clients},
-      {"tend_items", &plan.tend_items},
+      {"tend_items", &plan.cleanup_items},
       {"attempt", &plan.attempt},
       {"heal", &plan.heal},
       {"duration", &plan.duration},

@@ -86,7 +86,7 @@ Result<RegisterAnswer> decode_register_answer(std::string_view bytes) {
   return answer;
 }
 
-RegisterAnswer RegisterMachine::apply(const Command& command, const state::Moment&) {
+RegisterAnswer RegisterMachine::apply(const Command& command, const state::ApplyContext&) {
   RegisterAnswer answer;
   answer.value = load(command.key);
   answer.ok = answer.value != kAbsent;

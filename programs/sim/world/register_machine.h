@@ -58,7 +58,7 @@ class RegisterMachine {
   }
   static void encode_answer(const Answer& answer, std::string& out);
 
-  [[nodiscard]] Answer apply(const Command& command, const state::Moment& moment);
+  [[nodiscard]] Answer apply(const Command& command, const state::ApplyContext& context);
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
   [[nodiscard]] Stamp next_due() const { return Stamp::never(); }
   [[nodiscard]] std::string due_command(Stamp) const { return {}; }

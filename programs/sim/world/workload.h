@@ -37,9 +37,10 @@ class Workload {
   [[nodiscard]] Duration pause();
   // Chooses a node. Returns its door, or null if it cannot be asked now.
   template <class D>
-  [[nodiscard]] D* any_door(NodeId& node) {
-    node = cluster_.any_door(prng_);
-    return cluster_.running(node) && !cluster_.is_paused(node) ? cluster_.door<D>(node) : nullptr;
+  [[nodiscard]] D* any_frontend(NodeId& node) {
+    node = cluster_.any_entry_node(prng_);
+    return cluster_.running(node) && !cluster_.is_paused(node) ? cluster_.frontend<D>(node)
+                                                               : nullptr;
   }
   // The replica that has applied most. Its machine is null if no process has one.
   [[nodiscard]] state::LocalRead newest(GroupId group, state::ServiceId service);

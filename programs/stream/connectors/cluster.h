@@ -15,7 +15,7 @@ namespace quorate::stream {
 class Cluster {
  public:
   virtual ~Cluster() = default;
-  // Before: is_in_cluster(table), as all below.
+  // REQUIRES: is_in_cluster(table), as all below.
   [[nodiscard]] virtual Result<std::unique_ptr<Sink>> open_sink(
       kernel::Engine& engine, const kernel::Table& table,
       const std::vector<kernel::Column>& columns) = 0;

@@ -107,20 +107,20 @@ bool JsonFields::read_object(const Shape& shape) {
 bool JsonFields::read_list(const Shape& part) {
   ++at_;
   if (next() == ']') {
-    return take(']');
+    return consume(']');
   }
   do {
     if (!read_value(part)) {
       return false;
     }
-  } while (take(','));
-  return take(']');
+  } while (consume(','));
+  return consume(']');
 }
 
 bool JsonFields::each_field(const std::function<bool(Name)>& visit) {
   ++at_;
   if (next() == '}') {
-    return take('}');
+    return consume('}');
   }
   do {
     if (next() != '"') {
@@ -131,11 +131,11 @@ bool JsonFields::each_field(const std::function<bool(Name)>& visit) {
       return false;
     }
     const Name whole(name, static_cast<size_t>(at_ - name));
-    if (!take(':') || !visit(whole)) {
+    if (!consume(':') || !visit(whole)) {
       return false;
     }
-  } while (take(','));
-  return take('}');
+  } while (consume(','));
+  return consume('}');
 }
 
 // The JSON functions will check whether the value is valid.
@@ -174,7 +174,7 @@ bool JsonFields::skip_text() {
   return false;
 }
 
-bool JsonFields::take(char wanted) {
+bool JsonFields::consume(char wanted) {
   if (next() != wanted) {
     return false;
   }

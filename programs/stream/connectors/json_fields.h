@@ -41,7 +41,7 @@ class JsonFields {
   [[nodiscard]] bool each_field(const std::function<bool(Name)>& visit);
   [[nodiscard]] bool skip_value();
   [[nodiscard]] bool skip_text();
-  [[nodiscard]] bool take(char wanted);
+  [[nodiscard]] bool consume(char wanted);
   [[nodiscard]] char next();  // behind white space; 0 at the end
   [[nodiscard]] std::string_view unquoted(Name name);
   // Adds what the result lacks up to `place`, and then the text, which replaces so many bytes.

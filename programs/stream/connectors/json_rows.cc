@@ -48,19 +48,19 @@ void JsonRows::note_found(std::vector<bool>& found) const {
 
 bool JsonRows::read_row(std::string_view line, size_t row) {
   JsonScanner scanner(line, unescaped_);
-  if (!scanner.take('{')) {
+  if (!scanner.consume('{')) {
     return false;
   }
-  if (!scanner.take('}')) {
+  if (!scanner.consume('}')) {
     size_t place = 0;
     do {
       FoundName column;
-      if (!find_column(scanner, place++, column) || !scanner.take(':') ||
+      if (!find_column(scanner, place++, column) || !scanner.consume(':') ||
           !read_field(scanner, column, row)) {
         return false;
       }
-    } while (scanner.take(','));
-    if (!scanner.take('}')) {
+    } while (scanner.consume(','));
+    if (!scanner.consume('}')) {
       return false;
     }
   }

@@ -28,8 +28,8 @@ class JsonRows {
   // Null if it cannot read the type of a column, or if there is none.
   [[nodiscard]] static std::unique_ptr<JsonRows> make(const std::vector<kernel::Column>& columns);
 
-  // Before: lines.size() <= kBatchRowsMax. False: not all are plain. The lines must outlive the use
-  // of the batch.
+  // REQUIRES: lines.size() <= kBatchRowsMax. False: not all are plain. The lines must outlive the
+  // use of the batch.
   [[nodiscard]] bool read(std::span<const std::string_view> lines);
   // Notes which columns some line had that was read last.
   void note_found(std::vector<bool>& found) const;

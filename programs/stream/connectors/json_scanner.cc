@@ -192,18 +192,18 @@ bool JsonScanner::skip_value(int depth) {
 bool JsonScanner::skip_members(char close, int depth) {
   std::string_view ignored;
   ++at_;  // what opens them
-  if (take(close)) {
+  if (consume(close)) {
     return true;
   }
   do {
-    if (close == '}' && !(take_exactly("\"") && read_text(ignored) && take(':'))) {
+    if (close == '}' && !(take_exactly("\"") && read_text(ignored) && consume(':'))) {
       return false;
     }
     if (!skip_value(depth)) {
       return false;
     }
-  } while (take(','));
-  return take(close);
+  } while (consume(','));
+  return consume(close);
 }
 
 }  // namespace quorate::stream

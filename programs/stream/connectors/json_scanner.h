@@ -17,7 +17,7 @@ class JsonScanner {
       : at_(text.data()), end_(text.data() + text.size()), unescaped_(unescaped) {}
 
   // Takes the character, with the space around it, if it comes next.
-  [[nodiscard]] bool take(char wanted) {
+  [[nodiscard]] bool consume(char wanted) {
     skip_space();
     if (at_ == end_ || *at_ != wanted) {
       return false;

@@ -29,7 +29,7 @@ LineReader::LineReader(int descriptor, std::string name)
 
 LineReader::~LineReader() { ::close(descriptor_); }
 
-Result<std::vector<std::string_view>> LineReader::read(size_t most) {
+Result<std::vector<std::string_view>> LineReader::read(size_t max) {
   sum_ = end_ < 0 ? 0 : checksum();
   buffer_.erase(0, begin_);
   begin_ = scanned_ = 0;
@@ -42,7 +42,7 @@ Result<std::vector<std::string_view>> LineReader::read(size_t most) {
     RETURN_IF_ERROR(fill());
   }
   std::vector<std::string_view> lines;
-  take(lines, most);
+  split_lines(lines, max);
   return lines;
 }
 
@@ -101,8 +101,8 @@ Result<uint32_t> LineReader::checksum_at(uint64_t position) const {
   std::string bytes(kBufferBytes, '\0');
   uint32_t sum = 0;
   for (auto at = static_cast<uint64_t>(std::max<int64_t>(first_, 0)); at < position;) {
-    const size_t most = std::min<uint64_t>(bytes.size(), position - at);
-    const ssize_t got = ::pread(descriptor_, bytes.data(), most, static_cast<off_t>(at));
+    const size_t max = std::min<uint64_t>(bytes.size(), position - at);
+    const ssize_t got = ::pread(descriptor_, bytes.data(), max, static_cast<off_t>(at));
     if (got < 0) {
       return Status(Code::kUnavailable, name_ + ": " + std::strerror(errno));
     }
@@ -115,9 +115,9 @@ Result<uint32_t> LineReader::checksum_at(uint64_t position) const {
   return sum;
 }
 
-void LineReader::take(std::vector<std::string_view>& lines, size_t most) {
+void LineReader::split_lines(std::vector<std::string_view>& lines, size_t max) {
   const std::string_view text(buffer_);
-  while (lines.size() < most && begin_ < text.size()) {
+  while (lines.size() < max && begin_ < text.size()) {
     size_t end = text.find('\n', begin_);
     if (end == std::string_view::npos) {
       if (!ended_) {

@@ -19,14 +19,14 @@ class LineReader {
   LineReader(const LineReader&) = delete;
   LineReader& operator=(const LineReader&) = delete;
 
-  // Waits for a line, then takes up to `most` that have come. None: the end. They are valid until
+  // Waits for a line, then takes up to `max` that have come. None: the end. They are valid until
   // the next call.
-  [[nodiscard]] Result<std::vector<std::string_view>> read(size_t most);
+  [[nodiscard]] Result<std::vector<std::string_view>> read(size_t max);
   // True if read() would not wait.
   [[nodiscard]] bool is_ready() const { return wait({}); }
   // The same, after waiting for at most so long.
-  [[nodiscard]] bool wait(std::chrono::milliseconds most) const {
-    return ended_ || buffer_.find('\n', begin_) != std::string::npos || has_more(most);
+  [[nodiscard]] bool wait(std::chrono::milliseconds timeout) const {
+    return ended_ || buffer_.find('\n', begin_) != std::string::npos || has_more(timeout);
   }
   [[nodiscard]] const std::string& name() const { return name_; }
 
@@ -42,7 +42,7 @@ class LineReader {
   [[nodiscard]] bool has_line();
   [[nodiscard]] bool has_more(std::chrono::milliseconds wait = {}) const;
   [[nodiscard]] Status fill();
-  void take(std::vector<std::string_view>& lines, size_t most);
+  void split_lines(std::vector<std::string_view>& lines, size_t max);
 
   const int descriptor_;
   const std::string name_;

@@ -26,7 +26,7 @@ struct Message {
 // MessageRows: the parts of messages that a table uses (Table::message), as a batch.
 class MessageRows {
  public:
-  // Before: the table uses some.
+  // REQUIRES: the table uses some.
   explicit MessageRows(const kernel::Table& table);
 
   // The columns of the batch. It has headers as a text in JSON.

@@ -174,14 +174,14 @@ class RotatingSink final : public Sink {
 
   Status flush() override {
     return is_held_ || (rows_.size() < kStagedBytes && !is_due()) ? Status::success()
-                                                                  : put_out(take(is_due()));
+                                                                  : put_out(seal_portion(is_due()));
   }
   // With checkpoints, the last one has all rows. If this is repeated, it finds the file done.
-  Status finish() override { return put_out(take(has_rows())); }
+  Status finish() override { return put_out(seal_portion(has_rows())); }
 
   void hold() override { is_held_ = true; }
   size_t held_bytes() const override { return rows_.size(); }
-  Result<std::string> seal() override { return take(is_due()); }
+  Result<std::string> seal() override { return seal_portion(is_due()); }
 
   Status absorb(std::string_view sealed) override {
     const auto portion = Portion::read(sealed);
@@ -225,7 +225,7 @@ class RotatingSink final : public Sink {
                           open_.bytes + rows_.size() >= kRotatedBytesMax);
   }
 
-  std::string take(bool completes) {
+  std::string seal_portion(bool completes) {
     const Portion portion{open_, layout_, completes, rows_};
     std::string sealed = portion.bytes();
     open_ = portion.file_after();

@@ -72,7 +72,7 @@ class NullSink final : public Sink {
 // "-Infinity" and "NaN", so they become these texts, which a source reads as numbers again.
 [[nodiscard]] std::string json_value(const kernel::Column& column);
 // An object with all columns, likewise. A row that is taken back has the field _deleted.
-// Before: each name is there once.
+// REQUIRES: each name is there once.
 [[nodiscard]] std::string json_expression(const std::vector<kernel::Column>& columns);
 
 // The key of a row in this table, as an expression; empty: it has none.

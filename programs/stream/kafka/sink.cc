@@ -17,10 +17,10 @@ constexpr size_t kGatheredBytesMax = 16 << 20;
 
 // Another one for each process: what it has sent is counted from zero.
 std::string new_id(const kernel::Table& table) {
-  std::random_device chance;
+  std::random_device random;
   std::string id = "quorate-" + topic_of(table) + "-";
   for (int digit = 0; digit < 16; ++digit) {
-    id += "0123456789abcdef"[chance() % 16];
+    id += "0123456789abcdef"[random() % 16];
   }
   return id;
 }
@@ -63,15 +63,15 @@ class KafkaSink final : public Sink {
     if (is_held_ || records_.empty() || (is_busy && records_.size() < kGatheredBytesMax)) {
       return Status::success();
     }
-    RETURN_IF_ERROR(settle());
+    RETURN_IF_ERROR(await_send());
     send(std::exchange(records_, {}), count_);
     return Status::success();
   }
 
   Status finish() override {
-    RETURN_IF_ERROR(settle());
+    RETURN_IF_ERROR(await_send());
     RETURN_IF_ERROR(flush());
-    return settle();
+    return await_send();
   }
 
   void hold() override { is_held_ = true; }
@@ -79,7 +79,7 @@ class KafkaSink final : public Sink {
 
   // A checkpoint replaces the one before it, so the rows of that must be out.
   Result<std::string> seal() override {
-    RETURN_IF_ERROR(settle());
+    RETURN_IF_ERROR(await_send());
     std::string sealed;
     Writer writer(sealed);
     writer.bytes(transactions_.id());
@@ -124,7 +124,7 @@ class KafkaSink final : public Sink {
       return transactions_.put({records, end});
     });
   }
-  Status settle() { return sending_.valid() ? sending_.get() : Status::success(); }
+  Status await_send() { return sending_.valid() ? sending_.get() : Status::success(); }
 
   const kernel::Table table_;
   const kernel::Chain encode_;

@@ -28,7 +28,7 @@ constexpr int kAnswerMillis = 200;
 // Another thread can wait longer. Its answer comes behind that to a request for messages, which a
 // broker keeps for half a second if there are none.
 constexpr int kSlowAnswerMillis = 2'000;
-constexpr auto kLookInterval = std::chrono::seconds(30);
+constexpr auto kDiscoveryInterval = std::chrono::seconds(30);
 constexpr auto kAskInterval = std::chrono::milliseconds(500);
 constexpr uint32_t kIdleSeconds = 5;
 constexpr int64_t kNever = -1;
@@ -129,7 +129,7 @@ class KafkaSource final : public Source {
 
   Result<bool> read(const kernel::Visit& visit) override {
     RETURN_IF_ERROR(start());
-    if (Clock::now() >= look_at_) {
+    if (Clock::now() >= next_discovery_at_) {
       // A broker that cannot answer now will do so later.
       const Status found = find_partitions(kAnswerMillis, false);
       if (found.code() == Code::kInvalidArgument) {
@@ -145,7 +145,7 @@ class KafkaSource final : public Source {
     Messages messages;
     messages.read(queue_.get());
     for (auto rest = messages.messages(); !rest.empty();) {
-      const auto taken = take(rest, visit);
+      const auto taken = consume_messages(rest, visit);
       RETURN_IF_ERROR(taken);
       rest = rest.subspan(*taken);
     }
@@ -290,7 +290,7 @@ class KafkaSource final : public Source {
 
   // A topic may get more partitions at any time.
   Status find_partitions(int timeout, bool from_end) {
-    look_at_ = Clock::now() + kLookInterval;
+    next_discovery_at_ = Clock::now() + kDiscoveryInterval;
     const rd_kafka_metadata_t* found = nullptr;
     rd_kafka_resp_err_t error = rd_kafka_metadata(client_.get(), 0, topic_.get(), &found, timeout);
     if (error != RD_KAFKA_RESP_ERR_NO_ERROR) {
@@ -366,8 +366,8 @@ class KafkaSource final : public Source {
   }
 
   // The messages at the begin that follow each other in one partition; how many that were.
-  Result<size_t> take(std::span<const rd_kafka_message_t* const> messages,
-                      const kernel::Visit& visit) {
+  Result<size_t> consume_messages(std::span<const rd_kafka_message_t* const> messages,
+                                  const kernel::Visit& visit) {
     const rd_kafka_message_t& first = *messages.front();
     Progress& partition = partitions_.at(first.partition);
     if (first.err != RD_KAFKA_RESP_ERR_NO_ERROR) {
@@ -438,7 +438,7 @@ class KafkaSource final : public Source {
   std::vector<Message> messages_;  // of those lines
   std::chrono::seconds idle_ = {};
   bool is_bounded_ = false;
-  Clock::time_point look_at_;  // when to look for new partitions
+  Clock::time_point next_discovery_at_;  // when to look for new partitions
   int32_t last_asked_ = -1;
   Clock::time_point asked_at_;                  // about silent partitions
   Clock::time_point answered_at_;               // the last question that a broker has answered

@@ -34,8 +34,8 @@ class Transactions {
   // `id` names the output. The table must outlive it.
   Transactions(const kernel::Table& table, std::string id) : table_(table), id_(std::move(id)) {}
 
-  // Before: the parts before this one are there. Waits until the transaction is committed, whatever
-  // happens to the brokers meanwhile; kUnavailable: whether it is there is not known.
+  // REQUIRES: the parts before this one are there. Waits until the transaction is committed,
+  // whatever happens to the brokers meanwhile; kUnavailable: whether it is there is not known.
   [[nodiscard]] Status put(const Part& part);
 
   // May be called by another thread: put() then returns soon, even if no broker responds.

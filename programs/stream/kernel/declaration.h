@@ -13,7 +13,7 @@ namespace quorate::stream::kernel {
 // query, where they cannot be an event time.
 void take_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& info, Table& table);
 
-// Before: the table has the columns of the catalogue. Adds the hidden one, and reads the options
+// REQUIRES: the table has the columns of the catalogue. Adds the hidden one, and reads the options
 // that name a column or a length of time.
 void complete_declaration(duckdb::ClientContext& context, Table& table);
 

@@ -18,7 +18,7 @@
 namespace quorate::stream::kernel {
 namespace {
 
-constexpr const char* kEdgeTable = "edge";
+constexpr const char* kConnectorTable = "edge";
 
 void run(duckdb::Connection& connection, const std::string& sql) {
   connection.Query(sql)->ThrowIfError();
@@ -118,7 +118,7 @@ struct Engine::Body {
   void add_companion(const std::string& name, const std::string& definition);
   std::shared_ptr<Query> make_query(const duckdb::vector<duckdb::LogicalType>& columns,
                                     const std::string& sql);
-  std::vector<Node> plan_edge(const std::vector<Column>& columns, const std::string& sql);
+  std::vector<Node> plan_connector(const std::vector<Column>& columns, const std::string& sql);
 
   duckdb::DuckDB database;
   duckdb::Connection connection;
@@ -490,10 +490,10 @@ std::vector<bool> Engine::used_columns(const std::string& table) const {
   return found == body_->used.end() ? std::vector<bool>() : found->second;
 }
 
-std::vector<Node> Engine::Body::plan_edge(const std::vector<Column>& columns,
-                                          const std::string& sql) {
+std::vector<Node> Engine::Body::plan_connector(const std::vector<Column>& columns,
+                                               const std::string& sql) {
   Table table;
-  table.name = kEdgeTable;
+  table.name = kConnectorTable;
   table.columns = columns;
   std::string list;
   for (const Column& column : columns) {
@@ -508,9 +508,9 @@ std::vector<Node> Engine::Body::plan_edge(const std::vector<Column>& columns,
     look_up(table);
     auto parsed = connection.ExtractStatements(sql);
     auto plan = this->plan(std::move(parsed[0]), nullptr);
-    const std::map<std::string, Table> edge = {{table.name, table}};
+    const std::map<std::string, Table> connector_tables = {{table.name, table}};
     std::map<std::string, std::vector<bool>> ignored;
-    nodes = Planner(connection, edge, ignored, {}, nullptr).run(std::move(plan));
+    nodes = Planner(connection, connector_tables, ignored, {}, nullptr).run(std::move(plan));
   } catch (...) {
     forget();
     throw;
@@ -525,13 +525,13 @@ std::shared_ptr<Query> Engine::Body::make_query(const duckdb::vector<duckdb::Log
   for (const auto& type : columns) {
     named.push_back({"c" + std::to_string(named.size()), type.ToString()});
   }
-  return plan_edge(named, sql).back().query;
+  return plan_connector(named, sql).back().query;
 }
 
 Result<Chain> Engine::compile(const std::vector<Column>& columns, const std::string& sql) {
   std::vector<std::shared_ptr<Map>> maps;
   RETURN_IF_ERROR(guarded([&] {
-    for (const Node& node : body_->plan_edge(columns, sql)) {
+    for (const Node& node : body_->plan_connector(columns, sql)) {
       if (node.kind == Node::Kind::kMap) {
         maps.push_back(node.map);
       } else if (node.kind != Node::Kind::kSource) {

@@ -123,7 +123,7 @@ class Engine {
   [[nodiscard]] std::vector<bool> used_columns(const std::string& table) const;
 
   // A program for the edges, which decode and encode: a query over single rows of the table
-  // `edge`, which has these columns.
+  // `connector_tables`, which has these columns.
   [[nodiscard]] Result<Chain> compile(const std::vector<Column>& columns, const std::string& sql);
 
  private:

@@ -93,15 +93,16 @@ class FunctionParser {
 
   // None: it is another statement, for example a macro.
   std::optional<FunctionText> parse() {
-    if (!take("create") || (take("or") && !take("replace")) || !take("function") || rest_.empty()) {
+    if (!consume("create") || (consume("or") && !consume("replace")) || !consume("function") ||
+        rest_.empty()) {
       return std::nullopt;
     }
     text_.function.name = next();
-    if (!take("(")) {
+    if (!consume("(")) {
       return std::nullopt;
     }
     text_.parameters = until({")"});
-    if (!take(")") || !(is_next("returns") || is_next("language"))) {
+    if (!consume(")") || !(is_next("returns") || is_next("language"))) {
       return std::nullopt;
     }
     while (!rest_.empty()) {
@@ -115,15 +116,15 @@ class FunctionParser {
 
  private:
   void read_clause() {
-    if (take("returns")) {
+    if (consume("returns")) {
       text_.result = until({"language", "with", "as"});
-    } else if (take("language")) {
-      has_language_ = take("python");
+    } else if (consume("language")) {
+      has_language_ = consume("python");
       expect(has_language_);
-    } else if (take("with")) {
+    } else if (consume("with")) {
       read_options();
     } else {
-      expect(take("as") && !rest_.empty());
+      expect(consume("as") && !rest_.empty());
       const Token body = rest_.front();
       const size_t tag = dollar_length(body);
       expect(tag > 0 && body.size() >= 2 * tag && body.ends_with(body.substr(0, tag)));
@@ -133,16 +134,16 @@ class FunctionParser {
   }
 
   void read_options() {
-    expect(take("("));
+    expect(consume("("));
     do {
       const std::string name = lower_case(next());
-      expect(take("="));
+      expect(consume("="));
       const Token value = next();
       text_.function.options[name] = value.starts_with('\'')
                                          ? std::string(value.substr(1, value.size() - 2))
                                          : lower_case(value);
-    } while (take(","));
-    expect(take(")"));
+    } while (consume(","));
+    expect(consume(")"));
   }
 
   // The tokens before the next of these that is outside of parentheses.
@@ -163,7 +164,7 @@ class FunctionParser {
   [[nodiscard]] bool is_next(std::string_view word) const {
     return !rest_.empty() && is_word(rest_.front(), word);
   }
-  bool take(std::string_view word) { return is_next(word) && !next().empty(); }
+  bool consume(std::string_view word) { return is_next(word) && !next().empty(); }
   Token next() {
     expect(!rest_.empty());
     return std::exchange(rest_, rest_.subspan(1)).front();

@@ -141,19 +141,19 @@ class ColumnReader {
       const size_t size = duckdb::GetTypeIdSize(type);
       auto* const values = duckdb::FlatVector::GetDataMutableUnsafe(vector);
       for (const auto row : valid) {
-        std::memcpy(values + row * size, take(size).data(), size);
+        std::memcpy(values + row * size, read_bytes(size).data(), size);
       }
     }
   }
 
  private:
   Positions read_nulls(duckdb::Vector& vector, const Positions& rows) {
-    if (take(1)[0] == 0) {
+    if (read_bytes(1)[0] == 0) {
       return rows;
     }
     Positions valid;
     for (const auto row : rows) {
-      take(1)[0] == 0 ? duckdb::FlatVector::SetNull(vector, row, true) : valid.push_back(row);
+      read_bytes(1)[0] == 0 ? duckdb::FlatVector::SetNull(vector, row, true) : valid.push_back(row);
     }
     return valid;
   }
@@ -162,7 +162,7 @@ class ColumnReader {
     auto* const lists = duckdb::FlatVector::GetDataMutable<duckdb::list_entry_t>(vector);
     duckdb::idx_t count = 0;
     for (const auto row : rows) {
-      lists[row] = {count, Reader(take(4)).u32()};
+      lists[row] = {count, Reader(read_bytes(4)).u32()};
       count += lists[row].length;
     }
     check(count <= rest_.size());
@@ -174,15 +174,15 @@ class ColumnReader {
   void read_texts(duckdb::Vector& vector, const Positions& rows) {
     auto* const texts = duckdb::FlatVector::GetDataMutable<duckdb::string_t>(vector);
     const bool is_blob = vector.GetType().id() == duckdb::LogicalTypeId::BLOB;
-    Reader lengths(take(4 * rows.size()));
+    Reader lengths(read_bytes(4 * rows.size()));
     for (const auto row : rows) {
-      const std::string_view text = take(lengths.u32());
+      const std::string_view text = read_bytes(lengths.u32());
       check(is_blob || is_utf8(text));
       texts[row] = duckdb::StringVector::AddStringOrBlob(vector, text.data(), text.size());
     }
   }
 
-  std::string_view take(size_t size) {
+  std::string_view read_bytes(size_t size) {
     check(size <= rest_.size());
     return std::exchange(rest_, rest_.substr(size)).substr(0, size);
   }

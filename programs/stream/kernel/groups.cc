@@ -161,7 +161,7 @@ struct Groups::Saved {
   std::vector<std::shared_ptr<Changes>> changes = {};  // that are not in the tables
 
   // Writes the snapshots that nobody has asked for yet, and merges their changes.
-  void settle();
+  void merge_changes();
   void absorb(Tables& fresh);
   // Merges everything into the hash tables.
   void gather(Tables& fresh);
@@ -251,7 +251,7 @@ void Groups::Saved::absorb(Tables& fresh) {
 
 // The fresh groups come last, because first() and list() go by the order.
 void Groups::Saved::gather(Tables& fresh) {
-  settle();
+  merge_changes();
   tables.main->gather();
   for (const auto& table : tables.distinct) {
     if (table) {
@@ -261,7 +261,7 @@ void Groups::Saved::gather(Tables& fresh) {
   absorb(fresh);
 }
 
-void Groups::Saved::settle() {
+void Groups::Saved::merge_changes() {
   for (const std::shared_ptr<Changes>& one : std::exchange(changes, {})) {
     if (one->scope == Scope::kChanges) {
       one->bytes = to_bytes(one->tables, one->is_first);
@@ -312,7 +312,7 @@ Status Groups::push(Batch& batch) {
 Status Groups::merge(Groups& other, size_t first, size_t end) {
   return guarded([&] {
     const std::lock_guard lock(other.saved_->mutex);
-    other.saved_->settle();
+    other.saved_->merge_changes();
     for (const Tables* const tables : {&other.saved_->tables, &other.fresh_}) {
       fresh_.main->merge(*tables->main, first, end);
       for (size_t i = 0; i < tables->distinct.size(); ++i) {
@@ -327,7 +327,7 @@ Status Groups::merge(Groups& other, size_t first, size_t end) {
 Status Groups::divide() {
   return guarded([&] {
     const std::lock_guard lock(saved_->mutex);
-    saved_->settle();
+    saved_->merge_changes();
     saved_->tables.divide();
     fresh_.divide();
   });
@@ -359,7 +359,7 @@ Snapshot Groups::snapshot(Scope scope) {
   saved_->changes.push_back(changes);
   return [saved = saved_, changes]() -> Result<std::string> {
     const std::lock_guard settling(saved->mutex);
-    RETURN_IF_ERROR(guarded([&] { saved->settle(); }));
+    RETURN_IF_ERROR(guarded([&] { saved->merge_changes(); }));
     return std::move(changes->bytes);
   };
 }

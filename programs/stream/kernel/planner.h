@@ -207,7 +207,7 @@ class Planner {
                      bool is_swapped);
   [[nodiscard]] std::optional<Interval> interval_of(
       const duckdb::LogicalComparisonJoin& join) const;
-  [[nodiscard]] bool looks_back(const duckdb::JoinCondition& condition) const;
+  [[nodiscard]] bool matches_only_past(const duckdb::JoinCondition& condition) const;
   // The event time of one side of a join, and how long its rows are kept.
   [[nodiscard]] Window event_time_in(const Flow& input) const;
   [[nodiscard]] Window event_time_at(const duckdb::ColumnBinding& column, Flow input) const;

@@ -96,7 +96,7 @@ Node Planner::join_node(Draft draft, Expressions columns, const std::string& tex
 // A left row is given before time passes it here, so its time stays an event time.
 std::optional<Planner::Flow> Planner::as_of_join(duckdb::LogicalComparisonJoin& join) {
   const auto condition = std::find_if(join.conditions.begin(), join.conditions.end(),
-                                      [this](const auto& one) { return looks_back(one); });
+                                      [this](const auto& one) { return matches_only_past(one); });
   if (condition == join.conditions.end() || !is_linear(join, 0)) {
     return std::nullopt;
   }
@@ -253,7 +253,7 @@ std::string Planner::text_of_join(const duckdb::LogicalOperator& join) {
 }
 
 // True if all right rows that fulfil the condition are there when time has passed the left row.
-bool Planner::looks_back(const duckdb::JoinCondition& condition) const {
+bool Planner::matches_only_past(const duckdb::JoinCondition& condition) const {
   using Type = duckdb::ExpressionType;
   if (!condition.IsComparison() ||
       (condition.GetComparisonType() != Type::COMPARE_GREATERTHAN &&
@@ -288,7 +288,7 @@ void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const Flow&
     if (is_equality(condition)) {
       keys += (keys.empty() ? "PARTITION BY c" : ", c") + std::to_string(columns.size());
       columns.push_back(resolve(condition.GetRHS(), right));
-    } else if (!looks_back(condition) ||
+    } else if (!matches_only_past(condition) ||
                times_.of(condition.GetRHS())->kind != TimeColumn::Kind::kEvent) {
       node.windows[1].size = 0;
       return;

@@ -248,7 +248,7 @@ void StateTable::add_parts(const ColumnDataCollection& rows) {
   exported_ = Sorter(context_, rows.Types(), group_keys_, std::move(exported_)).sort(rows);
 }
 
-// Afterwards each key is there once. Before: nothing is in the table.
+// Afterwards each key is there once. REQUIRES: nothing is in the table.
 void StateTable::merge_exported() {
   for (auto& rows : exported_) {
     open(rows->Count());

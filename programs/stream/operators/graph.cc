@@ -152,9 +152,9 @@ Status Graph::catch_up() const {
   return Status::success();
 }
 
-Status Graph::settle() const {
+Status Graph::flush_deferred() const {
   for (const auto& one : operators_) {
-    RETURN_IF_ERROR(one->measured([&one] { return one->settle(); }));
+    RETURN_IF_ERROR(one->measured([&one] { return one->flush_deferred(); }));
   }
   return Status::success();
 }
@@ -238,7 +238,7 @@ Result<std::string> Graph::save(Scope scope) const {
   return (*snapshot)();
 }
 
-Result<std::string> Graph::take() const {
+Result<std::string> Graph::save_and_clear() const {
   auto state = save(Scope::kAll);
   for (const auto& one : operators_) {
     one->clear();

@@ -28,7 +28,7 @@ class Graph {
   [[nodiscard]] bool is_behind() const;
   [[nodiscard]] bool delays_barrier() const;
   [[nodiscard]] Status catch_up() const;
-  [[nodiscard]] Status settle() const;
+  [[nodiscard]] Status flush_deferred() const;
   [[nodiscard]] Status update() const;
   [[nodiscard]] bool is_full() const;
   // True if the query has given all its rows. Behind a LIMIT, that is before its sources end.
@@ -55,7 +55,7 @@ class Graph {
     return operators_[node]->show(input, visit);
   }
   // Saves the state, and continues without it.
-  [[nodiscard]] Result<std::string> take() const;
+  [[nodiscard]] Result<std::string> save_and_clear() const;
 
  private:
   std::vector<std::unique_ptr<Operator>> operators_;  // by node

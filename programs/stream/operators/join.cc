@@ -52,7 +52,7 @@ Status JoinOperator::on_time(Time time) {
              : Status::success();
 }
 
-Status JoinOperator::settle() {
+Status JoinOperator::flush_deferred() {
   RETURN_IF_ERROR(join());
   return tell_time(done_to());
 }
@@ -192,7 +192,7 @@ Status LookupOperator::on_time(Time time) {
   return run();
 }
 
-Status LookupOperator::settle() {
+Status LookupOperator::flush_deferred() {
   RETURN_IF_ERROR(run());
   done_to_ = now();
   return tell_time(done_to_);

@@ -27,10 +27,10 @@ class JoinOperator final : public Operator {
         fresh_(query_->make_inputs()) {}
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
-  [[nodiscard]] Status settle() override;
+  [[nodiscard]] Status flush_deferred() override;
   // Without event time, nothing else would make it join while the source has rows.
   [[nodiscard]] Status update() override {
-    return now() == kernel::kBeginOfTime ? settle() : Status::success();
+    return now() == kernel::kBeginOfTime ? flush_deferred() : Status::success();
   }
   [[nodiscard]] size_t bytes() const override { return bytes_of(kept_) + bytes_of(fresh_); }
   [[nodiscard]] Result<SavedState> save(Scope scope) override;
@@ -92,8 +92,8 @@ class LookupOperator final : public Operator {
         grain_(grain),
         rows_(query_->make_inputs()) {}
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
-  [[nodiscard]] Status settle() override;
-  [[nodiscard]] Status update() override { return settle(); }
+  [[nodiscard]] Status flush_deferred() override;
+  [[nodiscard]] Status update() override { return flush_deferred(); }
   [[nodiscard]] Status end_window(Time end) override;
   [[nodiscard]] Result<SavedState> save(Scope scope) override;
 

@@ -82,7 +82,7 @@ class Operator {
   [[nodiscard]] Status catch_up();
 
   // No row is there to be read: what was put off to do more at once is done now.
-  [[nodiscard]] virtual Status settle() { return Status::success(); }
+  [[nodiscard]] virtual Status flush_deferred() { return Status::success(); }
 
   // The job wants a result that updates to be current now (rounds.h).
   [[nodiscard]] virtual Status update() { return Status::success(); }

@@ -35,7 +35,7 @@ Status OverOperator::push(size_t, Batch& batch) {
 
 Status OverOperator::round() {
   std::vector<std::pair<uint64_t, std::string>> ready;
-  for (const auto& [hash, rows] : now() > done_to_ ? waiting_[0].take() : Partitions::List()) {
+  for (const auto& [hash, rows] : now() > done_to_ ? waiting_[0].drain() : Partitions::List()) {
     if (std::string records = take_ready(hash, rows.records); !records.empty()) {
       ready.emplace_back(hash, std::move(records));
     }
@@ -129,7 +129,7 @@ Status LimitOperator::push(size_t, Batch& batch) {
 }
 
 Status LimitOperator::round() {
-  const Partitions::List waiting = waiting_[0].take();
+  const Partitions::List waiting = waiting_[0].drain();
   Rows rows;
   for (const auto& [hash, partition] : waiting) {
     each_record(partition.records, [&](std::string_view row) {

@@ -77,7 +77,7 @@ bool Partitions::remove(uint64_t hash, std::string_view records, kernel::Time ti
   return counts.empty();
 }
 
-Partitions::List Partitions::take() { return std::exchange(*this, {}).list_; }
+Partitions::List Partitions::drain() { return std::exchange(*this, {}).list_; }
 
 std::vector<uint64_t> Partitions::idle_since(kernel::Time time, kernel::Time now) {
   std::vector<uint64_t> idle;

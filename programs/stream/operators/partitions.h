@@ -47,7 +47,7 @@ class Partitions {
   // Removes the first equal record for each of these. False: one was not there.
   [[nodiscard]] bool remove(uint64_t hash, std::string_view records, kernel::Time time);
   // Returns everything, and is empty afterwards.
-  [[nodiscard]] List take();
+  [[nodiscard]] List drain();
   // Lists the partitions whose last edit was before `time`. Those from before event time began
   // count from `now`.
   [[nodiscard]] std::vector<uint64_t> idle_since(kernel::Time time, kernel::Time now);

@@ -12,7 +12,7 @@ constexpr int kRestPerRound = 3;
 // more. Otherwise each round of a backlog would be larger than the one before.
 constexpr size_t kRoundRowsMax = 131'072;
 // Each search for expired keys reads all of them.
-constexpr Time kLooksPerTtl = 4;
+constexpr Time kSweepsPerTtl = 4;
 
 }  // namespace
 
@@ -70,11 +70,11 @@ std::vector<uint64_t> RoundOperator::expired(size_t kept, Time ttl) {
   if (ttl == 0 || now() == kernel::kBeginOfTime || now() == kernel::kEndOfTime) {
     return {};
   }
-  const auto [looked_at, is_first] = looked_at_.try_emplace(kept, now());
-  if (!is_first && now() - looked_at->second <= ttl / kLooksPerTtl) {
+  const auto [last_sweep, is_first] = last_sweep_.try_emplace(kept, now());
+  if (!is_first && now() - last_sweep->second <= ttl / kSweepsPerTtl) {
     return {};
   }
-  looked_at->second = now();
+  last_sweep->second = now();
   return kept_[kept].idle_since(now() - ttl, now());
 }
 

@@ -43,7 +43,7 @@ class RoundOperator : public Operator {
   // and then the one that takes a row back.
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status update() override;
-  [[nodiscard]] Status settle() override {
+  [[nodiscard]] Status flush_deferred() override {
     return node_.is_updating ? Status::success() : update();
   }
   [[nodiscard]] bool is_full() const override;
@@ -97,7 +97,7 @@ class RoundOperator : public Operator {
   [[nodiscard]] Status run_round();
 
   Clock::time_point next_;
-  std::unordered_map<size_t, Time> looked_at_;  // by the number of the partitions
+  std::unordered_map<size_t, Time> last_sweep_;  // by the number of the partitions
   std::string record_;
 };
 

@@ -11,7 +11,7 @@ namespace quorate::stream {
 namespace {
 
 // Each search for finished sessions reads all held rows, so there are only so many in each gap.
-constexpr Time kLooksPerGap = 4;
+constexpr Time kSweepsPerGap = 4;
 
 // A row that comes exactly one gap after the last one belongs to the session, and it may come while
 // time is there.
@@ -55,7 +55,7 @@ void SessionOperator::note(uint64_t key, Time time) {
 
 Status SessionOperator::on_time(Time time) {
   const bool too_soon = time != kernel::kEndOfTime && closed_to_ != kernel::kBeginOfTime &&
-                        time < closed_to_ + window_.size / kLooksPerGap;
+                        time < closed_to_ + window_.size / kSweepsPerGap;
   if (too_soon) {
     return Status::success();
   }

@@ -237,7 +237,7 @@ Status PartitionsOperator::round() {
   std::vector<Partitions::List> waiting;
   Rows further;
   for (size_t input = 0; input < waiting_.size(); ++input) {
-    for (const auto& [hash, rows] : waiting.emplace_back(waiting_[input].take())) {
+    for (const auto& [hash, rows] : waiting.emplace_back(waiting_[input].drain())) {
       hashes.push_back(hash);
       if (node_.keeps_result_only) {
         list_marked('+', rows.records, further);
@@ -305,7 +305,7 @@ Status PartitionsOperator::show(size_t input, const ShowRows& visit) {
 Status UpdatingJoinOperator::round() {
   Keys keys;
   for (const size_t side : {0, 1}) {
-    for (const auto& [hash, rows] : waiting_[side].take()) {
+    for (const auto& [hash, rows] : waiting_[side].drain()) {
       keys[hash].sides[side] = changes_in(rows.records);
     }
   }
@@ -372,7 +372,7 @@ Status UpsertOperator::round() {
     each_record(records,
                 [&](std::string_view record) { difference.add(behind_key(record), sign); });
   };
-  for (const auto& [hash, rows] : waiting_[0].take()) {
+  for (const auto& [hash, rows] : waiting_[0].drain()) {
     std::map<std::string_view, std::string_view> newest;  // records by key
     for (const std::string_view records : {kept_[0].find(hash), std::string_view(rows.records)}) {
       each_record(records,
@@ -416,7 +416,7 @@ Status ChangesOperator::round() {
   each_record(waiting_[0].find(0), [&difference](std::string_view record) {
     difference.add(record.substr(1), record.starts_with('-') ? -1 : 1);
   });
-  (void)waiting_[0].take();
+  (void)waiting_[0].drain();
   if (!node_.sink_key) {
     return give(difference);
   }

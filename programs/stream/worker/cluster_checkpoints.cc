@@ -20,7 +20,7 @@ constexpr size_t kHeldBytesMax = 256 << 10;
 constexpr uint64_t kUnpackedBytesMax = 64 << 20;
 
 // An election takes a few seconds at most. After this the attempt counts as broken.
-constexpr auto kPatience = std::chrono::seconds(60);
+constexpr auto kCheckpointTimeout = std::chrono::seconds(60);
 constexpr auto kPause = std::chrono::milliseconds(50);
 
 std::string folder_of(std::string_view place) {
@@ -132,7 +132,7 @@ class ClusterCheckpoints final : public Checkpoints {
       verb.place = place;
     }
     // Repeating the request has no further effect.
-    const auto end = std::chrono::steady_clock::now() + kPatience;
+    const auto end = std::chrono::steady_clock::now() + kCheckpointTimeout;
     while (true) {
       const auto reply = ask(client_, verb).wait();
       if (reply.ok()) {

@@ -27,15 +27,15 @@ constexpr size_t kWritesAtOnce = 4'096;
 constexpr size_t kLookupsAtOnce = 256;
 constexpr auto kPauseWhileFull = std::chrono::milliseconds(100);
 // After this time the cluster shows that the job waits for room.
-constexpr auto kPatienceWithKeys = std::chrono::seconds(5);
+constexpr auto kKeyedTimeout = std::chrono::seconds(5);
 
 // The keyspace or the queue has reached its quota, or a node is short of memory.
 bool is_full(Code code) { return code == Code::kResourceExhausted || code == Code::kQuotaExceeded; }
 
 // Sends all items. A sink without room holds up the job, as a slow one does: only what it has
-// refused is sent again. After `patience` this gives up.
+// refused is sent again. After `timeout` this gives up.
 template <class Item, class Send>
-Status send_items(std::vector<Item> items, const Send& send, Clock::duration patience) {
+Status send_items(std::vector<Item> items, const Send& send, Clock::duration timeout) {
   const auto begin = Clock::now();
   while (!items.empty()) {
     std::vector<decltype(send(items.front()))> calls;
@@ -57,7 +57,7 @@ Status send_items(std::vector<Item> items, const Send& send, Clock::duration pat
     RETURN_IF_ERROR(status);
     items = std::move(refused);
     if (!items.empty()) {
-      if (Clock::now() - begin >= patience) {
+      if (Clock::now() - begin >= timeout) {
         return Status(Code::kQuotaExceeded, refusal.message());
       }
       std::this_thread::sleep_for(kPauseWhileFull);
@@ -157,7 +157,7 @@ class KeySink final : public Sink {
     };
     const Status status =
         send_items(std::move(rows), send,
-                   fence == nullptr ? Clock::duration::max() : Clock::duration(kPatienceWithKeys));
+                   fence == nullptr ? Clock::duration::max() : Clock::duration(kKeyedTimeout));
     return status.code() == Code::kQuotaExceeded
                ? status.saying("the keys of table " + table_ + " have no room: " +
                                status.message() + ". The job continues when there is room")
@@ -242,14 +242,14 @@ class QueueWriter {
   // Another process that began at the same place would find its rows known, so each has writers of
   // its own.
   static uint64_t begin_of_places() {
-    std::random_device chance;
-    return ((uint64_t{chance()} << 32) + chance()) / kPlacesPerWriter * kPlacesPerWriter;
+    std::random_device random;
+    return ((uint64_t{random()} << 32) + random()) / kPlacesPerWriter * kPlacesPerWriter;
   }
 
  private:
   static constexpr uint64_t kPlacesPerWriter = 1 << 24;
   static constexpr uint64_t kPlacesAtOnce = 4'096;
-  static constexpr uint64_t kLanes = 64;
+  static constexpr uint64_t kWriterSlots = 64;
   static constexpr size_t kBatchBytes = 1 << 20;
 
   [[nodiscard]] std::vector<std::string> rows_of(std::string_view text) const {
@@ -267,9 +267,9 @@ class QueueWriter {
   }
 
   static size_t end_of_batch(const std::vector<std::string>& rows, size_t begin, uint64_t place) {
-    const uint64_t most = kPlacesAtOnce - place % kPlacesAtOnce;
+    const uint64_t max = kPlacesAtOnce - place % kPlacesAtOnce;
     size_t end = begin;
-    for (size_t bytes = 0; end < rows.size() && end - begin < most && bytes < kBatchBytes; ++end) {
+    for (size_t bytes = 0; end < rows.size() && end - begin < max && bytes < kBatchBytes; ++end) {
       bytes += rows[end].size();
     }
     return end;
@@ -277,7 +277,7 @@ class QueueWriter {
 
   static std::string writer_of(uint64_t place) {
     return "stream/" + std::to_string(place / kPlacesPerWriter) + "/" +
-           std::to_string(place / kPlacesAtOnce % kLanes);
+           std::to_string(place / kPlacesAtOnce % kWriterSlots);
   }
 
   // A queue without room for all of them gets one after the other.

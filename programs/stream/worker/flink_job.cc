@@ -18,7 +18,7 @@ namespace quorate::stream {
 namespace {
 
 constexpr std::string_view kFlink = "flink=";
-constexpr auto kLookInterval = std::chrono::milliseconds(500);
+constexpr auto kStatusPollInterval = std::chrono::milliseconds(500);
 // Flink's checkpoints cost more than ours.
 constexpr uint64_t kIntervalMillisMin = 1'000;
 
@@ -82,7 +82,7 @@ Result<std::string> start(flink::Gateway& gateway, const Assignment& assignment)
 // ends counts as a failure, and after some of them the cluster would give up a job that still runs.
 // A gateway that was started again does not know the session, so there is another one.
 Status follow(OpenGateway& gateway, const std::string& id, const Assignment& assignment) {
-  for (; !is_unwanted; std::this_thread::sleep_for(kLookInterval)) {
+  for (; !is_unwanted; std::this_thread::sleep_for(kStatusPollInterval)) {
     const auto jobs =
         gateway.ok() ? (*gateway)->jobs() : Result<std::vector<flink::FlinkJob>>(gateway.status());
     if (row_of(jobs.status().code()).retry != Retry::kNo) {

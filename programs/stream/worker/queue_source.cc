@@ -28,10 +28,10 @@ constexpr auto kAllAreBack = std::chrono::seconds(4);
 constexpr Duration kReceiveWait = Duration::millis(20);
 // An empty queue may have messages again after this time. The job looks then, without waiting, even
 // if another source has rows all the time.
-constexpr auto kLookAgain = std::chrono::milliseconds(100);
+constexpr auto kRetryInterval = std::chrono::milliseconds(100);
 // Somebody may create the queue at this moment, one partition after the other. A queue that still
 // lacks some after so many looks is broken.
-constexpr int kLooksWhileCreated = 50;
+constexpr int kTriesWhileCreated = 50;
 // How often an attempt makes sure that it still has the job, if it has no fence. Another attempt
 // begins after this one was silent for a second.
 constexpr auto kAskInterval = std::chrono::milliseconds(200);
@@ -69,12 +69,12 @@ class QueueSource final : public Source {
   // Must be called before all others. A job that was submitted anew cannot know that its
   // predecessor has messages. But the queue shows how many were taken, of which this source has
   // `ours`.
-  Status look_for_others(size_t ours) {
+  Status check_other_readers(size_t ours) {
     auto partitions = queue_.partitions().wait();
-    for (int looks = 1;
-         looks < kLooksWhileCreated && partitions.status().code() == Code::kPreconditionFailed;
-         ++looks) {
-      std::this_thread::sleep_for(kLookAgain);
+    for (int tries = 1;
+         tries < kTriesWhileCreated && partitions.status().code() == Code::kPreconditionFailed;
+         ++tries) {
+      std::this_thread::sleep_for(kRetryInterval);
       partitions = queue_.partitions().wait();
     }
     if (partitions.status().code() == Code::kNotFound) {
@@ -139,7 +139,7 @@ class QueueSource final : public Source {
     return true;
   }
 
-  bool is_ready() const override { return is_ready_ || Clock::now() - read_at_ > kLookAgain; }
+  bool is_ready() const override { return is_ready_ || Clock::now() - read_at_ > kRetryInterval; }
   // Messages that an earlier process had are older than others that were read meanwhile. They must
   // not be late, so event time waits for them. Then it follows the slowest partition.
   kernel::Time limit() const override {
@@ -203,17 +203,17 @@ class QueueSource final : public Source {
                                   .fence = fence()})
                         .wait();
     if (messages.status().code() == Code::kInvalidArgument && fence() != nullptr) {
-      RETURN_IF_ERROR(look_for_others(0));
+      RETURN_IF_ERROR(check_other_readers(0));
       return is_divided_ ? Messages() : messages;  // somebody has divided it while it was empty
     }
     RETURN_IF_ERROR(under_fence(messages));
     if (!all_are_back_) {
       // From now on, the fence keeps earlier attempts out. Until then they may have taken messages,
       // although nobody had any before.
-      RETURN_IF_ERROR(look_for_others(messages->size()));
+      RETURN_IF_ERROR(check_other_readers(messages->size()));
       all_are_back_ = Clock::now() + (expects_returns_ ? kAllAreBack : Clock::duration());
     } else if (!has_read_ && !messages->empty()) {
-      RETURN_IF_ERROR(look_for_others(messages->size()));  // it may have been created since
+      RETURN_IF_ERROR(check_other_readers(messages->size()));  // it may have been created since
     }
     has_read_ = has_read_ || !messages->empty();
     return messages;
@@ -232,19 +232,20 @@ class QueueSource final : public Source {
   // is as far as the fastest partition was then. A partition without a leader gives no response,
   // and keeps its time. The look does not block, because the other partitions still deliver.
   void pass_empty_partitions() {
-    if (look_ && look_->ready()) {
-      const auto partitions = look_->wait();
-      look_.reset();
+    if (partitions_query_ && partitions_query_->ready()) {
+      const auto partitions = partitions_query_->wait();
+      partitions_query_.reset();
       for (size_t i = 0; partitions.ok() && i < std::min(partitions->size(), times_.size()); ++i) {
         if ((*partitions)[i].waiting == 0) {
-          times_[i] = std::max(times_[i], latest_at_look_);
+          times_[i] = std::max(times_[i], latest_at_query_);
         }
       }
-      latest_at_look_ = *std::max_element(times_.begin(), times_.end());
-      look_at_ = Clock::now() + kEmptyInterval;
+      latest_at_query_ = *std::max_element(times_.begin(), times_.end());
+      next_query_at_ = Clock::now() + kEmptyInterval;
     }
-    if (is_divided_ && !look_ && !table_.event_time.empty() && Clock::now() >= look_at_) {
-      look_.emplace(queue_.partitions());
+    if (is_divided_ && !partitions_query_ && !table_.event_time.empty() &&
+        Clock::now() >= next_query_at_) {
+      partitions_query_.emplace(queue_.partitions());
     }
   }
 
@@ -335,9 +336,9 @@ class QueueSource final : public Source {
   // The latest watermark of each partition. The id of a message modulo their number is its
   // partition.
   std::vector<kernel::Time> times_ = {kernel::kBeginOfTime};
-  std::optional<Pending<std::vector<QueuePartition>>> look_;  // for empty partitions
-  Clock::time_point look_at_;
-  kernel::Time latest_at_look_ = kernel::kBeginOfTime;
+  std::optional<Pending<std::vector<QueuePartition>>> partitions_query_;  // for empty partitions
+  Clock::time_point next_query_at_;
+  kernel::Time latest_at_query_ = kernel::kBeginOfTime;
   bool has_read_ = false;                          // any message
   std::optional<Clock::time_point> all_are_back_;  // none: nothing was received yet
   bool is_ready_ = true;                           // the last read() found messages
@@ -353,7 +354,7 @@ Result<std::unique_ptr<Source>> open_queue_source(Client& client, kernel::Engine
                                                   const kernel::Table& table,
                                                   const Assignment* assignment) {
   auto source = std::make_unique<QueueSource>(client, engine, table, assignment);
-  RETURN_IF_ERROR(source->look_for_others(0));
+  RETURN_IF_ERROR(source->check_other_readers(0));
   return std::unique_ptr<Source>(std::move(source));
 }
 

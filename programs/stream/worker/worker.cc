@@ -81,7 +81,7 @@ Status Worker::run() {
     reap();
     beat();
     prepare();
-    take();
+    request_jobs();
     clean();
     std::this_thread::sleep_for(kTick);
   }
@@ -89,7 +89,7 @@ Status Worker::run() {
   return ask(*client_, verbs::Leave{options_.name, options_.pool}).wait();
 }
 
-void Worker::take() {
+void Worker::request_jobs() {
   if (taking_.has_value() && taking_->ready()) {
     const auto taken = taking_->wait();
     taking_.reset();

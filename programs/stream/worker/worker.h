@@ -53,7 +53,7 @@ class Worker {
         leftovers_(*client_, options_) {}
 
   [[nodiscard]] static Result<Process> spawn();
-  void take();
+  void request_jobs();
   void beat();
   void hear(const verbs::Beaten& said);
   // Starts the process of the next job, if there is a free slot.

@@ -96,9 +96,9 @@ bool refuses_certificate(const Error& error) {
 }
 
 // While a response may take long, its caller is asked this often whether it still wants it.
-constexpr std::chrono::milliseconds kBetweenLooks(100);
+constexpr std::chrono::milliseconds kCancelCheckInterval(100);
 // For a connection over which somebody will wait.
-constexpr std::chrono::seconds kConnectPatience(5);
+constexpr std::chrono::seconds kConnectTimeout(5);
 
 // The handler of every operation. There is one type for all, because each further type would
 // compile the whole library below it again.
@@ -130,8 +130,8 @@ class SocketConnection : public Connection {
     beast::get_lowest_layer(stream_).expires_at(deadline);
     if (!connected_) {
       // A wait may be long, and a machine that has failed does not even refuse the connection.
-      const auto patience = std::chrono::steady_clock::now() + kConnectPatience;
-      if (const Error error = open(call.waits ? std::min(deadline, patience) : deadline)) {
+      const auto connect_deadline = std::chrono::steady_clock::now() + kConnectTimeout;
+      if (const Error error = open(call.waits ? std::min(deadline, connect_deadline) : deadline)) {
         const bool is_tls = error.category() == asio::error::get_ssl_category();
         attempt.refusal = is_tls ? Code::kUnauthenticated : Code::kOk;
         attempt.problem =
@@ -163,7 +163,7 @@ class SocketConnection : public Connection {
     Error result = asio::error::would_block;
     start(Done{&result});
     loop_.restart();
-    while (loop_.run_for(kBetweenLooks), result == asio::error::would_block) {
+    while (loop_.run_for(kCancelCheckInterval), result == asio::error::would_block) {
       if (!hope_()) {
         beast::get_lowest_layer(stream_).cancel();
         loop_.run();

@@ -20,15 +20,15 @@ namespace {
 namespace json = boost::json;
 
 constexpr Duration kPauseFirst = Duration::millis(20);
-constexpr Duration kPauseMost = Duration::millis(500);
+constexpr Duration kPauseMax = Duration::millis(500);
 // A caller that has had enough does not wait for the rest of a pause.
 constexpr Duration kPausePiece = Duration::millis(50);
 // While a call waits, its node is asked this often whether it lives.
 constexpr Duration kBetweenProbes = Duration::seconds(2);
 // With the pause between its questions: a node that does not answer so often is left.
-constexpr Duration kProbePatience = Duration::seconds(1);
-constexpr int kSilencesMost = 3;
-constexpr std::string_view kPatienceHeader = "Quorate-Timeout";
+constexpr Duration kProbeTimeout = Duration::seconds(1);
+constexpr int kSilencesMax = 3;
+constexpr std::string_view kTimeoutHeader = "Quorate-Timeout";
 constexpr std::string_view kIdentityHeader = "Quorate-Cluster";
 
 Instant now() {
@@ -81,10 +81,10 @@ bool changes_nothing(const Call& call) {
   return call.reads || call.method == "GET" || call.method == "HEAD";
 }
 
-bool has_patience_of_its_own(const Call& call) {
+bool has_timeout_header(const Call& call) {
   return call.waits || call.target.find("timeout=") != std::string::npos ||
          std::any_of(call.headers.begin(), call.headers.end(),
-                     [](const auto& header) { return same_name(header.first, kPatienceHeader); });
+                     [](const auto& header) { return same_name(header.first, kTimeoutHeader); });
 }
 
 void set_header(std::string_view name, std::string value, Call& call) {
@@ -99,9 +99,9 @@ void set_header(std::string_view name, std::string value, Call& call) {
 
 // A node that cannot complete the call in time returns the reason, but only while the client still
 // waits. So the node gets a slightly shorter timeout than this attempt.
-void set_patience(Duration of_try, Call& call) {
-  const Duration patience = of_try - std::min(of_try / 5, Duration::millis(500));
-  set_header(kPatienceHeader, std::to_string(std::max<int64_t>(patience.millis(), 1)) + "ms", call);
+void set_timeout_header(Duration of_try, Call& call) {
+  const Duration timeout = of_try - std::min(of_try / 5, Duration::millis(500));
+  set_header(kTimeoutHeader, std::to_string(std::max<int64_t>(timeout.millis(), 1)) + "ms", call);
 }
 
 // `age`: of the key, when the call was `first` sent.
@@ -194,10 +194,10 @@ struct HttpClient::State {
       probe = make_connection(options, node);
       silences = 0;
     }
-    if (probe->attempt({.target = "/healthz"}, kProbePatience).reached == Reached::kAnswered) {
+    if (probe->attempt({.target = "/healthz"}, kProbeTimeout).reached == Reached::kAnswered) {
       silences = 0;
       learn_nodes();  // the call may wait for long
-    } else if (++silences == kSilencesMost) {
+    } else if (++silences == kSilencesMax) {
       return false;
     }
     probed_at = now();
@@ -238,11 +238,11 @@ struct HttpClient::State {
   // too little time would turn that into an unknown outcome.
   [[nodiscard]] bool pause(const Call& call, Instant deadline, bool was_refused) {
     if (was_refused && !changes_nothing(call)) {
-      deadline = deadline - std::min(options.timeout / 5, kPauseMost);
+      deadline = deadline - std::min(options.timeout / 5, kPauseMax);
     }
-    const Duration most = std::max(std::min(next_pause, deadline - now()), Duration());
-    next_pause = std::min(next_pause * 2, kPauseMost);
-    const int64_t half = most.nanos() / 2;
+    const Duration max = std::max(std::min(next_pause, deadline - now()), Duration());
+    next_pause = std::min(next_pause * 2, kPauseMax);
+    const int64_t half = max.nanos() / 2;
     const Instant end = now() + Duration::nanos(half + prng.between(0, half));
     for (Duration left = end - now(); left > Duration() && !is_over(call); left = end - now()) {
       std::this_thread::sleep_for(std::chrono::nanoseconds(std::min(left, kPausePiece).nanos()));
@@ -294,12 +294,12 @@ Result<Answer> HttpClient::call(const Call& call) {
   }
   for (int tries = 1;; ++tries) {
     const std::string asked = state_->node;
-    const Duration patience = std::min(state_->options.try_timeout, deadline - now());
-    if (!has_patience_of_its_own(call)) {
-      set_patience(patience, sent);
+    const Duration timeout = std::min(state_->options.try_timeout, deadline - now());
+    if (!has_timeout_header(call)) {
+      set_timeout_header(timeout, sent);
     }
     state_->name_cluster(sent);
-    Attempt attempt = state_->attempt(sent, patience);
+    Attempt attempt = state_->attempt(sent, timeout);
     bool repeat = call.idempotent || attempt.reached < Reached::kSent;
     if (attempt.reached == Reached::kAnswered) {
       attempt.answer.tries = tries;

@@ -13,7 +13,7 @@ namespace {
 
 constexpr std::chrono::minutes kBetweenLessons(1);
 // The caller waits meanwhile.
-constexpr Duration kStatusPatience = Duration::seconds(1);
+constexpr Duration kStatusTimeout = Duration::seconds(1);
 
 struct ClusterNodes {
   std::string cluster;  // its identity; empty if the node did not say it
@@ -23,7 +23,7 @@ struct ClusterNodes {
 ClusterNodes ask_for_nodes(const Options& options, const std::string& node) {
   const Attempt attempt =
       make_connection(options, node)
-          ->attempt({.target = "/cluster/status"}, std::min(kStatusPatience, options.try_timeout));
+          ->attempt({.target = "/cluster/status"}, std::min(kStatusTimeout, options.try_timeout));
   boost::system::error_code error;
   const boost::json::value body = boost::json::parse(attempt.answer.body, error);
   const boost::json::value* const cluster = error ? nullptr : body.find_pointer("/cluster", error);

@@ -352,8 +352,8 @@ std::optional<Duration> AnswerInput::duration(std::string_view name) const {
   if (word.ends_with("ms") && !read_whole(word.substr(0, word.size() - 2), millis.emplace())) {
     return std::nullopt;
   }
-  constexpr uint64_t kMillisMost = INT64_MAX / 1'000'000;
-  return millis && *millis <= kMillisMost
+  constexpr uint64_t kMillisMax = INT64_MAX / 1'000'000;
+  return millis && *millis <= kMillisMax
              ? std::optional(Duration::millis(static_cast<int64_t>(*millis)))
              : std::nullopt;
 }

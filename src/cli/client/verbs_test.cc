@@ -58,10 +58,10 @@ struct Stored {
 struct Store {
   static constexpr verb::Verb kVerb = {
       .name = "store", .text = "", .http = "POST /v1/boxes/{box...}/store"};
-  static constexpr Rule kShelf = {.resource = verb::Resource::kScope};
+  static constexpr Rule kScopeRule = {.resource = verb::Resource::kScope};
   static constexpr Rule kLease = {.preset = 30'000};
   static constexpr Rule kPieces = {.word = "piece"};
-  uint64_t shelf = 0;
+  uint64_t scope = 0;
   std::string_view box = {};
   uint64_t limit = 1;
   Duration lease = {};
@@ -70,7 +70,7 @@ struct Store {
   std::vector<Piece> pieces = {};
   std::vector<Tag> tags = {};
   static void fields(auto& self, auto& io) {
-    io("shelf", self.shelf, kShelf);
+    io("shelf", self.scope, kScopeRule);
     io("box", self.box, kNeeded);
     io("limit", self.limit);
     io("lease", self.lease, kLease);
@@ -88,7 +88,7 @@ std::string line_of(const Store& store, const Texts& more = {},
 }
 
 Store full_store() {
-  return {.shelf = 2,
+  return {.scope = 2,
           .box = "a b",
           .limit = 0,
           .lease = Duration::seconds(2),

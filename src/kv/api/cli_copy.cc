@@ -47,7 +47,8 @@ class CollectionReader {
       if (reply.is_too_large() && paging_.limit > 1) {
         paging_.limit /= 2;
       } else if (is_good(reply)) {
-        RETURN_IF_ERROR(is_stream ? add_entries(paging_.take(reply)) : add(paging_.take(reply)));
+        RETURN_IF_ERROR(is_stream ? add_entries(paging_.parse_page(reply))
+                                  : add(paging_.parse_page(reply)));
         if (paging_.cursor.empty()) {
           return is_stream ? finish_stream() : Status::success();
         }
@@ -60,7 +61,7 @@ class CollectionReader {
   }
 
  private:
-  Status emit(Strings command) { return sink_.take(key_, std::move(command)); }
+  Status emit(Strings command) { return sink_.add_command(key_, std::move(command)); }
 
   bool is_good(const ReplyTree& reply) {
     if (reply.is_error()) {
@@ -226,15 +227,15 @@ Status read_some_keys(Peer& source, std::span<const std::string> keys, KeySink& 
     ReplyTree& page = (*pages)[at];
     if (paging.type != Type::kString) {
       RETURN_IF_ERROR(CollectionReader(source, paging, sink).read(std::move(page)));
-      RETURN_IF_ERROR(end == 0
-                          ? Status::success()
-                          : sink.take(paging.key, {"PEXPIREAT", paging.key, std::to_string(end)}));
+      RETURN_IF_ERROR(
+          end == 0 ? Status::success()
+                   : sink.add_command(paging.key, {"PEXPIREAT", paging.key, std::to_string(end)}));
     } else if (page.is_error()) {
       sink.failures.emplace(paging.key, page.text);
     } else if (!page.is_null()) {
       Strings command = {"SET", paging.key, std::move(page.text), "PXAT", std::to_string(end)};
       command.resize(end == 0 ? 3 : 5);
-      RETURN_IF_ERROR(sink.take(paging.key, std::move(command)));
+      RETURN_IF_ERROR(sink.add_command(paging.key, std::move(command)));
     }
   }
   return Status::success();
@@ -250,7 +251,7 @@ class Fingerprints final : public KeySink {
     int64_t end = 0;
   };
 
-  Status take(const std::string& key, Strings command) override {
+  Status add_command(const std::string& key, Strings command) override {
     Print& print = prints_[key];
     const std::string name = command.front();
     if (name == "PEXPIREAT" || (name == "SET" && command.size() > 3)) {
@@ -358,7 +359,7 @@ Result<std::map<std::string, std::string>> libraries_of(Peer& peer) {
 
 // ---- writing -----------------------------------------------------------------------------------
 
-Status KeyWriter::take(const std::string& key, Strings command) {
+Status KeyWriter::add_command(const std::string& key, Strings command) {
   const size_t bytes = size_of(command);
   if (command.front() == "DEL") {
     collections_.push_back(key);

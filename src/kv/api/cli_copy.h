@@ -17,7 +17,7 @@ class KeySink {
  public:
   virtual ~KeySink() = default;
   // The commands of a key come together, and replace what it held.
-  [[nodiscard]] virtual Status take(const std::string& key, Strings command) = 0;
+  [[nodiscard]] virtual Status add_command(const std::string& key, Strings command) = 0;
 
   std::map<std::string, std::string> failures;  // the reason, for each key that cannot be copied
 };
@@ -30,7 +30,7 @@ inline constexpr size_t kKeysAtOnce = 200;
 class KeyWriter final : public KeySink {
  public:
   explicit KeyWriter(Peer& target) : target_(target) {}
-  [[nodiscard]] Status take(const std::string& key, Strings command) override;
+  [[nodiscard]] Status add_command(const std::string& key, Strings command) override;
   // Sends the rest, and removes the collections that were written in part.
   [[nodiscard]] Status finish();
 

@@ -161,13 +161,12 @@ Exit kv_put_many(Session& session) {
     set_ttl(*ttl, *items);
   }
   const bool is_conditional = session.arguments().has("--if-all-absent");
-  const size_t bytes_most = limits::kRequestBytesMax / (is_conditional ? 1 : 4);
+  const size_t bytes_max = limits::kRequestBytesMax / (is_conditional ? 1 : 4);
   uint64_t count = 0;
   for (size_t begin = 0; begin < items->size();) {
     std::string body = is_conditional ? "{\"if_all_absent\":true,\"items\":[" : "{\"items\":[";
     size_t end = begin;
-    while (end < items->size() && end - begin < limits::kBatchItemsMax &&
-           body.size() < bytes_most) {
+    while (end < items->size() && end - begin < limits::kBatchItemsMax && body.size() < bytes_max) {
       body += (end == begin ? "" : ",") + json::serialize((*items)[end]);
       ++end;
     }

@@ -179,8 +179,7 @@ Result<std::vector<ReplyTree>> RedisPeer::run(const std::vector<Strings>& comman
   }
   std::vector<ReplyTree> replies(commands.size());
   for (ReplyTree& reply : replies) {
-    if (!is_open ||
-        !kv::read_reply([this](redis::Part& part) { return next_part(part); }, reply)) {
+    if (!is_open || !kv::read_reply([this](redis::Part& part) { return next_part(part); }, reply)) {
       return Status(Code::kUnavailable, name_ + " does not answer as Redis: " + socket_problem());
     }
   }

@@ -10,10 +10,10 @@
 #include "base/text.h"
 #include "cli/files.h"
 #include "cli/table.h"
-#include "redis/call.h"
 #include "kv/api/cli.h"
 #include "kv/api/cli_copy.h"
 #include "kv/keyspaces.h"
+#include "redis/call.h"
 
 namespace quorate::cli {
 
@@ -97,8 +97,8 @@ class RedisImport {
       RETURN_IF_ERROR(page);
       cursor = page->at(0).text;
       for (const ReplyTree& key : page->at(1).items) {
-        const std::string_view fault = redis::fault_of_key(key.text);
-        fault.empty() ? keys.push_back(key.text) : fail(database, key.text, fault);
+        const std::string_view error = redis::key_error(key.text);
+        error.empty() ? keys.push_back(key.text) : fail(database, key.text, error);
       }
     } while (cursor != "0" && !cursor.empty());
     std::erase_if(keys, [&](const std::string& key) { return database.failures.contains(key); });
@@ -209,7 +209,7 @@ class RedisImport {
 class RespExport final : public KeySink {
  public:
   explicit RespExport(const ExportOutput& output) : output_(output) {}
-  Status take(const std::string&, Strings command) override {
+  Status add_command(const std::string&, Strings command) override {
     std::string bytes;
     append_resp(command, bytes);
     return output_(bytes);
@@ -255,7 +255,7 @@ Status export_resp(Session& session, const ExportOutput& output, uint64_t& expor
     const auto libraries = libraries_of(home);
     RETURN_IF_ERROR(libraries);
     for (const auto& [name, code] : *libraries) {
-      RETURN_IF_ERROR(sink.take({}, {"FUNCTION", "LOAD", "REPLACE", code}));
+      RETURN_IF_ERROR(sink.add_command({}, {"FUNCTION", "LOAD", "REPLACE", code}));
     }
   }
   for (uint32_t number = 0; number < (only.has_value() ? 1 : redis::kDatabases); ++number) {
@@ -268,7 +268,7 @@ Status export_resp(Session& session, const ExportOutput& output, uint64_t& expor
         keys.push_back(get_bytes(item.as_object(), "key"));
       }
       if (!keys.empty() && !std::exchange(is_selected, true)) {
-        RETURN_IF_ERROR(sink.take({}, {"SELECT", std::to_string(number)}));
+        RETURN_IF_ERROR(sink.add_command({}, {"SELECT", std::to_string(number)}));
       }
       exported += keys.size();
       RETURN_IF_ERROR(read_keys(source, keys, sink));

@@ -29,10 +29,10 @@ std::string describe_answers(const json::object& body, bool held) {
 // Splits, prints and counts the lines of one watch, and keeps the cursor for resuming.
 class Follower {
  public:
-  Follower(Session& session, uint64_t most) : session_(session), left_(most) {}
+  Follower(Session& session, uint64_t max) : session_(session), left_(max) {}
 
   // False when enough was seen, or the watch has ended with an error.
-  bool take(std::string_view piece) {
+  bool handle_chunk(std::string_view piece) {
     size_t begin = 0;
     size_t from = rest_.size();  // what came before has no end of a line
     rest_ += piece;
@@ -125,15 +125,16 @@ Exit kv_watch(Session& session) {
       arguments.words.empty() ? arguments.value("--prefix").value_or("") : arguments.words[0];
   Follower follower(session, *count == 0 ? UINT64_MAX : *count);
   std::string after = arguments.value("--after").value_or("");
-  for (Patience patience = session.patience();;) {
+  for (RetryTimer retry_timer = session.retry_timer();;) {
     Target target = target_of(session, "/v1/kv:watch");
     target.add("prefix_base64", base64_encode(prefix)).add("format", "lines");
     if (!after.empty()) {
       target.add("after", after);
     }
     follower.begin_again();
-    const Status status = session.stream({.target = target.text()}, kSilence,
-                                         [&](std::string piece) { return follower.take(piece); });
+    const Status status =
+        session.stream({.target = target.text()}, kSilence,
+                       [&](std::string piece) { return follower.handle_chunk(piece); });
     if (!follower.failure().ok()) {
       return session.fail(follower.failure());
     }
@@ -145,10 +146,10 @@ Exit kv_watch(Session& session) {
     }
     // Ended or lost: the node stops, or is gone.
     if (follower.moved()) {
-      patience = session.patience();
+      retry_timer = session.retry_timer();
       after = follower.cursor();
     }
-    if (!patience.wait()) {
+    if (!retry_timer.wait()) {
       return session.fail(status.ok() ? Status(Code::kUnavailable, "the watch ended") : status);
     }
   }

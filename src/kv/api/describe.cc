@@ -4,10 +4,10 @@
 #include <map>
 #include <string>
 
-#include "meta/state.h"
-#include "redis/lua/lua.h"
 #include "kv/keyspaces.h"
 #include "kv/state.h"
+#include "meta/state.h"
+#include "redis/lua/lua.h"
 #include "verb/describe.h"
 
 namespace quorate::kv {

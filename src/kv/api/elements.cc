@@ -96,7 +96,7 @@ Strings Paging::command() const {
   return {"GET", key};
 }
 
-std::vector<Strings> Paging::take(const ReplyTree& reply) {
+std::vector<Strings> Paging::parse_page(const ReplyTree& reply) {
   const bool is_scan = type == redis::Type::kSet || type == redis::Type::kHash;
   const size_t width = type == redis::Type::kHash || type == redis::Type::kSortedSet ? 2 : 1;
   const ReplyTree& list = is_scan ? reply.at(1) : reply;

@@ -54,7 +54,7 @@ struct Paging {
   // Reads the command's reply, and moves the cursor, which is empty behind the last page. An
   // element is a value; a field and its value; a member and its score; or an id, fields and their
   // values.
-  [[nodiscard]] std::vector<Strings> take(const ReplyTree& reply);
+  [[nodiscard]] std::vector<Strings> parse_page(const ReplyTree& reply);
 };
 
 }  // namespace quorate::kv

@@ -13,7 +13,6 @@
 
 namespace quorate::http {
 
-
 namespace {
 
 // Returns the function that writes the fields of the response.
@@ -268,7 +267,7 @@ void describe_query(const std::vector<verb::FieldInfo>& fields, BoundRoute& rout
     const In in = field.name == "key" ? In::kPath : In::kQuery;
     const std::string_view type = field.type == verb::FieldType::kNumber ? "integer"
                                   : field.type == verb::FieldType::kFlag ? "boolean"
-                                                                            : "string";
+                                                                         : "string";
     // If-None-Match and If-Match are no fields of the verb.
     const std::string_view header = field.name == "if_absent"    ? " Or: If-None-Match: *."
                                     : field.name == "if_present" ? " Or: If-Match: *."

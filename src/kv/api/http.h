@@ -7,9 +7,9 @@
 // Quorate-Index, Quorate-Node, Quorate-Staleness-Ms.
 #pragma once
 
-#include "http/router.h"
 #include "env/clock.h"
 #include "env/timer.h"
+#include "http/router.h"
 #include "kv/api.h"
 #include "kv/keyspaces.h"
 

@@ -42,8 +42,7 @@ class KvQuery final : public verb::FieldSource {
 // allocates nothing for an item, of which a batch may have thousands.
 class KvBody final : public verb::FieldSource {
  public:
-  KvBody(const boost::json::object& object, kv::Texts& texts)
-      : object_(object), texts_(texts) {}
+  KvBody(const boost::json::object& object, kv::Texts& texts) : object_(object), texts_(texts) {}
 
   std::optional<std::string_view> text(const verb::Field& field) override;
   std::optional<uint64_t> number(const verb::Field& field) override;

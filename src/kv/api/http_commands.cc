@@ -5,12 +5,11 @@
 
 #include "base/limits.h"
 #include "http/arguments.h"
-#include "redis/wire/reply.h"
 #include "kv/api/elements.h"
 #include "kv/api/http_rows.h"
+#include "redis/wire/reply.h"
 
 namespace quorate::http {
-
 
 namespace {
 
@@ -18,23 +17,24 @@ namespace {
 constexpr uint64_t kRepliesBytes = 1 << 20;
 
 kv::Run run_in(kv::KeyspaceId keyspace, std::string_view commands) {
-  return {.keyspace = kv::home_of(keyspace), .db = kv::db_of(keyspace), .commands = commands};
+  return {
+      .keyspace = kv::parent_keyspace(keyspace), .db = kv::db_of(keyspace), .commands = commands};
 }
 
 // Answers at least the first command: if that is too long for a query, it is tried.
 void read_by_commands(kv::Api& api, GroupId group, const kv::Run& run,
                       const kv::ReadOptions& options, verb::DoneOf<kv::Run> done) {
-  api.look(
-      group, run, options,
-      [&api, group, tried = run, commands = std::string(run.commands), timeout = options.timeout,
-       done = std::move(done)](const Result<kv::Ran>& ran, const state::Origin& origin) mutable {
-        if (!ran.ok() || !ran->sizes.empty()) {
-          return done(ran, origin);
-        }
-        tried.is_tried = true;
-        tried.commands = commands;
-        api.run(group, tried, {.timeout = timeout}, std::move(done));
-      });
+  api.run_query(group, run, options,
+                [&api, group, speculative = run, commands = std::string(run.commands),
+                 timeout = options.timeout, done = std::move(done)](
+                    const Result<kv::Ran>& ran, const state::Origin& origin) mutable {
+                  if (!ran.ok() || !ran->sizes.empty()) {
+                    return done(ran, origin);
+                  }
+                  speculative.is_speculative = true;
+                  speculative.commands = commands;
+                  api.run(group, speculative, {.timeout = timeout}, std::move(done));
+                });
 }
 
 // ---- a page of a collection --------------------------------------------------------------------
@@ -75,12 +75,12 @@ struct Browsing {
     read_by_commands(
         api, api.group_of(keyspace, paging.key), run_in(keyspace, command), options,
         [self = *this](const Result<kv::Ran>& ran, const state::Origin& origin) mutable {
-          ran.ok() ? self.take(ran->replies, origin)
+          ran.ok() ? self.handle_replies(ran->replies, origin)
                    : fail_from(self.responder, ran.status(), origin);
         });
   }
 
-  void take(std::string_view bytes, const state::Origin& origin) {
+  void handle_replies(std::string_view bytes, const state::Origin& origin) {
     ReplyTree reply;
     const bool is_whole = take_reply(bytes, reply);
     if (reply.is_too_large() && paging.limit > 1) {
@@ -91,7 +91,7 @@ struct Browsing {
       return fail_from(responder, Status(Code::kUnavailable, reply.text), origin);
     }
     const bool is_first = paging.cursor.empty();
-    const std::vector<Strings> elements = paging.take(reply);
+    const std::vector<Strings> elements = paging.parse_page(reply);
     const bool is_all = is_first && elements.size() == item.count;
     Response response;
     JsonWriter json(response.body);
@@ -171,7 +171,7 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
   struct Share {
     std::string commands;
     std::vector<size_t> places;  // of their replies
-    bool is_tried = false;
+    bool is_speculative = false;
   };
   struct Replied {
     size_t groups_left = 0;
@@ -211,7 +211,7 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
       Share& share = shares_[group];
       redis::append_command(words, share.commands);
       share.places.push_back(replies_.size());
-      share.is_tried = share.is_tried || (command->flags & redis::kTried) != 0;
+      share.is_speculative = share.is_speculative || (command->flags & redis::kSpeculative) != 0;
     }
     replies_.push_back({groups.size()});
     changes_ = changes_ || command->may_change();
@@ -224,16 +224,16 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     }
     const auto& [group, share] = *shares_.begin();
     kv::Run run = run_in(keyspace_, share.commands);
-    run.is_tried = share.is_tried && changes_;
+    run.is_speculative = share.is_speculative && changes_;
     auto done = [self = shared_from_this()](const Result<kv::Ran>& ran,
                                             const state::Origin& origin) {
-      self->take(ran, origin);
+      self->handle_replies(ran, origin);
     };
     changes_ ? api_.run(group, run, writing_, done)
              : read_by_commands(api_, group, run, reading_, done);
   }
 
-  void take(const Result<kv::Ran>& ran, const state::Origin& origin) {
+  void handle_replies(const Result<kv::Ran>& ran, const state::Origin& origin) {
     if (!ran.ok()) {
       const bool is_partly_done = changes_ && bytes_ > 0;
       return fail_from(

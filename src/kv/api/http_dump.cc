@@ -7,7 +7,6 @@
 
 namespace quorate::http {
 
-
 namespace {
 
 // JSON and base64 make a page a third larger, and it must stay below the limit of clients.

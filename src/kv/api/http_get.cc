@@ -5,7 +5,6 @@
 
 namespace quorate::http {
 
-
 namespace {
 
 // The header has one tag, a list, or *; weak tags are accepted.
@@ -88,14 +87,14 @@ Status KvRows::get(const Asked& asked, const Responder& responder) {
     get_any(get, options, responder);  // the node spaces these out, also if it could answer at once
     return Status::success();
   }
-  api_.get(get, options,
-           [this, responder, get, options](const Result<kv::Found>& found,
-                                           const state::Origin& origin) {
-             found.status().reason() == Reason::kWrongType
-                 ? get_any(get, options, responder)
-                 : send_item(get, responder, found.status(), found.ok() ? found->item : kv::Item(),
-                             origin);
-           });
+  api_.get(
+      get, options,
+      [this, responder, get, options](const Result<kv::Found>& found, const state::Origin& origin) {
+        found.status().reason() == Reason::kWrongType
+            ? get_any(get, options, responder)
+            : send_item(get, responder, found.status(), found.ok() ? found->item : kv::Item(),
+                        origin);
+      });
   return Status::success();
 }
 

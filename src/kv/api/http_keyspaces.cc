@@ -11,7 +11,6 @@
 
 namespace quorate::http {
 
-
 namespace {
 
 struct Rows {

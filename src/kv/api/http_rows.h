@@ -46,13 +46,11 @@ class KvRows {
 
  private:
   // The key of `get` is a view of the responder's request.
-  void get_any(const kv::Get& get, const kv::ReadOptions& options,
-               const Responder& responder);
+  void get_any(const kv::Get& get, const kv::ReadOptions& options, const Responder& responder);
   void send_item(const kv::Get& get, const Responder& responder, Status status,
                  const kv::Item& item, const state::Origin& origin);
   // Answers with a page of a collection, which the caller may read; http_commands.cc.
-  [[nodiscard]] Status browse(const Asked& asked, const kv::Item& item,
-                              const Responder& responder);
+  [[nodiscard]] Status browse(const Asked& asked, const kv::Item& item, const Responder& responder);
   // Answers with what `write` puts into the JSON object, or with the failure.
   template <class T, class Write>
   auto answer(const Responder& responder, Write write) const;

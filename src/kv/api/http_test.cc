@@ -290,7 +290,7 @@ TEST_F(KvOverHttp, keys_are_found_by_a_field_of_their_values_over_both_groups) {
       say(Method::kPost, "/v1/kv:create_index", R"({"index":"ages","field":"user.age"})").body,
       "{\"changed\":true}\n");
   EXPECT_EQ(say(Method::kPost, "/v1/kv:find", R"({"index":"ages"})").status, 412) << "not built";
-  kv::tend(groups_);
+  kv::run_cleanup(groups_);
   EXPECT_EQ(say(Method::kGet, "/v1/kv:indexes").body,
             R"({"indexes":[{"index":"ages","field":"user.age","unique":false,"state":"ready",)"
             R"("entries":10}]})"

@@ -11,15 +11,14 @@
 #include <vector>
 
 #include "http/testing.h"
-#include "listener/testing.h"
 #include "kv/api/http.h"
 #include "kv/api/http_keyspaces.h"
 #include "kv/founded_test.h"
 #include "kv/state.h"
+#include "listener/testing.h"
 #include "state/listeners_test.h"
 
 namespace quorate::http {
-
 
 class TwoGroups final : public state::NotifyingProposer {
  public:
@@ -38,9 +37,7 @@ class TwoGroups final : public state::NotifyingProposer {
     last_mode = query.mode;
     done(said.status, said.answer, {query.group, machines_.index(), staleness, NodeId(7)});
   }
-  state::LocalRead read_here(GroupId, state::ServiceId, state::ReadMode) override {
-    return {};
-  }
+  state::LocalRead read_here(GroupId, state::ServiceId, state::ReadMode) override { return {}; }
   [[nodiscard]] uint32_t groups() const override { return kv::kTestGroups; }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override {
     return kv::test_group_of_slot(slot);

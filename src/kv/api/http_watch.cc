@@ -4,14 +4,13 @@
 #include <algorithm>
 
 #include "base/text.h"
-#include "listener/byte_budget.h"
 #include "http/arguments.h"
 #include "http/event_stream.h"
 #include "http/json.h"
 #include "kv/api/http_arguments.h"
+#include "listener/byte_budget.h"
 
 namespace quorate::http {
-
 
 namespace {
 

@@ -14,8 +14,8 @@
 #include <string>
 
 #include "http/message.h"
-#include "listener/wait_timer.h"
 #include "kv/watches.h"
+#include "listener/wait_timer.h"
 
 namespace quorate::http {
 

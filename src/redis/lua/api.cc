@@ -248,7 +248,7 @@ bool asks_to_block(Arguments words) {
   return at < words.size() && is_word(words[at], "block");
 }
 
-std::string_view fault_of_command(const Job& job) {
+std::string_view command_error(const Job& job) {
   static constexpr char kNotAllowed[] = "ERR This Redis command is not allowed from script";
   std::string error;
   const Command* const command = find_command(job.words, error);
@@ -278,13 +278,13 @@ template <bool kRaises>
 int call_command(lua_State* lua) {
   Sandbox& sandbox = Sandbox::of(lua);
   Job& job = sandbox.job();
-  std::string_view fault = take_words(lua, job);
+  std::string_view error = take_words(lua, job);
   job.text.clear();
   Reply reply(job.text, job.protocol, limits::kRedisReplyBytesMax);
-  if (fault.empty() && is_word(job.words[0], "info")) {
+  if (error.empty() && is_word(job.words[0], "info")) {
     reply.verbatim("# Server\r\nredis_version:7.0.15\r\n");
-  } else if (!fault.empty() || !(fault = fault_of_command(job)).empty()) {
-    reply.error(fault);
+  } else if (!error.empty() || !(error = command_error(job)).empty()) {
+    reply.error(error);
   } else if (const Outcome outcome = job.call.run(job.words, reply); outcome != Outcome::kDone) {
     sandbox.abandon(outcome);
   }
@@ -314,8 +314,8 @@ bool has_rights(const Job& job) {
 
 int check_rights(lua_State* lua) {
   Job& job = Sandbox::of(lua).job();
-  const std::string_view fault = take_words(lua, job);
-  demand(lua, fault.empty(), fault);
+  const std::string_view error = take_words(lua, job);
+  demand(lua, error.empty(), error);
   demand(lua, find_command(job.words[0]) != nullptr,
          "ERR Invalid command passed to redis.acl_check_cmd()");
   lua_pushboolean(lua, has_rights(job));
@@ -449,7 +449,7 @@ int register_function(lua_State* lua) {
   const uint8_t flags = read_flags(lua);
   const std::string_view name = text_at(lua, kName);
   const std::string_view description = text_at(lua, kDescription);
-  demand(lua, fault_of_function_name(name).empty(), fault_of_function_name(name));
+  demand(lua, function_name_error(name).empty(), function_name_error(name));
   job.described_bytes += description.size();
   demand(lua, job.functions.size() < kFunctionsMax && job.described_bytes <= limits::kValueBytesMax,
          "ERR a library has at most 10000 functions, and 8 MiB of descriptions");

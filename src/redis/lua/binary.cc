@@ -135,14 +135,14 @@ struct Unpacker {
   lua_State* lua;
   std::string_view rest;
 
-  std::string_view take(uint64_t size) {
+  std::string_view read_bytes(uint64_t size) {
     if (size > rest.size()) {
       luaL_error(lua, "Missing bytes in input.");
     }
     Sandbox::of(lua).work_for(size);
     return std::exchange(rest, rest.substr(size)).substr(0, size);
   }
-  uint64_t number(int size) { return integer_in(take(static_cast<size_t>(size))); }
+  uint64_t number(int size) { return integer_in(read_bytes(static_cast<size_t>(size))); }
 
   void push_table(uint64_t count, bool is_array, int depth) {
     lua_newtable(lua);
@@ -165,7 +165,7 @@ struct Unpacker {
     } else if (code < 0xa0) {
       push_table(code & 0xf, code >= 0x90, depth);
     } else if (code < 0xc0) {
-      push_text(lua, take(code & 0x1f));
+      push_text(lua, read_bytes(code & 0x1f));
     } else if (code == 0xc0 || code == 0xc2 || code == 0xc3) {
       code == 0xc0 ? lua_pushnil(lua) : lua_pushboolean(lua, code - 0xc2);
     } else if (code == 0xca || code == 0xcb) {
@@ -175,7 +175,7 @@ struct Unpacker {
       const int size = 1 << (code & 3);
       lua_pushnumber(lua, signed_of(number(size), code >= 0xd0 ? size : 8));
     } else if (code >= 0xd9 && code <= 0xdb) {
-      push_text(lua, take(number(1 << (code - 0xd9))));
+      push_text(lua, read_bytes(number(1 << (code - 0xd9))));
     } else if (code >= 0xdc) {
       push_table(number(2 << (code & 1)), code < 0xde, depth);
     } else {
@@ -306,25 +306,25 @@ int unpack_struct(lua_State* lua) {
   auto at = static_cast<size_t>(luaL_optinteger(lua, 3, 1));
   luaL_argcheck(lua, at-- > 0, 3, "offset must be 1 or greater");
   lua_settop(lua, 2);
-  const auto take = [&](size_t size) {
+  const auto read_bytes = [&](size_t size) {
     luaL_argcheck(lua, at <= bytes.size() && size <= bytes.size() - at, 2, "data string too short");
     Sandbox::of(lua).work_for(size);
     return bytes.substr(std::exchange(at, at + size), size);
   };
   while (format.next(at)) {
     luaL_checkstack(lua, 2, "too many results");
-    take(format.padding);
-    const std::string_view item = take(format.size);
+    read_bytes(format.padding);
+    const std::string_view item = read_bytes(format.size);
     if (format.letter == 's') {
       if (bytes.find('\0', at) == bytes.npos) {
         luaL_error(lua, "unfinished string in data");
       }
-      lua_pushstring(lua, take(std::strlen(bytes.data() + at) + 1).data());
+      lua_pushstring(lua, read_bytes(std::strlen(bytes.data() + at) + 1).data());
     } else if (format.letter == 'c' && format.size == 0) {
       if (lua_gettop(lua) == 2 || lua_isnumber(lua, -1) == 0) {
         luaL_error(lua, "format 'c0' needs a previous size");
       }
-      push_text(lua, take(static_cast<size_t>(whole_of(lua_tonumber(lua, -1)))));
+      push_text(lua, read_bytes(static_cast<size_t>(whole_of(lua_tonumber(lua, -1)))));
       lua_replace(lua, -2);
     } else if (format.letter == 'c') {
       push_text(lua, item);

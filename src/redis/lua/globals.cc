@@ -201,7 +201,7 @@ int join_elements(lua_State* lua) {
 
 // The generator is lrand48() of POSIX, as in Redis, so a seed gives the same numbers.
 int draw_number(lua_State* lua) {
-  uint64_t& state = Sandbox::of(lua).job().chance;
+  uint64_t& state = Sandbox::of(lua).job().random;
   state = (state * 0x5deece66d + 0xb) & 0xffff'ffff'ffff;
   const double share = static_cast<double>((state >> 17) % INT32_MAX) / INT32_MAX;
   const int count = lua_gettop(lua);
@@ -216,7 +216,7 @@ int draw_number(lua_State* lua) {
 }
 
 int seed_numbers(lua_State* lua) {
-  Sandbox::of(lua).job().chance =
+  Sandbox::of(lua).job().random =
       uint64_t{static_cast<uint32_t>(luaL_checkint(lua, 1))} << 16 | 0x330e;
   return 0;
 }

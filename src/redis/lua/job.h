@@ -29,12 +29,12 @@ struct Job {
 
   // A script may set these for itself.
   int protocol = 2;
-  uint64_t chance = 0;
+  uint64_t random = 0;
   std::array<int, 9> json = {0, 2, 10, 1000, 1000, 14, 1, 0, 1};
 
   // While a library registers its functions, it has a budget of work.
   bool is_loading = false;
-  uint64_t breaths = 0;
+  uint64_t yield_points = 0;
   std::vector<Interpreter::Function> functions = {};
   size_t described_bytes = 0;
 

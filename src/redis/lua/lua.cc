@@ -153,7 +153,7 @@ class Lua final : public Interpreter {
   std::vector<Function> perform(Call& call, const Invocation& invocation, lua_CFunction body) {
     Job job{.call = call,
             .invocation = invocation,
-            .chance = mix64(call.chance() + static_cast<uint64_t>(call.now().micros()))};
+            .random = mix64(call.random() + static_cast<uint64_t>(call.now().micros()))};
     sandbox_of(call.session).enter(job, body);
     return std::move(job.functions);
   }

@@ -29,8 +29,8 @@ void check(const std::vector<Example>& examples) {
 }
 
 // Stops a script after some breaths.
-struct Patience : state::Breath {
-  bool breathe() override { return --left > 0; }
+struct StepLimit : state::Yielder {
+  bool maybe_yield() override { return --left > 0; }
   int left = 0;
 };
 
@@ -165,8 +165,8 @@ TEST(sandbox, known_overflows_are_errors) {
 
 TEST(sandbox, whatever_takes_long_can_be_stopped_and_is_undone) {
   Rig rig;
-  Patience patience;
-  rig.breath = &patience;
+  StepLimit step_limit;
+  rig.yielder = &step_limit;
   const std::string tree = "local t = {} for i = 1, 15 do t = {t, t, t, t, t, t} end ";
   for (const std::string& script : std::vector<std::string>{
            "while true do end", "while true do pcall(function() while true do end end) end",
@@ -180,7 +180,7 @@ TEST(sandbox, whatever_takes_long_can_be_stopped_and_is_undone) {
            "for i = 1, 200 do table.insert({}, -5e3, 1) end",
            "loadstring('return ' .. ('a and '):rep(1e4) .. 'a')", tree + "cjson.encode(t)",
            tree + "cmsgpack.pack(t)", tree + "return t"}) {
-    patience.left = 100;
+    step_limit.left = 100;
     check(rig, {{"redis.call('set', 'a', 1); " + script, "-was stopped"}});
     EXPECT_EQ(rig("get a"), "_") << script;
   }

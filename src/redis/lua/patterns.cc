@@ -341,7 +341,7 @@ void add_replacement(lua_State* lua, const Matcher& matcher, std::string_view wh
 int substitute(lua_State* lua) {
   const std::string_view subject = check_text(lua, 1);
   const char* const pattern = luaL_checkstring(lua, 2);
-  const int most = luaL_optint(lua, 4, INT32_MAX);
+  const int max = luaL_optint(lua, 4, INT32_MAX);
   luaL_argcheck(lua, lua_isstring(lua, 3) != 0 || lua_istable(lua, 3) || lua_isfunction(lua, 3), 3,
                 "string/function/table expected");
   const bool is_anchored = *pattern == '^';
@@ -349,7 +349,7 @@ int substitute(lua_State* lua) {
   Text text(lua);
   int count = 0;
   size_t copied = 0;
-  for (size_t from = 0; count < (is_anchored ? std::min(most, 1) : most) &&
+  for (size_t from = 0; count < (is_anchored ? std::min(max, 1) : max) &&
                         matcher.search(pattern + (is_anchored ? 1 : 0), from, is_anchored);
        ++count) {
     text.add(subject.substr(copied, matcher.begin - copied));

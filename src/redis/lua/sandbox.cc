@@ -23,7 +23,7 @@ constexpr size_t kBytesPerInstructionTick = 8192;
 // A state that has had a larger block is not kept, because its hook would slow later scripts.
 constexpr size_t kKeptBlockBytesMax = 1024 * 1024;
 // Several tenths of a second.
-constexpr uint64_t kLoadingBreathsMax = 10'000;
+constexpr uint64_t kLoadingYieldPointsMax = 10'000;
 
 }  // namespace
 
@@ -39,7 +39,7 @@ void Sandbox::enter(Job& job, lua_CFunction body) {
   }
   job_ = nullptr;
   if (!has_returned || largest_ > kKeptBlockBytesMax) {
-    clear(job.call.session.breath);
+    clear(job.call.session.yielder);
   }
   if (!has_returned) {
     outcome_ == Outcome::kDone ? Call::fail(error_) : Call::end_like(outcome_);
@@ -67,23 +67,23 @@ void Sandbox::abandon(Outcome outcome, const char* error) {
   std::longjmp(exit_, 1);
 }
 
-void Sandbox::breathe() {
+void Sandbox::maybe_yield() {
   ticks_ = 0;
-  state::Breath* const breath = job_->call.session.breath;
-  if (breath != nullptr && !breath->breathe()) {
+  state::Yielder* const yielder = job_->call.session.yielder;
+  if (yielder != nullptr && !yielder->maybe_yield()) {
     abandon(Outcome::kStopped);
   }
-  if (job_->is_loading && ++job_->breaths > kLoadingBreathsMax) {
+  if (job_->is_loading && ++job_->yield_points > kLoadingYieldPointsMax) {
     abandon(Outcome::kDone, "ERR Error registering functions: ERR FUNCTION LOAD timeout");
   }
 }
 
 // Lua is not asked to close a state, which a longjmp may have left anywhere.
-void Sandbox::clear(state::Breath* breath) {
+void Sandbox::clear(state::Yielder* yielder) {
   for (size_t count = 1; blocks_.next != &blocks_; ++count) {
     std::free(std::exchange(blocks_.next, blocks_.next->next));
-    if (breath != nullptr && count % kTicksPerBreath == 0) {
-      (void)breath->breathe();
+    if (yielder != nullptr && count % kTicksPerYield == 0) {
+      (void)yielder->maybe_yield();
     }
   }
   blocks_.previous = &blocks_;
@@ -133,7 +133,7 @@ void Sandbox::hook(lua_State* lua, lua_Debug* event) {
         self.bytes_ + std::max((kHeapBytesMax - self.bytes_) / 4, kHeapBytesMax / 64);
   }
   if (lua == self.state_) {
-    const size_t count = std::clamp<size_t>(kTicksPerBreath / ticks, 1, kInstructionsPerHookMax);
+    const size_t count = std::clamp<size_t>(kTicksPerYield / ticks, 1, kInstructionsPerHookMax);
     lua_sethook(lua, hook, kHookMask, static_cast<int>(count));
   }
 }
@@ -151,7 +151,7 @@ bool Sandbox::compile(lua_State* lua, std::string_view code, const char* name) {
   } pieces = {" ", code};
   const lua_Reader read = [](lua_State* reader, void* data, size_t* size) {
     constexpr size_t kPieceBytes = 128;
-    of(reader).work(kTicksPerBreath / 4);
+    of(reader).work(kTicksPerYield / 4);
     auto& [next, rest] = *static_cast<Pieces*>(data);
     const std::string_view piece = std::exchange(next, rest.substr(0, kPieceBytes));
     rest.remove_prefix(next.size());

@@ -43,8 +43,8 @@ class Sandbox {
   // Counts work in ticks of about 10 ns; may pause, or abandon.
   void work(size_t ticks = 1) {
     ticks_ += ticks;
-    if (ticks_ >= kTicksPerBreath) {
-      breathe();
+    if (ticks_ >= kTicksPerYield) {
+      maybe_yield();
     }
   }
   void work_for(size_t bytes) { work(4 + bytes / 16); }
@@ -57,7 +57,7 @@ class Sandbox {
   [[nodiscard]] size_t bytes() const { return bytes_; }
 
  private:
-  static constexpr size_t kTicksPerBreath = 4096;
+  static constexpr size_t kTicksPerYield = 4096;
   struct Block {
     Block* previous;
     Block* next;
@@ -67,8 +67,8 @@ class Sandbox {
   static void hook(lua_State* lua, lua_Debug* event);
   // Returns false after abandon().
   bool attempt(lua_CFunction body, int& status);
-  void breathe();
-  void clear(state::Breath* breath);
+  void maybe_yield();
+  void clear(state::Yielder* yielder);
 
   lua_State* state_ = nullptr;
   Block blocks_ = {&blocks_, &blocks_};  // a ring of all memory of the state

@@ -137,9 +137,9 @@ std::vector<std::pair<Score, Score>> Area::cover() const {
   const double north = is_box ? height.value() / 2 : height.value();
   const Extent tall{center.latitude, unit.value() * north / kRadiusMeters / kRadiansPerDegree};
   // The area is widest in degrees at its edge towards the pole.
-  const double edge = (std::abs(center.latitude.value()) + tall.half) * kRadiansPerDegree;
-  const Extent wide{center.longitude,
-                    unit.value() * east / kRadiusMeters / std::cos(edge) / kRadiansPerDegree};
+  const double outer_latitude = (std::abs(center.latitude.value()) + tall.half) * kRadiansPerDegree;
+  const Extent wide{center.longitude, unit.value() * east / kRadiusMeters /
+                                          std::cos(outer_latitude) / kRadiansPerDegree};
   const double radius = is_box ? std::sqrt(east * east + north * north) : east;
   int level = level_for(radius * unit.value(), center.latitude);
   if (level > 1 && !(wide.fits({kLongitudeMax, level}) && tall.fits({kLatitudeMax, level}))) {

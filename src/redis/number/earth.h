@@ -24,7 +24,7 @@ struct Place {
   [[nodiscard]] static Place of(Score score);
   // The map leaves out the poles.
   [[nodiscard]] bool is_on_the_map() const;
-  // Before: it is on the map.
+  // REQUIRES: it is on the map.
   [[nodiscard]] Score score() const;
   // The standard one, with 11 letters.
   [[nodiscard]] std::string geohash() const;

@@ -24,7 +24,7 @@ class Score {
     kSortKey,  // of SORT: like a bound, but within the range of normal numbers
   };
   [[nodiscard]] static std::optional<Score> parse(std::string_view text, Syntax syntax = kValue);
-  // The cost of parse(), for Call::breathe().
+  // The cost of parse(), for Call::maybe_yield().
   [[nodiscard]] static uint64_t steps_to_parse(std::string_view text) {
     return 1 + text.size() / 16;
   }
@@ -40,7 +40,7 @@ class Score {
 
   // With 17 digits, or "inf" or "-inf".
   [[nodiscard]] std::string text() const;
-  // They are in the order of the numbers; -0 becomes 0. Before: it is a number.
+  // They are in the order of the numbers; -0 becomes 0. REQUIRES: it is a number.
   [[nodiscard]] std::string bytes() const;
   // The next whole number towards zero, if that has at most 62 bits.
   [[nodiscard]] std::optional<int64_t> whole() const;

@@ -82,7 +82,7 @@ Combination::Combination(Call& call, Kind kind) : call_(call), kind_(kind) {
   }
   // The smallest set leads an intersection. A union adds in this order, too, to round like Redis.
   if (kind != kDifference) {
-    call.breathe(sources_.size() * std::bit_width(sources_.size()));
+    call.maybe_yield(sources_.size() * std::bit_width(sources_.size()));
     std::ranges::stable_sort(sources_, [&call](const Source& a, const Source& b) {
       call.breathe_prepaid(1);
       return a.count < b.count;
@@ -117,7 +117,7 @@ void Combination::merge(const Emit& emit) const {
   std::set<std::pair<std::string_view, size_t>> heads;
   const auto add_head = [&](size_t index) {
     if (const Rows::Cursor& at = cursors[index]; at.valid()) {
-      call_.breathe(std::bit_width(heads.size() + 1) * (1 + at.name().size() / 256));
+      call_.maybe_yield(std::bit_width(heads.size() + 1) * (1 + at.name().size() / 256));
       heads.emplace(at.name(), index);
     }
   };
@@ -162,14 +162,14 @@ void Combination::write_sorted() const {
     bytes += sorted.emplace(scored.row(), scored.score).first->first.size();
     Call::require(bytes <= limits::kRedisReplyBytesMax,
                   "TOOLARGE the response would be too large; store the result");
-    call_.breathe(12);
+    call_.maybe_yield(12);
     return true;
   });
   const MemberList list(call_.reply, sorted.size(), with_scores_);
   for (; !sorted.empty(); sorted.erase(sorted.begin())) {
     const auto& [row, score] = *sorted.begin();
     list.write({Scored::of_row(row).member, score});
-    call_.breathe_for(row.size());
+    call_.maybe_yield_for(row.size());
   }
 }
 

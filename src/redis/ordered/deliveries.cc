@@ -44,7 +44,7 @@ class Reading {
   std::optional<std::string_view> group_;
   std::string_view consumer_;
   std::optional<int64_t> timeout_millis_;
-  uint64_t most_ = UINT64_MAX;
+  uint64_t count_max_ = UINT64_MAX;
   bool needs_acknowledgements_ = true;
   Arguments keys_;
   std::vector<EntryId> positions_;  // for a group, the greatest id asks for new entries
@@ -73,7 +73,7 @@ size_t Reading::read_option(size_t at) {
     timeout_millis_ = timeout_in_millis(call_, ++at);
   } else if (call_.is(at, "count")) {
     const int64_t count = call_.integer(++at);
-    most_ = count > 0 ? static_cast<uint64_t>(count) : UINT64_MAX;
+    count_max_ = count > 0 ? static_cast<uint64_t>(count) : UINT64_MAX;
   } else if (call_.is(at, "group")) {
     group_ = call_[++at];
     consumer_ = call_[++at];
@@ -141,7 +141,7 @@ bool Reading::serve(std::string_view key, EntryId after) const {
     return false;
   }
   write_key(key);
-  stream.write_entries(after.next(), kGreatestId, most_);
+  stream.write_entries(after.next(), kGreatestId, count_max_);
   return true;
 }
 
@@ -169,7 +169,7 @@ void Reading::deliver_new(const Stream& stream, Group& group) const {
   const Reply::Mark mark = call_.reply.mark();
   uint64_t count = 0;
   for (Rows::Cursor at = stream.entries.at_or_after(group.last_id.next().row());
-       at.valid() && count < most_; at.next(), ++count) {
+       at.valid() && count < count_max_; at.next(), ++count) {
     stream.write_entry(at.name(), at.value());
     group.advance(EntryId::of_row(at.name()));
     if (needs_acknowledgements_) {
@@ -187,7 +187,7 @@ void Reading::deliver_again(const Stream& stream, const Group& group, EntryId af
   }
   const Reply::Mark mark = call_.reply.mark();
   uint64_t count = 0;
-  for (; at.valid() && count < most_; at.next(), ++count) {
+  for (; at.valid() && count < count_max_; at.next(), ++count) {
     const EntryId id = EntryId::of_row(at.name());
     if (const std::optional<std::string_view> value = stream.entries.find(at.name())) {
       stream.write_entry(at.name(), *value);
@@ -238,7 +238,7 @@ struct Claim {
   std::vector<EntryId> deleted = {};  // from the stream; they are no longer pending
 
   size_t read_option(size_t at, EntryId& last_id);
-  void take(EntryId id);
+  void claim_entry(EntryId id);
   void write(const std::vector<EntryId>& ids, bool with_fields) const;
 };
 
@@ -266,7 +266,7 @@ size_t Claim::read_option(size_t at, EntryId& last_id) {
   return at + 1;
 }
 
-void Claim::take(EntryId id) {
+void Claim::claim_entry(EntryId id) {
   if (!stream.entries.find(id.row()).has_value()) {
     if (group.acknowledge(id)) {
       deleted.push_back(id);
@@ -289,7 +289,7 @@ void Claim::take(EntryId id) {
 void Claim::write(const std::vector<EntryId>& ids, bool with_fields) const {
   call.reply.array(ids.size());
   for (const EntryId id : ids) {
-    call.breathe();
+    call.maybe_yield();
     with_fields ? stream.write_entry(id.row(), stream.entries.find(id.row()).value())
                 : call.reply.bulk(id.text());
   }
@@ -328,7 +328,7 @@ void xpending(Call& call) {
   Call::require(!has_range || (call.size() >= 6 && call.size() <= 9), kSyntaxError);
   const size_t range_at = call.is(3, "idle") ? 5 : 3;
   const int64_t idle_millis_min = call.is(3, "idle") ? call.integer(4) : 0;
-  const int64_t most = has_range ? call.integer(range_at + 2) : 0;
+  const int64_t max = has_range ? call.integer(range_at + 2) : 0;
   const EntryId first = has_range ? bound_of(call[range_at], End::kFirst) : kLeastId;
   const EntryId last = has_range ? bound_of(call[range_at + 1], End::kLast) : kLeastId;
   Stream stream(call, call[1]);
@@ -342,7 +342,7 @@ void xpending(Call& call) {
   const Reply::Mark mark = call.reply.mark();
   int64_t count = 0;
   for (Rows::Cursor at = rows.at_or_after(first.row());
-       count < most && at.valid() && EntryId::of_row(at.name()) <= last; at.next()) {
+       count < max && at.valid() && EntryId::of_row(at.name()) <= last; at.next()) {
     const EntryId id = EntryId::of_row(at.name());
     if (const Pending pending = group.find(id).value();
         idle_millis(call, pending) >= idle_millis_min) {
@@ -362,7 +362,7 @@ void xclaim(Call& call) {
   claim.idle_millis_min = call.integer(4, "ERR Invalid min-idle-time argument for XCLAIM");
   size_t options_at = 5;
   for (; options_at < call.size() && EntryId::parse(call[options_at]).has_value(); ++options_at) {
-    call.breathe();
+    call.maybe_yield();
   }
   EntryId last_id;
   for (size_t at = options_at; at < call.size();) {
@@ -373,7 +373,7 @@ void xclaim(Call& call) {
     claim.group.save();
   }
   for (size_t at = 5; at < options_at; ++at) {
-    claim.take(id_of(call[at]));
+    claim.claim_entry(id_of(call[at]));
   }
   claim.stream.save_changes();
   claim.write(claim.claimed, !claim.only_ids);
@@ -385,12 +385,12 @@ void xautoclaim(Call& call) {
   const int64_t idle_millis_min =
       call.integer(4, "ERR Invalid min-idle-time argument for XAUTOCLAIM");
   const EntryId first = bound_of(call[5], End::kFirst);
-  uint64_t most = 100;
+  uint64_t max = 100;
   bool only_ids = false;
   for (size_t at = 6; at < call.size(); ++at) {
     if (call.is(at, "count")) {
-      most = at_least(call, ++at, 1, kWrongCount);
-      Call::require(most <= INT64_MAX / 16, kWrongCount);
+      max = at_least(call, ++at, 1, kWrongCount);
+      Call::require(max <= INT64_MAX / 16, kWrongCount);
     } else {
       only_ids = call.is(at, "justid");
       Call::require(only_ids, kSyntaxError);
@@ -399,10 +399,10 @@ void xautoclaim(Call& call) {
   Claim claim{.call = call, .idle_millis_min = idle_millis_min, .only_ids = only_ids};
   require_key_and_group(claim.group, call[1], call[2]);
   Rows::Cursor at = claim.group.pending.at_or_after(first.row());
-  for (uint64_t visits = 0; at.valid() && visits < most * kVisitsPerEntry &&
-                            claim.claimed.size() + claim.deleted.size() < most;
+  for (uint64_t visits = 0; at.valid() && visits < max * kVisitsPerEntry &&
+                            claim.claimed.size() + claim.deleted.size() < max;
        ++visits, at.next()) {
-    claim.take(EntryId::of_row(at.name()));
+    claim.claim_entry(EntryId::of_row(at.name()));
   }
   claim.stream.save_changes();
   call.reply.array(3);

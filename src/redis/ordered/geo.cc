@@ -37,7 +37,7 @@ void geoadd(Call& call) {
   Addition addition;
   size_t at = 2;
   for (; call.is(at, "nx") || call.is(at, "xx") || call.is(at, "ch"); ++at) {
-    addition.take(call[at]);
+    addition.parse_option(call[at]);
   }
   Call::require(
       at < call.size() && (call.size() - at) % 3 == 0 && !(addition.only_new && addition.only_old),
@@ -45,7 +45,7 @@ void geoadd(Call& call) {
   std::vector<Scored> added;
   for (; at < call.size(); at += 3) {
     added.push_back({call[at + 2], place_at(call, at).score()});
-    call.breathe(4);
+    call.maybe_yield(4);
   }
   addition.run(call, added);
 }
@@ -122,7 +122,7 @@ class Search {
   bool with_score_ = false;
   bool with_place_ = false;
   int64_t direction_ = 0;
-  uint64_t most_ = UINT64_MAX;
+  uint64_t count_max_ = UINT64_MAX;
   bool takes_any_ = false;
   std::optional<std::string_view> target_;
   bool stores_distance_ = false;
@@ -140,7 +140,7 @@ Search::Search(Call& call, Form form) : call_(call), form_(form) {
     at = read_option(at);
   }
   check_options();
-  if (direction_ == 0 && most_ != UINT64_MAX && !takes_any_) {
+  if (direction_ == 0 && count_max_ != UINT64_MAX && !takes_any_) {
     direction_ = 1;
   }
 }
@@ -183,7 +183,7 @@ size_t Search::read_option(size_t at) {
     direction_ = call_.is(at, "asc") ? 1 : -1;
   } else if (call_.is(at, "count")) {
     Call::require(call_.integer(++at) > 0, "ERR COUNT must be > 0");
-    most_ = static_cast<uint64_t>(call_.integer(at));
+    count_max_ = static_cast<uint64_t>(call_.integer(at));
   } else if (may_store_ &&
              (call_.is(at, "storedist") || (form_ != kByOptions && call_.is(at, "store")))) {
     stores_distance_ = call_.is(at, "storedist");
@@ -221,22 +221,24 @@ void Search::check_options() const {
                (center_.has_value() ? "BYRADIUS and BYBOX" : "FROMMEMBER or FROMLONLAT") +
                " can be specified for " + std::string(call_[0]));
   }
-  Call::require(!takes_any_ || most_ != UINT64_MAX, "ERR the ANY argument requires COUNT argument");
+  Call::require(!takes_any_ || count_max_ != UINT64_MAX,
+                "ERR the ANY argument requires COUNT argument");
 }
 
 Search::Hits Search::hits() const {
   Hits found;
   for (const auto& [begin, end] : area_.cover()) {
     for (Rows::Cursor at = set_.order.at_or_after(begin.bytes());
-         at.valid() && Score::from_bytes(at.name()) < end && !(takes_any_ && found.size() == most_);
+         at.valid() && Score::from_bytes(at.name()) < end &&
+         !(takes_any_ && found.size() == count_max_);
          at.next()) {
-      call_.breathe(4);
+      call_.maybe_yield(4);
       if (const auto distance = area_.distance_of(Place::of(Score::from_bytes(at.name())))) {
         call_.allocate(kHitBytes + at.name().size());
-        call_.breathe(kSeekSteps);
+        call_.maybe_yield(kSeekSteps);
         found.emplace(*distance * Score::of(direction_), Hit{std::string(at.name()), *distance});
       }
-      if (found.size() > most_) {
+      if (found.size() > count_max_) {
         call_.deallocate(kHitBytes + found.rbegin()->second.row.size());
         found.erase(std::prev(found.end()));
       }
@@ -263,7 +265,7 @@ void Search::write(const Hits& hits) const {
     if (with_place_) {
       write_place(reply, Place::of(score));
     }
-    call_.breathe(4);
+    call_.maybe_yield(4);
   }
 }
 
@@ -276,7 +278,7 @@ void Search::store(const Hits& hits) const {
     const auto [member, score] = Scored::of_row(hit.row);
     words.push_back(scores.emplace_back((stores_distance_ ? hit.distance : score).text()));
     words.push_back(member);
-    call_.breathe();
+    call_.maybe_yield();
   }
   if (const Outcome outcome = call_.run(words, call_.reply); outcome != Outcome::kDone) {
     Call::end_like(outcome);
@@ -312,7 +314,7 @@ void georadius_keys(Arguments arguments, KeyUses& uses) {
   }
 }
 
-constexpr uint32_t kMeasures = kReadOnly | kTried;
+constexpr uint32_t kMeasures = kReadOnly | kSpeculative;
 
 constexpr Command kGeoCommands[] = {
     {"geoadd", -5, kStore | kBlind, kOneKey, "geo", "3.2.0", "Adds places.", geoadd},
@@ -321,11 +323,11 @@ constexpr Command kGeoCommands[] = {
     {"geodist", -4, kMeasures, kOneKey, "geo", "3.2.0", "Measures a distance.", geodist},
     {"geosearch", -7, kMeasures, kOneKey, "geo", "6.2.0", "Finds the places in a circle or a box.",
      geosearch<Search::kByOptions>},
-    {"geosearchstore", -8, kStore | kBlind | kTried, kTargetAndSource, "geo", "6.2.0",
+    {"geosearchstore", -8, kStore | kBlind | kSpeculative, kTargetAndSource, "geo", "6.2.0",
      "Stores the places in a circle or a box.", geosearch<Search::kByOptions>},
     {"georadius",
      -6,
-     kStore | kTried,
+     kStore | kSpeculative,
      {1, 1, 1, georadius_keys<6>},
      "geo",
      "3.2.0",
@@ -335,7 +337,7 @@ constexpr Command kGeoCommands[] = {
      geosearch<Search::kAroundPlace>},
     {"georadiusbymember",
      -5,
-     kStore | kTried,
+     kStore | kSpeculative,
      {1, 1, 1, georadius_keys<5>},
      "geo",
      "3.2.0",

@@ -25,8 +25,8 @@ class List : public Collection {
   }
 
   // Erases up to so many elements at an end, after showing each to `visit`.
-  void pop(End end, uint64_t most, const auto& visit) {
-    walk(all, end, {0, most}, [&](const Rows::Cursor& at) {
+  void pop(End end, uint64_t max, const auto& visit) {
+    walk(all, end, {0, max}, [&](const Rows::Cursor& at) {
       visit(at.value());
       erase(at);
     });
@@ -94,18 +94,18 @@ void pop_elements(Call& call, List& list, const Pop& pop) {
   if (pop.count.has_value()) {
     call.reply.array(std::min(*pop.count, list.count));
   }
-  std::vector<std::string> held;
+  std::vector<std::string> unacked;
   list.pop(pop.end, pop.count.value_or(1), [&](std::string_view element) {
     call.reply.bulk(element);
     if (pop.timeout_millis.has_value()) {
-      held.emplace_back(element);
+      unacked.emplace_back(element);
     }
   });
   finish(call, list, Event::kList, pop_name(pop.end));
-  if (!held.empty()) {
+  if (!unacked.empty()) {
     std::vector<std::string_view> words = {push_name(pop.end), list.key()};
-    words.insert(words.end(), held.rbegin(), held.rend());
-    call.hold(words);
+    words.insert(words.end(), unacked.rbegin(), unacked.rend());
+    call.add_unacked_pop(words);
   }
 }
 
@@ -243,14 +243,14 @@ void linsert(Call& call) {
 }
 
 void lrem(Call& call) {
-  const int64_t most = call.integer(2);
-  const End from = end_by_sign(most);
+  const int64_t max = call.integer(2);
+  const End from = end_by_sign(max);
   List list(call, call[1]);
   uint64_t removed = 0;
   for (Rows::Cursor at = at_end(list.all, from); at.valid(); step(at, from)) {
     if (at.value() == call[3]) {
       list.erase(at);
-      if (++removed == magnitude(most)) {
+      if (++removed == magnitude(max)) {
         break;
       }
     }
@@ -263,8 +263,8 @@ void lrem(Call& call) {
 
 void lpos(Call& call) {
   int64_t rank = 1;
-  std::optional<uint64_t> most;  // 0: all
-  uint64_t visits_max = 0;       // 0: all
+  std::optional<uint64_t> max;  // 0: all
+  uint64_t visits_max = 0;      // 0: all
   for (size_t at = 3; at < call.size(); at += 2) {
     if (call.is(at, "rank")) {
       rank = call.integer(at + 1);
@@ -272,7 +272,7 @@ void lpos(Call& call) {
                     "ERR RANK can't be zero: use 1 to start from the first match, 2 from the "
                     "second ... or use negative to start from the end of the list");
     } else if (call.is(at, "count")) {
-      most = at_least(call, at + 1, 0, "ERR COUNT can't be negative");
+      max = at_least(call, at + 1, 0, "ERR COUNT can't be negative");
     } else {
       Call::require(call.is(at, "maxlen"), kSyntaxError);
       visits_max = at_least(call, at + 1, 0, "ERR MAXLEN can't be negative");
@@ -287,7 +287,7 @@ void lpos(Call& call) {
   for (Rows::Cursor at = at_end(list.all, from); at.valid(); step(at, from)) {
     if (at.value() == call[2] && ++matches >= magnitude(rank)) {
       write_count(call, from == End::kFirst ? visits : list.count - 1 - visits);
-      if (++written == most.value_or(1)) {
+      if (++written == max.value_or(1)) {
         break;
       }
     }
@@ -295,7 +295,7 @@ void lpos(Call& call) {
       break;
     }
   }
-  if (most.has_value()) {
+  if (max.has_value()) {
     call.reply.array_since(mark, written);
   } else if (written == 0) {
     call.reply.null();
@@ -334,7 +334,7 @@ constexpr Command kListCommands[] = {
      "Moves the tail of one list to the head of another.", rpoplpush},
     {"brpoplpush", 4, kStore | kWaits, kSourceAndTarget, "list", "2.2.0",
      "Like RPOPLPUSH, but waits for an element.", rpoplpush},
-    {"llen", 2, kLookFast, kOneKey, "list", "1.0.0", "Counts the elements.", llen},
+    {"llen", 2, kReadFast, kOneKey, "list", "1.0.0", "Counts the elements.", llen},
     {"lindex", 3, kReadOnly, kOneKey, "list", "1.0.0", "Returns the element at an index.", lindex},
     {"lset", 4, kStore | kBlind, kOneKey, "list", "1.0.0", "Replaces the element at an index.",
      lset},

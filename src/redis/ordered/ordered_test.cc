@@ -83,18 +83,18 @@ TEST(Ordered, a_blocked_read_waits_for_what_follows_the_last_entry) {
 // Gives back what a pop has taken from a list and a sorted set, and then reads both.
 std::string after_giving_back(std::string_view pop) {
   Rig rig;
-  rig.holder = std::string(24, 'h');
+  rig.pop_id = std::string(24, 'h');
   rig("rpush l a b c");
   rig("zadd z 0.1 a -inf b");
   rig(pop);
-  EXPECT_TRUE(rig.last.is_holding);
+  EXPECT_TRUE(rig.last.has_unacked_pop);
   std::string reads;
   append_command(std::vector<std::string_view>{"lrange", "l", "0", "-1"}, reads);
   append_command(std::vector<std::string_view>{"zmscore", "z", "a", "b"}, reads);
   std::string answer;
   uint64_t index = 10;
   for (const kv::Command& command :
-       {kv::Command(kv::Release{{rig.holder}, true}), kv::Command(kv::Run{.commands = reads})}) {
+       {kv::Command(kv::Release{{rig.pop_id}, true}), kv::Command(kv::Run{.commands = reads})}) {
     std::string body;
     kv::encode(command, body);
     answer.clear();

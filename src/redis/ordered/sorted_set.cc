@@ -30,7 +30,7 @@ Score score_at(const Call& call, size_t at, std::string_view error) {
   return *score;
 }
 
-bool Addition::take(std::string_view word) {
+bool Addition::parse_option(std::string_view word) {
   bool* const option = is_word(word, "nx")     ? &only_new
                        : is_word(word, "xx")   ? &only_old
                        : is_word(word, "gt")   ? &only_greater

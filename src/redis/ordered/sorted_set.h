@@ -31,7 +31,7 @@ class SortedSet : public Collection {
 
   // `old` is the score that the member has.
   void put(Scored scored, std::optional<Score> old = {});
-  // Before: the member has this score.
+  // REQUIRES: the member has this score.
   void erase(Scored scored);
   [[nodiscard]] std::optional<Score> score_of(std::string_view member) const;
 
@@ -51,7 +51,7 @@ struct Addition {
   bool increments = false;
 
   // Returns false if the word is no option.
-  bool take(std::string_view word);
+  bool parse_option(std::string_view word);
   // Adds to the command's key, and writes the reply.
   void run(Call& call, std::span<const Scored> added) const;
 };

@@ -18,7 +18,7 @@ void walk_members(const SortedSet& set, End from, Span span, const auto& visit) 
 
 size_t read_addition(Arguments arguments, Addition& addition) {
   size_t at = 2;
-  while (at < arguments.size() && addition.take(arguments[at])) {
+  while (at < arguments.size() && addition.parse_option(arguments[at])) {
     ++at;
   }
   return at;
@@ -44,7 +44,7 @@ void zadd(Call& call) {
   std::vector<Scored> added;
   for (; at < call.size(); at += 2) {
     added.push_back({call[at + 1], score_at(call, at)});
-    call.breathe_for(call[at].size());
+    call.maybe_yield_for(call[at].size());
   }
   addition.run(call, added);
 }
@@ -266,7 +266,7 @@ void zremrange(Call& call) {
 
 // Writes each member and its score, without the head of their list.
 void pop_members(Call& call, SortedSet& set, const Pop& pop, bool as_pairs) {
-  std::vector<std::string> held;
+  std::vector<std::string> unacked;
   walk_members(set, pop.end, {0, pop.count.value_or(1)}, [&](Scored scored) {
     if (as_pairs) {
       call.reply.array(2);
@@ -274,25 +274,25 @@ void pop_members(Call& call, SortedSet& set, const Pop& pop, bool as_pairs) {
     call.reply.bulk(scored.member);
     call.reply.number(scored.score.text());
     if (pop.timeout_millis.has_value()) {
-      held.push_back(scored.score.text());
-      held.emplace_back(scored.member);
+      unacked.push_back(scored.score.text());
+      unacked.emplace_back(scored.member);
     }
     set.erase(scored);
   });
   finish(call, set, Event::kSortedSet, pop.end == End::kFirst ? "zpopmin" : "zpopmax");
-  if (!held.empty()) {
+  if (!unacked.empty()) {
     std::vector<std::string_view> words = {"zadd", set.key(), "nx"};
-    words.insert(words.end(), held.begin(), held.end());
-    call.hold(words);
+    words.insert(words.end(), unacked.begin(), unacked.end());
+    call.add_unacked_pop(words);
   }
 }
 
 template <End kEnd>
 void zpop(Call& call) {
   Call::require(call.size() <= 3, kSyntaxError);
-  const uint64_t most = call.size() == 3 ? at_least(call, 2, 0, kNotPositive) : 1;
+  const uint64_t max = call.size() == 3 ? at_least(call, 2, 0, kNotPositive) : 1;
   SortedSet set(call, call[1]);
-  const uint64_t count = std::min(most, set.count);
+  const uint64_t count = std::min(max, set.count);
   const bool as_pairs = call.size() == 3 && call.reply.protocol() != 2;
   call.reply.array(as_pairs ? count : 2 * count);
   if (count > 0) {
@@ -386,12 +386,12 @@ constexpr Command kSortedSetCommands[] = {
      zadd<false>},
     {"zincrby", 4, kStoreFast, kOneKey, kSorted, "1.2.0", "Adds to a score.", zadd<true>},
     {"zrem", -3, kWrite | kFast | kBlind, kOneKey, kSorted, "1.2.0", "Removes members.", zrem},
-    {"zcard", 2, kLookFast, kOneKey, kSorted, "1.2.0", "Counts the members.", zcard},
-    {"zscore", 3, kLookFast, kOneKey, kSorted, "1.2.0", "Returns a member's score.", zscore},
-    {"zmscore", -3, kLookFast, kOneKey, kSorted, "6.2.0", "Returns several scores.", zmscore},
-    {"zrank", 3, kLookFast, kOneKey, kSorted, "2.0.0", "Counts the members below one.",
+    {"zcard", 2, kReadFast, kOneKey, kSorted, "1.2.0", "Counts the members.", zcard},
+    {"zscore", 3, kReadFast, kOneKey, kSorted, "1.2.0", "Returns a member's score.", zscore},
+    {"zmscore", -3, kReadFast, kOneKey, kSorted, "6.2.0", "Returns several scores.", zmscore},
+    {"zrank", 3, kReadFast, kOneKey, kSorted, "2.0.0", "Counts the members below one.",
      zrank<End::kFirst>},
-    {"zrevrank", 3, kLookFast, kOneKey, kSorted, "2.0.0", "Counts the members above one.",
+    {"zrevrank", 3, kReadFast, kOneKey, kSorted, "2.0.0", "Counts the members above one.",
      zrank<End::kLast>},
     {"zrange", -4, kReadOnly, kOneKey, kSorted, "1.2.0",
      "Returns a range of ranks, scores or names.", zrange},
@@ -407,9 +407,9 @@ constexpr Command kSortedSetCommands[] = {
      zrangeby<By::kName, End::kFirst>},
     {"zrevrangebylex", -4, kReadOnly, kOneKey, kSorted, "2.8.9",
      "Returns a range of names from the top.", zrangeby<By::kName, End::kLast>},
-    {"zcount", 4, kLookFast, kOneKey, kSorted, "2.0.0", "Counts the members in a range of scores.",
+    {"zcount", 4, kReadFast, kOneKey, kSorted, "2.0.0", "Counts the members in a range of scores.",
      zcount<By::kScore>},
-    {"zlexcount", 4, kLookFast, kOneKey, kSorted, "2.8.9",
+    {"zlexcount", 4, kReadFast, kOneKey, kSorted, "2.8.9",
      "Counts the members in a range of names.", zcount<By::kName>},
     {"zremrangebyrank", 4, kWrite | kBlind, kOneKey, kSorted, "2.0.0", "Removes a range of ranks.",
      zremrange<By::kRank>},

@@ -73,14 +73,14 @@ EntryId id_of(std::string_view text, uint64_t sequence) {
   return *id;
 }
 
-EntryId id_or_edge_of(std::string_view text, uint64_t sequence) {
+EntryId id_or_bound_of(std::string_view text, uint64_t sequence) {
   return text == "-" ? kLeastId : text == "+" ? kGreatestId : id_of(text, sequence);
 }
 
 EntryId bound_of(std::string_view text, End side) {
   const uint64_t sequence = side == End::kFirst ? 0 : UINT64_MAX;
   if (!text.starts_with('(')) {
-    return id_or_edge_of(text, sequence);
+    return id_or_bound_of(text, sequence);
   }
   const EntryId id = id_of(text.substr(1), sequence);
   if (side == End::kFirst) {
@@ -157,10 +157,10 @@ void Stream::write_entry(std::string_view name, std::string_view value) const {
   for (uint64_t word = 0; word < words; ++word) {
     call_.reply.bulk(reader.bytes());
   }
-  call_.breathe(words / 2 + value.size() / 256);
+  call_.maybe_yield(words / 2 + value.size() / 256);
 }
 
-void Stream::write_entries(EntryId first, EntryId last, uint64_t most, End from) const {
+void Stream::write_entries(EntryId first, EntryId last, uint64_t max, End from) const {
   const Reply::Mark mark = call_.reply.mark();
   const std::string begin = first.row();
   const std::string end = last.row() + '\0';
@@ -168,7 +168,7 @@ void Stream::write_entries(EntryId first, EntryId last, uint64_t most, End from)
   for (Rows::Cursor at = from == End::kFirst ? entries.at_or_after(begin) : entries.before(end);
        at.valid() && at.name() >= begin && at.name() < end; step(at, from)) {
     write_entry(at.name(), at.value());
-    if (++written == most) {
+    if (++written == max) {
       break;
     }
   }

@@ -42,7 +42,7 @@ inline constexpr EntryId kGreatestId = {UINT64_MAX, UINT64_MAX};
 // These fail for a text that is no id.
 [[nodiscard]] EntryId id_of(std::string_view text, uint64_t sequence = 0);
 // This also takes "-" and "+".
-[[nodiscard]] EntryId id_or_edge_of(std::string_view text, uint64_t sequence = 0);
+[[nodiscard]] EntryId id_or_bound_of(std::string_view text, uint64_t sequence = 0);
 // The first or last id in a range, which "(" before an id leaves out.
 [[nodiscard]] EntryId bound_of(std::string_view text, End side);
 
@@ -66,8 +66,8 @@ class Stream : public Collection {
 
   // Writes an entry from its row.
   void write_entry(std::string_view name, std::string_view value) const;
-  // Writes the list of the entries in a range. Before: `most` is not 0, or the range is empty.
-  void write_entries(EntryId first, EntryId last, uint64_t most, End from = End::kFirst) const;
+  // Writes the list of the entries in a range. REQUIRES: `max` is not 0, or the range is empty.
+  void write_entries(EntryId first, EntryId last, uint64_t max, End from = End::kFirst) const;
 
   const Rows entries = rows("e");
   const Rows groups = rows("g");

@@ -190,16 +190,16 @@ template <End kFrom>
 void xrange(Call& call) {
   const EntryId first = bound_of(call[kFrom == End::kFirst ? 2 : 3], End::kFirst);
   const EntryId last = bound_of(call[kFrom == End::kFirst ? 3 : 2], End::kLast);
-  int64_t most = INT64_MAX;
+  int64_t max = INT64_MAX;
   for (size_t at = 4; at < call.size(); at += 2) {
     Call::require(call.is(at, "count"), kSyntaxError);
-    most = call.integer(at + 1);
+    max = call.integer(at + 1);
   }
   const Stream stream(call, call[1]);
-  if (most <= 0 && stream.found()) {
+  if (max <= 0 && stream.found()) {
     return call.reply.null_array();
   }
-  stream.write_entries(first, last, static_cast<uint64_t>(most), kFrom);
+  stream.write_entries(first, last, static_cast<uint64_t>(max), kFrom);
 }
 
 // ---- XGROUP -------------------------------------------------------------------------------------
@@ -253,7 +253,7 @@ void xgroup_place(Call& call) {
   require_syntax(call, call.size() <= 8);
   group.last_id = call[4] == "$" ? stream.last_id
                   : kCreates     ? id_of(call[4])
-                                 : id_or_edge_of(call[4]);
+                                 : id_or_bound_of(call[4]);
   group.read = read < 0 ? Stream::kUnknown : static_cast<uint64_t>(read);
   Call::require(!kCreates || !group.found(), "BUSYGROUP Consumer Group name already exists");
   group.save();
@@ -292,8 +292,8 @@ void xgroup_delconsumer(Call& call) {
 // ---- XINFO --------------------------------------------------------------------------------------
 
 // Writes a list with an element for each of the first rows.
-void write_rows(Call& call, const Rows& rows, uint64_t most, const auto& write) {
-  const uint64_t count = std::min(rows.size(), most);
+void write_rows(Call& call, const Rows& rows, uint64_t max, const auto& write) {
+  const uint64_t count = std::min(rows.size(), max);
   call.reply.array(count);
   walk(rows, End::kFirst, {0, count}, write);
 }
@@ -309,11 +309,11 @@ void write_progress(Call& call, const Group& group) {
 
 // Writes two fields on the pending entries of a group, or of one of its consumers.
 void write_pending(Call& call, const Group& group, std::optional<std::string_view> consumer,
-                   uint64_t most) {
+                   uint64_t max) {
   const Rows rows = consumer.has_value() ? group.pending_of(*consumer) : group.pending;
   call.reply.field("pel-count", rows.size());
   call.reply.bulk("pending");
-  write_rows(call, rows, most, [&](const Rows::Cursor& at) {
+  write_rows(call, rows, max, [&](const Rows::Cursor& at) {
     const EntryId id = EntryId::of_row(at.name());
     const Pending pending = group.find(id).value();
     call.reply.array(consumer.has_value() ? 3 : 4);
@@ -326,18 +326,18 @@ void write_pending(Call& call, const Group& group, std::optional<std::string_vie
   });
 }
 
-void write_whole_group(Call& call, Stream& stream, std::string_view name, uint64_t most) {
+void write_whole_group(Call& call, Stream& stream, std::string_view name, uint64_t max) {
   const Group group(stream, name);
   call.reply.map(7);
   call.reply.field("name", name);
   write_progress(call, group);
-  write_pending(call, group, std::nullopt, most);
+  write_pending(call, group, std::nullopt, max);
   call.reply.bulk("consumers");
   write_rows(call, group.consumers, UINT64_MAX, [&](const Rows::Cursor& at) {
     call.reply.map(4);
     call.reply.field("name", at.name());
     call.reply.field("seen-time", Group::seen_millis(at.value()));
-    write_pending(call, group, at.name(), most);
+    write_pending(call, group, at.name(), max);
   });
 }
 
@@ -349,7 +349,7 @@ void xinfo_stream(Call& call) {
   const bool has_count = is_full && call.is(4, "count");
   require_syntax(call, call.size() == (has_count ? 6 : is_full ? 4 : 3));
   const int64_t count = has_count ? call.integer(5) : kUsualCount;
-  const uint64_t most =
+  const uint64_t max =
       count == 0 ? UINT64_MAX : static_cast<uint64_t>(count < 0 ? kUsualCount : count);
   Reply& reply = call.reply;
   reply.map(is_full ? 9 : 10);
@@ -363,10 +363,10 @@ void xinfo_stream(Call& call) {
   reply.field("recorded-first-entry-id", stream.id_at(End::kFirst).text());
   if (is_full) {
     reply.bulk("entries");
-    stream.write_entries(kLeastId, kGreatestId, most);
+    stream.write_entries(kLeastId, kGreatestId, max);
     reply.bulk("groups");
     return write_rows(call, stream.groups, UINT64_MAX, [&](const Rows::Cursor& at) {
-      write_whole_group(call, stream, at.name(), most);
+      write_whole_group(call, stream, at.name(), max);
     });
   }
   reply.field("groups", stream.groups.size());
@@ -440,7 +440,7 @@ constexpr Command kStreamCommands[] = {
     {"xtrim", -4, kWrite | kBlind, kOneKey, "stream", "5.0.0", "Removes old entries.", xtrim},
     {"xdel", -3, kWrite | kFast | kBlind, kOneKey, "stream", "5.0.0", "Removes entries.", xdel},
     {"xsetid", -3, kStoreFast | kBlind, kOneKey, "stream", "5.0.0", "Sets the last id.", xsetid},
-    {"xlen", 2, kLookFast, kOneKey, "stream", "5.0.0", "Counts the entries.", xlen},
+    {"xlen", 2, kReadFast, kOneKey, "stream", "5.0.0", "Counts the entries.", xlen},
     {"xrange", -4, kReadOnly, kOneKey, "stream", "5.0.0", "Returns a range of entries.",
      xrange<End::kFirst>},
     {"xrevrange", -4, kReadOnly, kOneKey, "stream", "5.0.0",

@@ -76,7 +76,7 @@ Word word_at(Call& call, std::string_view value, Span span) {
     return {bit_at(value, span.begin), 1};
   }
   if (span.begin % 8192 < 64) {
-    call.breathe(8);
+    call.maybe_yield(8);
   }
   Word word{0, 64};
   std::memcpy(&word.bits, &value[span.begin / 8], sizeof(word.bits));
@@ -142,7 +142,7 @@ void bitop(Call& call) {
                    [=](char a, char b) { return is_and  ? a & b
                                                 : is_or ? a | b
                                                         : a ^ b; });
-    call.breathe(size / 32);
+    call.maybe_yield(size / 32);
   }
   result.resize(longest);
   if (result.empty()) {
@@ -162,10 +162,10 @@ struct FieldStep {
   enum class Verb : uint8_t { kGet, kSet, kAdd };
   enum class Overflow : uint8_t { kWrap, kSaturate, kFail };
 
-  [[nodiscard]] Wide least() const { return is_signed ? -(Wide{1} << (width - 1)) : 0; }
-  [[nodiscard]] Wide most() const { return least() + (Wide{1} << width) - 1; }
+  [[nodiscard]] Wide min() const { return is_signed ? -(Wide{1} << (width - 1)) : 0; }
+  [[nodiscard]] Wide max() const { return min() + (Wide{1} << width) - 1; }
   [[nodiscard]] int64_t wrapped(Wide number) const {
-    return static_cast<int64_t>(least() + ((number - least()) & (most() - least())));
+    return static_cast<int64_t>(min() + ((number - min()) & (max() - min())));
   }
 
   Verb verb = Verb::kGet;
@@ -182,7 +182,7 @@ std::vector<FieldStep> field_steps(Call& call) {
   std::vector<FieldStep> steps;
   FieldStep step;
   for (size_t at = 2; at < call.size();) {
-    call.breathe();
+    call.maybe_yield();
     if (call.is(at, "overflow") && at + 1 < call.size()) {
       step.overflow = call.is(at + 1, "sat") ? kSaturate : call.is(at + 1, "fail") ? kFail : kWrap;
       Call::require(step.overflow != kWrap || call.is(at + 1, "wrap"),
@@ -222,7 +222,7 @@ std::optional<int64_t> write_field(std::string& value, const FieldStep& step, in
   const Wide wanted = step.verb == FieldStep::Verb::kAdd ? Wide{old} + step.operand
                       : step.is_signed                   ? Wide{step.operand}
                                                          : static_cast<uint64_t>(step.operand);
-  const Wide nearest = std::clamp(wanted, step.least(), step.most());
+  const Wide nearest = std::clamp(wanted, step.min(), step.max());
   if (nearest != wanted && step.overflow == FieldStep::Overflow::kFail) {
     return std::nullopt;
   }
@@ -249,7 +249,7 @@ void bitfield(Call& call) {
   bool has_changed = false;
   call.reply.array(steps.size());
   for (const FieldStep& step : steps) {
-    call.breathe(2);
+    call.maybe_yield(2);
     const int64_t old = read_field(written_bytes > 0 ? value : key.value, step);
     if (step.verb == FieldStep::Verb::kGet) {
       call.reply.integer(old);
@@ -269,7 +269,7 @@ void bitfield(Call& call) {
 }
 
 constexpr Command kBitCommands[] = {
-    {"getbit", 3, kLookFast, kOneKey, "bitmap", "2.2.0", "Returns a bit of a value.", getbit},
+    {"getbit", 3, kReadFast, kOneKey, "bitmap", "2.2.0", "Returns a bit of a value.", getbit},
     {"setbit", 4, kStore, kOneKey, "bitmap", "2.2.0", "Sets a bit and returns the old one.",
      setbit},
     {"bitcount", -2, kReadOnly, kOneKey, "bitmap", "2.6.0", "Counts the ones in a value.",
@@ -279,7 +279,7 @@ constexpr Command kBitCommands[] = {
      "Stores the AND, OR, XOR or NOT of values.", bitop},
     {"bitfield", -2, kStore, kOneKey, "bitmap", "3.2.0",
      "Reads and changes integers of any width in a value.", bitfield},
-    {"bitfield_ro", -2, kLookFast, kOneKey, "bitmap", "6.0.0",
+    {"bitfield_ro", -2, kReadFast, kOneKey, "bitmap", "6.0.0",
      "Reads integers of any width in a value.", bitfield},
 };
 

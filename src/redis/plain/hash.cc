@@ -16,7 +16,7 @@ Hash::Hash(Call& call, std::string_view name)
     : Collection(call, name, Type::kHash), in_(&call), is_small_(count == 0 || !fields.empty()) {}
 
 Hash::Field Hash::locate(std::string_view name) const {
-  in_->breathe(1 + count / 16);
+  in_->maybe_yield(1 + count / 16);
   for (Reader reader(fields); reader.ok() && reader.left() > 0;) {
     const size_t left = reader.left();
     const bool is_wanted = reader.bytes() == name;
@@ -30,7 +30,7 @@ Hash::Field Hash::locate(std::string_view name) const {
 
 Value Hash::find(std::string_view name) {
   const Value value = is_small_ ? locate(name).value : rows(kMemberTag).find(member_row(name));
-  in_->breathe_for(value.value_or("").size());
+  in_->maybe_yield_for(value.value_or("").size());
   return value;
 }
 
@@ -77,7 +77,7 @@ void Hash::for_each(const WriteMember& visit) {
     }
     return;
   }
-  in_->breathe(count / 2);
+  in_->maybe_yield(count / 2);
   for (Reader reader(fields); reader.ok() && reader.left() > 0;) {
     const std::string_view name = reader.bytes();
     visit(name, reader.bytes());
@@ -89,7 +89,7 @@ void Hash::visit_at(uint64_t rank, const WriteMember& visit) {
     const Rows::Cursor at = rows(kMemberTag).at_rank(rank);
     return visit(member_of(at.name()), at.value());
   }
-  in_->breathe(1 + rank / 16);
+  in_->maybe_yield(1 + rank / 16);
   Reader reader(fields);
   for (uint64_t skipped = 0; skipped < 2 * rank; ++skipped) {
     reader.bytes();

@@ -52,7 +52,7 @@ struct Register {
 };
 
 Register register_of(Call& call, std::string_view element) {
-  call.breathe_for(element.size());
+  call.maybe_yield_for(element.size());
   const uint64_t hash = murmur(element);
   const int zeros = std::countr_zero(hash >> kIndexBits);
   return {hash % kRegisters, static_cast<uint8_t>(std::min<int>(zeros + 1, kRankMax))};
@@ -100,7 +100,7 @@ void put_sketch(Call& call, std::string value, Stamp expires) {
 class Sketch {
  public:
   void merge(Call& call, const Key& key) {
-    call.breathe(kStepsPerSketch);
+    call.maybe_yield(kStepsPerSketch);
     if (is_dense(key)) {
       is_dense_ = true;
       for (size_t index = 0; index < kRegisters; ++index) {

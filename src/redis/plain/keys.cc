@@ -125,7 +125,7 @@ std::string_view encoding_of(Call& call, std::string_view name, const Key& key) 
   constexpr size_t kEmbeddedBytesMax = 44;
   if (key.type == Type::kString) {
     int64_t number = 0;
-    return state::parse_whole(key.value, number) ? "int"
+    return state::parse_whole(key.value, number)   ? "int"
            : key.value.size() <= kEmbeddedBytesMax ? "embstr"
                                                    : "raw";
   }
@@ -250,7 +250,7 @@ void randomkey(Call& call) {
   }
   const View& view = call.session.view;
   const Db db = call.session.db;
-  const uint64_t rank = ranks.begin + call.chance() % (ranks.end - ranks.begin);
+  const uint64_t rank = ranks.begin + call.random() % (ranks.end - ranks.begin);
   const std::string drawn(view.table().at_rank(rank).key().substr(view.keys_prefix(db).size()));
   const auto tell = [&call](std::string_view name, Type) {
     call.reply.bulk(name);
@@ -300,9 +300,9 @@ constexpr Command kMemoryCommands[] = {
 constexpr Command kKeyCommands[] = {
     {"del", -2, kWrite | kBlind, kEachKey, "generic", "1.0.0", "Deletes keys.", del},
     {"unlink", -2, kQuickBlind, kEachKey, "generic", "4.0.0", "Deletes keys.", del},
-    {"exists", -2, kLookFast, kEachKey, "generic", "1.0.0", "Counts the keys that exist.", exists},
-    {"touch", -2, kLookFast, kEachKey, "generic", "3.2.1", "Counts the keys that exist.", exists},
-    {"type", 2, kLookFast, kOneKey, "generic", "1.0.0", "Returns the type of a key.", tell_type},
+    {"exists", -2, kReadFast, kEachKey, "generic", "1.0.0", "Counts the keys that exist.", exists},
+    {"touch", -2, kReadFast, kEachKey, "generic", "3.2.1", "Counts the keys that exist.", exists},
+    {"type", 2, kReadFast, kOneKey, "generic", "1.0.0", "Returns the type of a key.", tell_type},
     {"expire", -3, kQuickBlind, kOneKey, "generic", "1.0.0", "Lets a key expire after seconds.",
      expire<Time::kEx>},
     {"pexpire", -3, kQuickBlind, kOneKey, "generic", "2.6.0",
@@ -311,13 +311,13 @@ constexpr Command kKeyCommands[] = {
      "Lets a key expire at a Unix time in seconds.", expire<Time::kExAt>},
     {"pexpireat", -3, kQuickBlind, kOneKey, "generic", "2.6.0",
      "Lets a key expire at a Unix time in milliseconds.", expire<Time::kPxAt>},
-    {"ttl", 2, kLookFast, kOneKey, "generic", "1.0.0", "Returns the seconds until a key expires.",
+    {"ttl", 2, kReadFast, kOneKey, "generic", "1.0.0", "Returns the seconds until a key expires.",
      ttl<Time::kEx>},
-    {"pttl", 2, kLookFast, kOneKey, "generic", "2.6.0",
+    {"pttl", 2, kReadFast, kOneKey, "generic", "2.6.0",
      "Returns the milliseconds until a key expires.", ttl<Time::kPx>},
-    {"expiretime", 2, kLookFast, kOneKey, "generic", "7.0.0",
+    {"expiretime", 2, kReadFast, kOneKey, "generic", "7.0.0",
      "Returns the Unix time of a key's expiry in seconds.", ttl<Time::kExAt>},
-    {"pexpiretime", 2, kLookFast, kOneKey, "generic", "7.0.0",
+    {"pexpiretime", 2, kReadFast, kOneKey, "generic", "7.0.0",
      "Returns the Unix time of a key's expiry in milliseconds.", ttl<Time::kPxAt>},
     {"persist", 2, kQuickBlind, kOneKey, "generic", "2.2.0", "Removes a key's expiry.", persist},
     {"rename", 3, kWrite, kRenamed, "generic", "1.0.0", "Renames a key.", rename_key<true>},
@@ -334,7 +334,7 @@ constexpr Command kKeyCommands[] = {
      "Returns the keys that match a pattern.", match_keys},
     {"scan", -2, kReadOnly | kAllKeys, kNoKey, "generic", "2.8.0", "Returns a page of keys.",
      scan_keys},
-    {"dbsize", 1, kLookFast | kAllKeys, kNoKey, "server", "1.0.0", "Counts the keys.", dbsize},
+    {"dbsize", 1, kReadFast | kAllKeys, kNoKey, "server", "1.0.0", "Counts the keys.", dbsize},
     {"randomkey", 1, kReadOnly | kAllKeys, kNoKey, "generic", "1.0.0", "Returns a random key.",
      randomkey},
     {"flushdb", -1, kWrite | kBlind | kAllKeys, kNoKey, "server", "1.0.0",

@@ -26,7 +26,7 @@ void require_valid_keys(const Call& call) {
 KvOptions options_from(const Call& call, size_t at, uint32_t accepted) {
   KvOptions options;
   fail_on_error(parse_kv_options(call.arguments, at, accepted, options));
-  Call::require(fault_of_key(call[1]).empty(), fault_of_key(call[1]));
+  Call::require(key_error(call[1]).empty(), key_error(call[1]));
   return options;
 }
 
@@ -265,7 +265,7 @@ constexpr Command kVersionedCommands[] = {
     {"kv.put", -3, kStoreFast, kKeyOfPut, "kv", "0.1.0",
      "Sets a key: EX PX EXAT PXAT KEEPTTL, one of NX XX IFVERSION IFREVISION IFVALUE, GET.",
      kv_put},
-    {"kv.get", -2, kLookFast, kOneKey, "kv", "0.1.0",
+    {"kv.get", -2, kReadFast, kOneKey, "kv", "0.1.0",
      "Returns a key with its version and revisions: NOVALUE.", kv_get},
     {"kv.del", -2, kWrite | kFast, kKeyOfDel, "kv", "0.1.0",
      "Deletes a key: one of XX IFVERSION IFREVISION IFVALUE, GET.", kv_del},

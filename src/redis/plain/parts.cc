@@ -20,11 +20,11 @@ bool is_infinite(std::string_view text) {
 
 }  // namespace
 
-int64_t integer_between(const Call& call, size_t at, int64_t least, int64_t most) {
+int64_t integer_between(const Call& call, size_t at, int64_t min, int64_t max) {
   const int64_t number = call.integer(at);
-  if (number < least || number > most) {
-    Call::fail("ERR value is out of range, value must between " + std::to_string(least) + " and " +
-               std::to_string(most));
+  if (number < min || number > max) {
+    Call::fail("ERR value is out of range, value must between " + std::to_string(min) + " and " +
+               std::to_string(max));
   }
   return number;
 }
@@ -71,7 +71,7 @@ std::optional<state::Decimal> decimal_of(std::string_view text, std::string_view
 }
 
 std::string add_decimal(Call& call, Value value, std::string_view delta, std::string_view error) {
-  call.breathe(Score::steps_to_parse(value.value_or("")));
+  call.maybe_yield(Score::steps_to_parse(value.value_or("")));
   std::optional<state::Decimal> sum = decimal_of(value.value_or("0"), error);
   const std::optional<state::Decimal> added = decimal_of(delta, kNotAFloat);
   Call::require(sum.has_value() && added.has_value(),
@@ -89,7 +89,7 @@ std::string grown(Call& call, std::string_view value, uint64_t size) {
   std::string copy;
   copy.reserve(std::max<size_t>(size, value.size()));
   copy.append(value).resize(std::max<size_t>(size, value.size()));
-  call.breathe_for(copy.size());
+  call.maybe_yield_for(copy.size());
   return copy;
 }
 

@@ -27,7 +27,7 @@ void source_and_target(Arguments arguments, KeyUses& uses) {
 }
 
 // ---- arguments ----------------------------------------------------------------------------------
-[[nodiscard]] int64_t integer_between(const Call& call, size_t at, int64_t least, int64_t most);
+[[nodiscard]] int64_t integer_between(const Call& call, size_t at, int64_t min, int64_t max);
 
 // The forms of a time of expiry, by the options of SET.
 enum class Time : uint8_t { kEx, kPx, kExAt, kPxAt };
@@ -55,7 +55,7 @@ using Value = std::optional<std::string_view>;
                                       std::string_view error);
 // Returns nothing for an infinity, and fails with the error for what is no number.
 [[nodiscard]] std::optional<state::Decimal> decimal_of(std::string_view text,
-                                                         std::string_view error);
+                                                       std::string_view error);
 
 // ---- changes and replies ------------------------------------------------------------------------
 [[nodiscard]] inline Value value_of(const Key& key) {

@@ -47,7 +47,7 @@ using Sets = std::deque<Set>;
 void open_sets(Call& call, Arguments keys, Sets& sets) {
   std::set<std::string_view> seen;
   for (const std::string_view key : keys) {
-    call.breathe(kSeekSteps);
+    call.maybe_yield(kSeekSteps);
     if (seen.insert(key).second) {
       sets.emplace_back(call, key);
     }
@@ -88,7 +88,7 @@ class Merge {
   static bool is_later(const Source& a, const Source& b) { return a.at.name() > b.at.name(); }
   void push(Source source) {
     if (source.at.valid()) {
-      call_.breathe(std::bit_width(heap_.size() + 1) * (1 + source.at.name().size() / 256));
+      call_.maybe_yield(std::bit_width(heap_.size() + 1) * (1 + source.at.name().size() / 256));
       heap_.push_back(std::move(source));
       std::ranges::push_heap(heap_, is_later);
     }
@@ -233,7 +233,7 @@ void spop(Call& call) {
     call.reply.null();
   }
   for (uint64_t taken = 0; taken < count && source.count > 0; ++taken) {
-    const Rows::Cursor at = source.members().at_rank(call.chance() % source.count);
+    const Rows::Cursor at = source.members().at_rank(call.random() % source.count);
     call.reply.bulk(member_of(at.name()));
     source.erase(at.name());
   }
@@ -300,10 +300,10 @@ constexpr Command kSetCommands[] = {
      "Moves a member to another set.", smove},
     {"spop", -2, kWrite | kFast, kOneKey, "set", "1.0.0", "Takes random members.", spop},
     {"srandmember", -2, kReadOnly, kOneKey, "set", "1.0.0", "Returns random members.", srandmember},
-    {"scard", 2, kLookFast, kOneKey, "set", "1.0.0", "Counts the members of a set.", scard},
-    {"sismember", 3, kLookFast, kOneKey, "set", "1.0.0", "Says whether a set has a member.",
+    {"scard", 2, kReadFast, kOneKey, "set", "1.0.0", "Counts the members of a set.", scard},
+    {"sismember", 3, kReadFast, kOneKey, "set", "1.0.0", "Says whether a set has a member.",
      sismember},
-    {"smismember", -3, kLookFast, kOneKey, "set", "6.2.0", "Says which of some members a set has.",
+    {"smismember", -3, kReadFast, kOneKey, "set", "6.2.0", "Says which of some members a set has.",
      smismember},
     {"smembers", 2, kReadOnly, kOneKey, "set", "1.0.0", "Returns all members of a set.",
      tell_combined<intersect>},

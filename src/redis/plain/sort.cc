@@ -88,7 +88,7 @@ class Sort {
   }
 
   std::string_view counted(std::string_view text) {
-    call_.breathe_for(text.size());
+    call_.maybe_yield_for(text.size());
     return text;
   }
 
@@ -149,13 +149,13 @@ class Sort {
       steps_per_pass += item.steps_to_compare();
       if (!is_alpha_ && (item.text.has_value() || !by_.has_value())) {
         const std::string& text = item.text.has_value() ? *item.text : item.element;
-        call_.breathe(Score::steps_to_parse(text));
+        call_.maybe_yield(Score::steps_to_parse(text));
         const auto number = Score::parse(text, Score::kSortKey);
         Call::require(number.has_value(), "ERR One or more scores can't be converted into double");
         item.number = *number;
       }
     }
-    call_.breathe(steps_per_pass * std::bit_width(items_.size()));
+    call_.maybe_yield(steps_per_pass * std::bit_width(items_.size()));
     std::ranges::stable_sort(items_, [this](const Item& a, const Item& b) {
       return descends_ ? is_less(b, a) : is_less(a, b);
     });

@@ -205,7 +205,7 @@ std::vector<Match> common_pieces(Call& call, std::string_view a, std::string_vie
   std::vector<bool> skips_a(a.size() * b.size());
   std::vector<uint32_t> lengths(b.size() + 1);
   for (size_t i = 0; i < a.size(); ++i) {
-    call.breathe(1 + b.size() / 8);
+    call.maybe_yield(1 + b.size() / 8);
     uint32_t diagonal = 0;
     for (size_t j = 0; j < b.size(); ++j) {
       const uint32_t above = lengths[j + 1];
@@ -248,7 +248,7 @@ void lcs(Call& call) {
   const auto string_at = [&call](size_t at) {
     const Key key = call.find(call.address(call[at]), true);
     Call::require(key.type == Type::kString, "ERR The specified keys must contain string values");
-    call.breathe(key.value.size() / 64);
+    call.maybe_yield(key.value.size() / 64);
     return std::string(key.value);
   };
   const std::string a = string_at(1);
@@ -297,14 +297,14 @@ constexpr Command kStringCommands[] = {
      "Sets a key that expires after seconds.", setex<Time::kEx>},
     {"psetex", 4, kStore | kBlind, kOneKey, "string", "2.6.0",
      "Sets a key that expires after milliseconds.", setex<Time::kPx>},
-    {"get", 2, kLookFast, kOneKey, "string", "1.0.0", "Returns the value of a key.", get},
+    {"get", 2, kReadFast, kOneKey, "string", "1.0.0", "Returns the value of a key.", get},
     {"getset", 3, kStoreFast, kOneKey, "string", "1.0.0", "Sets a key and returns its old value.",
      getset},
     {"getdel", 2, kWrite | kFast, kOneKey, "string", "6.2.0",
      "Deletes a key and returns its value.", getdel},
     {"getex", -2, kWrite | kFast, kOneKey, "string", "6.2.0",
      "Returns the value of a key and sets its expiry.", getex},
-    {"mget", -2, kLookFast, kEachKey, "string", "1.0.0", "Returns the values of keys.", mget},
+    {"mget", -2, kReadFast, kEachKey, "string", "1.0.0", "Returns the values of keys.", mget},
     {"mset", -3, kStore | kBlind, kKeysOfPairs, "string", "1.0.1", "Sets several keys at once.",
      mset<false>},
     {"msetnx", -3, kStore | kBlind, kKeysOfPairs, "string", "1.0.1",
@@ -317,7 +317,7 @@ constexpr Command kStringCommands[] = {
      incrbyfloat},
     {"append", 3, kStoreFast | kBlind, kOneKey, "string", "2.0.0",
      "Adds bytes to the end of a value.", append},
-    {"strlen", 2, kLookFast, kOneKey, "string", "2.2.0", "Returns the length of a value.",
+    {"strlen", 2, kReadFast, kOneKey, "string", "2.2.0", "Returns the length of a value.",
      string_length},
     {"getrange", 4, kReadOnly, kOneKey, "string", "2.4.0", "Returns a part of a value.", getrange},
     {"substr", 4, kReadOnly, kOneKey, "string", "1.0.0", "Returns a part of a value.", getrange},

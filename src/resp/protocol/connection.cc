@@ -138,12 +138,12 @@ Reply Connection::reply() {
   return {output().end(), protocol_};
 }
 
-Ticket Connection::begin(CallFigures* figures, size_t expected) {
+Ticket Connection::begin(CallStats* stats, size_t expected) {
   if (in_flight() == slots_.size()) {
     grow_slots();
   }
   Slot& place = slot(next_);
-  place.figures = figures;
+  place.stats = stats;
   place.expected = expected;
   expected_bytes_ += expected;
   if (expected > 0) {
@@ -192,8 +192,8 @@ std::string& Connection::place_of(Ticket ticket) {
 }
 
 void Connection::note_error(Ticket ticket, std::string_view text) {
-  if (CallFigures* const figures = slot(ticket).figures) {
-    ++figures->failed;
+  if (CallStats* const stats = slot(ticket).stats) {
+    ++stats->failed;
   }
   shared_->note_error(text);
 }
@@ -208,9 +208,9 @@ void Connection::finished(Ticket ticket) {
   expected_bytes_ -= slot(ticket).expected;
   asked_bytes_ -= std::exchange(slot(ticket).asked, 0);
   wake();
-  if (const CallFigures* const figures = slot(ticket).figures;
-      figures != nullptr && figures->seconds != nullptr) {
-    figures->seconds->record(shared_->woken_at() - slot(ticket).begun);
+  if (const CallStats* const stats = slot(ticket).stats;
+      stats != nullptr && stats->seconds != nullptr) {
+    stats->seconds->record(shared_->woken_at() - slot(ticket).begun);
   }
   while (head_ != next_ && slot(head_).done) {
     Slot& place = slot(head_);
@@ -229,11 +229,11 @@ Connection::Room Connection::plan_room() {
     parser_.shrink();
   }
   // A buffer that has grown to the size of a large command needs no double size for its last bytes.
-  const size_t most = shared_->options.request_bytes_max + kInputBytesIdle;
+  const size_t max = shared_->options.request_bytes_max + kInputBytesIdle;
   const size_t needed = parser_.wanted() + kInputBytesIdle;
   return {.wanted = was_filled() ? kInputBytesBusy : kInputBytesIdle,
           .kept_max = kInputBytesBusy,
-          .most = needed > kInputBytesBusy && input_bytes() < parser_.wanted() ? needed : most};
+          .max = needed > kInputBytesBusy && input_bytes() < parser_.wanted() ? needed : max};
 }
 
 void Connection::on_input_end() {

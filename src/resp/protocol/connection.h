@@ -18,9 +18,9 @@
 
 #include "base/histogram.h"
 #include "listener/connection.h"
+#include "redis/wire/reply.h"
 #include "resp/protocol/parser.h"
 #include "resp/protocol/server.h"
-#include "redis/wire/reply.h"
 
 namespace quorate::resp {
 
@@ -28,7 +28,7 @@ namespace quorate::resp {
 using Ticket = uint64_t;
 
 // The statistics of one command's calls.
-struct CallFigures {
+struct CallStats {
   Histogram* seconds = nullptr;  // from arrival to reply; may be null
   uint64_t failed = 0;           // calls that were answered with an error
 };
@@ -45,11 +45,11 @@ class Connection final : public listener::Connection {
   [[nodiscard]] std::weak_ptr<Connection> weak_from_this() { return shared_from_this(); }
 
   // ---- for its session ----------------------------------------------------------------------
-  // Writes an immediate answer. Before: nothing is in flight.
+  // Writes an immediate answer. REQUIRES: nothing is in flight.
   [[nodiscard]] Reply reply();
-  // Reserves the place of a future reply, which counts in `figures`, if there are any. The
+  // Reserves the place of a future reply, which counts in `stats`, if there are any. The
   // `expected` bytes of the reply count as output from now on, so that the next commands wait.
-  [[nodiscard]] Ticket begin(CallFigures* figures, size_t expected = 0);
+  [[nodiscard]] Ticket begin(CallStats* stats, size_t expected = 0);
   // Reserves the place of another part of the reply before it. Nothing is pushed between the parts.
   [[nodiscard]] Ticket begin_part();
   // Writes the reply of that place: `write` must append one whole reply. Only the first reply of a
@@ -111,7 +111,7 @@ class Connection final : public listener::Connection {
     std::string bytes;
     size_t expected = 0;
     size_t asked = 0;  // bytes of the command
-    CallFigures* figures = nullptr;
+    CallStats* stats = nullptr;
     Instant begun;
     bool done = false;
     bool muted = false;

@@ -190,7 +190,7 @@ Parser::Line Parser::find_line(std::string_view input, std::string_view& line) {
 
 // A count or length of one to four digits, as nearly all are, without a search for the end of its
 // line; at_ stands behind it. -1: it is another, is wrong, or has not arrived whole.
-int64_t Parser::read_short(std::string_view input, char kind, int64_t most) {
+int64_t Parser::read_short(std::string_view input, char kind, int64_t max) {
   constexpr size_t kDigitsMax = 4;
   const std::string_view text = input.substr(at_);
   if (text.size() < 4 || text.front() != kind) {
@@ -203,7 +203,7 @@ int64_t Parser::read_short(std::string_view input, char kind, int64_t most) {
     value = value * 10 + (text[end] - '0');
   }
   const bool has_zero_first = text[1] == '0' && end > 2;
-  if (end == 1 || text[end] != '\r' || has_zero_first || value > most) {
+  if (end == 1 || text[end] != '\r' || has_zero_first || value > max) {
     return -1;
   }
   at_ += end + 2;

@@ -73,7 +73,7 @@ class Parser {
 
   Outcome next_inline(std::string_view input);
   Outcome read_count(std::string_view input);
-  [[nodiscard]] int64_t read_short(std::string_view input, char kind, int64_t most);
+  [[nodiscard]] int64_t read_short(std::string_view input, char kind, int64_t max);
   Outcome read_length(std::string_view input);
   Outcome read_piece(std::string_view input);
   Outcome end(Outcome outcome);

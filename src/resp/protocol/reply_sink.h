@@ -8,8 +8,8 @@
 #include <string_view>
 #include <vector>
 
-#include "resp/protocol/parser.h"
 #include "redis/wire/reply.h"
+#include "resp/protocol/parser.h"
 #include "verb/any_api.h"
 
 namespace quorate::resp {

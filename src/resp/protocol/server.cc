@@ -60,7 +60,7 @@ void Server::Shared::note_error(std::string_view text) {
 }
 
 std::shared_ptr<listener::Connection> Server::Shared::make(std::unique_ptr<Stream> stream,
-                                                       listener::Connection::Origin origin) {
+                                                           listener::Connection::Origin origin) {
   auto connection = std::make_shared<Connection>(
       std::static_pointer_cast<Shared>(shared_from_this()), std::move(stream), origin);
   connection->begin_session();

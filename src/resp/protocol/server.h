@@ -23,10 +23,10 @@
 #include "base/metrics.h"
 #include "base/status.h"
 #include "base/time.h"
+#include "env/clock.h"
 #include "listener/byte_budget.h"
 #include "listener/listener.h"
 #include "resp/protocol/session.h"
-#include "env/clock.h"
 
 namespace quorate::resp {
 

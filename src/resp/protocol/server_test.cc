@@ -279,8 +279,8 @@ TEST_F(RespServer, bytes_that_are_no_command_are_answered_and_end_the_connection
 
 TEST_F(RespServer, a_request_over_the_bound_is_refused) {
   TestPeer peer(loop_, *server_);
-  const std::string most(99'900, 'x');
-  EXPECT_EQ(peer.ask("*2\r\n$2\r\nhi\r\n$99900\r\n" + most + "\r\n"), "+hi\r\n");
+  const std::string longest(99'900, 'x');
+  EXPECT_EQ(peer.ask("*2\r\n$2\r\nhi\r\n$99900\r\n" + longest + "\r\n"), "+hi\r\n");
   EXPECT_EQ(peer.ask("*2\r\n$2\r\nhi\r\n$99999\r\n"),
             "-ERR Protocol error: the request is over 100000 bytes\r\n");
 }

@@ -16,8 +16,8 @@ struct Server::Shared final : listener::Connections {
   Shared(boost::asio::io_context& loop, const env::Clock& clock, ServerOptions limit,
          Metrics* metrics);
 
-  [[nodiscard]] std::shared_ptr<listener::Connection> make(std::unique_ptr<Stream> stream,
-                                                       listener::Connection::Origin origin) override;
+  [[nodiscard]] std::shared_ptr<listener::Connection> make(
+      std::unique_ptr<Stream> stream, listener::Connection::Origin origin) override;
   // Counts the error of a reply if the cluster is at fault, not the client.
   void note_error(std::string_view text);
 

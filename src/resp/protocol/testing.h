@@ -9,8 +9,8 @@
 #include <memory>
 #include <string>
 
-#include "listener/stream.h"
 #include "env/clock.h"
+#include "listener/stream.h"
 
 namespace quorate::resp {
 

@@ -7,7 +7,6 @@
 
 namespace quorate::resp {
 
-
 namespace {
 
 // A page has at most so many changes and bytes, or one change.
@@ -117,8 +116,8 @@ void Feed::read(GroupId group) {
   for (const std::unique_ptr<Follower>& follower : followers) {
     after = std::min(after, follower->after);
   }
-  const state::LocalRead here = kv_.proposer().read_here(group, state::ServiceId::kKv,
-                                                           {state::Consistency::kEventual, {}});
+  const state::LocalRead here =
+      kv_.proposer().read_here(group, state::ServiceId::kKv, {state::Consistency::kEventual, {}});
   const kv::State* const state = state::typed<kv::State>(here.machine);
   if (state == nullptr || history_of(*state).begin() > after) {
     return ask_leader(group, after);
@@ -142,7 +141,7 @@ void Feed::read_replica(GroupId group, const kv::State& state, Revision after) {
   history.visit(after, [&](const kv::History::Entry& entry) {
     kv::Change change = entry.change;
     const std::string_view value = is_message(change.kind) ? change.value : "";
-    if (!room.take(kPageBytes / kPageChanges + change.key.size() + value.size())) {
+    if (!room.try_reserve(kPageBytes / kPageChanges + change.key.size() + value.size())) {
       return false;
     }
     page.through = change.revision;
@@ -175,7 +174,7 @@ void Feed::ask_leader(GroupId group, Revision after) {
     end_question(group, page.ok());
   };
   kv_.trail(group, {after, kPageChanges, kPageBytes, true, only_messages_},
-            {.mode = state::kWithNotice}, lifetime_.guard(take));
+            {.mode = state::kWithNotification}, lifetime_.guard(take));
 }
 
 // The leader no longer has the changes after this revision.

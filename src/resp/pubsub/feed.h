@@ -18,8 +18,8 @@
 #include "env/clock.h"
 #include "env/timer.h"
 #include "kv/api.h"
-#include "resp/pubsub/alive.h"
 #include "kv/state.h"
+#include "resp/pubsub/alive.h"
 
 namespace quorate::resp {
 

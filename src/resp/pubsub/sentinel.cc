@@ -13,7 +13,7 @@ namespace {
 // The name in SENTINEL MASTERS, and in most examples. The other subcommands accept any name.
 constexpr std::string_view kMasterName = "mymaster";
 constexpr size_t kMasterNamesMax = 16;
-constexpr Duration kLookInterval = Duration::millis(250);
+constexpr Duration kFailoverPollInterval = Duration::millis(250);
 
 bool is_reachable(const NodeView* node) {
   return node != nullptr && node->alive && !node->host.empty();
@@ -46,11 +46,11 @@ const NodeView* Sentinel::master(const ClusterView& view, std::string_view name)
 
 void Sentinel::watch() {
   if (!std::exchange(is_watching_, true)) {
-    look();
+    check_failover();
   }
 }
 
-void Sentinel::look() {
+void Sentinel::check_failover() {
   const ClusterView view = context_.topology.view();
   std::vector<std::string> switches;
   if (const NodeView* const next = master(view, kMasterName)) {
@@ -64,7 +64,7 @@ void Sentinel::look() {
   }
   is_watching_ = context_.subscribers.announce(kSwitches, switches);
   if (is_watching_) {
-    context_.wake_at(context_.clock.now() + kLookInterval, [this] { look(); });
+    context_.wake_at(context_.clock.now() + kFailoverPollInterval, [this] { check_failover(); });
   }
 }
 

@@ -28,7 +28,7 @@ class Sentinel {
   void watch();
 
  private:
-  void look();
+  void check_failover();
 
   Context& context_;
   std::set<std::string, std::less<>> names_;  // that clients have asked for

@@ -7,7 +7,6 @@
 
 namespace quorate::resp {
 
-
 namespace {
 
 using redis::Subscription;
@@ -111,8 +110,9 @@ std::string Subscribers::refusal(Client& client, Kind kind, Arguments names) {
     return "ERR this connection has subscriptions in another keyspace";
   }
   const auto audience = audiences_.find(client.keyspace());
-  const bool is_behind = audience != audiences_.end() && audience->second.roll != nullptr &&
-                         audience->second.roll->batches() > kUnwrittenBatchesMax;
+  const bool is_behind = audience != audiences_.end() &&
+                         audience->second.subscriptions != nullptr &&
+                         audience->second.subscriptions->batches() > kUnwrittenBatchesMax;
   return is_behind ? "BUSY too many subscriptions wait at this node; try again later" : "";
 }
 
@@ -147,11 +147,11 @@ void Subscribers::change(Client& client, Kind kind, Arguments names,
   if (!waits) {
     return confirm(client, {});
   }
-  audiences_[member.keyspace].roll->when_written(member.pending->lifetime.guard(
-      [this, &client](const Roll::Revisions& revisions) { confirm(client, revisions); }));
+  audiences_[member.keyspace].subscriptions->when_written(member.pending->lifetime.guard(
+      [this, &client](const Subscriptions::Revisions& revisions) { confirm(client, revisions); }));
 }
 
-void Subscribers::confirm(Client& client, const Roll::Revisions& revisions) {
+void Subscribers::confirm(Client& client, const Subscriptions::Revisions& revisions) {
   Member& member = members_.at(&client);
   const std::unique_ptr<Pending> pending = std::move(member.pending);
   const auto send_held = [&](bool are_later) {
@@ -228,14 +228,14 @@ bool Subscribers::count_in(kv::KeyspaceId keyspace, const std::string& key, bool
     return false;
   }
   Audience& audience = audiences_[keyspace];
-  if (audience.roll == nullptr) {
-    audience.roll = std::make_unique<Roll>(
+  if (audience.subscriptions == nullptr) {
+    audience.subscriptions = std::make_unique<Subscriptions>(
         context_, keyspace, [this, &audience](GroupId group, const kv::Change& message) {
           deliver(audience, group, message);
         });
   }
   size_t& counted = audience.topics.at(key).counted;
-  audience.roll->set(key, joins ? ++counted : --counted);
+  audience.subscriptions->set(key, joins ? ++counted : --counted);
   return true;
 }
 
@@ -343,12 +343,13 @@ void Subscribers::beat() {
   const Instant now = context_.clock.now();
   std::vector<kv::KeyspaceId> over;
   for (auto& [keyspace, audience] : audiences_) {
-    Roll* const roll = audience.roll.get();
-    if (roll != nullptr) {
-      roll->beat();
+    Subscriptions* const subscriptions = audience.subscriptions.get();
+    if (subscriptions != nullptr) {
+      subscriptions->beat();
     }
-    const bool is_idle = audience.topics.empty() && (roll == nullptr || roll->batches() == 0);
-    if (is_idle || (roll != nullptr && roll->is_lost())) {
+    const bool is_idle =
+        audience.topics.empty() && (subscriptions == nullptr || subscriptions->batches() == 0);
+    if (is_idle || (subscriptions != nullptr && subscriptions->is_lost())) {
       over.push_back(keyspace);
       const auto is_affected = [lost = keyspace](const auto& entry) {
         return entry.second.keyspace == lost && !entry.second.topics.empty();
@@ -383,13 +384,13 @@ void Subscribers::beat() {
 
 void Subscribers::dismiss(kv::KeyspaceId keyspace, const std::shared_ptr<void>& keep) {
   Audience& audience = audiences_.at(keyspace);
-  const bool has_rows =
-      audience.roll != nullptr && (!audience.topics.empty() || audience.roll->batches() > 0);
+  const bool has_rows = audience.subscriptions != nullptr &&
+                        (!audience.topics.empty() || audience.subscriptions->batches() > 0);
   while (!audience.topics.empty()) {
     disconnect(**audience.topics.begin()->second.clients.begin());
   }
   if (has_rows) {
-    audience.roll->forget(keep);
+    audience.subscriptions->forget(keep);
   }
   audiences_.erase(keyspace);
 }

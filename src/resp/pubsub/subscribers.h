@@ -21,7 +21,7 @@
 #include "base/glob.h"
 #include "redis/messages.h"
 #include "resp/command.h"
-#include "resp/pubsub/roll.h"
+#include "resp/pubsub/subscriptions.h"
 
 namespace quorate::resp {
 
@@ -35,7 +35,7 @@ class Subscribers {
 
   explicit Subscribers(Context& context) : context_(context) {}
 
-  // These answer the ticket. Before: nothing else is in flight.
+  // These answer the ticket. REQUIRES: nothing else is in flight.
   void subscribe(Client& client, Kind kind, Arguments names, Ticket ticket);
   // Without names: from all of this kind.
   void unsubscribe(Client& client, Kind kind, Arguments names, Ticket ticket);
@@ -60,7 +60,7 @@ class Subscribers {
   };
   struct Audience {  // of a keyspace
     std::map<std::string, Topic, std::less<>> topics;
-    std::unique_ptr<Roll> roll;  // null until a topic needs rows
+    std::unique_ptr<Subscriptions> subscriptions;  // null until a topic needs rows
   };
   struct Held {
     GroupId group;
@@ -90,10 +90,9 @@ class Subscribers {
   void remove(Client& client, const std::string& key);
   // Returns true if the groups have to be told.
   bool count_in(kv::KeyspaceId keyspace, const std::string& key, bool joins);
-  void confirm(Client& client, const Roll::Revisions& revisions);
+  void confirm(Client& client, const Subscriptions::Revisions& revisions);
   void deliver(Audience& audience, GroupId group, const kv::Change& message);
-  void send(Client& client, const std::string& key, GroupId group,
-            const kv::Change& message);
+  void send(Client& client, const std::string& key, GroupId group, const kv::Change& message);
   void disconnect(Client& client);
   void beat();
   void dismiss(kv::KeyspaceId keyspace, const std::shared_ptr<void>& keep);

@@ -7,7 +7,6 @@
 
 namespace quorate::resp {
 
-
 namespace {
 
 // The table of all tracked keys, and the share of one key or one of its readers besides the name.
@@ -119,12 +118,12 @@ Tracking::Tracker* Tracking::find(Client& client) {
   return found == trackers_.end() ? nullptr : &found->second;
 }
 
-Tracking::Figures Tracking::figures() const {
-  Figures figures{trackers_.size(), readers_.size(), items_};
+Tracking::Stats Tracking::stats() const {
+  Stats stats{trackers_.size(), readers_.size(), items_};
   for (const uint64_t id : broadcast_) {
-    figures.prefixes += trackers_.at(id).options.prefixes.size();
+    stats.prefixes += trackers_.at(id).options.prefixes.size();
   }
-  return figures;
+  return stats;
 }
 
 // ---- the table ----------------------------------------------------------------------------------
@@ -165,16 +164,17 @@ void Tracking::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Chang
   if (change.kind > kv::Change::Kind::kTouch) {
     return;
   }
-  const kv::KeyspaceId home = kv::home_of(keyspace);
+  const kv::KeyspaceId parent = kv::parent_keyspace(keyspace);
   const bool was_idle = due_.empty();
-  if (const auto entry = readers_.find({home, std::string(change.key)}); entry != readers_.end()) {
+  if (const auto entry = readers_.find({parent, std::string(change.key)});
+      entry != readers_.end()) {
     invalidate(entry);
   }
   for (const uint64_t id : broadcast_) {
     Tracker& tracker = trackers_.at(id);
     auto prefix = tracker.options.prefixes.upper_bound(change.key);
     if (prefix != tracker.options.prefixes.begin() && change.key.starts_with(*--prefix) &&
-        tracker.keyspace == home && tracker.client->keyspace() == home &&
+        tracker.keyspace == parent && tracker.client->keyspace() == parent &&
         tracker.client->may(rights::kRead, change.key)) {
       note(tracker, *prefix, change.key);
     }

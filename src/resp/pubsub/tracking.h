@@ -33,7 +33,7 @@ class Tracking final : private Feed::Listener {
     std::weak_ptr<listener::Connection> target = {};
     std::set<std::string, std::less<>> prefixes = {};  // none begins with another one
   };
-  struct Figures {
+  struct Stats {
     size_t clients = 0;
     size_t keys = 0;
     size_t items = 0;  // pairs of a key and a client
@@ -63,7 +63,7 @@ class Tracking final : private Feed::Listener {
 
   // Turns tracking on, or replaces its options; answers the ticket.
   void start(Client& client, Options options, Ticket ticket);
-  // Before: the client is tracking, and the read gets its ticket in this turn of the loop.
+  // REQUIRES: the client is tracking, and the read gets its ticket in this turn of the loop.
   void before_read(Client& client, const redis::KeyUses& uses);
   // Invalidations that wait for a reply to this connection may go on: the reply has come, or its
   // command has begun to block.
@@ -75,14 +75,13 @@ class Tracking final : private Feed::Listener {
 
   [[nodiscard]] Tracker* find(Client& client);
   [[nodiscard]] size_t keys_max() const { return keys_max_; }
-  [[nodiscard]] Figures figures() const;
+  [[nodiscard]] Stats stats() const;
 
  private:
   using Name = std::pair<kv::KeyspaceId, std::string>;
   using Readers = std::map<Name, std::set<uint64_t>>;
 
-  void on_change(GroupId group, kv::KeyspaceId keyspace,
-                 const kv::Change& change) override;
+  void on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) override;
   void on_gap(GroupId group) override;
   void enter(Client& client, Options options);
   void invalidate(Readers::iterator entry);

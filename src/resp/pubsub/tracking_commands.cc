@@ -2,8 +2,8 @@
 // CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO.
 #include <algorithm>
 
-#include "resp/pubsub/tracking.h"
 #include "resp/place.h"
+#include "resp/pubsub/tracking.h"
 
 namespace quorate::resp {
 namespace {

@@ -188,7 +188,7 @@ void Audit::append(const AuditEvent& event) {
                                {"node", node_},
                                {"caller", shown(event.caller)},
                                {"peer", shown(event.peer)},
-                               {"deed", shown(event.deed)},
+                               {"deed", shown(event.action)},
                                {"outcome", shown(event.outcome)}};
   std::string body = json::serialize(object);
   body.pop_back();  // the brace
@@ -233,8 +233,8 @@ void Audit::begin_new_file() {
 void Audit::sync() {
   if (left_out_ > 0) {
     const uint64_t count = std::exchange(left_out_, 0);
-    const std::string deed = std::to_string(count) + " more were not written down";
-    append({.caller = "", .peer = "", .deed = deed, .outcome = "flood"});
+    const std::string action = std::to_string(count) + " more were not written down";
+    append({.caller = "", .peer = "", .action = action, .outcome = "flood"});
     left_out_ = failed_ ? count : 0;
   }
   make_durable();

@@ -29,7 +29,7 @@ inline constexpr std::string_view kAuditStart =
 struct AuditEvent {
   std::string_view caller;  // empty: unknown
   std::string_view peer;
-  std::string_view deed;
+  std::string_view action;
   std::string_view outcome;
   bool turned_away = false;
 };

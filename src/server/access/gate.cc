@@ -8,7 +8,6 @@
 namespace quorate::server {
 namespace {
 
-
 constexpr size_t kRememberedMax = 10'000;
 // Different ones at a time: who guesses waits for himself, and not all others for him.
 constexpr int64_t kChecksPerAddress = 8;
@@ -74,10 +73,10 @@ NodeGate::NodeGate(const Parts& parts, std::string_view root_token)
           "root", std::vector<Caller::Grant>{{Caller::kEveryService, true, 0, "", rights::kAll}})),
       salt_(random_bytes(32)) {}
 
-void NodeGate::note(std::string_view caller, std::string_view peer, std::string_view deed,
+void NodeGate::note(std::string_view caller, std::string_view peer, std::string_view action,
                     std::string_view outcome) {
   const bool turned_away = outcome == "401" || outcome == "403" || outcome == "refused";
-  parts_.audit.note({caller, peer, deed, outcome, turned_away});
+  parts_.audit.note({caller, peer, action, outcome, turned_away});
 }
 
 Status NodeGate::may_change() const {
@@ -111,7 +110,8 @@ const NodeGate::Known* NodeGate::find(Kind kind, const std::string& name) {
   return &fresh;
 }
 
-void NodeGate::admit(const listener::Credentials& credentials, std::string_view peer, Admitted done) {
+void NodeGate::admit(const listener::Credentials& credentials, std::string_view peer,
+                     Admitted done) {
   if (credentials.user.empty()) {
     done(admit_token(credentials.secret));
   } else if (parts_.placement.state() == nullptr) {

@@ -15,8 +15,8 @@
 #include <unordered_map>
 #include <vector>
 
-#include "listener/gate.h"
 #include "env/clock.h"
+#include "listener/gate.h"
 #include "meta/types.h"
 #include "node/placement.h"
 #include "server/access/audit.h"
@@ -45,8 +45,9 @@ class NodeGate final : public listener::Gate {
   };
   NodeGate(const Parts& parts, std::string_view root_token);
 
-  void admit(const listener::Credentials& credentials, std::string_view peer, Admitted done) override;
-  void note(std::string_view caller, std::string_view peer, std::string_view deed,
+  void admit(const listener::Credentials& credentials, std::string_view peer,
+             Admitted done) override;
+  void note(std::string_view caller, std::string_view peer, std::string_view action,
             std::string_view outcome) override;
   [[nodiscard]] Status may_change() const override;
 
@@ -81,7 +82,6 @@ class NodeGate final : public listener::Gate {
 };
 
 // Converts a principal to the gate's form: "kv", "app/" and so on; scopes by their ids.
-[[nodiscard]] CallerRef caller_of(const meta::Principal& principal,
-                                  const meta::State& state);
+[[nodiscard]] CallerRef caller_of(const meta::Principal& principal, const meta::State& state);
 
 }  // namespace quorate::server

@@ -9,7 +9,6 @@
 namespace quorate::server {
 namespace {
 
-
 constexpr auto kKv = static_cast<uint8_t>(state::ServiceId::kKv);
 
 CallerRef caller_in(const std::string& scope) {

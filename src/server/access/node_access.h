@@ -5,8 +5,8 @@
 #include <memory>
 #include <string>
 
-#include "http/bind_access.h"
 #include "env/clock.h"
+#include "http/bind_access.h"
 #include "meta/api.h"
 #include "node/placement.h"
 #include "server/access/audit.h"
@@ -35,8 +35,7 @@ class NodeAccess final : public http::AccessAdmin {
                 UniqueFunction<void(Status)> done) override;
   void create_token(const std::string& name, const Grants& grants, Duration ttl,
                     UniqueFunction<void(Result<std::string>)> done) override;
-  void restore(const meta::Principal& principal,
-               UniqueFunction<void(Status)> done) override;
+  void restore(const meta::Principal& principal, UniqueFunction<void(Status)> done) override;
   void remove(Kind kind, const std::string& name, UniqueFunction<void(Status)> done) override;
   [[nodiscard]] http::AuditHead audit() override;
 

@@ -46,8 +46,8 @@ std::vector<std::string_view> split(std::string_view text, char by) {
   return parts;
 }
 
-bool read_number(std::string_view text, uint64_t most, uint64_t& number) {
-  return read_whole(text, number) && number > 0 && number <= most;
+bool read_number(std::string_view text, uint64_t max, uint64_t& number) {
+  return read_whole(text, number) && number > 0 && number <= max;
 }
 
 }  // namespace

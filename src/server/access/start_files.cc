@@ -41,27 +41,28 @@ Status check_acceptance(const StartFiles& files) {
 
 Status check_files(const StartFiles& files) {
   std::string problems;
-  const auto look = [&problems](const Status& status, const std::string& prefix) {
+  const auto collect = [&problems](const Status& status, const std::string& prefix) {
     if (!status.ok()) {
       problems += (problems.empty() ? "" : "\n") + prefix + status.message();
     }
   };
-  look(check_directory(files.data), "");
+  collect(check_directory(files.data), "");
   if (!files.certificate.empty()) {
     const Status between = os::make_tls({files.authority, files.certificate, files.key}).status();
-    look(between, "tls: ");
+    collect(between, "tls: ");
     const Result<int64_t> days = days_left(files.certificate);
-    look(days.ok() && *days < 0
-             ? Status(Code::kInvalidArgument,
-                      files.certificate + " has expired: other nodes and clients refuse it")
-             : check_acceptance(files),
-         "tls: ");
+    collect(days.ok() && *days < 0
+                ? Status(Code::kInvalidArgument,
+                         files.certificate + " has expired: other nodes and clients refuse it")
+                : check_acceptance(files),
+            "tls: ");
     if (between.ok()) {
-      look(listener::Tls::load({files.certificate, files.key, files.authority}).status(), "tls: ");
+      collect(listener::Tls::load({files.certificate, files.key, files.authority}).status(),
+              "tls: ");
     }
   }
   if (files.root_token.has_value()) {
-    look(read_root_token(*files.root_token).status(), "");
+    collect(read_root_token(*files.root_token).status(), "");
   }
   return problems.empty() ? Status::success() : Status(Code::kInvalidArgument, problems);
 }

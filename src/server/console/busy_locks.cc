@@ -27,7 +27,7 @@ constexpr uint64_t kRowsMax = 1'000;
 constexpr size_t kWaitsMax = 2'000;
 constexpr size_t kHoldersShown = 20;
 constexpr size_t kWaitersShown = 200;
-constexpr Duration kPatience = Duration::seconds(2);
+constexpr Duration kQueryTimeout = Duration::seconds(2);
 
 constexpr http::Parameter kParameters[] = {
     {"prefix", http::In::kQuery, "string", "Names that begin so; nothing: every name."},
@@ -173,13 +173,13 @@ std::string BusyLocks::answer(std::string_view question) const {
   asked.domain = reader.id<lock::DomainId>();
   asked.limit = std::min(reader.varint(), kRowsMax);
   asked.prefix = std::string(reader.bytes());
-  return is_kind && reader.done() ? look(asked) : "";
+  return is_kind && reader.done() ? query_local(asked) : "";
 }
 
-std::string BusyLocks::look(const Question& question) const {
+std::string BusyLocks::query_local(const Question& question) const {
   const GroupId id = locks_.group_of(question.domain);
   const node::Group* const group = std::as_const(node_).group(id);
-  const state::LocalRead here = node_.look(id, state::ServiceId::kLock);
+  const state::LocalRead here = node_.peek(id, state::ServiceId::kLock);
   const auto* const state = state::typed<lock::State>(here.machine);
   if (group == nullptr || !group->leads() || state == nullptr) {
     return "";
@@ -215,7 +215,7 @@ Status BusyLocks::ask(const http::Request& request, const http::Responder& respo
   const lock::List list = {.domain = question.domain, .prefix = question.prefix};
   RETURN_IF_ERROR(verb::check(list));
   RETURN_IF_ERROR(verb::permit(request.caller.get(), state::ServiceId::kLock, list));
-  if (std::string body = look(question); !body.empty()) {
+  if (std::string body = query_local(question); !body.empty()) {
     responder.send({.body = std::move(body)});
     return Status::success();
   }
@@ -227,7 +227,7 @@ Status BusyLocks::ask(const http::Request& request, const http::Responder& respo
   if (leader.none() || leader == status.node) {
     return nobody;
   }
-  node_.requests().ask(leader, encode(question), kPatience,
+  node_.requests().ask(leader, encode(question), kQueryTimeout,
                        [responder, nobody](const Status& asked, std::string_view body) {
                          if (asked.ok() && !body.empty()) {
                            responder.send({.body = std::string(body)});

@@ -39,9 +39,8 @@ class BusyLocks {
   };
   [[nodiscard]] static std::string encode(const Question& question);
 
-  [[nodiscard]] Status ask(const http::Request& request,
-                           const http::Responder& responder);
-  [[nodiscard]] std::string look(const Question& question) const;
+  [[nodiscard]] Status ask(const http::Request& request, const http::Responder& responder);
+  [[nodiscard]] std::string query_local(const Question& question) const;
 
   node::Node& node_;
   http::Admin& admin_;

@@ -89,7 +89,7 @@ struct Cell {
 
 }  // namespace
 
-void ClusterView::take(NodeSample sample, Instant now) {
+void ClusterView::add_sample(NodeSample sample, Instant now) {
   const NodeId node = sample.node;
   nodes_[node] = {std::move(sample), now};
 }

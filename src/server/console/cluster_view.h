@@ -25,7 +25,7 @@ class ClusterView {
   // shows the worst of them, or how many the node leads.
   static constexpr size_t kCellsMax = 120;
 
-  void take(NodeSample sample, Instant now);
+  void add_sample(NodeSample sample, Instant now);
   // Removes nodes that have sent no sample for a while, because their numbers would be outdated.
   void forget_silent(Instant now);
   // Null if there is no recent sample.

@@ -10,7 +10,6 @@
 
 namespace quorate::server {
 
-
 namespace {
 
 constexpr Duration kSecond = Duration::seconds(1);
@@ -48,8 +47,8 @@ void Console::run_at(Duration after_the_second, void (Console::*step)()) {
 }
 
 void Console::sample() {
-  sampler_.look();
-  take(sampler_.sample());
+  sampler_.collect();
+  handle_sample(sampler_.sample());
   run_at(kAskAt, &Console::ask);
 }
 
@@ -65,7 +64,7 @@ void Console::ask() {
           Result<NodeSample> sample =
               status.ok() ? decode_sample(bytes) : Result<NodeSample>(status);
           if (sample.ok()) {
-            take(std::move(*sample));
+            handle_sample(std::move(*sample));
           }
         });
   }
@@ -103,7 +102,7 @@ std::string Console::answer(std::string_view question) const {
   return encode(sample);
 }
 
-void Console::take(NodeSample sample) {
+void Console::handle_sample(NodeSample sample) {
   SampleQuestion& heard = heard_[sample.node];
   if (heard.started != sample.started) {
     heard = {sample.started, 0};
@@ -112,10 +111,10 @@ void Console::take(NodeSample sample) {
     if (event.number > heard.known) {
       heard.known = event.number;
       board_.events.insert(event);
-      news_.push_back(std::move(event));
+      new_events_.push_back(std::move(event));
     }
   }
-  view_.take(std::move(sample), parts_.clock.now());
+  view_.add_sample(std::move(sample), parts_.clock.now());
 }
 
 void Console::publish() {
@@ -136,14 +135,14 @@ void Console::publish() {
 
 void Console::find_events(const http::ClusterStatus& status) {
   const std::map<NodeId, Duration> lags = view_.lags();
-  std::vector<Event> events = watch_.look(
+  std::vector<Event> events = watch_.update(
       {.status = status,
        .lags = lags,
        .incidents = sampler_.incidents(),
        .list_incidents = [this](EventWatch::Place at) { return list_incidents(parts_.node, at); },
        .now = parts_.clock.now()});
   for (Event& event : events) {
-    news_.push_back(board_.events.add(std::move(event), status.node, parts_.clock.wall()));
+    new_events_.push_back(board_.events.add(std::move(event), status.node, parts_.clock.wall()));
   }
 }
 
@@ -163,7 +162,7 @@ void Console::send_changes(const http::ClusterStatus& status) {
     }
   }
   board_.values = std::move(values);
-  live_.publish(changes, gone, std::exchange(news_, {}));
+  live_.publish(changes, gone, std::exchange(new_events_, {}));
 }
 
 }  // namespace quorate::server

@@ -15,9 +15,9 @@
 #include <string_view>
 #include <vector>
 
+#include "env/timer.h"
 #include "http/admin.h"
 #include "http/router.h"
-#include "env/timer.h"
 #include "server/console/busy_locks.h"
 #include "server/console/cluster_view.h"
 #include "server/console/event_watch.h"
@@ -47,7 +47,7 @@ class Console {
   void ask();
   void publish();
   [[nodiscard]] std::string answer(std::string_view question) const;
-  void take(NodeSample sample);
+  void handle_sample(NodeSample sample);
   void find_events(const http::ClusterStatus& status);
   void send_changes(const http::ClusterStatus& status);
   void run_at(Duration after_the_second, void (Console::*step)());
@@ -60,7 +60,7 @@ class Console {
   EventWatch watch_;
   std::vector<NodeId> peers_;               // that are alive
   std::map<NodeId, SampleQuestion> heard_;  // which events of them are here
-  std::vector<Event> news_;                 // since something was published
+  std::vector<Event> new_events_;           // since something was published
   Live::Board board_;
   Live live_;
   BusyLocks busy_locks_;

@@ -15,7 +15,7 @@ namespace {
 
 using state::ServiceId;
 
-Instant moment(int64_t seconds) { return Instant() + Duration::seconds(1'000 + seconds); }
+Instant instant_at(int64_t seconds) { return Instant() + Duration::seconds(1'000 + seconds); }
 
 TEST(meter, each_command_belongs_to_a_service_or_to_none) {
   EXPECT_EQ(traffic_of_command("get")->service, ServiceId::kKv);
@@ -39,26 +39,24 @@ TEST(meter, it_tells_requests_per_second_and_the_latency_of_the_last_ten) {
                                         {{"route", "GET /cluster/status"}});
   http::Router router;
   router.add({http::Method::kGet, "/v1/kv/{key...}", "Keys and values"}, nullptr);
-  router.add(
-      http::waiting({http::Method::kPost, "/v1/locks/{name...}/acquire", "Locks"}),
-      nullptr);
+  router.add(http::waiting({http::Method::kPost, "/v1/locks/{name...}/acquire", "Locks"}), nullptr);
   router.add({http::Method::kGet, "/cluster/status", "Cluster"}, nullptr);
   gets.record_many(9'000'000, 1'000);
   others.record_many(9'000'000, 1'000);
   Meter meter(metrics, router);
-  EXPECT_EQ(meter.look(moment(0))[0].requests, 0u) << "there is nothing to compare with";
+  EXPECT_EQ(meter.collect(instant_at(0))[0].requests, 0u) << "there is nothing to compare with";
   gets.record_many(1'000'000, 300);
   waits.record(Duration::seconds(20));
-  const std::vector<ServiceSample> samples = meter.look(moment(2));
+  const std::vector<ServiceSample> samples = meter.collect(instant_at(2));
   ASSERT_EQ(samples.size(), 2u);
   EXPECT_EQ(samples[0].requests, 150u);
   EXPECT_EQ(samples[0].latency.count(), 300u) << "without those before";
   EXPECT_NEAR(static_cast<double>(samples[0].latency.quantile(990'000)), 1e6, 4e4);
   EXPECT_EQ(samples[1].latency.count(), 0u) << "a wait says nothing about the server";
   for (int64_t second = 3; second < 13; ++second) {
-    (void)meter.look(moment(second));
+    (void)meter.collect(instant_at(second));
   }
-  EXPECT_EQ(meter.look(moment(13))[0].latency.count(), 0u);
+  EXPECT_EQ(meter.collect(instant_at(13))[0].latency.count(), 0u);
 }
 
 NodeSample sample_of(uint32_t node, uint64_t requests, uint64_t nanos) {
@@ -128,8 +126,8 @@ TEST(cluster_view, it_adds_up_what_the_nodes_say) {
   ClusterView view;
   NodeSample first = sample_of(1, 900, 1'000'000);
   first.lags = {{NodeId(2), Duration::millis(1'500), {GroupId(1)}}};
-  view.take(std::move(first), moment(0));
-  view.take(sample_of(2, 100, 8'000'000), moment(0));
+  view.add_sample(std::move(first), instant_at(0));
+  view.add_sample(sample_of(2, 100, 8'000'000), instant_at(0));
   Values values = view.values(status);
   EXPECT_EQ(values["services.keys.rate"], "1000");
   EXPECT_EQ(values["services.keys.keys"], "30");
@@ -142,8 +140,8 @@ TEST(cluster_view, it_adds_up_what_the_nodes_say) {
   EXPECT_EQ(values["nodes.3.cells"], "\"...\"");
   EXPECT_EQ(values["nodes.2.lag"], "1500");
   EXPECT_EQ(values["nodes.3.cpu"], "null") << "unknown is not zero";
-  view.take(sample_of(2, 100, 8'000'000), moment(5));
-  view.forget_silent(moment(5));
+  view.add_sample(sample_of(2, 100, 8'000'000), instant_at(5));
+  view.forget_silent(instant_at(5));
   EXPECT_EQ(view.values(status)["services.keys.rate"], "100") << "node 1 was not heard for long";
 }
 

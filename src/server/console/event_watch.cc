@@ -9,7 +9,6 @@
 
 namespace quorate::server {
 
-
 namespace {
 
 using Weight = Event::Weight;
@@ -62,23 +61,23 @@ bool records_nodes(const http::ClusterStatus& status) { return status.meta_leade
 
 }  // namespace
 
-std::vector<Event> EventWatch::look(Look look) {
+std::vector<Event> EventWatch::update(StatusUpdate update) {
   events_.clear();
   if (begun_ == Instant::never()) {
-    begun_ = look.now;
-    Event& event = add(Weight::kNote, "started", title_of(look.status.node) + " started",
-                       "Version " + look.status.version);
-    if (look.status.start_damages != 0) {
+    begun_ = update.now;
+    Event& event = add(Weight::kNote, "started", title_of(update.status.node) + " started",
+                       "Version " + update.status.version);
+    if (update.status.start_damages != 0) {
       event.weight = Weight::kWarning;
       event.detail += "; " +
-                      count_of(look.status.start_damages, "damaged place", "damaged places") +
+                      count_of(update.status.start_damages, "damaged place", "damaged places") +
                       " on its disk";
     }
   }
-  look_at_nodes(look);
-  look_at_leaders(look);
-  look_at_leaderless(look);
-  look_at_incidents(look);
+  check_nodes(update);
+  check_leaders(update);
+  check_leaderless(update);
+  check_incidents(update);
   return std::exchange(events_, {});
 }
 
@@ -91,15 +90,15 @@ Event& EventWatch::add(Weight weight, std::string kind, std::string title, std::
   return event;
 }
 
-void EventWatch::look_at_leaders(const Look& look) {
+void EventWatch::check_leaders(const StatusUpdate& update) {
   std::vector<GroupId> won;
   std::vector<NodeId> before;
-  for (const http::GroupStatus& group : look.status.groups) {
+  for (const http::GroupStatus& group : update.status.groups) {
     if (group.leader.none()) {
       continue;
     }
     NodeId& leader = leaders_[group.id];
-    if (group.leader == look.status.node && leader != group.leader) {
+    if (group.leader == update.status.node && leader != group.leader) {
       won.push_back(group.id);
       if (!leader.none() && std::find(before.begin(), before.end(), leader) == before.end()) {
         before.push_back(leader);
@@ -113,31 +112,31 @@ void EventWatch::look_at_leaders(const Look& look) {
   std::string detail;
   for (const NodeId node : before) {
     detail += (detail.empty() ? "" : ". ") + title_of(node) +
-              (!is_alive(look.status, node) ? " does not respond"
-               : won.size() == 1            ? " led it before"
-                                            : " led before");
+              (!is_alive(update.status, node) ? " does not respond"
+               : won.size() == 1              ? " led it before"
+                                              : " led before");
   }
-  add(Weight::kNote, "leader", title_of(look.status.node) + " leads " + text_of(won),
+  add(Weight::kNote, "leader", title_of(update.status.node) + " leads " + text_of(won),
       std::move(detail));
 }
 
 // Recorded by the first of the group's voters that are alive.
-void EventWatch::look_at_leaderless(const Look& look) {
+void EventWatch::check_leaderless(const StatusUpdate& update) {
   std::vector<GroupId> lost;
   std::string detail;
-  for (const http::GroupStatus& group : look.status.groups) {
+  for (const http::GroupStatus& group : update.status.groups) {
     if (!group.leader.none() || group.voters.empty()) {
       leaderless_.erase(group.id);
       continue;
     }
-    Instant& since = leaderless_.try_emplace(group.id, look.now).first->second;
-    if (since == Instant::never() || look.now - since <= kLeaderlessGrace) {
+    Instant& since = leaderless_.try_emplace(group.id, update.now).first->second;
+    if (since == Instant::never() || update.now - since <= kLeaderlessGrace) {
       continue;
     }
     since = Instant::never();
-    const auto alive = [&look](NodeId node) { return is_alive(look.status, node); };
+    const auto alive = [&update](NodeId node) { return is_alive(update.status, node); };
     const auto first = std::find_if(group.voters.begin(), group.voters.end(), alive);
-    if (first != group.voters.end() && *first == look.status.node) {
+    if (first != group.voters.end() && *first == update.status.node) {
       lost.push_back(group.id);
       const auto dead = group.voters.size() - static_cast<size_t>(std::count_if(
                                                   group.voters.begin(), group.voters.end(), alive));
@@ -154,11 +153,11 @@ void EventWatch::look_at_leaderless(const Look& look) {
   }
 }
 
-void EventWatch::look_at_nodes(const Look& look) {
-  const bool records = records_nodes(look.status);
+void EventWatch::check_nodes(const StatusUpdate& update) {
+  const bool records = records_nodes(update.status);
   const bool is_first = nodes_.empty();
   std::map<NodeId, Node> gone = std::exchange(nodes_, {});
-  for (const http::NodeStatus& now : look.status.nodes) {
+  for (const http::NodeStatus& now : update.status.nodes) {
     if (now.state == "removed") {
       continue;  // the cluster remembers it, so that it can be refused
     }
@@ -180,8 +179,8 @@ void EventWatch::look_at_nodes(const Look& look) {
           "Its groups are moved to other nodes");
     }
     node.state = now.state;
-    look_at_life(now, node, look);
-    look_at_lag(now, node, look);
+    check_liveness(now, node, update);
+    check_lag(now, node, update);
   }
   for (const auto& [id, node] : gone) {
     if (records) {
@@ -190,15 +189,16 @@ void EventWatch::look_at_nodes(const Look& look) {
   }
 }
 
-void EventWatch::look_at_life(const http::NodeStatus& now, Node& node, const Look& look) {
+void EventWatch::check_liveness(const http::NodeStatus& now, Node& node,
+                                const StatusUpdate& update) {
   if (now.alive == node.alive) {
     node.changed_at = Instant::never();
     return;
   }
   if (node.changed_at == Instant::never()) {
-    node.changed_at = look.now;
+    node.changed_at = update.now;
   }
-  if (look.now - begun_ >= kOthersRecord && records_nodes(look.status)) {
+  if (update.now - begun_ >= kOthersRecord && records_nodes(update.status)) {
     const std::string name = title_of(now.id);
     if (now.alive) {
       add(Weight::kNote, "up", name + " responds again");
@@ -209,27 +209,27 @@ void EventWatch::look_at_life(const http::NodeStatus& now, Node& node, const Loo
       add(Weight::kWarning, "down", name + " does not respond",
           led == 0 ? "" : "It led " + count_of(led, "group", "groups"));
     }
-  } else if (look.now - begun_ >= kOthersRecord && look.now - node.changed_at < kOthersRecord) {
+  } else if (update.now - begun_ >= kOthersRecord && update.now - node.changed_at < kOthersRecord) {
     return;  // it may be for this node to record yet
   }
   node.alive = now.alive;
   node.changed_at = Instant::never();
 }
 
-void EventWatch::look_at_lag(const http::NodeStatus& now, Node& node, const Look& look) {
-  const auto lag = look.lags.find(now.id);
-  const bool is_behind = lag != look.lags.end() && lag->second >= kBehind && now.alive;
+void EventWatch::check_lag(const http::NodeStatus& now, Node& node, const StatusUpdate& update) {
+  const auto lag = update.lags.find(now.id);
+  const bool is_behind = lag != update.lags.end() && lag->second >= kBehind && now.alive;
   if (is_behind && node.behind_since == Instant::never()) {
-    node.behind_since = look.now - lag->second;
+    node.behind_since = update.now - lag->second;
   }
-  if (is_behind != node.is_behind && records_nodes(look.status)) {
+  if (is_behind != node.is_behind && records_nodes(update.status)) {
     const std::string name = title_of(now.id);
     if (is_behind) {
       add(Weight::kWarning, "behind", name + " is falling behind",
           "It lacks entries that are " + seconds_of(lag->second) + " old");
     } else if (now.alive) {
       add(Weight::kNote, "caught_up", name + " has caught up",
-          "It was behind for " + seconds_of(look.now - node.behind_since));
+          "It was behind for " + seconds_of(update.now - node.behind_since));
     }
   }
   node.is_behind = is_behind;
@@ -238,32 +238,31 @@ void EventWatch::look_at_lag(const http::NodeStatus& now, Node& node, const Look
   }
 }
 
-void EventWatch::look_at_incidents(Look& look) {
+void EventWatch::check_incidents(StatusUpdate& update) {
   std::map<Place, Led> before = std::exchange(led_, {});
-  for (const auto& [place, total] : look.incidents) {
+  for (const auto& [place, total] : update.incidents) {
     const auto known = before.find(place);
     const bool is_first = known == before.end();  // another leader has recorded what there is
     Led& led = led_[place];
     if (!is_first) {
       led = std::move(known->second);
     }
-    if (total == led.total || look.now < led.quiet_until) {
+    if (total == led.total || update.now < led.quiet_until) {
       continue;
     }
     led.total = total;
     std::map<std::string, uint64_t> counts = std::exchange(led.counts, {});
-    for (const verb::Incident& incident : look.list_incidents(place)) {
+    for (const verb::Incident& incident : update.list_incidents(place)) {
       led.counts[incident.name] = incident.count;
       if (!is_first && incident.count > counts[incident.name]) {
         report(place.second, incident, incident.count - counts[incident.name]);
-        led.quiet_until = look.now + info_of(place.second).incident_text.pause;
+        led.quiet_until = update.now + info_of(place.second).incident_text.pause;
       }
     }
   }
 }
 
-void EventWatch::report(state::ServiceId service, const verb::Incident& incident,
-                        uint64_t grown) {
+void EventWatch::report(state::ServiceId service, const verb::Incident& incident, uint64_t grown) {
   const verb::IncidentText& text = info_of(service).incident_text;
   const std::string& name = incident.name;
   std::string title(grown == 1 ? text.one : text.many);

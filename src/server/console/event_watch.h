@@ -29,7 +29,7 @@ class EventWatch {
   using Place = std::pair<GroupId, state::ServiceId>;
   // A total changes whenever there are other incidents (verb/live.h).
   using Totals = std::map<Place, uint64_t>;
-  struct Look {
+  struct StatusUpdate {
     const http::ClusterStatus& status;
     const std::map<NodeId, Duration>& lags;  // only nodes that are behind
     const Totals& incidents;                 // of groups that this node leads
@@ -38,7 +38,7 @@ class EventWatch {
     Instant now;
   };
 
-  [[nodiscard]] std::vector<Event> look(Look look);
+  [[nodiscard]] std::vector<Event> update(StatusUpdate update);
 
  private:
   struct Node {
@@ -54,12 +54,12 @@ class EventWatch {
     Instant quiet_until;
   };
 
-  void look_at_leaders(const Look& look);
-  void look_at_leaderless(const Look& look);
-  void look_at_nodes(const Look& look);
-  void look_at_life(const http::NodeStatus& now, Node& node, const Look& look);
-  void look_at_lag(const http::NodeStatus& now, Node& node, const Look& look);
-  void look_at_incidents(Look& look);
+  void check_leaders(const StatusUpdate& update);
+  void check_leaderless(const StatusUpdate& update);
+  void check_nodes(const StatusUpdate& update);
+  void check_liveness(const http::NodeStatus& now, Node& node, const StatusUpdate& update);
+  void check_lag(const http::NodeStatus& now, Node& node, const StatusUpdate& update);
+  void check_incidents(StatusUpdate& update);
   void report(state::ServiceId service, const verb::Incident& incident, uint64_t grown);
   Event& add(Event::Weight weight, std::string kind, std::string title, std::string detail = "");
 

@@ -33,9 +33,9 @@ class EventWatchTest : public ::testing::Test {
   }
 
   // A second passes; the titles and details of what was found.
-  std::vector<std::string> look() {
+  std::vector<std::string> update() {
     now_ = now_ + Duration::seconds(1);
-    const std::vector<Event> events = watch_.look(
+    const std::vector<Event> events = watch_.update(
         {.status = status_,
          .lags = lags_,
          .incidents = totals_,
@@ -48,9 +48,9 @@ class EventWatchTest : public ::testing::Test {
     return lines;
   }
   // The first seconds have no news of other nodes.
-  void settle() {
+  void warm_up() {
     for (int second = 0; second < 10; ++second) {
-      (void)look();
+      (void)update();
     }
   }
 
@@ -69,118 +69,118 @@ class EventWatchTest : public ::testing::Test {
 };
 
 TEST_F(EventWatchTest, the_first_look_says_that_the_node_started_and_what_it_leads) {
-  EXPECT_EQ(look(), (Lines{"Node 1 started: Version 1.2.3", "Node 1 leads group 0"}));
-  EXPECT_EQ(look(), Lines());
+  EXPECT_EQ(update(), (Lines{"Node 1 started: Version 1.2.3", "Node 1 leads group 0"}));
+  EXPECT_EQ(update(), Lines());
 }
 
 TEST_F(EventWatchTest, a_new_leader_records_that_it_leads_and_who_led_before) {
-  settle();
+  warm_up();
   status_.groups[1].leader = NodeId(1);
-  EXPECT_EQ(look(), Lines{"Node 1 leads group 1: Node 2 led it before"});
+  EXPECT_EQ(update(), Lines{"Node 1 leads group 1: Node 2 led it before"});
   status_.groups[1].leader = NodeId(3);
-  EXPECT_EQ(look(), Lines()) << "that is for node 3 to record";
+  EXPECT_EQ(update(), Lines()) << "that is for node 3 to record";
 }
 
 TEST_F(EventWatchTest, a_dead_node_and_the_group_it_led) {
-  settle();
+  warm_up();
   status_.nodes[1].alive = false;
   status_.groups[1].leader = NodeId(1);
-  EXPECT_EQ(look(), (Lines{"Node 2 does not respond: It led 1 group",
-                           "Node 1 leads group 1: Node 2 does not respond"}));
+  EXPECT_EQ(update(), (Lines{"Node 2 does not respond: It led 1 group",
+                             "Node 1 leads group 1: Node 2 does not respond"}));
   status_.nodes[1].alive = true;
-  EXPECT_EQ(look(), Lines{"Node 2 responds again"});
+  EXPECT_EQ(update(), Lines{"Node 2 responds again"});
 }
 
 TEST_F(EventWatchTest, the_death_of_the_meta_leader_is_recorded_by_its_successor) {
   status_.meta_leader = NodeId(3);
-  settle();
+  warm_up();
   status_.nodes[2].alive = false;
-  EXPECT_EQ(look(), Lines()) << "node 3 still leads the meta group, as far as is known";
+  EXPECT_EQ(update(), Lines()) << "node 3 still leads the meta group, as far as is known";
   status_.meta_leader = NodeId(1);
-  EXPECT_EQ(look(), Lines{"Node 3 does not respond"});
+  EXPECT_EQ(update(), Lines{"Node 3 does not respond"});
 }
 
 TEST_F(EventWatchTest, what_the_meta_leader_has_recorded_is_not_recorded_again_later) {
   status_.meta_leader = NodeId(3);
-  settle();
+  warm_up();
   status_.nodes[1].alive = false;
-  settle();
+  warm_up();
   status_.meta_leader = NodeId(1);
-  EXPECT_EQ(look(), Lines());
+  EXPECT_EQ(update(), Lines());
 }
 
 TEST_F(EventWatchTest, an_election_is_no_outage_but_a_lost_majority_is) {
-  settle();
+  warm_up();
   status_.groups[1].leader = NodeId();
-  EXPECT_EQ(look(), Lines());
-  EXPECT_EQ(look(), Lines());
+  EXPECT_EQ(update(), Lines());
+  EXPECT_EQ(update(), Lines());
   status_.nodes[1].alive = status_.nodes[2].alive = false;
-  (void)look();
-  EXPECT_EQ(look(), Lines{"Group 1 has no leader: 2 of 3 replicas do not respond"});
-  EXPECT_EQ(look(), Lines()) << "it is recorded once";
+  (void)update();
+  EXPECT_EQ(update(), Lines{"Group 1 has no leader: 2 of 3 replicas do not respond"});
+  EXPECT_EQ(update(), Lines()) << "it is recorded once";
 }
 
 TEST_F(EventWatchTest, a_group_whose_replicas_all_respond_and_elect_nobody_has_lost_data) {
-  settle();
+  warm_up();
   status_.groups[1].leader = NodeId();
-  (void)look();
-  (void)look();
-  (void)look();
-  EXPECT_EQ(look(), Lines{"Group 1 has no leader: All 3 replicas respond, but some may have lost "
-                          "their data"});
+  (void)update();
+  (void)update();
+  (void)update();
+  EXPECT_EQ(update(), Lines{"Group 1 has no leader: All 3 replicas respond, but some may have lost "
+                            "their data"});
 }
 
 TEST_F(EventWatchTest, nodes_join_leave_and_are_removed) {
-  settle();
+  warm_up();
   http::NodeStatus joining = status_.nodes[0];
   joining.id = NodeId(4);
   joining.raft_address = "10.0.0.4:9004";
   status_.nodes.push_back(joining);
-  EXPECT_EQ(look(), Lines{"Node 4 joined: 10.0.0.4:9004"});
+  EXPECT_EQ(update(), Lines{"Node 4 joined: 10.0.0.4:9004"});
   status_.nodes[3].state = "draining";
-  EXPECT_EQ(look(), Lines{"Node 4 is leaving: Its groups are moved to other nodes"});
+  EXPECT_EQ(update(), Lines{"Node 4 is leaving: Its groups are moved to other nodes"});
   status_.nodes[3].state = "removed";
-  EXPECT_EQ(look(), Lines{"Node 4 was removed"});
+  EXPECT_EQ(update(), Lines{"Node 4 was removed"});
 }
 
 TEST_F(EventWatchTest, a_node_falls_behind_and_catches_up) {
-  settle();
+  warm_up();
   lags_[NodeId(3)] = Duration::millis(400);
-  EXPECT_EQ(look(), Lines());
+  EXPECT_EQ(update(), Lines());
   lags_[NodeId(3)] = Duration::millis(1'840);
-  EXPECT_EQ(look(), Lines{"Node 3 is falling behind: It lacks entries that are 1.8 s old"});
-  EXPECT_EQ(look(), Lines());
+  EXPECT_EQ(update(), Lines{"Node 3 is falling behind: It lacks entries that are 1.8 s old"});
+  EXPECT_EQ(update(), Lines());
   lags_.clear();
-  EXPECT_EQ(look(), Lines{"Node 3 has caught up: It was behind for 3.8 s"});
+  EXPECT_EQ(update(), Lines{"Node 3 has caught up: It was behind for 3.8 s"});
 }
 
 TEST_F(EventWatchTest, deadlocks_and_dead_messages_count_from_the_begin_of_a_leadership) {
-  settle();
+  warm_up();
   set(ServiceId::kLock, 7, {{"", 7, "a waits for x of b, b waits for y of a"}});
   set(ServiceId::kQueue, 5, {{"mails", 5, "Delivered too often"}});
-  EXPECT_EQ(look(), Lines()) << "the leader before has recorded these";
+  EXPECT_EQ(update(), Lines()) << "the leader before has recorded these";
   set(ServiceId::kLock, 8, {{"", 8, "a waits for x of b, b waits for y of a"}});
-  EXPECT_EQ(look(), Lines{"Deadlock resolved: a waits for x of b, b waits for y of a"});
+  EXPECT_EQ(update(), Lines{"Deadlock resolved: a waits for x of b, b waits for y of a"});
   set(ServiceId::kLock, 10, {{"", 10, ""}});
-  EXPECT_EQ(look(), Lines{"2 deadlocks resolved"});
+  EXPECT_EQ(update(), Lines{"2 deadlocks resolved"});
   set(ServiceId::kQueue, 9,
       {{"mails", 8, "Delivered too often"}, {"orders", 1, "Delivered too often"}});
-  EXPECT_EQ(look(), (Lines{"3 dead messages in mails: Delivered too often",
-                           "1 dead message in orders: Delivered too often"}));
+  EXPECT_EQ(update(), (Lines{"3 dead messages in mails: Delivered too often",
+                             "1 dead message in orders: Delivered too often"}));
   set(ServiceId::kQueue, 10, {{"mails", 10, "Delivered too often"}});
-  EXPECT_EQ(look(), Lines()) << "a queue that loses messages all the time is one event a minute";
+  EXPECT_EQ(update(), Lines()) << "a queue that loses messages all the time is one event a minute";
   now_ = now_ + Duration::seconds(60);
-  EXPECT_EQ(look(), Lines{"2 dead messages in mails: Delivered too often"});
+  EXPECT_EQ(update(), Lines{"2 dead messages in mails: Delivered too often"});
 }
 
 TEST_F(EventWatchTest, a_job_that_fails_is_news_once) {
   set(ServiceId::kStream, 1, {{"old", 1, "failed under another leader"}});
-  settle();
+  warm_up();
   set(ServiceId::kStream, 2, {{"old", 1, ""}, {"clicks", 1, "no such column: pge"}});
-  EXPECT_EQ(look(), Lines{"Job clicks has failed: no such column: pge"});
-  EXPECT_EQ(look(), Lines());
+  EXPECT_EQ(update(), Lines{"Job clicks has failed: no such column: pge"});
+  EXPECT_EQ(update(), Lines());
   set(ServiceId::kStream, 1, {{"old", 1, ""}});  // clicks was removed, or submitted again
-  EXPECT_EQ(look(), Lines());
+  EXPECT_EQ(update(), Lines());
 }
 
 }  // namespace

@@ -32,7 +32,7 @@ class History {
 
   using Names = std::vector<std::pair<state::ServiceId, std::string_view>>;
 
-  // Before: `second` (since 1970) grows. Skipped seconds become a gap.
+  // REQUIRES: `second` (since 1970) grows. Skipped seconds become a gap.
   void add(int64_t second, const TrafficPoints& points);
   // Writes the points later than `after`, as
   // {"seconds":{"step","end","services":{name:{"rate","p99"}}}, "minutes":...}; null in a gap.

@@ -19,7 +19,7 @@ class LagWatch {
     now_ = now;
     worst_ = {};
   }
-  void look(GroupId group, NodeId follower, Index match, Index last) {
+  void observe(GroupId group, NodeId follower, Index match, Index last) {
     if (match >= last) {
       return;  // what was known of it goes with begin()
     }

@@ -11,7 +11,6 @@
 
 namespace quorate::server {
 
-
 namespace {
 
 constexpr size_t kEventsInSnapshot = 200;
@@ -144,7 +143,7 @@ std::string Live::snapshot(const Caller* caller, int64_t after) const {
 }
 
 void Live::publish(const Values& changes, const std::vector<std::string>& gone,
-                   const std::vector<Event>& news) {
+                   const std::vector<Event>& new_events) {
   if (streams_.empty()) {
     return;
   }
@@ -168,9 +167,9 @@ void Live::publish(const Values& changes, const std::vector<std::string>& gone,
     }
     std::string text = common;
     http::JsonWriter more(text);
-    if (!news.empty()) {
+    if (!new_events.empty()) {
       text += ',';
-      write_events(news, caller.get(), news.size(), more);
+      write_events(new_events, caller.get(), new_events.size(), more);
     }
     text += '}';
     return !stream.body->write(http::sse_event("changes", id, text));

@@ -37,7 +37,7 @@ class Live {
   void bind(http::Router& router);
   // Called after the board has changed. `changes` are the changed values.
   void publish(const Values& changes, const std::vector<std::string>& gone,
-               const std::vector<Event>& news);
+               const std::vector<Event>& new_events);
 
  private:
   struct Stream {
@@ -47,8 +47,7 @@ class Live {
   };
 
   [[nodiscard]] Status open(const http::Request& request, http::Responder responder);
-  [[nodiscard]] Status list(const http::Request& request,
-                            const http::Responder& responder) const;
+  [[nodiscard]] Status list(const http::Request& request, const http::Responder& responder) const;
   [[nodiscard]] std::string snapshot(const Caller* caller, int64_t after) const;
 
   const Board& board_;

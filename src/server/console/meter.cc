@@ -81,7 +81,7 @@ std::optional<Traffic> Meter::traffic_of(const Metrics::Series& series) const {
   return route == routes_.end() ? std::nullopt : std::optional<Traffic>(route->second);
 }
 
-void RecentHistogram::take(const Histogram& total) {
+void RecentHistogram::add_sample(const Histogram& total) {
   totals_.push_back(total);
   if (totals_.size() > kSeconds + 1) {
     totals_.pop_front();
@@ -92,7 +92,7 @@ Histogram RecentHistogram::recent() const {
   return totals_.empty() ? Histogram() : totals_.back().since(totals_.front());
 }
 
-std::vector<ServiceSample> Meter::look(Instant now) {
+std::vector<ServiceSample> Meter::collect(Instant now) {
   if (routes_.empty()) {
     routes_ = routes_of(router_);  // all of them are there once the node serves
   }
@@ -114,21 +114,21 @@ std::vector<ServiceSample> Meter::look(Instant now) {
       total.latency.merge(*series.histogram);
     }
   });
-  const int64_t elapsed = std::max<int64_t>((now - looked_at_).millis(), 1);
+  const int64_t elapsed = std::max<int64_t>((now - sampled_at_).millis(), 1);
   std::vector<ServiceSample> samples;
   for (const auto& [id, total] : totals) {
     Service& service = services_[id];
     ServiceSample& sample = samples.emplace_back();
     sample.service = id;
     // The first look has no earlier value to compare with.
-    const uint64_t grown = looked_at_ == Instant() ? 0 : total.requests - service.requests;
+    const uint64_t grown = sampled_at_ == Instant() ? 0 : total.requests - service.requests;
     sample.requests =
         (grown * 1'000 + static_cast<uint64_t>(elapsed) / 2) / static_cast<uint64_t>(elapsed);
     service.requests = total.requests;
-    service.latency.take(total.latency);
+    service.latency.add_sample(total.latency);
     sample.latency = service.latency.recent();
   }
-  looked_at_ = now;
+  sampled_at_ = now;
   return samples;
 }
 

@@ -31,7 +31,7 @@ struct Traffic {
 class RecentHistogram {
  public:
   // Must be called once a second.
-  void take(const Histogram& total);
+  void add_sample(const Histogram& total);
   [[nodiscard]] Histogram recent() const;
 
  private:
@@ -42,11 +42,10 @@ class RecentHistogram {
 class Meter {
  public:
   // Both must outlive it.
-  Meter(const Metrics& metrics, const http::Router& router)
-      : metrics_(metrics), router_(router) {}
+  Meter(const Metrics& metrics, const http::Router& router) : metrics_(metrics), router_(router) {}
 
   // Must be called once a second. Returns requests and latency of each service.
-  [[nodiscard]] std::vector<ServiceSample> look(Instant now);
+  [[nodiscard]] std::vector<ServiceSample> collect(Instant now);
 
  private:
   struct Service {
@@ -63,7 +62,7 @@ class Meter {
   const http::Router& router_;
   Routes routes_;
   std::map<state::ServiceId, Service> services_;
-  Instant looked_at_;
+  Instant sampled_at_;
 };
 
 }  // namespace quorate::server

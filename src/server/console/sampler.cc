@@ -30,15 +30,15 @@ Sampler::Sampler(const Parts& parts)
   sample_.node = parts.node.id();
 }
 
-void Sampler::look() {
+void Sampler::collect() {
   sample_ = {};
   sample_.node = parts_.node.id();
   sample_.version = parts_.version;
   sample_.started = started_;
-  sample_.services = meter_.look(parts_.clock.now());
-  look_at_process();
-  look_at_services();
-  look_at_lags();
+  sample_.services = meter_.collect(parts_.clock.now());
+  sample_process();
+  sample_services();
+  sample_lags();
   sample_.round_trips_ms.clear();
   for (const NodeId peer : parts_.node.peers().all()) {
     const std::optional<Duration> trip = parts_.node.peers().distances().measured(peer);
@@ -48,30 +48,30 @@ void Sampler::look() {
   }
 }
 
-void Sampler::look_at_process() {
+void Sampler::sample_process() {
   const os::ProcessUsage usage = os::process_usage();
   const Duration cpu = usage.user + usage.system;
   const Instant now = parts_.clock.now();
-  if (looked_at_ != Instant() && now > looked_at_) {
-    const int64_t permille = (cpu - cpu_).micros() * 1'000 / (now - looked_at_).micros();
+  if (sampled_at_ != Instant() && now > sampled_at_) {
+    const int64_t permille = (cpu - cpu_).micros() * 1'000 / (now - sampled_at_).micros();
     sample_.cpu_permille = static_cast<uint32_t>(std::clamp<int64_t>(permille, 0, INT32_MAX));
   }
   cpu_ = cpu;
-  looked_at_ = now;
+  sampled_at_ = now;
   sample_.memory_bytes = usage.resident_bytes;
-  syncs_.take(parts_.disk.counters().syncs_took);
+  syncs_.add_sample(parts_.disk.counters().syncs_took);
   sample_.sync = Duration::nanos(static_cast<int64_t>(syncs_.recent().quantile(990'000)));
 }
 
-void Sampler::look_at_services() {
-  LedGroups led = look_at_led(parts_.node);
+void Sampler::sample_services() {
+  LedGroups led = inspect_led_groups(parts_.node);
   incidents_ = std::move(led.incidents);
   for (auto& [service, counts] : led.counts) {
     row_of(sample_.services, &ServiceSample::service, service).counts = std::move(counts);
   }
 }
 
-void Sampler::look_at_lags() {
+void Sampler::sample_lags() {
   parts_.lag.each([this](GroupId group, NodeId follower, Duration behind) {
     LagSample& lag = row_of(sample_.lags, &LagSample::follower, follower);
     lag.behind = std::max(lag.behind, behind);

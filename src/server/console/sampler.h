@@ -30,21 +30,21 @@ class Sampler {
   explicit Sampler(const Parts& parts);
 
   // Everything but the events.
-  void look();
+  void collect();
   [[nodiscard]] const NodeSample& sample() const { return sample_; }
   [[nodiscard]] const EventWatch::Totals& incidents() const { return incidents_; }
 
  private:
-  void look_at_process();
-  void look_at_services();
-  void look_at_lags();
+  void sample_process();
+  void sample_services();
+  void sample_lags();
 
   Parts parts_;
   const Stamp started_;
   Meter meter_;
   RecentHistogram syncs_;
   Duration cpu_;  // used until the last look
-  Instant looked_at_;
+  Instant sampled_at_;
   NodeSample sample_;
   EventWatch::Totals incidents_;  // of groups that this node leads
 };

@@ -38,7 +38,7 @@ std::string_view console_name(state::ServiceId service) {
   return name.view.empty() ? name.many : name.view;
 }
 
-LedGroups look_at_led(node::Node& node) {
+LedGroups inspect_led_groups(node::Node& node) {
   LedGroups led;
   led.counts = zeros();
   for (const GroupId group : node.group_ids()) {
@@ -46,7 +46,7 @@ LedGroups look_at_led(node::Node& node) {
       continue;
     }
     for (const verb::ServiceInfo& service : all_services()) {
-      const state::LocalRead here = node.look(group, service.id);
+      const state::LocalRead here = node.peek(group, service.id);
       if (here.machine != nullptr) {
         const verb::LiveView live = service.live(*here.machine, here.now);
         add(live, led.counts[service.id]);
@@ -64,7 +64,7 @@ LedGroups look_at_led(node::Node& node) {
 
 std::vector<verb::Incident> list_incidents(node::Node& node, EventWatch::Place at) {
   const auto& [group, id] = at;
-  const state::LocalRead here = node.look(group, id);
+  const state::LocalRead here = node.peek(group, id);
   return here.machine == nullptr ? std::vector<verb::Incident>()
                                  : info_of(id).incidents(*here.machine, here.now);
 }

@@ -22,7 +22,7 @@ struct LedGroups {
   std::map<state::ServiceId, Counts> counts;  // every count of a service is there, also zeros
   EventWatch::Totals incidents;
 };
-[[nodiscard]] LedGroups look_at_led(node::Node& node);
+[[nodiscard]] LedGroups inspect_led_groups(node::Node& node);
 [[nodiscard]] std::vector<verb::Incident> list_incidents(node::Node& node, EventWatch::Place at);
 
 }  // namespace quorate::server

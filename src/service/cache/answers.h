@@ -28,8 +28,8 @@ namespace quorate::verb {
 template <>
 inline constexpr std::array<std::string_view, 2> kNamesOf<coherence::Eviction> = {"s3-fifo", "lru"};
 template <>
-inline constexpr std::array<std::string_view, service::cache::kBackingKinds> kNamesOf<service::cache::BackingKind> = {
-    "keyspace", "none", "redis"};
+inline constexpr std::array<std::string_view, service::cache::kBackingKinds>
+    kNamesOf<service::cache::BackingKind> = {"keyspace", "none", "redis"};
 }  // namespace quorate::verb
 
 namespace quorate::service::cache {

@@ -6,8 +6,8 @@
 #include <string>
 
 #include "base/limits.h"
-#include "service/cache/redis_address.h"
 #include "kv/commands.h"
+#include "service/cache/redis_address.h"
 
 namespace quorate::service::cache {
 namespace {
@@ -238,7 +238,7 @@ uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> d
   return waiters_.add({.group = keys_.group_of(verb.key),
                        .subject = std::string(verb.key),
                        .until = options.until,
-                       .attempt = [this, loading](uint64_t id) { look(id, loading); },
+                       .attempt = [this, loading](uint64_t id) { try_load(id, loading); },
                        .expire = [loading] { loading->done(Result<Loaded>(Loaded()), Origin{}); }});
 }
 
@@ -251,16 +251,16 @@ void Caches::find_region(uint64_t id, const std::shared_ptr<Loading>& loading) {
             found.ok() ? KeyNeeds::permit(loading->caller.get(), region.keyspace, *loading->verb)
                        : found;
         if (!status.ok()) {
-          settle(id, loading, Result<Loaded>(status), Origin{});
+          end_attempt(id, loading, Result<Loaded>(status), Origin{});
           return;
         }
         loading->keyspace = region.keyspace;
         loading->place = is_at_home ? homes_.place_of(region, key, loading->timeout) : nullptr;
-        look(id, loading);
+        try_load(id, loading);
       });
 }
 
-void Caches::look(uint64_t id, const std::shared_ptr<Loading>& loading) {
+void Caches::try_load(uint64_t id, const std::shared_ptr<Loading>& loading) {
   if (!loading->keyspace.has_value()) {
     return find_region(id, loading);
   }
@@ -279,12 +279,13 @@ void Caches::look(uint64_t id, const std::shared_ptr<Loading>& loading) {
               if (found.status().code() == Code::kNotFound) {
                 claim(id, loading);
               } else if (!found.ok()) {
-                settle(id, loading, Result<Loaded>(found.status()), origin);
+                end_attempt(id, loading, Result<Loaded>(found.status()), origin);
               } else {
                 const Entry entry = entry_of({}, found->item);
-                settle(id, loading,
-                       Result<Loaded>(Loaded{entry.version != 0, entry.value, entry.version, {}}),
-                       origin);
+                end_attempt(
+                    id, loading,
+                    Result<Loaded>(Loaded{entry.version != 0, entry.value, entry.version, {}}),
+                    origin);
               }
             });
 }
@@ -299,10 +300,10 @@ void Caches::load_at_home(uint64_t id, const std::shared_ptr<Loading>& loading) 
         }
         const bool has_value = found.state == HomeAnswer::State::kValue;
         if (!status.ok() || has_value) {
-          settle(id, loading,
-                 status.ok() ? Result<Loaded>(Loaded{true, found.value, found.number, {}})
-                             : Result<Loaded>(status),
-                 origin);
+          end_attempt(id, loading,
+                      status.ok() ? Result<Loaded>(Loaded{true, found.value, found.number, {}})
+                                  : Result<Loaded>(status),
+                      origin);
           return;
         }
         homes_.claim(loading->place, loading->verb->lease,
@@ -310,10 +311,10 @@ void Caches::load_at_home(uint64_t id, const std::shared_ptr<Loading>& loading) 
                                                 const Origin& from) {
                        if (*alive) {
                          const LoadNumber load(answer.is_done ? answer.number : 0);
-                         settle(id, loading,
-                                claimed.ok() ? Result<Loaded>(Loaded{.load = load})
-                                             : Result<Loaded>(claimed),
-                                from);
+                         end_attempt(id, loading,
+                                     claimed.ok() ? Result<Loaded>(Loaded{.load = load})
+                                                  : Result<Loaded>(claimed),
+                                     from);
                        }
                      });
       });
@@ -335,22 +336,23 @@ void Caches::claim(uint64_t id, const std::shared_ptr<Loading>& loading) {
                   return;
                 }
                 const bool is_late = written.status().code() == Code::kAlreadyExists;
-                settle(id, loading,
-                       written.ok()
-                           ? Result<Loaded>(Loaded{.load = LoadNumber(written->revision.value())})
-                       : is_late ? Result<Loaded>(Loaded{})
-                                 : Result<Loaded>(written.status()),
-                       origin);
+                end_attempt(
+                    id, loading,
+                    written.ok()
+                        ? Result<Loaded>(Loaded{.load = LoadNumber(written->revision.value())})
+                    : is_late ? Result<Loaded>(Loaded{})
+                              : Result<Loaded>(written.status()),
+                    origin);
               });
 }
 
-void Caches::settle(uint64_t id, const std::shared_ptr<Loading>& loading,
-                    const Result<Loaded>& answer, const Origin& origin) {
+void Caches::end_attempt(uint64_t id, const std::shared_ptr<Loading>& loading,
+                         const Result<Loaded>& answer, const Origin& origin) {
   if (is_misrouted(answer.status()) && loading->keyspace.has_value()) {
     regions_.learn(*std::exchange(loading->keyspace, std::nullopt), answer.status());
   }
   const bool is_busy = answer.ok() && Load::is_empty(*answer);
-  const Waiters::Next next = waiters_.settle(
+  const Waiters::Next next = waiters_.end_attempt(
       id, is_busy ? Waiters::Outcome::kFailed : Waiters::Outcome::kServed, origin.index);
   if (next == Waiters::Next::kAnswer) {
     loading->done(answer, origin);

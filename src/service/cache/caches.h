@@ -21,6 +21,8 @@
 #include <variant>
 #include <vector>
 
+#include "kv/api.h"
+#include "kv/keyspaces.h"
 #include "service/cache/home_regions.h"
 #include "service/cache/key_needs.h"
 #include "service/cache/keyspace_backing.h"
@@ -29,8 +31,6 @@
 #include "service/cache/regions.h"
 #include "service/cache/savings.h"
 #include "service/cache/verbs.h"
-#include "kv/api.h"
-#include "kv/keyspaces.h"
 #include "verb/api.h"
 
 namespace quorate::service::cache {
@@ -235,11 +235,11 @@ class Caches final : public AnyCalls {
   uint64_t load(const Load& verb, const CallOptions& options, Done<Load> done);
   struct Loading;
   void find_region(uint64_t id, const std::shared_ptr<Loading>& loading);
-  void look(uint64_t id, const std::shared_ptr<Loading>& loading);
+  void try_load(uint64_t id, const std::shared_ptr<Loading>& loading);
   void claim(uint64_t id, const std::shared_ptr<Loading>& loading);
   void load_at_home(uint64_t id, const std::shared_ptr<Loading>& loading);
-  void settle(uint64_t id, const std::shared_ptr<Loading>& loading, const Result<Loaded>& answer,
-              const Origin& origin);
+  void end_attempt(uint64_t id, const std::shared_ptr<Loading>& loading,
+                   const Result<Loaded>& answer, const Origin& origin);
 
   Waiters waiters_;
   coherence::Front* front_ = nullptr;

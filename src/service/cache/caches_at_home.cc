@@ -88,7 +88,7 @@ class HomeReads final : public ManyReads, public std::enable_shared_from_this<Ho
     homes_.get(homes_.place_of(region_, keys_[at], timeout_),
                [all = shared_from_this(), at](const Status& status, const HomeAnswer& answer,
                                               const Origin& origin) {
-                 if (all->take(status, answer.value.size())) {
+                 if (all->add_result(status, answer.value.size())) {
                    Entry entry = home_entry(all->keys_[at], answer);
                    all->values_[at] = entry.value;
                    entry.value = all->values_[at];

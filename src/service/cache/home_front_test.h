@@ -12,8 +12,8 @@
 #include "coherence/front.h"
 #include "coherence/home_request.h"
 #include "coherence/home_store.h"
-#include "service/cache/backing.h"
 #include "kv/cluster_test.h"
+#include "service/cache/backing.h"
 
 namespace quorate::service::cache {
 

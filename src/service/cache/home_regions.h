@@ -18,10 +18,10 @@
 
 #include "coherence/front.h"
 #include "coherence/home_request.h"
+#include "kv/api.h"
 #include "service/cache/backing.h"
 #include "service/cache/regions.h"
 #include "service/cache/verbs.h"
-#include "kv/api.h"
 #include "verb/call.h"
 
 namespace quorate::service::cache {

@@ -8,8 +8,8 @@
 #include <map>
 #include <utility>
 
-#include "service/cache/backing.h"
 #include "kv/api.h"
+#include "service/cache/backing.h"
 
 namespace quorate::service::cache {
 

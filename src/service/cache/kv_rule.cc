@@ -33,7 +33,7 @@ class TouchedKeys {
       }
     }
     for (const redis::KeyUse& use : uses) {
-      if ((use.rights & rights::kWrite) != 0 && redis::fault_of_key(use.key).empty()) {
+      if ((use.rights & rights::kWrite) != 0 && redis::key_error(use.key).empty()) {
         add(run.keyspace, use.key);
       }
     }
@@ -55,7 +55,7 @@ class TouchedKeys {
   // The keys that these remove are unknown until they are applied.
   void operator()(const kv::DeleteRange&) { out_.everything = true; }
   void operator()(const kv::DropKeyspace&) { out_.everything = true; }
-  void operator()(const kv::Tend&) { out_.everything = true; }
+  void operator()(const kv::Cleanup&) { out_.everything = true; }
   // A key that has ended is absent from every answer already, and is kept nowhere: keepable().
   void operator()(const kv::ExpireDue&) {}
   // These change no value.

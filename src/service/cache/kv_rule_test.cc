@@ -10,9 +10,9 @@
 #include <string>
 #include <vector>
 
-#include "service/cache/reader.h"
 #include "kv/api.h"
 #include "kv/state.h"
+#include "service/cache/reader.h"
 
 namespace quorate::service::cache {
 namespace {
@@ -74,7 +74,7 @@ TEST(kv_rule, names_every_key_that_a_command_may_change) {
 TEST(kv_rule, takes_everything_where_the_keys_are_not_known) {
   EXPECT_EQ(touched_by(kv::DeleteRange{.keyspace = kSpace, .range = {"a", "b"}}), "everything");
   EXPECT_EQ(touched_by(kv::DropKeyspace{.keyspace = kSpace}), "everything");
-  EXPECT_EQ(touched_by(kv::Tend{.limit = 1}), "everything");
+  EXPECT_EQ(touched_by(kv::Cleanup{.limit = 1}), "everything");
 }
 
 TEST(kv_rule, keeps_a_get_until_its_key_ends) {

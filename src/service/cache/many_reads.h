@@ -42,7 +42,7 @@ class ManyReads {
   virtual void finish(const Status& failure) = 0;
 
   // Returns whether there is room for the answer.
-  [[nodiscard]] bool take(const Status& status, size_t bytes) {
+  [[nodiscard]] bool add_result(const Status& status, size_t bytes) {
     bytes_ += bytes;
     if (failure_.ok()) {
       failure_ = bytes_ <= limits::kRequestBytesMax

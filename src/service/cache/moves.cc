@@ -11,7 +11,7 @@ namespace {
 using Stage = coherence::Place::Stage;
 
 // Shorter than the time for which a client waits, so that it learns the reason.
-constexpr Duration kDrainPatience = Duration::seconds(3);
+constexpr Duration kDrainTimeout = Duration::seconds(3);
 
 }  // namespace
 
@@ -28,7 +28,7 @@ void Moves::close(const Region& region, bool force, Done done) {
 
 void Moves::drain(const Region& region, bool force, Done done) {
   homes_.sweep(
-      region, {.verb = coherence::HomeRequest::Verb::kDrain, .waits = !force}, kDrainPatience,
+      region, {.verb = coherence::HomeRequest::Verb::kDrain, .waits = !force}, kDrainTimeout,
       [this, region, alive = alive_, done = std::move(done)](
           const Status& status, const coherence::HomeAnswer&, const Origin&) mutable {
         if (!*alive) {

@@ -11,9 +11,9 @@
 #include <memory>
 
 #include "coherence/state.h"
+#include "kv/api.h"
 #include "service/cache/home_regions.h"
 #include "service/cache/regions.h"
-#include "kv/api.h"
 
 namespace quorate::service::cache {
 

@@ -4,9 +4,9 @@
 #include <variant>
 
 #include "coherence/home_request.h"
-#include "service/cache/kv_rule.h"
 #include "kv/answers.h"
 #include "kv/commands.h"
+#include "service/cache/kv_rule.h"
 
 namespace quorate::service::cache {
 namespace {

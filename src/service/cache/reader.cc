@@ -6,10 +6,10 @@
 #include <variant>
 #include <vector>
 
-#include "service/cache/kv_rule.h"
-#include "service/cache/many_reads.h"
 #include "kv/answers.h"
 #include "kv/commands.h"
+#include "service/cache/kv_rule.h"
+#include "service/cache/many_reads.h"
 #include "state/routing.h"
 
 namespace quorate::service::cache {
@@ -22,7 +22,7 @@ coherence::Read read_of(const state::Query& query, const kv::Get& get) {
 // A GetMany, as single reads.
 class Gathering final : public ManyReads, public std::enable_shared_from_this<Gathering> {
  public:
-  // Before: `keys` is as many as the query in `body` has.
+  // REQUIRES: `keys` is as many as the query in `body` has.
   Gathering(coherence::Front& front, const state::Query& query, size_t keys, Done done)
       : ManyReads(keys), front_(front), query_(query), body_(query.body), done_(std::move(done)) {
     std::string_view bytes = body_;
@@ -44,7 +44,7 @@ class Gathering final : public ManyReads, public std::enable_shared_from_this<Ga
                                                                       std::string_view answer,
                                                                       const Origin& origin) {
       const bool is_refused = status.ok() && code_of(answer) == Code::kUnavailable;
-      if (all->take(is_refused ? Status(Reason::kSettingsChanged) : status, answer.size())) {
+      if (all->add_result(is_refused ? Status(Reason::kSettingsChanged) : status, answer.size())) {
         all->answers_[at] = answer;
         all->origin_ = origin;
       }

@@ -334,7 +334,7 @@ void Regions::drop(const Drop& verb, Configured done) {
   });
 }
 
-// Before: the values are in the log, or the settings are marked as leaving.
+// REQUIRES: the values are in the log, or the settings are marked as leaving.
 void Regions::remove(const Region& region, bool force, Configured done) {
   auto forget = [this, region, done = std::move(done)](const Status& closed) mutable {
     if (!closed.ok()) {

@@ -19,9 +19,9 @@
 
 #include "base/function.h"
 #include "coherence/front.h"
+#include "kv/keyspaces.h"
 #include "meta/api.h"
 #include "service/cache/verbs.h"
-#include "kv/keyspaces.h"
 #include "state/proposer.h"
 #include "state/routing.h"
 #include "verb/bytes.h"

@@ -8,7 +8,7 @@
 namespace quorate::service::cache {
 namespace {
 
-constexpr Duration kLookEvery = Duration::millis(20);
+constexpr Duration kSaveCheckInterval = Duration::millis(20);
 // Writes of a region that are on their way at once, at most twice as many in a burst.
 constexpr size_t kSavedTogether = 500;
 constexpr int kOrphanTries = 3;
@@ -58,7 +58,7 @@ void Savings::poll(Instant now) {
           }
         });
   }
-  next_ = front_->store().has_unsaved() ? now + kLookEvery : Instant::never();
+  next_ = front_->store().has_unsaved() ? now + kSaveCheckInterval : Instant::never();
 }
 
 void Savings::save_region(const Region& region) {

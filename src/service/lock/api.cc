@@ -62,7 +62,7 @@ uint64_t Api::wait(const Acquire& acquire, const CallOptions& options, WaitDone 
   waiting->domain = acquire.who.domain;
   waiting->owner = acquire.who.owner;
   waiting->done = std::move(done);
-  waiting->patience = options.timeout + acquire.wait;
+  waiting->timeout = options.timeout + acquire.wait;
   if (options.key.none()) {
     for (const Acquire::Item& item : acquire.items) {
       waiting->takes.emplace(item.name, std::max<uint64_t>(item.permits, 1));
@@ -76,7 +76,7 @@ uint64_t Api::wait(const Upgrade& upgrade, const CallOptions& options, WaitDone 
   waiting->domain = upgrade.who.domain;
   waiting->owner = upgrade.who.owner;
   waiting->done = std::move(done);
-  waiting->patience = options.timeout + upgrade.wait;
+  waiting->timeout = options.timeout + upgrade.wait;
   return start(upgrade, options, waiting);
 }
 
@@ -116,7 +116,7 @@ void Api::begin(uint64_t id, const Result<Acquired>& answer, const Origin& origi
   groups_[group].ids.emplace(answer->ticket, id);
   groups_[group].unseen.push_back(id);
   wake();
-  look(group, false);  // it may be over, and nothing follow
+  check_waits(group, false);  // it may be over, and nothing follow
 }
 
 void Api::give_up(uint64_t wait) {
@@ -229,7 +229,7 @@ void Api::poll(Instant now) {
     groups.push_back(group);
   }
   for (const GroupId group : groups) {
-    look(group, is_check);
+    check_waits(group, is_check);
     if (GroupWaits& waits = groups_[group]; waits.is_remote) {
       waits.is_stale = waits.is_stale || is_check;
       ask_leader(waits);
@@ -251,12 +251,12 @@ Instant Api::next_poll() const {
 void Api::on_applied(GroupId group) {
   if (const auto found = groups_.find(group); found != groups_.end()) {
     found->second.is_stale = true;
-    look(group, false);
+    check_waits(group, false);
   }
 }
 
 // The end of a wait is final, so a replica that knows the wait need not be up to date.
-void Api::look(GroupId group, bool at_all) {
+void Api::check_waits(GroupId group, bool at_all) {
   const auto found = groups_.find(group);
   if (found == groups_.end() || found->second.ids.empty()) {
     return;
@@ -271,7 +271,7 @@ void Api::look(GroupId group, bool at_all) {
   }
   std::vector<uint64_t> ids;
   std::vector<Ticket> tickets;
-  if (at_all || !state->ended_since(waits.news, tickets)) {
+  if (at_all || !state->ended_since(waits.wake_count, tickets)) {
     for (const auto& [ticket, id] : waits.ids) {
       ids.push_back(id);
     }
@@ -282,10 +282,10 @@ void Api::look(GroupId group, bool at_all) {
   }
   ids.insert(ids.end(), waits.unseen.begin(), waits.unseen.end());
   waits.unseen.clear();
-  waits.news = state->news();
+  waits.wake_count = state->wake_count();
   for (const uint64_t id : ids) {
     if (waits_.contains(id)) {
-      look_at(id, *state, here);
+      check_wait(id, *state, here);
     }
   }
   if (at_all) {
@@ -299,7 +299,7 @@ void Api::end_overdue(const GroupWaits& waits, Stamp now) {
   for (const auto& [ticket, id] : waits.ids) {
     Waiting& waiting = *waits_.at(id);
     if (waiting.overdue == Stamp()) {
-      waiting.overdue = now + waiting.patience;
+      waiting.overdue = now + waiting.timeout;
     } else if (waiting.overdue < now) {
       overdue.push_back(id);
     }
@@ -313,14 +313,14 @@ void Api::end_overdue(const GroupWaits& waits, Stamp now) {
   }
 }
 
-void Api::look_at(uint64_t id, const State& state, const LocalRead& here) {
+void Api::check_wait(uint64_t id, const State& state, const LocalRead& here) {
   const Origin& origin = here.origin;
   const Kept waiting = waits_.at(id);
   WaitStatus status;
   if (origin.index < waiting->index) {
     groups_[origin.group].unseen.push_back(id);
   } else if (state.wait_of(waiting->who(), status)) {
-    take(id, status, origin, here.now);
+    handle_status(id, status, origin, here.now);
   } else {
     end(id, lost_while_waiting(), origin);
   }
@@ -348,7 +348,7 @@ void Api::ask_leader(GroupWaits& waits) {
       waits.unseen.push_back(id);  // the response that is under way may be too old
       continue;
     }
-    call(WaitOf{waiting->who()}, {.mode = kWithNotice},
+    call(WaitOf{waiting->who()}, {.mode = kWithNotification},
          [this, id, alive = alive_](const Result<WaitStatus>& answer, const Origin& origin) {
            if (*alive && waits_.contains(id)) {
              on_leader(id, answer, origin);
@@ -360,7 +360,7 @@ void Api::ask_leader(GroupWaits& waits) {
 void Api::on_leader(uint64_t id, const Result<WaitStatus>& answer, const Origin& origin) {
   waits_.at(id)->asked = false;
   if (answer.ok()) {
-    take(id, *answer, origin, {});  // as the leader has just said it
+    handle_status(id, *answer, origin, {});  // as the leader has just said it
   } else if (answer.status().code() == Code::kLeaseLost) {
     end(id, lost_while_waiting(), origin);
   } else {
@@ -369,7 +369,7 @@ void Api::on_leader(uint64_t id, const Result<WaitStatus>& answer, const Origin&
   }
 }
 
-void Api::take(uint64_t id, const WaitStatus& status, const Origin& origin, Stamp now) {
+void Api::handle_status(uint64_t id, const WaitStatus& status, const Origin& origin, Stamp now) {
   const Waiting& waiting = *waits_.at(id);
   if (status.ticket != waiting.ticket) {
     end(id, Status(Code::kUnknownOutcome, "the owner has repeated its request since"), origin);

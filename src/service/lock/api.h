@@ -69,7 +69,7 @@ class Api final : public verb::Api<State>, private AppliedListener {
     Ticket ticket = {};  // none: the command is under way
     Index index = {};    // of the queued answer: a replica that is behind knows nothing yet
     std::map<std::string, uint64_t, std::less<>> takes;  // levels by name; if not repeatable
-    Duration patience = {};                              // with the wait and its command
+    Duration timeout = {};                               // with the wait and its command
     Stamp overdue = {};                                  // after that, since the first look of all
     bool asked = false;                                  // the leader, over the network
     [[nodiscard]] OwnerRef who() const { return {domain, owner}; }
@@ -80,7 +80,7 @@ class Api final : public verb::Api<State>, private AppliedListener {
   struct GroupWaits {
     std::multimap<Ticket, uint64_t> ids;  // a call that was repeated under its key has one ticket
     std::vector<uint64_t> unseen;         // nobody was asked since they began or may have ended
-    uint64_t news = 0;                    // State::news(), as of the last look
+    uint64_t wake_count = 0;              // State::wake_count(), as of the last look
     bool is_remote = false;               // the last look found no replica here
     bool is_stale = false;                // and all waits may have ended
     Instant ask_at = {};                  // the leader is not asked before
@@ -113,11 +113,11 @@ class Api final : public verb::Api<State>, private AppliedListener {
   void leave_ended(const Kept& waiting);
   // Works through the locks of the owner page by page: the next page is behind `after`.
   void give_back(const Kept& waiting, Token granted, std::string_view after = {});
-  void look(GroupId group, bool at_all);
-  void look_at(uint64_t id, const State& state, const LocalRead& here);
+  void check_waits(GroupId group, bool at_all);
+  void check_wait(uint64_t id, const State& state, const LocalRead& here);
   void ask_leader(GroupWaits& waits);
   void on_leader(uint64_t id, const Result<WaitStatus>& answer, const Origin& origin);
-  void take(uint64_t id, const WaitStatus& status, const Origin& origin, Stamp now);
+  void handle_status(uint64_t id, const WaitStatus& status, const Origin& origin, Stamp now);
   void confirm(uint64_t id, Acquired granted);
   void end_overdue(const GroupWaits& waits, Stamp now);
   void end(uint64_t id, const Result<Acquired>& answer, const Origin& origin) {

@@ -216,7 +216,7 @@ TEST_F(LockApiTest, a_replica_that_is_behind_does_not_call_a_wait_lost) {
 }
 
 TEST_F(LockApiTest, without_a_replica_the_leader_is_asked_after_a_notice_and_once_a_second) {
-  group.reads_here = group.owes_notice = false;
+  group.reads_here = group.owes_notification = false;
   (void)wait("a", a);
   (void)wait("b", b);
   poll(200);

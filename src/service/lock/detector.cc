@@ -36,7 +36,7 @@ Detector::~Detector() {
 
 // A new leader applies an entry of its own first, so it finds the waits of its predecessor here.
 void Detector::on_applied(GroupId group) {
-  if (has_news_) {
+  if (has_changes_) {
     return;
   }
   const LocalRead here = proposer_.read_if_leader(group, ServiceId::kLock);
@@ -45,18 +45,18 @@ void Detector::on_applied(GroupId group) {
     return;
   }
   const auto watched = watched_.find(group);
-  if (watched == watched_.end() || watched->second.news != state->news()) {
-    return note_news();
+  if (watched == watched_.end() || watched->second.wake_count != state->wake_count()) {
+    return note_change();
   }
   std::vector<Ticket> begun;
   state->tickets_after(watched->second.seen, begun);
   if (!begun.empty()) {
-    note_news();
+    note_change();
   }
 }
 
-void Detector::note_news() {
-  has_news_ = true;
+void Detector::note_change() {
+  has_changes_ = true;
   if (wake_) {
     wake_();
   }
@@ -64,7 +64,7 @@ void Detector::note_news() {
 
 // Polls are the only clock here, so they go on while the time of an answer has to be measured.
 Instant Detector::next_poll() const {
-  Instant next = has_news_ || search_ != nullptr || questions_ > 0 ? now_ : Instant::never();
+  Instant next = has_changes_ || search_ != nullptr || questions_ > 0 ? now_ : Instant::never();
   for (const auto& [group, watched] : watched_) {
     next = watched.again.empty() ? next : now_;
     for (const auto* const line : {&watched.young, &watched.old}) {
@@ -77,7 +77,7 @@ Instant Detector::next_poll() const {
 // The waits that a search begins with may be old, because it confirms them.
 void Detector::poll(Instant now) {
   now_ = now;
-  has_news_ = false;
+  has_changes_ = false;
   pass_over_the_slow();
   if (search_ != nullptr && now >= search_->give_up) {
     note_cut();
@@ -91,7 +91,7 @@ void Detector::poll(Instant now) {
   }
   auto search = std::make_unique<Search>();
   search->enough = now + options_.asking + question_time() * 3;
-  search->give_up = now + options_.patience + question_time() * 5;
+  search->give_up = now + options_.search_timeout + question_time() * 5;
   for (uint32_t number = 1; number <= proposer_.groups(); ++number) {
     const GroupId group(number);
     const LocalRead here = proposer_.read_if_leader(group, ServiceId::kLock);
@@ -115,12 +115,12 @@ void Detector::watch(GroupId group, const State& state, Instant now) {
   std::vector<Ticket> tickets;
   state.tickets_after(watched.seen, tickets);
   for (const Ticket ticket : tickets) {
-    watched.young.emplace_back(now + options_.first_look, ticket);
+    watched.young.emplace_back(now + options_.first_check, ticket);
     watched.seen = ticket;
   }
-  if (std::exchange(watched.news, state.news()) != state.news()) {
+  if (std::exchange(watched.wake_count, state.wake_count()) != state.wake_count()) {
     for (auto& [due, ticket] : watched.old) {
-      due = std::min(due, now + options_.look_anew);
+      due = std::min(due, now + options_.quick_recheck);
     }
   }
 }
@@ -139,7 +139,7 @@ void Detector::pick(GroupId group, const State& state, Instant now, Search& sear
       if (state.edges_of(ticket, edges)) {
         search.origins.push_back({group, ticket, std::string(edges.who.owner)});
         search.first.add(knot_wait(group, edges));
-        watched.old.emplace_back(now + options_.next_look, ticket);
+        watched.old.emplace_back(now + options_.recheck, ticket);
       }
     }
   }
@@ -240,7 +240,7 @@ void Detector::on_answer(uint64_t number, GroupId group, const Status& status,
     note_cut();
   }
   if (graph != nullptr) {
-    take(group, *graph);
+    add_graph(group, *graph);
   }
   if (search_->awaited.empty()) {
     end_round();
@@ -283,7 +283,7 @@ void Detector::pass_over_the_slow() {
   }
 }
 
-void Detector::take(GroupId group, const Graph& graph) {
+void Detector::add_graph(GroupId group, const Graph& graph) {
   Knot& knot = search_->pass == Pass::kAsk ? search_->first : search_->second;
   for (const WaitEdges& wait : graph.waits) {
     if (search_->edges + wait.size() > limits::kLockGraphEdgesMax) {
@@ -333,17 +333,17 @@ void Detector::resolve() {
     // a part of it. Or it stands behind one that is another's to break. What was not to be seen now
     // will not be in a moment.
     if (!search->is_cut && counts_.found == found_before && seemed.contains(origin.owner)) {
-      look_again(origin);
+      search_again(origin);
     }
   }
   counts_.unconfirmed += counts_.found == found ? 1 : 0;
 }
 
-void Detector::look_again(const Begun& origin) {
+void Detector::search_again(const Begun& origin) {
   const auto watched = watched_.find(origin.group);
   if (watched != watched_.end()) {
     watched->second.again.push_back(origin.ticket);
-    note_news();
+    note_change();
   }
 }
 
@@ -361,13 +361,13 @@ void Detector::refuse(const std::vector<Knot::Link>& cycle, const Begun& origin)
        .session = {},
        .sequence = 0,
        .body = body,
-       .timeout = options_.patience + question_time()},
+       .timeout = options_.search_timeout + question_time()},
       [this, origin, alive = alive_](const Status& status, std::string_view bytes, const Origin&) {
         const Answer answer = status.ok() ? read_answer<Answer>(bytes) : Answer(status);
         const Cancelled* const done = std::get_if<Cancelled>(&answer);
         if (*alive && done != nullptr) {
           counts_.resolved += done->cancelled ? 1 : 0;
-          look_again(origin);
+          search_again(origin);
         }
       });
 }

@@ -57,14 +57,14 @@ namespace quorate::service::lock {
 class Detector final : public Companion, private AppliedListener {
  public:
   struct Options {
-    Duration first_look = Duration::millis(20);  // after a wait began
-    Duration next_look = Duration::millis(500);  // after a search, while it goes on
-    Duration look_anew = Duration::millis(40);   // ... but when waits of its group have ended
-    Duration answer = Duration::millis(250);     // a question to a group lives for so long
-    Duration prompt = Duration::millis(25);      // ... and is waited for so long, and twice as
-                                                 // long besides as its last answer took
-    Duration asking = Duration::millis(400);     // then it decides with what it knows
-    Duration patience = Duration::seconds(1);    // with one search
+    Duration first_check = Duration::millis(20);     // after a wait began
+    Duration recheck = Duration::millis(500);        // after a search, while it goes on
+    Duration quick_recheck = Duration::millis(40);   // ... but when waits of its group have ended
+    Duration answer = Duration::millis(250);         // a question to a group lives for so long
+    Duration prompt = Duration::millis(25);          // ... and is waited for so long, and twice as
+                                                     // long besides as its last answer took
+    Duration asking = Duration::millis(400);         // then it decides with what it knows
+    Duration search_timeout = Duration::seconds(1);  // with one search
   };
   struct Counts {
     static constexpr Rule kSearches = {.text = "Searches for deadlocks through several domains.",
@@ -102,7 +102,7 @@ class Detector final : public Companion, private AppliedListener {
   // The waits of a group that is led here, in the order in which they are looked at.
   struct Watched {
     Ticket seen = {};
-    uint64_t news = 0;  // State::news(), as of the last poll
+    uint64_t wake_count = 0;  // State::wake_count(), as of the last poll
     std::deque<std::pair<Instant, Ticket>> young;
     std::deque<std::pair<Instant, Ticket>> old;  // they were in a search already
     std::vector<Ticket> again;                   // ... which came to nothing certain
@@ -139,7 +139,7 @@ class Detector final : public Companion, private AppliedListener {
   // Distance delays a question by the way to the leader, its round, and some jitter.
   [[nodiscard]] Duration question_time() const { return proposer_.round_trip() * 3; }
   void on_applied(GroupId group) override;
-  void note_news();
+  void note_change();
   void watch(GroupId group, const State& state, Instant now);
   void pick(GroupId group, const State& state, Instant now, Search& search);
   void begin(std::unique_ptr<Search> search);
@@ -150,13 +150,13 @@ class Detector final : public Companion, private AppliedListener {
   [[nodiscard]] bool hear(uint64_t search, GroupId group, bool is_answered);
   void pass_over_the_slow();
   void on_answer(uint64_t search, GroupId group, const Status& status, std::string_view bytes);
-  void take(GroupId group, const Graph& graph);
+  void add_graph(GroupId group, const Graph& graph);
   void end_round();
   void confirm(const std::set<std::string>& stuck);
   void resolve();
   void refuse(const std::vector<Knot::Link>& cycle, const Begun& origin);
   // The next poll starts again with this wait, if it still exists.
-  void look_again(const Begun& origin);
+  void search_again(const Begun& origin);
 
   Proposer& proposer_;
   const Options options_;
@@ -166,8 +166,8 @@ class Detector final : public Companion, private AppliedListener {
   std::map<GroupId, Pace> paces_;
   std::unique_ptr<Search> search_;
   uint64_t last_search_ = 0;
-  size_t questions_ = 0;   // that are under way
-  bool has_news_ = false;  // a wait has begun or ended since the last poll
+  size_t questions_ = 0;      // that are under way
+  bool has_changes_ = false;  // a wait has begun or ended since the last poll
   Counts counts_;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };

@@ -35,7 +35,7 @@ class Groups final : public NotifyingProposer, public AnswerSink {
   void propose(const state::Command& command, Done done) override {
     BatchWriter batch;
     batch.add({.service = command.service, .body = command.body});
-    ASSERT_TRUE(machine(command.group).apply(batch.take(), {now, ++index_}, this).ok());
+    ASSERT_TRUE(machine(command.group).apply(batch.build(), {now, ++index_}, this).ok());
     done(status_, answer_, {command.group, index_, {}, NodeId(1)});
   }
   void query(const state::Query& query, Done done) override {
@@ -128,9 +128,9 @@ class DetectorTest : public ::testing::Test {
     write_verb<Query>(Query(WaitOf{who(domain, owner)}), body);
     std::string said;
     const state::Query query{.group = Groups::group_of(DomainId(domain)),
-                               .service = ServiceId::kLock,
-                               .mode = {},
-                               .body = body};
+                             .service = ServiceId::kLock,
+                             .mode = {},
+                             .body = body};
     groups.query(query, [&](const Status&, std::string_view bytes, const Origin&) {
       const Answer answer = read_answer<Answer>(bytes);
       const WaitStatus* const status = std::get_if<WaitStatus>(&answer);

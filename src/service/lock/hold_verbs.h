@@ -58,16 +58,17 @@ struct Acquire {
         io("limit", self.limit);
       }
     }
-    [[nodiscard]] Fault error() const {
+    [[nodiscard]] FieldError error() const {
       if (mode != Mode::kPermits) {
         return permits == 0 && limit == 0
-                   ? Fault()
-                   : Fault{Code::kInvalidArgument, "only a semaphore has 'permits' and a 'limit'"};
+                   ? FieldError()
+                   : FieldError{Code::kInvalidArgument,
+                                "only a semaphore has 'permits' and a 'limit'"};
       }
       return permits > 0 && permits <= limit && limit <= limits::kLockPermitsMax
-                 ? Fault()
-                 : Fault{Code::kInvalidArgument,
-                         "'permits' must be from 1 to 'limit', and 'limit' at most 10^9"};
+                 ? FieldError()
+                 : FieldError{Code::kInvalidArgument,
+                              "'permits' must be from 1 to 'limit', and 'limit' at most 10^9"};
     }
     bool operator==(const Item&) const = default;
   };
@@ -92,7 +93,7 @@ struct Acquire {
     io("background", self.background, kInBackground);
     io("ticket", self.ticket, kTicket);
   }
-  [[nodiscard]] Fault error() const {
+  [[nodiscard]] FieldError error() const {
     std::set<std::string_view> names;
     for (const Item& item : items) {
       if (items.size() > 1 && !names.insert(item.name).second) {

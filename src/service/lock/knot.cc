@@ -50,7 +50,7 @@ std::set<std::string> Knot::blockers() const {
   return names;
 }
 
-std::set<std::string> Knot::nearest(const std::set<std::string>& names, size_t most) const {
+std::set<std::string> Knot::nearest(const std::set<std::string>& names, size_t max) const {
   std::vector<std::pair<size_t, std::string_view>> crowds;
   for (const auto& [key, wait] : waits_) {
     for (const KnotWait::Item& item : wait.items) {
@@ -61,7 +61,7 @@ std::set<std::string> Knot::nearest(const std::set<std::string>& names, size_t m
   }
   std::sort(crowds.begin(), crowds.end());
   std::set<std::string> nearest;
-  for (auto at = crowds.begin(); at != crowds.end() && nearest.size() < most; ++at) {
+  for (auto at = crowds.begin(); at != crowds.end() && nearest.size() < max; ++at) {
     if (std::string name(at->second); names.contains(name)) {
       nearest.insert(std::move(name));
     }

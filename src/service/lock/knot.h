@@ -63,8 +63,7 @@ class Knot {
   [[nodiscard]] std::set<std::string> blockers() const;
   // Chooses so many of these names: first those that block an owner together with the fewest
   // others. So a lock that thousands share leaves room for all others.
-  [[nodiscard]] std::set<std::string> nearest(const std::set<std::string>& names,
-                                              size_t most) const;
+  [[nodiscard]] std::set<std::string> nearest(const std::set<std::string>& names, size_t max) const;
   [[nodiscard]] size_t edges() const { return edges_; }
 
   // The owners that can never continue.

@@ -107,13 +107,13 @@ class Game {
 
   void acquire(const std::string& owner, const std::string& name) {
     std::vector<Model::Item> items{item(name)};
-    if (prng_.chance(1, 4)) {
+    if (prng_.bernoulli(1, 4)) {
       const std::string other = lock_name(prng_.below(kLocks));
       if (other != name) {
         items.push_back(item(other));
       }
     }
-    Acquire command{who(owner), {}, prng_.chance(4, 5) ? kDay : Duration(), {}};
+    Acquire command{who(owner), {}, prng_.bernoulli(4, 5) ? kDay : Duration(), {}};
     bool is_fresh = false;
     for (const Model::Item& it : items) {
       command.items.push_back({keep(it.name), it.mode, it.permits, it.limit});
@@ -131,14 +131,14 @@ class Game {
     return false;
   }
   Model::Item item(const std::string& name) {
-    const bool is_semaphore = (name >= "l3") != prng_.chance(1, 20);
+    const bool is_semaphore = (name >= "l3") != prng_.bernoulli(1, 20);
     if (is_semaphore) {
       return {name, Mode::kPermits, 1 + prng_.below(3), 4};
     }
-    return {name, prng_.chance(1, 2) ? Mode::kShared : Mode::kExclusive, 0, 0};
+    return {name, prng_.bernoulli(1, 2) ? Mode::kShared : Mode::kExclusive, 0, 0};
   }
   void upgrade(const std::string& owner, const std::string& name) {
-    const Duration wait = prng_.chance(4, 5) ? kDay : Duration();
+    const Duration wait = prng_.bernoulli(4, 5) ? kDay : Duration();
     const std::vector<std::string> before = model_.holders(name);
     const Said expected = model_.upgrade(owner, name, wait == kDay);
     check(apply(Upgrade{who(owner), keep(name), wait}), expected, before != model_.holders(name));
@@ -159,10 +159,10 @@ class Game {
     EXPECT_EQ(std::get<Cancelled>(apply(Cancel{who(owner), {}})).cancelled, expected);
   }
   void rare(const std::string& owner, const std::string& name) {
-    if (prng_.chance(1, 3)) {
+    if (prng_.bernoulli(1, 3)) {
       model_.break_all(name);
       (void)apply(Break{DomainId(), keep(name), {}});
-    } else if (prng_.chance(1, 3)) {
+    } else if (prng_.bernoulli(1, 3)) {
       model_.end(owner);
       (void)apply(Close{who(owner)});
       (void)apply(Open{who(owner), kDay});
@@ -311,7 +311,7 @@ TEST(lock_model, replicas_agree_also_through_snapshots_taken_under_change) {
       follower->apply(body, {story.now(), Index(index)}, &other_answer);
       ASSERT_EQ(answer, other_answer) << "seed " << seed << " index " << index;
       ASSERT_EQ(leader->digest(), follower->digest()) << "seed " << seed << " index " << index;
-      if (prng.chance(1, 20)) {
+      if (prng.bernoulli(1, 20)) {
         leader->check_invariants();
         follower = make(index);
         ASSERT_TRUE(restore(*follower, image_of(*leader)).ok());

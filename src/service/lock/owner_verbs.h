@@ -176,6 +176,6 @@ struct Cancel {
 
 namespace quorate::verb {
 template <>
-inline constexpr std::array<std::string_view, 3> kNamesOf<service::lock::Mode> = {"shared", "exclusive",
-                                                                         "permits"};
+inline constexpr std::array<std::string_view, 3> kNamesOf<service::lock::Mode> = {
+    "shared", "exclusive", "permits"};
 }  // namespace quorate::verb

@@ -50,59 +50,59 @@ bool is_free_for_new(const Lock& lock, const Acquire::Item& item) {
 
 }  // namespace
 
-Answer State::apply(const Command& command, const Moment& moment) {
-  Answer answer = std::visit([&](const auto& fields) { return run(fields, moment); }, command);
-  settle(moment.at);
+Answer State::apply(const Command& command, const ApplyContext& context) {
+  Answer answer = std::visit([&](const auto& fields) { return run(fields, context); }, command);
+  grant_waiters(context.at);
   return answer;
 }
 
-Answer State::run(const Open& command, const Moment& moment) {
+Answer State::run(const Open& command, const ApplyContext& context) {
   Owner* owner = find_owner(command.who);
   const bool is_new = owner == nullptr;
   if (is_new) {
     if (owners_.size() >= limits::kLockOwnersMax) {
       return Status(Code::kQuotaExceeded, "the group has reached its limit of owners");
     }
-    owner = &open_owner(command.who, command.lease, moment.at);
+    owner = &open_owner(command.who, command.lease, context.at);
   } else {
     owner->lease = command.lease;
     owner->is_transient = false;
-    begin_lease(*owner, moment.at);
+    begin_lease(*owner, context.at);
   }
   save(*owner);
   return Owned{owner->number, is_new, owner->lease_end, owner->broken};
 }
 
-Answer State::run(const Renew& command, const Moment& moment) {
+Answer State::run(const Renew& command, const ApplyContext& context) {
   Owner* const owner = find_owner(command.who);
   if (owner == nullptr) {
     return Status(Code::kLeaseLost, "there is no such owner, or its lease has expired");
   }
-  renew(*owner, moment.at);
+  renew(*owner, context.at);
   save(*owner);
   return Owned{owner->number, false, owner->lease_end, owner->broken};
 }
 
-Answer State::run(const Close& command, const Moment& moment) {
+Answer State::run(const Close& command, const ApplyContext& context) {
   Owner* const owner = find_owner(command.who);
   if (owner == nullptr) {
     return Closed{};
   }
   const uint64_t released = owner->held.size();
-  close_owner(*owner, moment.at);
+  close_owner(*owner, context.at);
   return Closed{released};
 }
 
-Answer State::run(const Acquire& command, const Moment& moment) {
+Answer State::run(const Acquire& command, const ApplyContext& context) {
   Owner* owner = find_owner(command.who);
   if (owner != nullptr && is_granted_since(command, *owner)) {
-    renew(*owner, moment.at);
+    renew(*owner, context.at);
     save(*owner);
     return Acquired{.granted = true, .token = owner->wait.token, .lease_end = owner->lease_end};
   }
   if (owner != nullptr && owner->wait.is_waiting()) {
     const bool is_repeated = !owner->wait.is_upgrade && is_same(owner->wait.items, command.items);
-    return is_repeated ? ask_again(*owner, command.wait, command.lease, moment.at)
+    return is_repeated ? ask_again(*owner, command.wait, command.lease, context.at)
                        : Answer(waits_already());
   }
   if (owner == nullptr && command.lease == Duration()) {
@@ -118,15 +118,15 @@ Answer State::run(const Acquire& command, const Moment& moment) {
   }
   RETURN_IF_ERROR(is_granted ? Status() : check_queues());
   if (owner == nullptr) {
-    owner = &open_owner(command.who, command.lease, moment.at);
+    owner = &open_owner(command.who, command.lease, context.at);
     owner->is_transient = true;
   }
   make_asked(command);
   if (is_granted) {
     lengthen(*owner, command.lease);
-    return grant(*owner, command, moment.at);
+    return grant(*owner, command, context.at);
   }
-  Wait wait{.since = moment.at, .deadline = moment.at + command.wait};
+  Wait wait{.since = context.at, .deadline = context.at + command.wait};
   for (size_t n = 0; n < asked_.size(); ++n) {
     wait.items.push_back({asked_[n], command.items[n].mode, command.items[n].permits});
   }
@@ -151,7 +151,7 @@ void State::find_asked(const Acquire& command) {
   }
 }
 
-// Before: the command will hold or wait for all of them.
+// REQUIRES: the command will hold or wait for all of them.
 void State::make_asked(const Acquire& command) {
   for (size_t n = 0; n < asked_.size(); ++n) {
     if (asked_[n] == nullptr) {
@@ -274,7 +274,7 @@ Answer State::ask_again(Owner& owner, Duration wait, Duration lease, Stamp at) {
   return go_on_waiting(owner, lease, at);
 }
 
-// Before: it stands in the queues, with a new ticket.
+// REQUIRES: it stands in the queues, with a new ticket.
 Answer State::go_on_waiting(Owner& owner, Duration lease, Stamp at) {
   note_waiting(owner);
   add_due(DueKind::kWait, owner, owner.wait.deadline);
@@ -294,7 +294,7 @@ Answer State::queued(const Owner& owner) {
                   .lease_end = owner.lease_end};
 }
 
-Answer State::run(const Upgrade& command, const Moment& moment) {
+Answer State::run(const Upgrade& command, const ApplyContext& context) {
   Owner* const owner = find_owner(command.who);
   Lock* const lock = find_lock(command.who.domain, command.name);
   const Hold* const held = find_hold(owner, lock);
@@ -303,7 +303,7 @@ Answer State::run(const Upgrade& command, const Moment& moment) {
   }
   if (owner->wait.is_waiting()) {
     const bool is_repeated = owner->wait.is_upgrade && owner->wait.items.front().lock == lock;
-    return is_repeated ? ask_again(*owner, command.wait, Duration(), moment.at)
+    return is_repeated ? ask_again(*owner, command.wait, Duration(), context.at)
                        : Answer(waits_already());
   }
   if (held->mode == Mode::kPermits) {
@@ -314,20 +314,20 @@ Answer State::run(const Upgrade& command, const Moment& moment) {
     return command.wait == Duration() ? Answer(not_free())
                                       : begin_wait(*owner,
                                                    {.is_upgrade = true,
-                                                    .since = moment.at,
-                                                    .deadline = moment.at + command.wait,
+                                                    .since = context.at,
+                                                    .deadline = context.at + command.wait,
                                                     .items = {{lock, Mode::kExclusive, 0}}},
                                                    Duration());
   }
   if (!is_exclusive) {
-    raise(*owner, *lock, moment.at);
+    raise(*owner, *lock, context.at);
   }
-  renew(*owner, moment.at);
+  renew(*owner, context.at);
   save(*owner);
   return Acquired{.granted = true, .token = held->token, .lease_end = owner->lease_end};
 }
 
-Answer State::run(const Downgrade& command, const Moment& moment) {
+Answer State::run(const Downgrade& command, const ApplyContext& context) {
   Owner* const owner = find_owner(command.who);
   Lock* const lock = find_lock(command.who.domain, command.name);
   const Hold* const held = find_hold(owner, lock);
@@ -344,18 +344,18 @@ Answer State::run(const Downgrade& command, const Moment& moment) {
   lowered.mode = Mode::kShared;
   save(*lock, lowered);
   touch(*lock);
-  renew(*owner, moment.at);
+  renew(*owner, context.at);
   save(*owner);
   return Acquired{.granted = true, .token = held->token, .lease_end = owner->lease_end};
 }
 
-Answer State::run(const Release& command, const Moment& moment) {
+Answer State::run(const Release& command, const ApplyContext& context) {
   Owner* const owner = find_owner(command.who);
   Lock* const lock = find_lock(command.who.domain, command.name);
   const Hold* const held = find_hold(owner, lock);
   if (held == nullptr && lock != nullptr && !lock->holds.empty() &&
       MUTANT(lock_release_for_anybody)) {
-    take_hold(*lock->holds.begin()->second.owner, *lock, moment.at);
+    take_hold(*lock->holds.begin()->second.owner, *lock, context.at);
     return Released{};
   }
   if (held == nullptr) {
@@ -380,36 +380,36 @@ Answer State::run(const Release& command, const Moment& moment) {
     save(*lock, kept);
     touch(*lock);
   } else {
-    take_hold(*owner, *lock, moment.at);
-    close_if_idle(*owner, moment.at);
+    take_hold(*owner, *lock, context.at);
+    close_if_idle(*owner, context.at);
   }
   return Released{left};
 }
 
-Answer State::run(const Cancel& command, const Moment& moment) {
+Answer State::run(const Cancel& command, const ApplyContext& context) {
   Owner* const owner = find_owner(command.who);
   if (owner == nullptr || !owner->wait.is_waiting() ||
       (!command.ticket.none() && command.ticket != owner->wait.ticket)) {
     return Cancelled{};
   }
-  end_wait(*owner, WaitState::kCancelled, moment.at);
-  close_if_idle(*owner, moment.at);
+  end_wait(*owner, WaitState::kCancelled, context.at);
+  close_if_idle(*owner, context.at);
   return Cancelled{true};
 }
 
 // The victim is notified like at any end of a wait, and keeps its other locks.
-Answer State::run(const Resolve& command, const Moment& moment) {
+Answer State::run(const Resolve& command, const ApplyContext& context) {
   Owner* const owner = find_owner(command.who);
   if (owner == nullptr || !owner->wait.is_waiting() || command.ticket != owner->wait.ticket) {
     return Cancelled{};
   }
   owner->wait.cycle = last_deadlock_ = command.cycle;
-  end_wait(*owner, WaitState::kDeadlock, moment.at);
+  end_wait(*owner, WaitState::kDeadlock, context.at);
   ++numbers_.deadlocks;
   return Cancelled{true};
 }
 
-Answer State::run(const Break& command, const Moment& moment) {
+Answer State::run(const Break& command, const ApplyContext& context) {
   Lock* const lock = find_lock(command.domain, command.name);
   std::vector<Owner*> holders;
   if (lock != nullptr) {
@@ -421,28 +421,28 @@ Answer State::run(const Break& command, const Moment& moment) {
   }
   for (Owner* const owner : holders) {
     if (is_waited_with(*owner, *lock)) {
-      end_wait(*owner, WaitState::kBroken, moment.at);
+      end_wait(*owner, WaitState::kBroken, context.at);
     }
-    take_hold(*owner, *lock, moment.at);
+    take_hold(*owner, *lock, context.at);
     ++owner->broken;
     save(*owner);
-    close_if_idle(*owner, moment.at);
+    close_if_idle(*owner, context.at);
   }
   numbers_.broken += holders.size();
   return Broken{holders.size()};
 }
 
-Answer State::run(const ExpireDue& command, const Moment& moment) {
+Answer State::run(const ExpireDue& command, const ApplyContext& context) {
   HeardOwners heard;
   for (const ExpireDue::Alive& alive : command.heard) {
     heard.emplace(NameView(alive.who.domain, alive.who.owner), alive.silence);
   }
-  const Stamp through = std::min(command.through, moment.at);
-  const uint64_t most = bounded(command.limit, limits::kExpireItemsMax);
+  const Stamp through = std::min(command.through, context.at);
+  const uint64_t max = bounded(command.limit, limits::kExpireItemsMax);
   Expired expired;
-  for (uint64_t done = 0; done < most && due_.next() <= through; ++done) {
+  for (uint64_t done = 0; done < max && due_.next() <= through; ++done) {
     const size_t held = holds_;
-    expire_first(moment.at, heard, expired);
+    expire_first(context.at, heard, expired);
     done += held - std::min(held, holds_);  // an owner may have thousands of locks
   }
   return expired;

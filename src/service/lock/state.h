@@ -55,18 +55,18 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   State() : State(Options{}) {}
   explicit State(const Options& options) : table_(options.hash_seed) {}
 
-  // Before: the command passed check().
-  [[nodiscard]] Answer apply(const Command& command, const Moment& moment);
-  // Before: the query passed check(). The answer's views are good until the next apply().
+  // REQUIRES: the command passed check().
+  [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
+  // REQUIRES: the query passed check(). The answer's views are good until the next apply().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
   // The hot path for waiting clients, without a variant; returns false if there is no such owner.
   [[nodiscard]] bool wait_of(const OwnerRef& who, WaitStatus& status) const;
   // Grows whenever a wait ends: while it stays the same, wait_of() need not be called. It belongs
   // to this process and is not part of the state.
-  [[nodiscard]] uint64_t news() const { return news_; }
-  // The waits that ended since news() was `news`, the newest last; false if that is not known any
-  // more: any wait may have ended.
-  [[nodiscard]] bool ended_since(uint64_t news, std::vector<Ticket>& tickets) const;
+  [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
+  // The waits that ended since wake_count() was `wake_count`, the newest last; false if that is not
+  // known any more: any wait may have ended.
+  [[nodiscard]] bool ended_since(uint64_t wake_count, std::vector<Ticket>& tickets) const;
 
   // The cycle of the last deadlock, for people. Known to this process alone; it is not state.
   [[nodiscard]] const std::string& last_deadlock() const { return last_deadlock_; }
@@ -112,17 +112,17 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     }
   };
 
-  Answer run(const Open& command, const Moment& moment);
-  Answer run(const Renew& command, const Moment& moment);
-  Answer run(const Close& command, const Moment& moment);
-  Answer run(const Acquire& command, const Moment& moment);
-  Answer run(const Upgrade& command, const Moment& moment);
-  Answer run(const Downgrade& command, const Moment& moment);
-  Answer run(const Release& command, const Moment& moment);
-  Answer run(const Cancel& command, const Moment& moment);
-  Answer run(const Break& command, const Moment& moment);
-  Answer run(const ExpireDue& command, const Moment& moment);
-  Answer run(const Resolve& command, const Moment& moment);
+  Answer run(const Open& command, const ApplyContext& context);
+  Answer run(const Renew& command, const ApplyContext& context);
+  Answer run(const Close& command, const ApplyContext& context);
+  Answer run(const Acquire& command, const ApplyContext& context);
+  Answer run(const Upgrade& command, const ApplyContext& context);
+  Answer run(const Downgrade& command, const ApplyContext& context);
+  Answer run(const Release& command, const ApplyContext& context);
+  Answer run(const Cancel& command, const ApplyContext& context);
+  Answer run(const Break& command, const ApplyContext& context);
+  Answer run(const ExpireDue& command, const ApplyContext& context);
+  Answer run(const Resolve& command, const ApplyContext& context);
 
   Answer answer(const WaitOf& query) const;
   Answer answer(const Info& query) const;
@@ -173,8 +173,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void grant_wait(Owner& owner, Stamp at);
   void touch(Lock& lock);
   void drop_if_unused(const Lock& lock);
-  void settle(Stamp at);
-  void settle(Lock& lock, Stamp at);
+  void grant_waiters(Stamp at);
+  void grant_waiters(Lock& lock, Stamp at);
 
   // state.cc
   [[nodiscard]] bool is_granted_since(const Acquire& command, const Owner& owner) const;
@@ -186,7 +186,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Status check_queues() const;
   [[nodiscard]] bool is_free(const Acquire& command, const Owner* owner) const;
   [[nodiscard]] Answer grant(Owner& owner, const Acquire& command, Stamp at);
-  // Before: `wait` has items and the time it began; it is refused if it would close a cycle.
+  // REQUIRES: `wait` has items and the time it began; it is refused if it would close a cycle.
   [[nodiscard]] Answer begin_wait(Owner& owner, Wait wait, Duration lease);
   [[nodiscard]] Answer ask_again(Owner& owner, Duration wait, Duration lease, Stamp at);
   [[nodiscard]] Answer go_on_waiting(Owner& owner, Duration lease, Stamp at);
@@ -209,7 +209,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   size_t holds_ = 0;
   std::map<Ticket, Owner*> waiting_;
   std::multimap<std::string_view, Owner*> waiting_names_;  // of all domains
-  uint64_t news_ = 0;
+  uint64_t wake_count_ = 0;
   std::string last_deadlock_;
   HoldTimes hold_times_;
   std::deque<Ticket> ended_;    // of the waits that made the last of the news

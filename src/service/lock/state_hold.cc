@@ -20,7 +20,7 @@ const Lock* State::find_lock(DomainId domain, std::string_view name) const {
   return found == locks_.end() ? nullptr : &found->second;
 }
 
-// Before: it is not there. It must get a holder or a waiter before the command ends.
+// REQUIRES: it is not there. It must get a holder or a waiter before the command ends.
 Lock& State::make_lock(DomainId domain, std::string_view name, uint64_t limit) {
   const auto [place, is_new] =
       locks_.emplace(NameKey(domain, name), Lock{.domain = domain, .limit = limit});
@@ -52,7 +52,7 @@ bool State::is_waited_with(const Owner& owner, const Lock& lock) {
 }
 
 // Returns the token with which the owner has the lock: that of a new hold is `token`, and it stays
-// the same when permits are added. Before: is_served(), or the lock is free for a new owner.
+// the same when permits are added. REQUIRES: is_served(), or the lock is free for a new owner.
 Token State::hold(Owner& owner, const WaitItem& item, Token token, Stamp at) {
   Lock& lock = *item.lock;
   const auto [place, is_new] = lock.holds.try_emplace(owner.number);
@@ -70,7 +70,7 @@ Token State::hold(Owner& owner, const WaitItem& item, Token token, Stamp at) {
   return hold.token;
 }
 
-// Changes a shared hold to an exclusive one. Before: it is the only holder.
+// Changes a shared hold to an exclusive one. REQUIRES: it is the only holder.
 void State::raise(Owner& owner, Lock& lock, Stamp at) {
   ASSERT(lock.holds.size() == 1);
   Hold& hold = lock.holds.at(owner.number);
@@ -129,7 +129,7 @@ void State::note_ended(const Owner& owner) {
   const auto [begin, end] = waiting_names_.equal_range(owner.name);
   waiting_names_.erase(
       std::find_if(begin, end, [&](const auto& entry) { return entry.second == &owner; }));
-  ++news_;
+  ++wake_count_;
   ended_.push_back(owner.wait.ticket);
   if (ended_.size() > kEndedKept) {
     ended_.pop_front();
@@ -202,11 +202,11 @@ void State::touch(Lock& lock) {
 }
 
 // Repeats until nothing changes, because a grant also removes its owner from other queues.
-void State::settle(Stamp at) {
+void State::grant_waiters(Stamp at) {
   for (size_t next = 0; next < touched_.size(); ++next) {
     Lock& lock = *touched_[next];
     lock.is_touched = false;
-    settle(lock, at);
+    grant_waiters(lock, at);
     if (!lock.is_touched) {
       drop_if_unused(lock);
     }
@@ -214,7 +214,7 @@ void State::settle(Stamp at) {
   touched_.clear();
 }
 
-void State::settle(Lock& lock, Stamp at) {
+void State::grant_waiters(Lock& lock, Stamp at) {
   auto place = lock.queue.begin();
   while (place != lock.queue.end()) {
     Owner& owner = *place->second.owner;

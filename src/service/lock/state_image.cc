@@ -42,7 +42,7 @@ void State::restore_begin() {
   waiting_.clear();
   waiting_names_.clear();
   ended_.clear();
-  ++news_;
+  ++wake_count_;
   numbers_ = {};
 }
 

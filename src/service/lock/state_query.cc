@@ -20,12 +20,12 @@ WaitStatus status_of(const Owner& owner, uint64_t ahead) {
 }
 
 // A page of locks is cheap, however many hold each of them.
-constexpr size_t kTokensLookedAt = 64;
+constexpr size_t kTokensScannedMax = 64;
 
 LockSummary summary_of(const Lock& lock) {
   Token token;
   size_t seen = 0;
-  for (auto at = lock.holds.begin(); at != lock.holds.end() && seen < kTokensLookedAt; ++at) {
+  for (auto at = lock.holds.begin(); at != lock.holds.end() && seen < kTokensScannedMax; ++at) {
     token = std::max(token, at->second.token);
     ++seen;
   }
@@ -113,7 +113,7 @@ Answer State::answer(const Info& query) const {
 }
 
 Answer State::answer(const List& query) const {
-  const uint64_t most = bounded(query.limit, limits::kLockShownMax);
+  const uint64_t max = bounded(query.limit, limits::kLockShownMax);
   LockPage page;
   auto at = locks_.lower_bound(NameView(query.domain, std::max(query.prefix, query.after)));
   for (; at != locks_.end() && at->first.first == query.domain; ++at) {
@@ -124,7 +124,7 @@ Answer State::answer(const List& query) const {
     if (lock.name == query.after) {
       continue;
     }
-    if (page.locks.size() == most) {
+    if (page.locks.size() == max) {
       page.more = true;
       break;
     }
@@ -183,11 +183,12 @@ Answer State::answer(const Heartbeat& query, Stamp now) const {
   return alive;
 }
 
-bool State::ended_since(uint64_t news, std::vector<Ticket>& tickets) const {
-  if (news > news_ || news_ - news > ended_.size()) {
+bool State::ended_since(uint64_t wake_count, std::vector<Ticket>& tickets) const {
+  if (wake_count > wake_count_ || wake_count_ - wake_count > ended_.size()) {
     return false;
   }
-  tickets.assign(ended_.end() - static_cast<std::ptrdiff_t>(news_ - news), ended_.end());
+  tickets.assign(ended_.end() - static_cast<std::ptrdiff_t>(wake_count_ - wake_count),
+                 ended_.end());
   return true;
 }
 

@@ -40,7 +40,7 @@ struct CycleStep {
 class WaitGraph {
  public:
   // The owners of the cycle, the given one first, each waiting for the next and the last for the
-  // first; empty if it is in no deadlock. Before: the owner waits, and stands in the queues;
+  // first; empty if it is in no deadlock. REQUIRES: the owner waits, and stands in the queues;
   // without it there is no deadlock.
   [[nodiscard]] std::vector<const Owner*> find_deadlock(const Owner& owner);
 
@@ -49,7 +49,7 @@ class WaitGraph {
   [[nodiscard]] static std::vector<const Owner*> blockers_of(const Owner& owner);
   // The same for one item of its wait, in the form for other groups (Blocker).
   [[nodiscard]] static WaitEdges::Item edges_of(const Owner& owner, const WaitItem& item);
-  // The lock for which the one waits for the other. Before: it does.
+  // The lock for which the one waits for the other. REQUIRES: it does.
   [[nodiscard]] static const Lock& lock_between(const Owner& owner, const Owner& blocker);
 
  private:

@@ -205,7 +205,7 @@ TEST_F(QueueApiTest, a_wait_outlives_a_leader_that_is_gone) {
 }
 
 TEST_F(QueueApiTest, without_a_replica_the_leader_is_asked_after_a_notice_and_once_a_second) {
-  group.reads_here = group.owes_notice = false;
+  group.reads_here = group.owes_notification = false;
   (void)consume(a, 1, Instant::never());
   Instant now;
   for (int polls = 0; polls < 300; ++polls) {

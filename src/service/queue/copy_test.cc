@@ -11,11 +11,11 @@
 namespace quorate::service::queue {
 namespace {
 
-const Moment kMoment{Stamp::from_millis(1'000'000), Index(1)};
+const ApplyContext kContext{Stamp::from_millis(1'000'000), Index(1)};
 
 template <class Answer, class Verb>
 Answer done(State& state, const Verb& verb) {
-  const queue::Answer answer = state.apply(verb, kMoment);
+  const queue::Answer answer = state.apply(verb, kContext);
   state.check_invariants();
   return std::get<Answer>(answer);
 }
@@ -40,7 +40,7 @@ Pages copy_all(State& state, Between between) {
   Copy copy{.queue = "q"};
   std::string after_id;
   for (bool more = true; more; ++pages.count) {
-    const Answer answer = state.query(copy, kMoment.at);
+    const Answer answer = state.query(copy, kContext.at);
     const Copied& page = std::get<Copied>(answer);
     for (const Copied::Message& message : page.messages) {
       const uint64_t number = message.message.id.value();
@@ -73,7 +73,7 @@ TEST(queue_copy, pages_have_each_message_once_whatever_becomes_of_it_meanwhile) 
   // They die one after the other, from the first to the last.
   const Pages pages = copy_all(state, [&state] {
     for (int two = 0; two < 2; ++two) {
-      const Answer answer = state.apply(Consume{.queue = "q"}, kMoment);
+      const Answer answer = state.apply(Consume{.queue = "q"}, kContext);
       const auto& taken = std::get<Delivered>(answer);
       if (!taken.messages.empty()) {
         done<Settled>(state, Nack{"q", {taken.receipt_of(taken.messages.front())}});
@@ -108,17 +108,17 @@ TEST(queue_copy, messages_come_back_as_they_were_with_their_numbers) {
       "q", {dead, next, later}, {{"id", MessageId(7), Duration::seconds(60)}}, MessageId(12)};
   EXPECT_EQ(done<Moved>(state, restore).count, 3u);
 
-  const Answer living = state.query(Peek{.queue = "q"}, kMoment.at);
+  const Answer living = state.query(Peek{.queue = "q"}, kContext.at);
   const std::vector<MessageView>& messages = std::get<MessagePage>(living).messages;
   ASSERT_EQ(messages.size(), 2u);
   EXPECT_EQ(messages[0].id, MessageId(7));
   EXPECT_EQ(messages[0].deliveries, 2u);
   EXPECT_EQ(messages[1].state, MessageState::kDelayed);
-  EXPECT_EQ(messages[1].until, kMoment.at + Duration::seconds(5));
-  const Answer died = state.query(Peek{.queue = "q", .dead = true}, kMoment.at);
+  EXPECT_EQ(messages[1].until, kContext.at + Duration::seconds(5));
+  const Answer died = state.query(Peek{.queue = "q", .dead = true}, kContext.at);
   const MessageView& buried = std::get<MessagePage>(died).messages.at(0);
   EXPECT_EQ(buried.id, MessageId(3));
-  EXPECT_EQ(buried.until, kMoment.at - Duration::seconds(2));
+  EXPECT_EQ(buried.until, kContext.at - Duration::seconds(2));
 
   const Produced known = done<Produced>(state, Produce{"q", {{.body = "again", .dedup = "id"}}});
   EXPECT_EQ(known, (Produced{{{MessageId(7), false}}}));
@@ -130,7 +130,7 @@ TEST(queue_copy, where_there_are_messages_others_come_behind_them) {
   State state;
   done<Produced>(state, Produce{"q", {{.body = "a"}, {.body = "b"}}});
   done<Moved>(state, Restore{"q", {{.number = MessageId(1), .body = "c"}}, {}, MessageId(1)});
-  const Answer answer = state.query(Peek{.queue = "q"}, kMoment.at);
+  const Answer answer = state.query(Peek{.queue = "q"}, kContext.at);
   const std::vector<MessageView>& messages = std::get<MessagePage>(answer).messages;
   ASSERT_EQ(messages.size(), 3u);
   EXPECT_EQ(messages[2].body, "c");

@@ -94,7 +94,7 @@ struct Restore {
       io("age", self.age, kAge);
       io("dead_for", self.dead_for, kDeadFor);
     }
-    [[nodiscard]] Fault error() const { return fault_of(headers); }
+    [[nodiscard]] FieldError error() const { return headers_error(headers); }
     bool operator==(const Message&) const = default;
   };
   struct Id {
@@ -132,7 +132,7 @@ struct Restore {
     io("ids", self.ids, kIds);
     io("through", self.through, kThrough);
   }
-  [[nodiscard]] Fault error() const { return fault_of_bodies(messages); }
+  [[nodiscard]] FieldError error() const { return bodies_error(messages); }
   bool operator==(const Restore&) const = default;
 };
 

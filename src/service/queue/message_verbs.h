@@ -37,7 +37,7 @@ inline constexpr Rule kReceipts = {.min = 1,
                                    .max = limits::kBatchItemsMax,
                                    .text = "Receipts of the deliveries, as consume returned them.",
                                    .each = &kReceipt};
-[[nodiscard]] inline Fault fault_of(const std::vector<Header>& headers) {
+[[nodiscard]] inline FieldError headers_error(const std::vector<Header>& headers) {
   size_t bytes = 0;
   for (const Header& header : headers) {
     if (!is_utf8(header.name)) {
@@ -46,21 +46,21 @@ inline constexpr Rule kReceipts = {.min = 1,
     bytes += header.name.size() + header.value.size();
   }
   return bytes <= limits::kQueueHeaderBytesMax
-             ? Fault()
-             : Fault{Code::kTooLarge, "the headers of a message must have at most 16 KiB"};
+             ? FieldError()
+             : FieldError{Code::kTooLarge, "the headers of a message must have at most 16 KiB"};
 }
 
-[[nodiscard]] inline Fault too_many_bytes() {
+[[nodiscard]] inline FieldError too_many_bytes() {
   return {Code::kTooLarge, "the bodies of a batch must have at most 16 MiB together"};
 }
 
 template <class Message>
-[[nodiscard]] Fault fault_of_bodies(const std::vector<Message>& messages) {
+[[nodiscard]] FieldError bodies_error(const std::vector<Message>& messages) {
   size_t bytes = 0;
   for (const Message& message : messages) {
     bytes += message.body.size();
   }
-  return bytes <= limits::kRequestBytesMax ? Fault() : too_many_bytes();
+  return bytes <= limits::kRequestBytesMax ? FieldError() : too_many_bytes();
 }
 
 struct Produce {
@@ -114,7 +114,7 @@ struct Produce {
       io("ttl", self.ttl, kTtl);
       io("id", self.dedup, kId);
     }
-    [[nodiscard]] Fault error() const { return fault_of(headers); }
+    [[nodiscard]] FieldError error() const { return headers_error(headers); }
     bool operator==(const Message&) const = default;
   };
   static constexpr Rule kMessages = {
@@ -126,7 +126,7 @@ struct Produce {
     io("queue", self.queue, kQueueName);
     io("messages", self.messages, kMessages);
   }
-  [[nodiscard]] Fault error() const { return fault_of_bodies(messages); }
+  [[nodiscard]] FieldError error() const { return bodies_error(messages); }
   bool operator==(const Produce&) const = default;
 };
 
@@ -166,7 +166,7 @@ struct Append {
     io("first", self.first, kFirst);
     io("bodies", self.bodies, kBodies);
   }
-  [[nodiscard]] Fault error() const {
+  [[nodiscard]] FieldError error() const {
     if (first > UINT64_MAX - limits::kBatchItemsMax) {
       return {Code::kInvalidArgument, "the numbers of the messages are too large"};
     }
@@ -174,7 +174,7 @@ struct Append {
     for (const std::string_view body : bodies) {
       bytes += body.size();
     }
-    return bytes <= limits::kRequestBytesMax ? Fault() : too_many_bytes();
+    return bytes <= limits::kRequestBytesMax ? FieldError() : too_many_bytes();
   }
   bool operator==(const Append&) const = default;
 };

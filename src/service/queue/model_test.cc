@@ -101,7 +101,7 @@ class Walk {
       case 3:
       case 4: consume(); break;
       case 5:
-      case 6: settle(); break;
+      case 6: use_receipt(); break;
       default: now_ = now_ + Duration::millis(prng_.between(0, 3'000));
     }
     while (state_.next_due() <= now_) {  // as the leader does at once
@@ -150,11 +150,11 @@ class Walk {
   Answer apply(const Command& command) { return state_.apply(command, {now_, ++index_}); }
 
   void send() {
-    const std::string key = prng_.chance(1, 2) ? "" : "k" + std::to_string(prng_.below(3));
-    const std::string body(prng_.below(prng_.chance(1, 20) ? 9'000 : 900), 'x');
+    const std::string key = prng_.bernoulli(1, 2) ? "" : "k" + std::to_string(prng_.below(3));
+    const std::string body(prng_.below(prng_.bernoulli(1, 20) ? 9'000 : 900), 'x');
     Produce::Message message{.body = body, .key = key, .priority = prng_.below(3)};
-    message.delay = prng_.chance(1, 4) ? Duration::millis(prng_.between(1, 4'000)) : Duration();
-    message.ttl = prng_.chance(1, 4) ? Duration::millis(prng_.between(1, 9'000)) : Duration();
+    message.delay = prng_.bernoulli(1, 4) ? Duration::millis(prng_.between(1, 4'000)) : Duration();
+    message.ttl = prng_.bernoulli(1, 4) ? Duration::millis(prng_.between(1, 9'000)) : Duration();
     const Produced produced = std::get<Produced>(apply(Produce{"q", {message}}));
     model_.send(produced.messages.front().id, message, now_);
   }
@@ -178,7 +178,7 @@ class Walk {
     }
   }
 
-  void settle() {
+  void use_receipt() {
     if (receipts_.empty()) {
       return;
     }
@@ -187,7 +187,7 @@ class Walk {
                                     [&](const Entry& each) { return each.id == receipt.message; });
     const bool is_good = entry != model_.living.end() && entry->delivery == receipt.delivery;
     const uint64_t verb = prng_.below(4);
-    const Duration delay = prng_.chance(1, 2) ? Duration::millis(500) : Duration();
+    const Duration delay = prng_.bernoulli(1, 2) ? Duration::millis(500) : Duration();
     const Answer answer = verb == 0   ? apply(Extend{"q", {receipt}, Duration::seconds(2)})
                           : verb == 1 ? apply(Nack{"q", {receipt}, delay, false})
                                       : apply(Ack{"q", {receipt}});

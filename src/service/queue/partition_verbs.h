@@ -38,9 +38,10 @@ struct Partitioned {
     io("op", self.op);
   }
   [[nodiscard]] uint64_t epoch() const { return partitions; }
-  [[nodiscard]] Fault error() const {
-    return partition < partitions ? Fault()
-                                  : Fault{Code::kInvalidArgument, "there is no such partition"};
+  [[nodiscard]] FieldError error() const {
+    return partition < partitions
+               ? FieldError()
+               : FieldError{Code::kInvalidArgument, "there is no such partition"};
   }
   bool operator==(const Partitioned&) const = default;
 };

@@ -209,7 +209,7 @@ struct List {
     io("after", self.after, kAfter);
     io("limit", self.limit, kLimit);
   }
-  [[nodiscard]] uint64_t most() const { return bounded(limit, limits::kScanItemsMax); }
+  [[nodiscard]] uint64_t page_size() const { return bounded(limit, limits::kScanItemsMax); }
   // Each group gives as many as the whole answer may have, so the first of them all are among
   // these. A queue with partitions is in several groups.
   [[nodiscard]] QueuePage merge(const std::vector<QueuePage>& pages) const {
@@ -225,7 +225,7 @@ struct List {
       }
     }
     for (const auto& [name, queue] : queues) {
-      if (merged.queues.size() == most()) {
+      if (merged.queues.size() == page_size()) {
         merged.more = true;
         break;
       }

@@ -132,10 +132,12 @@ struct QueueRecord {
 struct DedupRecord {
   MessageId message = {};
   Stamp end = {};
-  Duration leapt = {};  // Moment::leapt, as `end` was reckoned
+  Duration leapt = {};  // ApplyContext::leapt, as `end` was reckoned
 
   // An id is remembered for its whole window in measured time: leaps of the stamps put the end off.
-  [[nodiscard]] Stamp end_at(const Moment& moment) const { return end + (moment.leapt - leapt); }
+  [[nodiscard]] Stamp end_at(const ApplyContext& context) const {
+    return end + (context.leapt - leapt);
+  }
   static void fields(auto& self, auto& io) {
     io("message", self.message);
     io("end", self.end);
@@ -145,7 +147,7 @@ struct DedupRecord {
 };
 
 [[nodiscard]] std::string encode_headers(const std::vector<Header>& headers);
-// Before: are_headers().
+// REQUIRES: are_headers().
 [[nodiscard]] std::vector<Header> decode_headers(std::string_view bytes);
 [[nodiscard]] bool are_headers(std::string_view bytes);
 
@@ -165,7 +167,7 @@ struct DedupRecord {
 
 [[nodiscard]] MessageView view_of(MessageId id, const Stored& message, const Course& course);
 
-// Before: the record is one of the table.
+// REQUIRES: the record is one of the table.
 template <class T>
 [[nodiscard]] T parsed(std::string_view record) {
   T value;

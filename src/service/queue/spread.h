@@ -62,8 +62,8 @@ class Spread {
 
   // False: the call is none of ours. Else `done` is taken, and `waiting` is what give_up() takes.
   template <class V>
-  [[nodiscard]] bool take(Checked<V> checked, const CallOptions& options, DoneOf<V>& done,
-                          uint64_t& waiting);
+  [[nodiscard]] bool try_route(Checked<V> checked, const CallOptions& options, DoneOf<V>& done,
+                               uint64_t& waiting);
   // After an attempt of a waiting client has failed. True: the queue has another number of
   // partitions than when it began to wait, and the client waits for those from now on.
   template <class Kept>
@@ -167,8 +167,8 @@ typename Spread<Api>::Turns& Spread<Api>::turns_of(std::string_view queue) {
 
 template <class Api>
 template <class V>
-bool Spread<Api>::take(Checked<V> checked, const CallOptions& options, DoneOf<V>& done,
-                       uint64_t& waiting) {
+bool Spread<Api>::try_route(Checked<V> checked, const CallOptions& options, DoneOf<V>& done,
+                            uint64_t& waiting) {
   if constexpr (!requires { checked->queue; }) {
     return false;
   } else {

@@ -190,9 +190,9 @@ inline void finish(const Peek& verb, const auto& parts, MessagePage& total) {
   std::erase_if(total.messages, [last](const MessageView& each) { return last < each.id; });
   std::sort(total.messages.begin(), total.messages.end(),
             [](const MessageView& one, const MessageView& other) { return one.id < other.id; });
-  const uint64_t most = std::clamp<uint64_t>(verb.limit, 1, limits::kBatchItemsMax);
-  if (total.messages.size() > most) {
-    total.messages.resize(most);
+  const uint64_t max = std::clamp<uint64_t>(verb.limit, 1, limits::kBatchItemsMax);
+  if (total.messages.size() > max) {
+    total.messages.resize(max);
     total.more = true;
   }
 }

@@ -79,18 +79,18 @@ struct Spread<Api>::Gathered {
     Result<typename V::Answer> answer = Status(Code::kUnavailable, "it was not asked");
   };
 
-  void take(const Part& part, Produced& total) const {
+  void merge_part(const Part& part, Produced& total) const {
     for (size_t at = 0; at < part.places.size(); ++at) {
       total.messages.resize(std::max(total.messages.size(), part.places[at] + 1));
       total.messages[part.places[at]] = part.answer->messages[at];
     }
   }
-  void take(const Part& part, Settled& total) const {
+  void merge_part(const Part& part, Settled& total) const {
     total.done += part.answer->done;
     total.lease_end = std::max(total.lease_end, part.answer->lease_end);
     total.stale.insert(total.stale.end(), part.answer->stale.begin(), part.answer->stale.end());
   }
-  void take(const Part& part, Moved& total) const { total.count += part.answer->count; }
+  void merge_part(const Part& part, Moved& total) const { total.count += part.answer->count; }
 
   // A verb that was done in some partitions and not in others is neither done nor refused; nor is
   // it refused if one of them may have done its share.
@@ -102,7 +102,7 @@ struct Spread<Api>::Gathered {
     for (const Part& part : parts) {
       if (part.answer.ok()) {
         ++done_ones;
-        take(part, total);
+        merge_part(part, total);
       } else if (part.answer.status().code() == Code::kLeaseLost) {
         stale = part.answer.status();
         if constexpr (std::same_as<typename V::Answer, Settled>) {
@@ -216,7 +216,8 @@ bool Spread<Api>::change(uint64_t wait, const std::shared_ptr<Kept>& kept) {
   }
   if (kept->options.fence.none()) {
     api_.waiters().change(wait, waits_of(kept, partitions));
-  } else if (api_.waiters().settle(wait, Waiters::Outcome::kServed, {}) == Waiters::Next::kAnswer) {
+  } else if (api_.waiters().end_attempt(wait, Waiters::Outcome::kServed, {}) ==
+             Waiters::Next::kAnswer) {
     kept->done(Result<Delivered>(no_fence()), Origin{});
   }
   return true;

@@ -37,7 +37,7 @@ class ManyGroups final : public Proposer, public AnswerSink {
     }
     BatchWriter batch;
     batch.add({.service = command.service, .key = command.key, .body = command.body});
-    ASSERT_TRUE(machine(command.group).apply(batch.take(), {now, ++index_}, this).ok());
+    ASSERT_TRUE(machine(command.group).apply(batch.build(), {now, ++index_}, this).ok());
     const std::string answer = answer_;
     done(status_, answer, {command.group, index_, {}, NodeId(1)});
   }
@@ -94,7 +94,7 @@ class QueueSpreadTest : public ::testing::Test {
     return said;
   }
   // Bodies and receipts of what a consumer gets now.
-  std::vector<std::pair<std::string, Receipt>> take(uint64_t limit) {
+  std::vector<std::pair<std::string, Receipt>> consume_now(uint64_t limit) {
     std::vector<std::pair<std::string, Receipt>> taken;
     (void)api.call(Consume{.queue = "q", .limit = limit}, {},
                    [&taken](const Result<Delivered>& answer, const Origin&) {
@@ -181,7 +181,7 @@ TEST_F(QueueSpreadTest, messages_of_a_key_stay_in_order_and_all_are_delivered) {
   EXPECT_EQ(call(Info{"q"})->counts.waiting, 60u);
   std::map<std::string, int> bodies;
   for (size_t rounds = 0; rounds < 100 && call(Info{"q"})->counts.waiting != 0; ++rounds) {
-    const auto taken = take(100);
+    const auto taken = consume_now(100);
     ASSERT_FALSE(taken.empty());
     std::vector<Receipt> receipts;
     for (const auto& [body, receipt] : taken) {
@@ -220,7 +220,7 @@ TEST_F(QueueSpreadTest, receipts_of_several_partitions_are_settled_at_once) {
   }
   std::vector<Receipt> receipts;
   for (int at = 0; at < 3; ++at) {
-    for (const auto& [body, receipt] : take(2)) {
+    for (const auto& [body, receipt] : consume_now(2)) {
       receipts.push_back(receipt);
     }
   }
@@ -238,7 +238,7 @@ TEST_F(QueueSpreadTest, leases_and_delays_are_those_of_the_request) {
   ASSERT_TRUE(call(Produce{"q", {{.body = "a", .key = "a"}, {.body = "b", .key = "b"}}}).ok());
   std::vector<Receipt> receipts;
   while (receipts.size() < 2) {
-    for (const auto& [body, receipt] : take(1)) {
+    for (const auto& [body, receipt] : consume_now(1)) {
       receipts.push_back(receipt);
     }
   }
@@ -298,7 +298,7 @@ TEST_F(QueueSpreadTest, a_group_without_a_leader_keeps_nobody_from_the_others) {
   }
   const GroupId gone = group_of(1);
   groups.failing[gone] = Status(Code::kTimeout, "no leader");
-  EXPECT_EQ(take(1).size() + take(1).size(), 2u);
+  EXPECT_EQ(consume_now(1).size() + consume_now(1).size(), 2u);
   EXPECT_EQ(call(Consume{.queue = "q"}).status().code(), Code::kTimeout)
       << "nobody knows that there is nothing";
 
@@ -473,7 +473,7 @@ TEST_F(QueueSpreadTest, a_consumer_that_waits_notices_at_once_that_the_queue_was
     ASSERT_TRUE(call(Produce{"q", {{.body = "x", .key = key}}}).ok());
     groups.tell();
     EXPECT_EQ(heard, "x") << partitions;
-    for (const auto& [body, receipt] : take(1)) {
+    for (const auto& [body, receipt] : consume_now(1)) {
       ADD_FAILURE() << "it was delivered twice: " << body;
     }
     ASSERT_TRUE(call(Purge{.queue = "q"}).ok());

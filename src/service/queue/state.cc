@@ -15,7 +15,7 @@ namespace {
 
 // A full queue looks at this many messages to find the oldest that may go. If all of them are in
 // flight, it refuses the new message.
-constexpr size_t kLookedAtMax = limits::kBatchItemsMax;
+constexpr size_t kDropScanMax = limits::kBatchItemsMax;
 
 // With the bodies that may be in files: it must fit a snapshot.
 constexpr uint64_t kStoredBytesMax = 16 * limits::kQueueBytesMax;
@@ -50,14 +50,14 @@ std::string_view undivided(const Fields& fields) {
   }
 }
 
-Answer State::apply(const Command& command, const Moment& moment) {
+Answer State::apply(const Command& command, const ApplyContext& context) {
   spill_.end_reads();
   Answer answer = std::visit(
       [&](const auto& fields) -> Answer {
         if (partitioned_ != 0 && partitions_of(undivided(fields)) != 1) {
           return Repartitioned{undivided(fields), partitions_of(undivided(fields))};
         }
-        return run(fields, moment);
+        return run(fields, context);
       },
       command);
   save_touched();
@@ -116,7 +116,7 @@ void State::save_touched() {
   touched_.clear();
 }
 
-Answer State::run(const Configure& command, const Moment&) {
+Answer State::run(const Configure& command, const ApplyContext&) {
   const bool is_new = find(command.queue) == nullptr;
   Queue* const queue = find_or_make(command.queue);
   if (queue == nullptr) {
@@ -143,7 +143,7 @@ uint64_t State::partitions_of(std::string_view name) const {
 }
 
 // Partitions come from Configure alone: a message must not make one of a queue that was removed.
-Answer State::run(const Partitioned& command, const Moment& moment) {
+Answer State::run(const Partitioned& command, const ApplyContext& context) {
   const std::string_view name =
       std::visit([](const auto& fields) { return fields.queue; }, command.op);
   const bool configures = std::holds_alternative<Configure>(command.op);
@@ -165,7 +165,7 @@ Answer State::run(const Partitioned& command, const Moment& moment) {
   if (queue->record.is_leaving && !std::holds_alternative<Drop>(command.op)) {
     return Status(Code::kUnavailable, "the queue is being removed");
   }
-  Answer answer = std::visit([&](const auto& fields) { return run(fields, moment); }, command.op);
+  Answer answer = std::visit([&](const auto& fields) { return run(fields, context); }, command.op);
   if (Configured* const configured = std::get_if<Configured>(&answer)) {
     configured->created = is_new;
   }
@@ -193,7 +193,7 @@ Status State::become_partition(Queue& queue, const Partitioned& command) {
     return Status::success();
   }
   partitioned_ += settings.partitions == 1 ? 1 : 0;
-  ++news_;
+  ++wake_count_;
   settings.partitions = command.partitions;
   queue.record.partition = command.partition;
   // The next number must be larger than all that the queue has assigned.
@@ -204,7 +204,7 @@ Status State::become_partition(Queue& queue, const Partitioned& command) {
   return Status::success();
 }
 
-Answer State::run(const Drop& command, const Moment&) {
+Answer State::run(const Drop& command, const ApplyContext&) {
   Queue* const queue = find(command.queue);
   if (queue == nullptr) {
     return no_such_queue();
@@ -218,7 +218,7 @@ Answer State::run(const Drop& command, const Moment&) {
     return Dropped{};
   }
   partitioned_ -= queue->record.settings.partitions == 1 ? 0 : 1;
-  ++news_;
+  ++wake_count_;
   table_.erase(queue_key(queue->name));
   numbers_.erase(queue->record.number);
   queues_.erase(queues_.find(command.queue));
@@ -227,8 +227,8 @@ Answer State::run(const Drop& command, const Moment&) {
 
 // ---- sending ------------------------------------------------------------------------------------
 
-Answer State::run(const Produce& command, const Moment& moment) {
-  const Load load = load_of(find(command.queue), command, moment);
+Answer State::run(const Produce& command, const ApplyContext& context) {
+  const Load load = load_of(find(command.queue), command, context);
   RETURN_IF_ERROR(check_room(load.bytes));
   Queue* const queue = find_or_make(command.queue);
   if (queue == nullptr) {
@@ -239,7 +239,7 @@ Answer State::run(const Produce& command, const Moment& moment) {
   Produced produced;
   produced.messages.reserve(command.messages.size());
   for (const Produce::Message& message : command.messages) {
-    produced.messages.push_back(take(*queue, message, moment));
+    produced.messages.push_back(add_message(*queue, message, context));
   }
   return produced;
 }
@@ -253,7 +253,8 @@ Status State::check_room(size_t bytes) const {
 }
 
 // The load of the messages that are new; `queue` is null if there is no such queue yet.
-State::Load State::load_of(const Queue* queue, const Produce& produce, const Moment& moment) const {
+State::Load State::load_of(const Queue* queue, const Produce& produce,
+                           const ApplyContext& context) const {
   const Settings settings = queue != nullptr ? queue->record.settings : Settings();
   const bool remembers = settings.dedup_window > Duration();
   Load load;
@@ -261,7 +262,7 @@ State::Load State::load_of(const Queue* queue, const Produce& produce, const Mom
   for (const Produce::Message& message : produce.messages) {
     const bool is_known = !message.dedup.empty() &&
                           ((remembers && !ids.insert(message.dedup).second) ||
-                           (queue != nullptr && !known(*queue, message.dedup, moment).none()));
+                           (queue != nullptr && !known(*queue, message.dedup, context).none()));
     load.messages += is_known ? 0 : 1;
     load.bytes += is_known ? 0 : message.body.size();
   }
@@ -271,18 +272,18 @@ State::Load State::load_of(const Queue* queue, const Produce& produce, const Mom
 // Only a queue that has a limit is ever full, and such a queue was there before.
 Status State::make_room(Queue& queue, const Load& load) {
   const Settings& settings = queue.record.settings;
-  const auto over = [](uint64_t now, uint64_t more, uint64_t most) {
-    return most != 0 && now + more > most ? now + more - most : 0;
+  const auto over = [](uint64_t now, uint64_t more, uint64_t max) {
+    return max != 0 && now + more > max ? now + more - max : 0;
   };
   uint64_t messages_over = over(queue.living(), load.messages, settings.messages_max);
   uint64_t bytes_over = over(queue.living_bytes, load.bytes, settings.bytes_max);
   std::vector<MessageId> oldest;
   const std::string prefix = prefix_of(Kind::kMessage, queue.record.number);
-  size_t looked_at = 0;
+  size_t scanned = 0;
   for (Table::Cursor at = table_.at_or_after(prefix);
-       (messages_over > 0 || bytes_over > 0) && settings.drops_oldest && looked_at < kLookedAtMax &&
+       (messages_over > 0 || bytes_over > 0) && settings.drops_oldest && scanned < kDropScanMax &&
        at.valid() && at.key().starts_with(prefix);
-       at.next(), ++looked_at) {
+       at.next(), ++scanned) {
     KeyParts parts;
     const bool is_key = parse_key(at.key(), parts);
     ASSERT(is_key);
@@ -305,10 +306,11 @@ Status State::make_room(Queue& queue, const Load& load) {
   return Status::success();
 }
 
-Produced::Place State::take(Queue& queue, const Produce::Message& message, const Moment& moment) {
-  const Stamp at = moment.at;
+Produced::Place State::add_message(Queue& queue, const Produce::Message& message,
+                                   const ApplyContext& context) {
+  const Stamp at = context.at;
   const Settings& settings = queue.record.settings;
-  if (const MessageId before = known(queue, message.dedup, moment); !before.none()) {
+  if (const MessageId before = known(queue, message.dedup, context); !before.none()) {
     return {before, false};
   }
   const Duration ttl = message.ttl != Duration() ? message.ttl : settings.ttl;
@@ -324,18 +326,18 @@ Produced::Place State::take(Queue& queue, const Produce::Message& message, const
   const MessageId id = add(queue, stored, course);
   ++queue.counts().produced;
   if (!message.dedup.empty()) {
-    remember(queue, message.dedup, {id, at + settings.dedup_window, moment.leapt});
+    remember(queue, message.dedup, {id, at + settings.dedup_window, context.leapt});
   }
   return {id, true};
 }
 
-MessageId State::known(const Queue& queue, std::string_view id, const Moment& moment) const {
+MessageId State::known(const Queue& queue, std::string_view id, const ApplyContext& context) const {
   if (id.empty() || MUTANT(queue_forgets_ids)) {
     return {};
   }
   const auto record = table_.find(key_of(Kind::kDedup, queue.record.number, id));
   const DedupRecord dedup = record.has_value() ? parsed<DedupRecord>(*record) : DedupRecord();
-  return record.has_value() && dedup.end_at(moment) > moment.at ? dedup.message : MessageId();
+  return record.has_value() && dedup.end_at(context) > context.at ? dedup.message : MessageId();
 }
 
 void State::remember(const Queue& queue, std::string_view id, const DedupRecord& dedup) {
@@ -349,7 +351,7 @@ void State::remember(const Queue& queue, std::string_view id, const DedupRecord&
 
 // ---- consuming ----------------------------------------------------------------------------------
 
-Answer State::run(const Consume& command, const Moment& moment) {
+Answer State::run(const Consume& command, const ApplyContext& context) {
   Queue* const queue = find(command.queue);
   Delivered delivered;
   if (queue == nullptr || queue->record.settings.is_paused) {
@@ -357,7 +359,7 @@ Answer State::run(const Consume& command, const Moment& moment) {
   }
   const Duration lease = command.lease != Duration() ? command.lease : queue->record.settings.lease;
   delivered.queue = queue->record.number;
-  delivered.lease_end = moment.at + lease;
+  delivered.lease_end = context.at + lease;
   std::vector<std::pair<MessageId, Course>> taken;
   size_t bytes = 0;
   size_t expired = 0;
@@ -365,7 +367,7 @@ Answer State::run(const Consume& command, const Moment& moment) {
          expired < limits::kExpireItemsMax) {
     const MessageId id = queue->turns.first().id;
     const Stored message = message_of(*queue, id);
-    if (message.expires_at <= moment.at) {
+    if (message.expires_at <= context.at) {
       ++expired;
       remove(*queue, id);
       continue;
@@ -396,15 +398,15 @@ Answer State::run(const Consume& command, const Moment& moment) {
   return delivered;
 }
 
-template <class Settle>
+template <class Action>
 Answer State::settle_all(std::string_view name, const std::vector<Receipt>& receipts,
-                         Settle settle) {
+                         Action action) {
   Queue* const queue = find(name);
   Settled settled;
   for (const Receipt& receipt : receipts) {
     if (const std::optional<Course> course = course_by(queue, receipt)) {
       ++settled.done;
-      settle(*queue, receipt.message, *course);
+      action(*queue, receipt.message, *course);
     } else {
       settled.stale.push_back(receipt);
     }
@@ -416,7 +418,7 @@ Answer State::settle_all(std::string_view name, const std::vector<Receipt>& rece
   return settled;
 }
 
-Answer State::run(const Ack& command, const Moment&) {
+Answer State::run(const Ack& command, const ApplyContext&) {
   return settle_all(command.queue, command.receipts,
                     [this](Queue& queue, MessageId id, const Course& course) {
                       ++queue.counts().acknowledged;
@@ -424,24 +426,24 @@ Answer State::run(const Ack& command, const Moment&) {
                     });
 }
 
-Answer State::run(const Nack& command, const Moment& moment) {
+Answer State::run(const Nack& command, const ApplyContext& context) {
   return settle_all(
       command.queue, command.receipts, [&](Queue& queue, MessageId id, const Course& before) {
         Course course{.deliveries = before.deliveries - (command.unheard ? 1 : 0)};
         if (command.delay != Duration()) {
           course.state = MessageState::kDelayed;
-          course.until = moment.at + command.delay;
+          course.until = context.at + command.delay;
         }
-        command.unheard ? change(queue, id, course) : give_back(queue, id, course, moment.at);
+        command.unheard ? change(queue, id, course) : give_back(queue, id, course, context.at);
       });
 }
 
-Answer State::run(const Extend& command, const Moment& moment) {
+Answer State::run(const Extend& command, const ApplyContext& context) {
   const Queue* const found = find(command.queue);
   const Duration lease = command.lease != Duration() || found == nullptr
                              ? command.lease
                              : found->record.settings.lease;
-  const Stamp end = moment.at + lease;
+  const Stamp end = context.at + lease;
   Answer answer =
       settle_all(command.queue, command.receipts, [&](Queue& queue, MessageId id, Course course) {
         course.state = MessageState::kInFlight;
@@ -456,7 +458,7 @@ Answer State::run(const Extend& command, const Moment& moment) {
 
 // The token counts as seen before the command is looked at: its holder is the newest, whatever
 // becomes of what he asks for. So the queue has to be there.
-Answer State::run(const Fenced& command, const Moment& moment) {
+Answer State::run(const Fenced& command, const ApplyContext& context) {
   const std::string_view name =
       std::visit([](const auto& fields) { return fields.queue; }, command.op);
   RETURN_IF_ERROR(check_mark(find(name), command));
@@ -464,8 +466,8 @@ Answer State::run(const Fenced& command, const Moment& moment) {
   if (queue == nullptr) {
     return too_many_queues();
   }
-  RETURN_IF_ERROR(pass_fence(*queue, command.fence, moment.at));
-  return std::visit([&](const auto& fields) { return run(fields, moment); }, command.op);
+  RETURN_IF_ERROR(pass_fence(*queue, command.fence, context.at));
+  return std::visit([&](const auto& fields) { return run(fields, context); }, command.op);
 }
 
 // ---- what people do, and time -------------------------------------------------------------------
@@ -489,7 +491,7 @@ std::vector<MessageId> State::first_of(const Queue& queue, Kind kind, MessageId&
   return ids;
 }
 
-Answer State::run(const Purge& command, const Moment&) {
+Answer State::run(const Purge& command, const ApplyContext&) {
   Queue* const queue = find(command.queue);
   if (queue == nullptr) {
     return no_such_queue();
@@ -514,7 +516,7 @@ Answer State::run(const Purge& command, const Moment&) {
   return moved;
 }
 
-Answer State::run(const Redrive& command, const Moment& moment) {
+Answer State::run(const Redrive& command, const ApplyContext& context) {
   Queue* const queue = find(command.queue);
   if (queue == nullptr) {
     return no_such_queue();
@@ -533,7 +535,7 @@ Answer State::run(const Redrive& command, const Moment& moment) {
     bytes += message.body_bytes();
     fetch(message);
     const Spilled before = std::exchange(message.spilled, {});
-    message.produced_at = moment.at;
+    message.produced_at = context.at;
     message.expires_at = Stamp::never();  // somebody wants it to be done
     (void)add(*queue, message, {});
     remove_body(before);
@@ -543,12 +545,12 @@ Answer State::run(const Redrive& command, const Moment& moment) {
   return moved;
 }
 
-Answer State::run(const RunDue& command, const Moment& moment) {
-  const Stamp through = std::min(command.through, moment.at);
-  const uint64_t most = bounded(command.limit, limits::kExpireItemsMax);
+Answer State::run(const RunDue& command, const ApplyContext& context) {
+  const Stamp through = std::min(command.through, context.at);
+  const uint64_t max = bounded(command.limit, limits::kExpireItemsMax);
   Ran ran;
-  for (; ran.count < most && due_.next() <= through; ++ran.count) {
-    run_first_due(moment);
+  for (; ran.count < max && due_.next() <= through; ++ran.count) {
+    run_first_due(context);
   }
   return ran;
 }

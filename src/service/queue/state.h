@@ -68,9 +68,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     }
   }
 
-  // Before: the command passed check(). The views of the answer are valid until the next apply().
-  [[nodiscard]] Answer apply(const Command& command, const Moment& moment);
-  // Before: the query passed check(). The answer's views are valid until the next apply().
+  // REQUIRES: the command passed check(). The views of the answer are valid until the next apply().
+  [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
+  // REQUIRES: the query passed check(). The answer's views are valid until the next apply().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
   // The number of the queue of that name, as this group knows it; 1 if there is none.
   [[nodiscard]] uint64_t partitions_of(std::string_view queue) const;
@@ -79,7 +79,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
   // Grows when there is a message for clients that waited while there was none, or when the number
   // of partitions of a queue changes. It belongs to this process and is not part of the state.
-  [[nodiscard]] uint64_t news() const { return news_; }
+  [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
 
   [[nodiscard]] Stamp next_due() const { return due_.next(); }
   [[nodiscard]] std::string due_command(Stamp now) const;
@@ -94,23 +94,23 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] size_t memory_bytes() const;
 
  private:
-  Answer run(const Configure& command, const Moment& moment);
-  Answer run(const Produce& command, const Moment& moment);
-  Answer run(const Consume& command, const Moment& moment);
-  Answer run(const Ack& command, const Moment& moment);
-  Answer run(const Nack& command, const Moment& moment);
-  Answer run(const Extend& command, const Moment& moment);
-  Answer run(const Purge& command, const Moment& moment);
-  Answer run(const Redrive& command, const Moment& moment);
-  Answer run(const Drop& command, const Moment& moment);
-  Answer run(const Fenced& command, const Moment& moment);
-  Answer run(const RunDue& command, const Moment& moment);
-  Answer run(const Restore& command, const Moment& moment);
-  Answer run(const Partitioned& command, const Moment& moment);
-  Answer run(const Append& command, const Moment& moment);
+  Answer run(const Configure& command, const ApplyContext& context);
+  Answer run(const Produce& command, const ApplyContext& context);
+  Answer run(const Consume& command, const ApplyContext& context);
+  Answer run(const Ack& command, const ApplyContext& context);
+  Answer run(const Nack& command, const ApplyContext& context);
+  Answer run(const Extend& command, const ApplyContext& context);
+  Answer run(const Purge& command, const ApplyContext& context);
+  Answer run(const Redrive& command, const ApplyContext& context);
+  Answer run(const Drop& command, const ApplyContext& context);
+  Answer run(const Fenced& command, const ApplyContext& context);
+  Answer run(const RunDue& command, const ApplyContext& context);
+  Answer run(const Restore& command, const ApplyContext& context);
+  Answer run(const Partitioned& command, const ApplyContext& context);
+  Answer run(const Append& command, const ApplyContext& context);
   // Calls settle(message, course) for each message whose receipt is good.
-  template <class Settle>
-  Answer settle_all(std::string_view queue, const std::vector<Receipt>& receipts, Settle settle);
+  template <class Action>
+  Answer settle_all(std::string_view queue, const std::vector<Receipt>& receipts, Action action);
 
   Answer answer(const Info& query) const;
   Answer answer(const List& query) const;
@@ -140,7 +140,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void stand_in_line(Queue& queue, MessageId id, std::string_view key);
   void leave_line(Queue& queue, MessageId id, std::string_view key);
   void change(Queue& queue, MessageId id, const Course& course);
-  // Before: `message` and `before` are as the table has them.
+  // REQUIRES: `message` and `before` are as the table has them.
   void change(Queue& queue, MessageId id, const Stored& message, const Course& before,
               const Course& course);
   void remove(Queue& queue, MessageId id) { remove(queue, id, course_of(queue, id)); }
@@ -161,19 +161,19 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Status check_room(size_t bytes) const;
   void bury(Queue& queue, MessageId id, Stamp at);
   void give_back(Queue& queue, MessageId id, const Course& course, Stamp at);
-  void run_first_due(const Moment& moment);
+  void run_first_due(const ApplyContext& context);
 
   struct Load {
     uint64_t messages = 0;
     uint64_t bytes = 0;
   };
   [[nodiscard]] Load load_of(const Queue* queue, const Produce& produce,
-                             const Moment& moment) const;
+                             const ApplyContext& context) const;
   [[nodiscard]] Status make_room(Queue& queue, const Load& load);
-  [[nodiscard]] Produced::Place take(Queue& queue, const Produce::Message& message,
-                                     const Moment& moment);
+  [[nodiscard]] Produced::Place add_message(Queue& queue, const Produce::Message& message,
+                                            const ApplyContext& context);
   [[nodiscard]] MessageId known(const Queue& queue, std::string_view id,
-                                const Moment& moment) const;
+                                const ApplyContext& context) const;
   void remember(const Queue& queue, std::string_view id, const DedupRecord& dedup);
   [[nodiscard]] FenceMark mark_of_writer(const Queue& queue, std::string_view writer,
                                          Stamp at) const;
@@ -208,7 +208,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   std::map<QueueNumber, Queue*> numbers_;
   QueueNumber last_number_ = {};  // as the table has it
   size_t partitioned_ = 0;        // queues that have several partitions
-  uint64_t news_ = 0;
+  uint64_t wake_count_ = 0;
   std::vector<Queue*> touched_;  // by the command at hand
 };
 

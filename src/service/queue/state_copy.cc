@@ -14,18 +14,18 @@ class Walk {
  public:
   Walk(const Table& table, Kind kind, QueueNumber queue, MessageId after)
       : prefix_(prefix_of(kind, queue)), at_(table.at_or_after(key_of(kind, queue, after.next()))) {
-    look();
+    parse_id();
   }
   // None at the end.
   [[nodiscard]] MessageId id() const { return id_; }
   [[nodiscard]] std::string_view record() const { return at_.record(); }
   void next() {
     at_.next();
-    look();
+    parse_id();
   }
 
  private:
-  void look() {
+  void parse_id() {
     KeyParts parts;
     const bool is_there = at_.valid() && at_.key().starts_with(prefix_);
     const bool is_key = is_there && parse_key(at_.key(), parts);
@@ -105,7 +105,7 @@ bool State::copy_ids(const Queue& queue, std::string_view after, Copied& page) c
   return true;
 }
 
-Answer State::run(const Restore& command, const Moment& moment) {
+Answer State::run(const Restore& command, const ApplyContext& context) {
   size_t bytes = 0;
   for (const Restore::Message& message : command.messages) {
     bytes += message.body.size();
@@ -116,10 +116,10 @@ Answer State::run(const Restore& command, const Moment& moment) {
     return Status(Code::kQuotaExceeded, "the group has as many queues as it may");
   }
   for (const Restore::Message& message : command.messages) {
-    put_back(*queue, message, moment.at);
+    put_back(*queue, message, context.at);
   }
   for (const Restore::Id& id : command.ids) {
-    remember(*queue, id.id, {id.number, moment.at + id.left, moment.leapt});
+    remember(*queue, id.id, {id.number, context.at + id.left, context.leapt});
   }
   if (partition_of(command.through, queue->record.settings.partitions) == queue->record.partition) {
     queue->record.last_message = std::max(queue->record.last_message, command.through);

@@ -99,7 +99,7 @@ void State::leave(Queue& queue, MessageId id, const Stored& message, const Cours
 }
 
 void State::take_turn(Queue& queue, MessageId id, const Stored& message) {
-  news_ += queue.turns.empty() ? 1 : 0;
+  wake_count_ += queue.turns.empty() ? 1 : 0;
   queue.turns.insert(turn_of(message, id));
 }
 
@@ -189,26 +189,26 @@ void State::bury(Queue& queue, MessageId id, Stamp at) {
   table_.put(table_.locate(key_of(Kind::kDead, queue.record.number, id)), {death, message});
 }
 
-// Before: `course` is the new state, with the deliveries that count.
+// REQUIRES: `course` is the new state, with the deliveries that count.
 void State::give_back(Queue& queue, MessageId id, const Course& course, Stamp at) {
-  const uint64_t most = queue.record.settings.deliveries_max;
+  const uint64_t max = queue.record.settings.deliveries_max;
   change(queue, id, course);
-  if (most != 0 && course.deliveries >= most) {
+  if (max != 0 && course.deliveries >= max) {
     bury(queue, id, at);
   }
 }
 
-void State::run_first_due(const Moment& moment) {
+void State::run_first_due(const ApplyContext& context) {
   const std::string key(due_.first_item());
   KeyParts parts;
   const bool is_key = parse_key(key, parts);
   ASSERT(is_key);
   if (parts.kind == Kind::kDedup) {
     const DedupRecord dedup = parsed<DedupRecord>(*table_.find(key));
-    if (const Stamp end = dedup.end_at(moment); end > moment.at) {
+    if (const Stamp end = dedup.end_at(context); end > context.at) {
       due_.remove_first();
       due_.add(end, key);
-      table_.put(key, encoded(DedupRecord{dedup.message, end, moment.leapt}));
+      table_.put(key, encoded(DedupRecord{dedup.message, end, context.leapt}));
       return;
     }
   }
@@ -229,7 +229,7 @@ void State::run_first_due(const Moment& moment) {
   course.state = MessageState::kWaiting;
   course.until = Stamp();
   if (was_in_flight) {
-    give_back(queue, parts.id, course, moment.at);
+    give_back(queue, parts.id, course, context.at);
   } else {
     change(queue, parts.id, course);
   }
@@ -289,11 +289,11 @@ FenceMark State::mark_of_writer(const Queue& queue, std::string_view writer, Sta
   return mark;
 }
 
-Answer State::run(const Append& command, const Moment& moment) {
+Answer State::run(const Append& command, const ApplyContext& context) {
   const size_t count = command.bodies.size();
   const Queue* const found = find(command.queue);
   const uint64_t last =
-      found == nullptr ? 0 : mark_of_writer(*found, command.writer, moment.at).greatest.value();
+      found == nullptr ? 0 : mark_of_writer(*found, command.writer, context.at).greatest.value();
   const uint64_t known =
       last < command.first ? 0 : std::min<uint64_t>(last - command.first + 1, count);
   Produced all{std::vector<Produced::Place>(known)};
@@ -304,14 +304,14 @@ Answer State::run(const Append& command, const Moment& moment) {
   for (size_t at = known; at < count; ++at) {
     rest.messages.push_back({.body = command.bodies[at]});
   }
-  Answer answer = run(rest, moment);
+  Answer answer = run(rest, context);
   if (const auto* const produced = std::get_if<Produced>(&answer)) {
     const Queue& queue = *find(command.queue);
     const std::string key = key_of(Kind::kWriter, queue.record.number, command.writer);
-    if (const Stamp end = mark_of_writer(queue, command.writer, moment.at).end; end != Stamp()) {
+    if (const Stamp end = mark_of_writer(queue, command.writer, context.at).end; end != Stamp()) {
       due_.remove(end, key);
     }
-    const FenceMark after{Token(command.first + count - 1), moment.at + kFenceKept};
+    const FenceMark after{Token(command.first + count - 1), context.at + kFenceKept};
     due_.add(after.end, key);
     table_.put(key, encode_mark(after));
     all.messages.insert(all.messages.end(), produced->messages.begin(), produced->messages.end());

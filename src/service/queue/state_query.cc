@@ -56,7 +56,7 @@ Answer State::answer(const List& query) const {
   for (auto at = query.after < query.prefix ? queues_.lower_bound(query.prefix)
                                             : queues_.upper_bound(query.after);
        at != queues_.end() && at->first.starts_with(query.prefix); ++at) {
-    if (page.queues.size() == query.most()) {
+    if (page.queues.size() == query.page_size()) {
       page.more = true;
       break;
     }
@@ -74,7 +74,7 @@ Answer State::answer(const Peek& query) const {
   if (queue == nullptr) {
     return Status(Code::kNotFound, "there is no such queue");
   }
-  const uint64_t most = std::clamp<uint64_t>(query.limit, 1, limits::kBatchItemsMax);
+  const uint64_t max = std::clamp<uint64_t>(query.limit, 1, limits::kBatchItemsMax);
   const Kind kind = query.dead ? Kind::kDead : Kind::kMessage;
   const std::string prefix = prefix_of(kind, queue->record.number);
   MessagePage page;
@@ -90,7 +90,7 @@ Answer State::answer(const Peek& query) const {
                                                : parse(at.record(), message));
     ASSERT(is_whole);
     bytes += at.record().size() + message.spilled.bytes;
-    if (page.messages.size() == most || (!page.messages.empty() && bytes > limits::kScanBytesMax)) {
+    if (page.messages.size() == max || (!page.messages.empty() && bytes > limits::kScanBytesMax)) {
       page.more = true;
       break;
     }

@@ -265,27 +265,27 @@ TEST(queue_state, an_unused_machine_adds_nothing_to_the_digest_of_its_group) {
 
 TEST(queue_state, a_damaged_image_leaves_an_empty_machine) {
   State state;
-  const Moment moment{Stamp::from_millis(1), Index(1)};
+  const ApplyContext context{Stamp::from_millis(1), Index(1)};
   (void)state.apply(Produce{"q",
                             {{.body = "a", .key = "k", .ttl = Duration::seconds(9), .dedup = "id"},
                              {.body = "b", .delay = Duration::seconds(1)}}},
-                    moment);
-  (void)state.apply(Consume{.queue = "q"}, moment);
+                    context);
+  (void)state.apply(Consume{.queue = "q"}, context);
   expect_cut_images_to_be_refused(state);
 }
 
 // Purging goes step by step, however many messages there are, and takes none that came since.
 TEST(queue_state, a_great_queue_is_purged_in_steps) {
   State state;
-  const Moment moment{Stamp::from_millis(1), Index(1)};
+  const ApplyContext context{Stamp::from_millis(1), Index(1)};
   constexpr size_t kMessages = 2'500;
-  (void)state.apply(Produce{"q", std::vector<Produce::Message>(kMessages, {.body = "x"})}, moment);
+  (void)state.apply(Produce{"q", std::vector<Produce::Message>(kMessages, {.body = "x"})}, context);
   Purge purge{.queue = "q"};
   size_t steps = 0;
   size_t count = 0;
   for (bool more = true; more; ++steps) {
-    const Moved moved = std::get<Moved>(state.apply(purge, moment));
-    (void)state.apply(Produce{"q", {{.body = "new"}}}, moment);
+    const Moved moved = std::get<Moved>(state.apply(purge, context));
+    (void)state.apply(Produce{"q", {{.body = "new"}}}, context);
     purge.through = moved.through;
     count += moved.count;
     more = moved.more;
@@ -299,19 +299,19 @@ TEST(queue_state, a_great_queue_is_purged_in_steps) {
 // Each message is read and written again, so great ones come back few at a time.
 TEST(queue_state, great_dead_messages_are_redriven_in_steps) {
   State state;
-  const Moment moment{Stamp::from_millis(1), Index(1)};
+  const ApplyContext context{Stamp::from_millis(1), Index(1)};
   const std::string body(3 * 1024 * 1024, 'x');
   constexpr size_t kMessages = 5;
-  (void)state.apply(Configure{.queue = "q", .deliveries_max = 1}, moment);
+  (void)state.apply(Configure{.queue = "q", .deliveries_max = 1}, context);
   for (size_t message = 0; message < kMessages; ++message) {
-    (void)state.apply(Produce{"q", {{.body = body}}}, moment);
-    const auto taken = std::get<Delivered>(state.apply(Consume{.queue = "q"}, moment));
-    (void)state.apply(Nack{"q", {taken.receipt_of(taken.messages.front())}}, moment);
+    (void)state.apply(Produce{"q", {{.body = body}}}, context);
+    const auto taken = std::get<Delivered>(state.apply(Consume{.queue = "q"}, context));
+    (void)state.apply(Nack{"q", {taken.receipt_of(taken.messages.front())}}, context);
   }
   Redrive redrive{.queue = "q"};
   std::vector<uint64_t> counts;
   for (bool more = true; more;) {
-    const Moved moved = std::get<Moved>(state.apply(redrive, moment));
+    const Moved moved = std::get<Moved>(state.apply(redrive, context));
     redrive.through = moved.through;
     counts.push_back(moved.count);
     more = moved.more;
@@ -324,9 +324,9 @@ TEST(queue_state, great_dead_messages_are_redriven_in_steps) {
 // Each lock that guards a write leaves a mark. Marks take memory, and acknowledgements free some.
 TEST(queue_state, a_full_queue_can_be_emptied_under_a_fence_but_has_no_room_for_any_number) {
   State state({.bytes_max = 100'000});
-  const Moment moment{Stamp::from_millis(1), Index(1)};
+  const ApplyContext context{Stamp::from_millis(1), Index(1)};
   const auto code_of = [&](const Command& command) {
-    const Answer answer = state.apply(command, moment);
+    const Answer answer = state.apply(command, context);
     const Status* const refusal = std::get_if<Status>(&answer);
     return refusal == nullptr ? Code::kOk : refusal->code();
   };
@@ -342,7 +342,7 @@ TEST(queue_state, a_full_queue_can_be_emptied_under_a_fence_but_has_no_room_for_
   while (code_of(Produce{"q", {{.body = "x"}}}) == Code::kOk) {
   }
   ASSERT_EQ(code_of(fenced("consumer", 5, Consume{.queue = "q"})), Code::kOk);
-  const auto taken = std::get<Delivered>(state.apply(Consume{.queue = "q"}, moment));
+  const auto taken = std::get<Delivered>(state.apply(Consume{.queue = "q"}, context));
   const Ack ack{"q", {taken.receipt_of(taken.messages.front())}};
 
   fence_off_all();

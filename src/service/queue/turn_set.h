@@ -26,7 +26,7 @@ class TurnSet {
  public:
   [[nodiscard]] bool empty() const { return size_ == 0; }
   [[nodiscard]] size_t size() const { return size_; }
-  // Before: !empty().
+  // REQUIRES: !empty().
   [[nodiscard]] Turn first() const {
     const auto& [place, bits] = *runs_.begin();
     const auto bit = static_cast<uint64_t>(std::countr_zero(bits));

@@ -143,18 +143,18 @@ TEST(queue_verbs, any_bytes_do_no_harm) {
   const std::vector<Golden<Command>> all = commands();
   for (int round = 0; round < 50'000; ++round) {
     std::string bytes = noise(prng);
-    if (prng.chance(1, 2)) {
+    if (prng.bernoulli(1, 2)) {
       bytes = verb_bytes(all[prng.below(all.size())].verb);
       bytes[prng.below(bytes.size())] = static_cast<char>(prng.below(256));
     }
     (void)read_answer<Answer>(bytes);
-    const Moment moment{Stamp::from_micros(round), Index(static_cast<uint64_t>(round) + 1)};
+    const ApplyContext context{Stamp::from_micros(round), Index(static_cast<uint64_t>(round) + 1)};
     if (const Result<Command> command = State::decode_command(bytes); command.ok()) {
-      (void)state.apply(*command, moment);
+      (void)state.apply(*command, context);
       ++applied;
     }
     if (const Result<Query> query = State::decode_query(bytes); query.ok()) {
-      (void)state.query(*query, moment.at);
+      (void)state.query(*query, context.at);
     }
   }
   EXPECT_GT(applied, 1'000u);

@@ -26,9 +26,9 @@ inline constexpr size_t kStreamParallelMax = 256;
 // Tables that one job reads: more than a script of that size can declare.
 inline constexpr size_t kStreamSourcesMax = 10'000;
 // The name of a step, a partition or a hot key in a worker's report.
-inline constexpr size_t kStreamFigureBytesMax = 4 * 1024;
+inline constexpr size_t kStreamMetricBytesMax = 4 * 1024;
 // The steps of a report, its partitions, and the inputs or threads of one step.
-inline constexpr size_t kStreamFiguresMax = 1'000;
+inline constexpr size_t kStreamMetricsMax = 1'000;
 // All names and numbers of one report together. A record of the table has room for them, and so
 // have 1,000 steps that run on as many threads as a job may have.
 inline constexpr size_t kStreamReportBytesMax = 2 * 1024 * 1024;

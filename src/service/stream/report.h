@@ -13,13 +13,13 @@
 
 namespace quorate::service::stream {
 
-inline constexpr Rule kPartName = {.min = 1, .max = limits::kStreamFigureBytesMax};
+inline constexpr Rule kPartName = {.min = 1, .max = limits::kStreamMetricBytesMax};
 
 struct Report {
   // Step: a table that the job reads or writes, or an operator between them.
   struct Step {
-    static constexpr Rule kList = {.max = limits::kStreamFiguresMax};
-    static constexpr Rule kHotKey = {.max = limits::kStreamFigureBytesMax, .omit_default = true};
+    static constexpr Rule kList = {.max = limits::kStreamMetricsMax};
+    static constexpr Rule kHotKey = {.max = limits::kStreamMetricBytesMax, .omit_default = true};
     static constexpr Rule kIfAny = {.omit_default = true};
     std::string_view name = {};
     std::vector<uint64_t> inputs = {};  // places of the steps that give it rows

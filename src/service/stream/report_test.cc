@@ -82,7 +82,7 @@ TEST_F(Reports, a_step_has_a_name_and_bounded_lists) {
                Complete{.worker = "w", .job = "j", .token = Token(2), .number = 1, .steps = {step}})
         .code();
   };
-  const std::vector<uint64_t> many(limits::kStreamFiguresMax + 1);
+  const std::vector<uint64_t> many(limits::kStreamMetricsMax + 1);
   EXPECT_EQ(code_of({"visits"}), Code::kOk);
   EXPECT_EQ(code_of({""}), Code::kInvalidArgument);
   EXPECT_EQ(code_of({.name = "visits", .inputs = many}), Code::kTooLarge);
@@ -92,14 +92,14 @@ TEST_F(Reports, a_step_has_a_name_and_bounded_lists) {
 // A record of the table has a limit, and a command in the log that exceeds it would end each
 // replica, and again after each restart.
 TEST_F(Reports, the_largest_ones_fit_their_records) {
-  const std::string name(limits::kStreamFigureBytesMax, 'n');
+  const std::string name(limits::kStreamMetricBytesMax, 'n');
   const std::string table(limits::kStreamScriptBytesMax, 't');
-  const size_t most = limits::kStreamFiguresMax;
-  const std::vector<Report::Step> steps(most, {name});
-  const std::vector<Report::Step> hot(most, {.name = name, .hot_key = name});
-  const std::vector<Complete::Partition> partitions(most, {name});
+  const size_t max = limits::kStreamMetricsMax;
+  const std::vector<Report::Step> steps(max, {name});
+  const std::vector<Report::Step> hot(max, {.name = name, .hot_key = name});
+  const std::vector<Complete::Partition> partitions(max, {name});
   const std::vector<Report::Step> wide(
-      most, {"s", {}, UINT64_MAX, std::vector<uint64_t>(limits::kStreamParallelMax, UINT64_MAX)});
+      max, {"s", {}, UINT64_MAX, std::vector<uint64_t>(limits::kStreamParallelMax, UINT64_MAX)});
   const auto complete_by_bytes = [this](Complete command) {
     command.worker = "w";
     command.job = "j";

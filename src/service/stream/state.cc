@@ -50,8 +50,8 @@ std::vector<Report::Step> plausible(std::vector<Report::Step> steps) {
 
 Status no_such_job() { return Status(Code::kNotFound, "there is no such job"); }
 
-Answer State::apply(const Command& command, const Moment& moment) {
-  return std::visit([&](const auto& fields) { return run(fields, moment); }, command);
+Answer State::apply(const Command& command, const ApplyContext& context) {
+  return std::visit([&](const auto& fields) { return run(fields, context); }, command);
 }
 
 // ---- records ------------------------------------------------------------------------------------
@@ -97,7 +97,7 @@ void State::index(std::string_view key, const JobRecord& job, bool add) {
            std::string(address.name));
   } else if (job.course.state == JobState::kWaiting && job.course.resume_at == Stamp()) {
     change(waiting_, std::string(address.pool), std::pair(job.turn, std::string(address.name)));
-    news_ += add ? 1 : 0;
+    wake_count_ += add ? 1 : 0;
   } else if (job.course.state == JobState::kWaiting) {
     add ? due_.add(job.course.resume_at, key) : due_.remove(job.course.resume_at, key);
   }
@@ -136,7 +136,7 @@ void State::count(const Change& change) {
 
 // ---- jobs ---------------------------------------------------------------------------------------
 
-Answer State::run(const Submit& command, const Moment& moment) {
+Answer State::run(const Submit& command, const ApplyContext& context) {
   const Address address{command.pool, command.job};
   const Spec spec{.interval = command.interval,
                   .failures_max = command.failures_max,
@@ -164,13 +164,13 @@ Answer State::run(const Submit& command, const Moment& moment) {
   JobRecord job;
   RETURN_IF_ERROR(begin_with(command, address, job));
   table_.erase(key_of(Kind::kReport, address));
-  job.course.submitted_at = moment.at;
+  job.course.submitted_at = context.at;
   if (is_held) {
     job.course.state = JobState::kCancelled;
     job.course.error = command.held;
-    job.course.ended_at = moment.at;
+    job.course.ended_at = context.at;
   }
-  job.turn = moment.index.value();
+  job.turn = context.index.value();
   table_.put(key_of(Kind::kSpec, address), encoded(spec));
   save(address, job);
   return Submitted{true};
@@ -216,7 +216,7 @@ Status State::begin_with(const Submit& command, const Address& job, JobRecord& r
   return Status::success();
 }
 
-Answer State::run(const Cancel& command, const Moment& moment) {
+Answer State::run(const Cancel& command, const ApplyContext& context) {
   const Address address{command.pool, command.job};
   JobRecord job;
   if (!find(Kind::kJob, address, job)) {
@@ -226,14 +226,14 @@ Answer State::run(const Cancel& command, const Moment& moment) {
     job.course.state = JobState::kCancelled;
     job.course.token = {};
     job.course.resume_at = {};
-    job.course.ended_at = moment.at;
+    job.course.ended_at = context.at;
     save(address, job);
     return Ended{JobState::kCancelled};
   }
   return Ended{job.course.state};
 }
 
-Answer State::run(const Rescale& command, const Moment& moment) {
+Answer State::run(const Rescale& command, const ApplyContext& context) {
   const Address address{command.pool, command.job};
   JobRecord job;
   if (!find(Kind::kJob, address, job)) {
@@ -251,13 +251,13 @@ Answer State::run(const Rescale& command, const Moment& moment) {
   table_.put(key_of(Kind::kSpec, address), encoded(spec));
   (void)find(Kind::kJob, address, job);  // its views ended with that change
   if (job.course.state == JobState::kRunning) {
-    wait_in_front(command.pool, job, moment);
+    wait_in_front(command.pool, job, context);
     save(address, job);
   }
   return Rescaled{command.parallel};
 }
 
-Answer State::run(const Remove& command, const Moment&) {
+Answer State::run(const Remove& command, const ApplyContext&) {
   const Address address{command.pool, command.job};
   JobRecord job;
   if (!find(Kind::kJob, address, job)) {
@@ -281,7 +281,7 @@ Answer State::run(const Remove& command, const Moment&) {
   return Removed{};
 }
 
-Answer State::run(const Savepoint& command, const Moment& moment) {
+Answer State::run(const Savepoint& command, const ApplyContext& context) {
   const Address address{command.pool, command.job};
   JobRecord job;
   if (!find(Kind::kJob, address, job)) {
@@ -311,22 +311,22 @@ Answer State::run(const Savepoint& command, const Moment& moment) {
     return Status(Code::kQuotaExceeded, "the job has reached its limit of savepoints; drop one");
   }
   RETURN_IF_ERROR(check_room(checkpoint->size()));
-  const uint64_t number = moment.index.value();
+  const uint64_t number = context.index.value();
   table_.put(savepoint_key(address, number), std::string(*checkpoint));
   return Saved{number};
 }
 
 // ---- workers ------------------------------------------------------------------------------------
 
-Answer State::run(const Take& command, const Moment& moment) {
+Answer State::run(const Take& command, const ApplyContext& context) {
   const Address worker{command.pool, command.worker};
-  WorkerRecord record{.joined_at = moment.at};
+  WorkerRecord record{.joined_at = context.at};
   if (!find(Kind::kWorker, worker, record) && workers_ >= limits::kStreamWorkersMax) {
     return full("workers");
   }
   record.slots = command.slots;
   record.lease = command.lease;
-  record.lease_end = moment.at + command.lease;
+  record.lease_end = context.at + command.lease;
   save(worker, record);
   const auto held = held_.find(key_of(Kind::kWorker, worker));
   const auto waiting = waiting_.find(command.pool);
@@ -339,9 +339,9 @@ Answer State::run(const Take& command, const Moment& moment) {
   (void)find(Kind::kJob, address, job);
   ++job.course.attempt;
   job.course.state = JobState::kRunning;
-  job.course.token = Token(moment.index.value());
+  job.course.token = Token(context.index.value());
   job.course.worker = command.worker;
-  job.course.started_at = moment.at;
+  job.course.started_at = context.at;
   save(address, job);
   // From here on the table does not change, so the views below stay valid.
   Assignment given{.token = job.course.token,
@@ -362,7 +362,7 @@ Answer State::run(const Take& command, const Moment& moment) {
   return Taken{{given}};
 }
 
-Answer State::run(const Complete& command, const Moment& moment) {
+Answer State::run(const Complete& command, const ApplyContext& context) {
   const Address address{command.pool, command.job};
   JobRecord job;
   RETURN_IF_ERROR(find_running(command, job));
@@ -380,11 +380,11 @@ Answer State::run(const Complete& command, const Moment& moment) {
                  {key_of(Kind::kCheckpoint, address), key_of(Kind::kJob, address), report}));
   const Stamp since = std::max(progress.checkpoint_at, job.course.started_at);
   progress.rows_per_second =
-      rate_of(command.rows - std::min(command.rows, progress.rows), moment.at - since);
+      rate_of(command.rows - std::min(command.rows, progress.rows), context.at - since);
   progress.load = command.load;
   job.interruptions = 0;
   progress.checkpoint = command.number;
-  progress.checkpoint_at = moment.at;
+  progress.checkpoint_at = context.at;
   progress.state_bytes = std::max<uint64_t>(command.bytes, command.state.size());
   progress.rows = command.rows;
   progress.event_time = event_stamp(command.event_time);
@@ -392,12 +392,12 @@ Answer State::run(const Complete& command, const Moment& moment) {
   const std::string name(job.course.worker);
   WorkerRecord worker;
   (void)find(Kind::kWorker, {command.pool, name}, worker);
-  worker.lease_end = moment.at + worker.lease;
+  worker.lease_end = context.at + worker.lease;
   save(address, job);
   save({command.pool, name}, worker);
   table_.put(key_of(Kind::kCheckpoint, address),
              encoded(Checkpoint{command.number, command.place, command.state}));
-  save_report(address, command, moment.at);
+  save_report(address, command, context.at);
   count([](Totals& totals) { ++totals.checkpoints; });
   return Completed{needed_places(address)};
 }
@@ -426,12 +426,12 @@ void State::save_report(const Address& job, const Complete& command, Stamp at) {
   table_.put(key_of(Kind::kReport, job), encoded(report));
 }
 
-void State::wait_again(JobRecord& job, const Moment& moment, Duration pause) {
+void State::wait_again(JobRecord& job, const ApplyContext& context, Duration pause) {
   job.course.state = JobState::kWaiting;
   job.course.token = {};
   job.course.worker = {};
-  job.course.resume_at = pause == Duration() ? Stamp() : moment.at + pause;
-  job.turn = moment.index.value();
+  job.course.resume_at = pause == Duration() ? Stamp() : context.at + pause;
+  job.turn = context.index.value();
 }
 
 Duration State::pause_after(uint64_t failures) {
@@ -439,8 +439,9 @@ Duration State::pause_after(uint64_t failures) {
 }
 
 // The job has done nothing wrong, so it does not lose its slot to a job that waits.
-void State::wait_in_front(std::string_view pool, JobRecord& job, const Moment& moment) const {
-  wait_again(job, moment, {});
+void State::wait_in_front(std::string_view pool, JobRecord& job,
+                          const ApplyContext& context) const {
+  wait_again(job, context, {});
   if (const auto waiting = waiting_.find(pool); waiting != waiting_.end()) {
     job.turn = std::max<uint64_t>(waiting->second.begin()->first, 1) - 1;
   }
@@ -449,28 +450,28 @@ void State::wait_in_front(std::string_view pool, JobRecord& job, const Moment& m
 // The worker of the job is lost, or does not have it. Usually the job has not caused that. But if
 // it happens again and again before the job completes a checkpoint, the job may bring down its
 // workers, and with them all their jobs.
-void State::interrupt(std::string_view pool, JobRecord& job, const Moment& moment) const {
+void State::interrupt(std::string_view pool, JobRecord& job, const ApplyContext& context) const {
   ++job.interruptions;
   if (job.interruptions <= kInterruptionsFree) {
-    wait_in_front(pool, job, moment);
+    wait_in_front(pool, job, context);
   } else {
-    wait_again(job, moment, pause_after(job.interruptions - kInterruptionsFree));
+    wait_again(job, context, pause_after(job.interruptions - kInterruptionsFree));
   }
 }
 
-Answer State::run(const End& command, const Moment& moment) {
+Answer State::run(const End& command, const ApplyContext& context) {
   const Address address{command.pool, command.job};
   JobRecord job;
   RETURN_IF_ERROR(find_running(command, job));
   Course& course = job.course;
   if (command.outcome == Outcome::kReturned) {
-    interrupt(command.pool, job, moment);
+    interrupt(command.pool, job, context);
     save(address, job);
     return Ended{JobState::kWaiting};
   }
   if (command.outcome == Outcome::kFull) {
     course.error = command.error;
-    wait_again(job, moment, kPauseWhileFull);
+    wait_again(job, context, kPauseWhileFull);
     save(address, job);
     return Ended{JobState::kWaiting};
   }
@@ -479,7 +480,7 @@ Answer State::run(const End& command, const Moment& moment) {
   } else {
     Spec spec;
     (void)find(Kind::kSpec, address, spec);
-    course.failures = moment.at - course.started_at > kRanWell ? 1 : course.failures + 1;
+    course.failures = context.at - course.started_at > kRanWell ? 1 : course.failures + 1;
     course.error = command.error;
     const bool is_over =
         (command.outcome == Outcome::kHopeless && !MUTANT(stream_repeats_the_hopeless)) ||
@@ -488,10 +489,10 @@ Answer State::run(const End& command, const Moment& moment) {
   }
   const bool failed = command.outcome != Outcome::kFinished;
   if (course.state == JobState::kWaiting) {
-    wait_again(job, moment, pause_after(course.failures));
+    wait_again(job, context, pause_after(course.failures));
   } else {
     course.token = {};
-    course.ended_at = moment.at;
+    course.ended_at = context.at;
   }
   const JobState state = course.state;
   save(address, job);
@@ -501,17 +502,17 @@ Answer State::run(const End& command, const Moment& moment) {
   return Ended{state};
 }
 
-Answer State::run(const Leave& command, const Moment& moment) {
+Answer State::run(const Leave& command, const ApplyContext& context) {
   const Address address{command.pool, command.worker};
   WorkerRecord worker;
   if (!find(Kind::kWorker, address, worker)) {
     return Status(Code::kNotFound, "there is no such worker");
   }
-  return Left{remove_worker(address, moment, false)};
+  return Left{remove_worker(address, context, false)};
 }
 
 // Other workers continue its jobs.
-uint64_t State::remove_worker(const Address& address, const Moment& moment, bool is_lost) {
+uint64_t State::remove_worker(const Address& address, const ApplyContext& context, bool is_lost) {
   const std::string pool(address.pool);
   const std::string key = key_of(Kind::kWorker, address);
   const auto held = held_.find(key);
@@ -524,9 +525,9 @@ uint64_t State::remove_worker(const Address& address, const Moment& moment, bool
     const Address at{pool, *name};
     JobRecord job;
     (void)find(Kind::kJob, at, job);
-    is_lost ? interrupt(pool, job, moment) : wait_in_front(pool, job, moment);
+    is_lost ? interrupt(pool, job, context) : wait_in_front(pool, job, context);
     if (MUTANT(stream_loses_jobs)) {
-      job.course.resume_at = moment.at + Duration::seconds(3'600);
+      job.course.resume_at = context.at + Duration::seconds(3'600);
     }
     save(at, job);
   }
@@ -535,8 +536,8 @@ uint64_t State::remove_worker(const Address& address, const Moment& moment, bool
 
 // ---- time ---------------------------------------------------------------------------------------
 
-Answer State::run(const RunDue& command, const Moment& moment) {
-  const Stamp through = std::min(command.through, moment.at);
+Answer State::run(const RunDue& command, const ApplyContext& context) {
+  const Stamp through = std::min(command.through, context.at);
   const RenewedLeases renewed(command.heard);
   Ran ran;
   while (ran.count < limits::kExpireItemsMax && due_.next() <= through) {
@@ -548,19 +549,19 @@ Answer State::run(const RunDue& command, const Moment& moment) {
       JobRecord job;
       (void)find(Kind::kJob, parts.address, job);
       job.course.resume_at = {};
-      job.turn = moment.index.value();
+      job.turn = context.index.value();
       save(parts.address, job);
       continue;
     }
     WorkerRecord worker;
     (void)find(Kind::kWorker, parts.address, worker);
-    const std::optional<Stamp> lease_end = renewed.end_of(key, worker.lease, moment.at);
+    const std::optional<Stamp> lease_end = renewed.end_of(key, worker.lease, context.at);
     if (lease_end.has_value() && !MUTANT(stream_ignores_heartbeats)) {
       worker.lease_end = *lease_end;
       save(parts.address, worker);
       continue;
     }
-    (void)remove_worker(parts.address, moment, true);
+    (void)remove_worker(parts.address, context, true);
     count([](Totals& totals) { ++totals.workers_lost; });
   }
   return ran;

@@ -49,14 +49,14 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   explicit State(const Options& options)
       : table_(options.hash_seed), bytes_max_(options.bytes_max) {}
 
-  // Before: the command passed check(). The views of the answer are valid until the next apply().
-  [[nodiscard]] Answer apply(const Command& command, const Moment& moment);
-  // Before: the query passed check(). The answer's views are valid until the next apply().
+  // REQUIRES: the command passed check(). The views of the answer are valid until the next apply().
+  [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
+  // REQUIRES: the query passed check(). The answer's views are valid until the next apply().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
   // How many jobs of the pool wait for a worker.
   [[nodiscard]] uint64_t ready(std::string_view pool) const;
   // Grows when a job begins to wait for a worker. Of this process alone; not state.
-  [[nodiscard]] uint64_t news() const { return news_; }
+  [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
 
   [[nodiscard]] Stamp next_due() const { return due_.next(); }
   [[nodiscard]] std::string due_command(Stamp now) const;
@@ -76,16 +76,16 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] size_t memory_bytes() const;
 
  private:
-  Answer run(const Submit& command, const Moment& moment);
-  Answer run(const Cancel& command, const Moment& moment);
-  Answer run(const Remove& command, const Moment& moment);
-  Answer run(const Savepoint& command, const Moment& moment);
-  Answer run(const Take& command, const Moment& moment);
-  Answer run(const Complete& command, const Moment& moment);
-  Answer run(const End& command, const Moment& moment);
-  Answer run(const Leave& command, const Moment& moment);
-  Answer run(const RunDue& command, const Moment& moment);
-  Answer run(const Rescale& command, const Moment& moment);
+  Answer run(const Submit& command, const ApplyContext& context);
+  Answer run(const Cancel& command, const ApplyContext& context);
+  Answer run(const Remove& command, const ApplyContext& context);
+  Answer run(const Savepoint& command, const ApplyContext& context);
+  Answer run(const Take& command, const ApplyContext& context);
+  Answer run(const Complete& command, const ApplyContext& context);
+  Answer run(const End& command, const ApplyContext& context);
+  Answer run(const Leave& command, const ApplyContext& context);
+  Answer run(const RunDue& command, const ApplyContext& context);
+  Answer run(const Rescale& command, const ApplyContext& context);
 
   Answer answer(const Info& query) const;
   Answer answer(const List& query) const;
@@ -115,13 +115,13 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // Fails if another job of the pool may begin with the file of `owner` at this place.
   [[nodiscard]] Status check_unused(const Address& owner, std::string_view place) const;
   // The job waits for a worker again, after a pause.
-  static void wait_again(JobRecord& job, const Moment& moment, Duration pause);
+  static void wait_again(JobRecord& job, const ApplyContext& context, Duration pause);
   // The job is the next of its pool that gets a worker.
-  void wait_in_front(std::string_view pool, JobRecord& job, const Moment& moment) const;
-  void interrupt(std::string_view pool, JobRecord& job, const Moment& moment) const;
+  void wait_in_front(std::string_view pool, JobRecord& job, const ApplyContext& context) const;
+  void interrupt(std::string_view pool, JobRecord& job, const ApplyContext& context) const;
   // How long a job waits that has failed so often in a row.
   [[nodiscard]] static Duration pause_after(uint64_t failures);
-  uint64_t remove_worker(const Address& address, const Moment& moment, bool is_lost);
+  uint64_t remove_worker(const Address& address, const ApplyContext& context, bool is_lost);
   template <class Change>
   void count(const Change& change);
 
@@ -136,7 +136,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   std::map<std::string, std::set<std::pair<uint64_t, std::string>>, std::less<>> waiting_;
   // For each worker's key: names of jobs.
   std::map<std::string, std::set<std::string>, std::less<>> held_;
-  uint64_t news_ = 0;
+  uint64_t wake_count_ = 0;
 };
 
 [[nodiscard]] Status no_such_job();

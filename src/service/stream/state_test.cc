@@ -233,13 +233,13 @@ TEST(stream_state, copies_of_a_state_count_against_the_limit_of_bytes) {
 
 TEST(stream_state, a_damaged_image_leaves_an_empty_machine) {
   State state;
-  const Moment moment{Stamp::from_millis(1), Index(1)};
-  (void)state.apply(Submit{.job = "a", .script = "x"}, moment);
-  (void)state.apply(Take{.worker = "w"}, moment);
+  const ApplyContext context{Stamp::from_millis(1), Index(1)};
+  (void)state.apply(Submit{.job = "a", .script = "x"}, context);
+  (void)state.apply(Take{.worker = "w"}, context);
   (void)state.apply(
-      Complete{.worker = "w", .job = "a", .token = Token(1), .number = 1, .state = "s"}, moment);
-  (void)state.apply(Savepoint{.job = "a"}, moment);
-  (void)state.apply(Submit{.job = "b", .script = "x"}, moment);
+      Complete{.worker = "w", .job = "a", .token = Token(1), .number = 1, .state = "s"}, context);
+  (void)state.apply(Savepoint{.job = "a"}, context);
+  (void)state.apply(Submit{.job = "b", .script = "x"}, context);
   expect_cut_images_to_be_refused(state);
 }
 

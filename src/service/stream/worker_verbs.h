@@ -86,7 +86,7 @@ struct Complete {
   static constexpr Rule kRows = {.text = "Rows read so far."};
   static constexpr Rule kEventTime = {.text = "Event time so far, in microseconds since 1970."};
   static constexpr Rule kSteps = {
-      .max = limits::kStreamFiguresMax,
+      .max = limits::kStreamMetricsMax,
       .text =
           "The operators of the job. inputs: places in this list; busy: percent, by thread; "
           "hot_share: percent of the rows that have the key hot_key. Left out: as reported before.",
@@ -94,7 +94,7 @@ struct Complete {
                  R"("busy":[40,38],"hot_key":"home","hot_share":31}])",
       .word = "step"};
   static constexpr Rule kPartitions = {
-      .max = limits::kStreamFiguresMax,
+      .max = limits::kStreamMetricsMax,
       .text =
           "The partitions that it reads, the slowest first. event_time: in microseconds since "
           "1970; lag: rows not read yet.",
@@ -161,12 +161,13 @@ struct Complete {
     }
     return size;
   }
-  [[nodiscard]] Fault error() const {
+  [[nodiscard]] FieldError error() const {
     return report_bytes() <= limits::kStreamReportBytesMax
-               ? Fault()
-               : Fault{Code::kTooLarge,
-                       "the sources, steps, partitions and hot keys of a job must have at most 2 "
-                       "MiB together"};
+               ? FieldError()
+               : FieldError{
+                     Code::kTooLarge,
+                     "the sources, steps, partitions and hot keys of a job must have at most 2 "
+                     "MiB together"};
   }
   bool operator==(const Complete&) const = default;
 };

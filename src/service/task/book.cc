@@ -164,9 +164,9 @@ void Run::stop(RunOutcome outcome, std::string_view reason) {
 }
 
 // It is the index of the entry, unless the entry has made several.
-Sequence Run::next_sequence(const Moment& moment) {
+Sequence Run::next_sequence(const ApplyContext& context) {
   Sequence& last = record->last;
-  last = std::max(last.next(), Sequence(moment.index.value()));
+  last = std::max(last.next(), Sequence(context.index.value()));
   return last;
 }
 
@@ -267,7 +267,7 @@ void Book::forget_if_unused(Pool& pool) {
 }
 
 Result<Run*> Book::find_or_make(std::string_view pool, std::string_view name,
-                                const Moment& moment) {
+                                const ApplyContext& context) {
   if (Run* const found = find_run(pool, name)) {
     return found;
   }
@@ -276,7 +276,7 @@ Result<Run*> Book::find_or_make(std::string_view pool, std::string_view name,
   }
   Run& run =
       add_run(++touch_totals().last_run,
-              {.pool = pool, .name = name, .created_at = moment.at, .changed_at = moment.at});
+              {.pool = pool, .name = name, .created_at = context.at, .changed_at = context.at});
   run.pool->names.emplace(name, run.number);
   return &run;
 }

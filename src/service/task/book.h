@@ -132,7 +132,7 @@ struct Run {
   // `reason`: as a client gave it.
   void stop(RunOutcome outcome, std::string_view reason = {});
   // Returns a new token or number of an event.
-  [[nodiscard]] Sequence next_sequence(const Moment& moment);
+  [[nodiscard]] Sequence next_sequence(const ApplyContext& context);
   // A task that ends without having run, if there is one.
   [[nodiscard]] std::optional<TaskNumber> next_to_end() const;
   // The larger the priority, the smaller the rank.
@@ -253,10 +253,10 @@ class Book {
   Book(Table& table, uint64_t bytes_max) : table_(table), bytes_max_(bytes_max) {}
 
   [[nodiscard]] Result<Run*> find_or_make(std::string_view pool, std::string_view name,
-                                          const Moment& moment);
+                                          const ApplyContext& context);
   // A new worker has an empty record.
   [[nodiscard]] Worker& find_or_make_worker(std::string_view pool, std::string_view name);
-  // Both erase the record, and the pool if nothing else is in it. Before: it has no tasks.
+  // Both erase the record, and the pool if nothing else is in it. REQUIRES: it has no tasks.
   void forget(Run& run);
   void forget(Worker& worker);
   void touch(Run& run);
@@ -267,7 +267,7 @@ class Book {
   }
   // Writes the records that were touched. `hand` is that of Suites, which is kept with the totals.
   void save(std::string_view hand);
-  void add_news() { ++news_; }
+  void bump_wake_count() { ++wake_count_; }
 
   void clear();
   void restore(const Totals& totals);
@@ -286,10 +286,10 @@ class Book {
   [[nodiscard]] Result<const Worker*> find_instance(std::string_view pool, std::string_view name,
                                                     Sequence instance) const;
   [[nodiscard]] const Pool* find_pool(std::string_view name) const;
-  // Before: the run has the task.
+  // REQUIRES: the run has the task.
   [[nodiscard]] Task task_of(const Run& run, TaskNumber number) const;
   [[nodiscard]] Course course_of(RunNumber run, TaskNumber number) const;
-  // Before: the run exists.
+  // REQUIRES: the run exists.
   [[nodiscard]] bool is_stopping(const Attempt& attempt) const {
     return runs_.at(attempt.run).stopping.contains({attempt.task, attempt.token});
   }
@@ -301,7 +301,7 @@ class Book {
   [[nodiscard]] const std::map<RunNumber, Run>& runs() const { return runs_; }
   [[nodiscard]] const Totals& totals() const { return totals_; }
   [[nodiscard]] size_t workers() const { return workers_; }
-  [[nodiscard]] uint64_t news() const { return news_; }
+  [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
   // All that follows from the table, as text, to compare two books.
   [[nodiscard]] std::string describe() const;
   void check_invariants() const;
@@ -319,7 +319,7 @@ class Book {
   std::map<RunNumber, Run> runs_;
   Totals totals_;  // without the hand
   size_t workers_ = 0;
-  uint64_t news_ = 0;
+  uint64_t wake_count_ = 0;
   bool totals_touched_ = false;  // by the current command, as the following
   std::vector<Run*> touched_runs_;
   std::vector<Worker*> touched_workers_;

@@ -14,15 +14,15 @@ namespace {
 
 // The longest duration of a batch, so that the end of a run does not have to wait long for one
 // worker.
-constexpr Duration kBatchMost = Duration::seconds(1);
+constexpr Duration kBatchDurationMax = Duration::seconds(1);
 // A shorter batch would take less time than the start of its process.
 constexpr Duration kBatchLeast = Duration::millis(20);
 // The rest of a run is divided into so many batches per processor.
 constexpr uint64_t kShares = 4;
 // Tasks without a recorded duration may be slow, so few of them share a batch.
-constexpr uint64_t kUnknownMost = 64;
+constexpr uint64_t kUnknownMax = 64;
 // One lease in sixteen goes to any run, regardless of priority, so that none waits forever.
-constexpr uint64_t kChanceOfAny = UINT64_MAX / 16;
+constexpr uint64_t kRandomPickThreshold = UINT64_MAX / 16;
 // The largest distance in the run between the first task of a batch and the others.
 constexpr uint64_t kNeighboursMax = 256;
 // The most data of the tasks of a batch. An answer ends with the batch that exceeds kScanBytesMax,
@@ -77,8 +77,8 @@ std::optional<Choice> choose(const Book& book, const Worker& worker) {
     return first.has_value() ? std::optional(choice) : std::nullopt;
   };
   // The hashed number of leases is as good as a random number, and the same on each replica.
-  const uint64_t chance = mix64(book.totals().attempts);
-  const uint64_t skipped = chance < kChanceOfAny ? chance % pool.order.size() : 0;
+  const uint64_t random = mix64(book.totals().attempts);
+  const uint64_t skipped = random < kRandomPickThreshold ? random % pool.order.size() : 0;
   auto turn = std::next(pool.order.begin(), static_cast<ptrdiff_t>(skipped));
   for (size_t left = fitting.empty() ? 0 : pool.order.size(); left > 0; --left) {
     if (const std::optional<Choice> choice = choose_in(book.runs().at(turn->run))) {
@@ -100,7 +100,7 @@ bool has_work(const Book& book, const Worker& worker) {
 }
 
 // A batch has neighbours in the run, because these share expensive preparations.
-std::vector<TaskNumber> batch_of(const Book& book, const Choice& choice, size_t most) {
+std::vector<TaskNumber> batch_of(const Book& book, const Choice& choice, size_t max) {
   std::vector<TaskNumber> batch = {choice.task};
   if (choice.shape->needs.family.empty() || !choice.is_fresh) {
     return batch;
@@ -108,21 +108,21 @@ std::vector<TaskNumber> batch_of(const Book& book, const Choice& choice, size_t 
   const Run& run = book.runs().at(choice.run);
   const std::set<Turn>& line = run.lines.find(choice.shape->key)->second.find("")->second;
   const uint64_t shares = kShares * std::max<uint64_t>(run.pool->cpu, 1);
-  const Duration longest =
-      std::clamp(run.record->expected_left / static_cast<int64_t>(shares), kBatchLeast, kBatchMost);
-  const uint64_t unknown_most = std::clamp<uint64_t>(run.waiting / shares, 1, kUnknownMost);
+  const Duration longest = std::clamp(run.record->expected_left / static_cast<int64_t>(shares),
+                                      kBatchLeast, kBatchDurationMax);
+  const uint64_t unknown_max = std::clamp<uint64_t>(run.waiting / shares, 1, kUnknownMax);
   const Submit::Task first = book.task_of(run, choice.task).spec;
   Duration length = first.expected;
   size_t bytes = first.name.size() + first.payload.size();
   uint64_t unknown = length == Duration() ? 1 : 0;
   const uint64_t end = std::min(run.record->tasks, choice.task.value() + kNeighboursMax);
-  for (TaskNumber next = choice.task.next(); next.value() <= end && batch.size() < most; ++next) {
+  for (TaskNumber next = choice.task.next(); next.value() <= end && batch.size() < max; ++next) {
     const Submit::Task task = book.task_of(run, next).spec;
     length = length + task.expected;
     bytes += task.name.size() + task.payload.size();
     unknown += task.expected == Duration() ? 1 : 0;
     if (task.family != choice.shape->needs.family || length > longest || bytes > kBatchBytesMax ||
-        unknown > unknown_most) {
+        unknown > unknown_max) {
       break;
     }
     if (line.contains(Turn::of(next, task.expected))) {

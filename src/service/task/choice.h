@@ -30,8 +30,8 @@ struct NewLeases {
 [[nodiscard]] std::optional<Choice> choose(const Book& book, const Worker& worker);
 // True if choose() would find a task.
 [[nodiscard]] bool has_work(const Book& book, const Worker& worker);
-// The chosen task and later ones that may share a process with it; at most `most` together.
-[[nodiscard]] std::vector<TaskNumber> batch_of(const Book& book, const Choice& choice, size_t most);
+// The chosen task and later ones that may share a process with it; at most `max` together.
+[[nodiscard]] std::vector<TaskNumber> batch_of(const Book& book, const Choice& choice, size_t max);
 
 // The bytes of a task in a response, with what its run shares unless that is in `runs` already.
 [[nodiscard]] size_t leased_bytes(const Book& book, const Attempt& attempt,

@@ -11,7 +11,7 @@ namespace quorate::service::task {
 
 // A process that registers under a known name keeps the attempts of that name, until its first take
 // shows which of them it has.
-Answer Dispatcher::run(const Register& command, const Moment& moment) {
+Answer Dispatcher::run(const Register& command, const ApplyContext& context) {
   const Worker* const before = book_.find_worker(command.pool, command.worker);
   if (before == nullptr && book_.workers() >= limits::kTaskWorkersMax) {
     return Status(Code::kQuotaExceeded, "the group has as many workers as it may");
@@ -20,7 +20,7 @@ Answer Dispatcher::run(const Register& command, const Moment& moment) {
   Pool& pool = *worker.pool;
   const WorkerRecord old = *worker.record;
   pool.rooms.erase(worker.room());
-  worker.record = OwnedVerb<WorkerRecord>({.instance = Sequence(moment.index.value()),
+  worker.record = OwnedVerb<WorkerRecord>({.instance = Sequence(context.index.value()),
                                            .cpu = command.cpu,
                                            .memory = command.memory,
                                            .slots = command.slots,
@@ -32,11 +32,11 @@ Answer Dispatcher::run(const Register& command, const Moment& moment) {
                                            .leases = std::max<uint64_t>(old.leases, 1),
                                            .done = old.done,
                                            .failed = old.failed,
-                                           .registered_at = moment.at});
+                                           .registered_at = context.at});
   pool.cpu += command.cpu - old.cpu;
-  extend(worker, moment.at + command.lease);
+  extend(worker, context.at + command.lease);
   ++pool.changes;
-  book_.add_news();
+  book_.bump_wake_count();
   return Registered{worker.record->instance};
 }
 
@@ -52,11 +52,11 @@ void Dispatcher::extend(Worker& worker, Stamp lease_end) {
 
 // ---- taking -------------------------------------------------------------------------------------
 
-Result<NewLeases> Dispatcher::take(const Take& command, const Moment& moment) {
+Result<NewLeases> Dispatcher::lease_tasks(const Take& command, const ApplyContext& context) {
   RETURN_IF_ERROR(book_.find_instance(command.pool, command.worker, command.instance));
   Worker* const worker = book_.find_worker(command.pool, command.worker);
   Pool& pool = *worker->pool;
-  extend(*worker, moment.at + worker->record->lease);
+  extend(*worker, context.at + worker->record->lease);
   if (command.number < worker->record->last_take) {
     return NewLeases{};  // a later take has been answered: nobody listens to this one
   }
@@ -64,7 +64,7 @@ Result<NewLeases> Dispatcher::take(const Take& command, const Moment& moment) {
   pool.rooms.erase(worker->room());
   worker->record->push = command.push;
   pool.use(*worker, worker->cpu_used);
-  compare_held(command, *worker, moment);
+  compare_held(command, *worker, context);
   std::vector<Attempt> given;
   std::set<RunNumber> runs;
   size_t bytes = 0;
@@ -76,35 +76,35 @@ Result<NewLeases> Dispatcher::take(const Take& command, const Moment& moment) {
       break;
     }
     for (const Attempt& attempt :
-         lease_batch(*choice, *worker, command.limit - given.size(), moment)) {
+         lease_batch(*choice, *worker, command.limit - given.size(), context)) {
       bytes += leased_bytes(book_, attempt, runs);
       given.push_back(attempt);
     }
   }
   const uint64_t last = command.push ? worker->record->leases : 0;
-  push(command.pool, moment);
+  push(command.pool, context);
   return NewLeases{std::move(given), last};
 }
 
-std::vector<Attempt> Dispatcher::lease_batch(const Choice& choice, Worker& worker, size_t most,
-                                             const Moment& moment) {
+std::vector<Attempt> Dispatcher::lease_batch(const Choice& choice, Worker& worker, size_t max,
+                                             const ApplyContext& context) {
   Run& run = *book_.find_run(choice.run);
-  const Sequence token = run.next_sequence(moment);
+  const Sequence token = run.next_sequence(context);
   ++worker.record->leases;
   std::vector<Attempt> given;
-  for (const TaskNumber task : batch_of(book_, choice, most)) {
-    tasks_.lease(run, task, worker, token, moment);
+  for (const TaskNumber task : batch_of(book_, choice, max)) {
+    tasks_.lease(run, task, worker, token, context);
     given.push_back({run.number, task, token});
   }
   book_.touch(run);
   book_.touch(worker);
-  book_.add_news();
+  book_.bump_wake_count();
   return given;
 }
 
 // The workers with the most free processors come first. One that gets nothing now gets nothing
 // later in the same entry either, because each lease only leaves less.
-void Dispatcher::push(std::string_view pool_name, const Moment& moment) {
+void Dispatcher::push(std::string_view pool_name, const ApplyContext& context) {
   const Pool* const found = book_.find_pool(pool_name);
   if (found == nullptr || found->order.empty() || found->rooms.empty()) {
     return;
@@ -129,44 +129,44 @@ void Dispatcher::push(std::string_view pool_name, const Moment& moment) {
       ++at;
       continue;
     }
-    (void)lease_batch(*choice, worker, limits::kTaskHeldMax, moment);
+    (void)lease_batch(*choice, worker, limits::kTaskHeldMax, context);
     --left;
     at = pool.rooms.lower_bound(room);  // the lease has moved the worker in this order
   }
 }
 
 // `held` has all attempts that the worker knows. The response with any other one was lost.
-void Dispatcher::compare_held(const Take& command, Worker& worker, const Moment& moment) {
+void Dispatcher::compare_held(const Take& command, Worker& worker, const ApplyContext& context) {
   const std::set<Attempt> held(command.held.begin(), command.held.end());
   for (const Attempt& attempt : worker.attempts()) {
     if (held.contains(attempt) || MUTANT(task_forgets_held)) {
       continue;
     }
-    end_stopping(attempt, moment);
-    if (tasks_.give_back(attempt, moment)) {
-      runs_.work(*book_.find_run(attempt.run), moment);
+    end_stopping(attempt, context);
+    if (tasks_.give_back(attempt, context)) {
+      runs_.work(*book_.find_run(attempt.run), context);
     }
   }
   for (const Attempt& attempt : held) {
     if (book_.has_run(command.pool, attempt.run) &&
-        tasks_.resume(*book_.find_run(attempt.run), attempt, worker, moment)) {
-      runs_.work(*book_.find_run(attempt.run), moment);
+        tasks_.resume(*book_.find_run(attempt.run), attempt, worker, context)) {
+      runs_.work(*book_.find_run(attempt.run), context);
     }
   }
 }
 
 // ---- giving back, reporting, leaving ------------------------------------------------------------
 
-Answer Dispatcher::run(const Return& command, const Moment& moment) {
+Answer Dispatcher::run(const Return& command, const ApplyContext& context) {
   Returned returned;
   std::set<RunNumber> runs;
   for (const Attempt& attempt : command.attempts) {
     if (!book_.has_run(command.pool, attempt.run)) {
       continue;
     }
-    end_stopping(attempt, moment);
+    end_stopping(attempt, context);
     const std::string worker(book_.course_of(attempt.run, attempt.task).last.worker);
-    if (!tasks_.give_back(attempt, moment)) {
+    if (!tasks_.give_back(attempt, context)) {
       continue;
     }
     ++returned.count;
@@ -177,44 +177,45 @@ Answer Dispatcher::run(const Return& command, const Moment& moment) {
       table_.put(unfit_key(run.number, worker),
                  encoded(UnfitRecord{instance, worker + ": " + std::string(command.reason)}));
     }
-    runs_.work(run, moment);
+    runs_.work(run, context);
   }
   return returned;
 }
 
-Answer Dispatcher::run(const Report& command, const Moment& moment) {
+Answer Dispatcher::run(const Report& command, const ApplyContext& context) {
   Reported reported;
   reported.fates.reserve(command.results.size());
   for (const TaskResult& result : command.results) {
-    reported.fates.push_back(report(command.pool, result, moment));
+    reported.fates.push_back(report(command.pool, result, context));
   }
   return reported;
 }
 
-Fate Dispatcher::report(std::string_view pool, const TaskResult& result, const Moment& moment) {
+Fate Dispatcher::report(std::string_view pool, const TaskResult& result,
+                        const ApplyContext& context) {
   if (!book_.has_run(pool, result.attempt.run)) {
     return Fate::kUnknown;
   }
-  end_stopping(result.attempt, moment);
+  end_stopping(result.attempt, context);
   Run* const run = book_.find_run(result.attempt.run);
   if (run == nullptr || !has_task(*run, result.attempt.task)) {
     return Fate::kUnknown;
   }
-  const Fate fate = tasks_.report(*run, result, moment);
+  const Fate fate = tasks_.report(*run, result, context);
   if (fate == Fate::kCounted || fate == Fate::kRepeated) {
-    runs_.work(*run, moment);
+    runs_.work(*run, context);
   }
   return fate;
 }
 
-void Dispatcher::end_stopping(const Attempt& attempt, const Moment& moment) {
+void Dispatcher::end_stopping(const Attempt& attempt, const ApplyContext& context) {
   Run* const run = book_.find_run(attempt.run);
   if (run != nullptr && tasks_.end_stopping(*run, attempt)) {
-    runs_.work(*run, moment);
+    runs_.work(*run, context);
   }
 }
 
-Answer Dispatcher::run(const Drain& command, const Moment&) {
+Answer Dispatcher::run(const Drain& command, const ApplyContext&) {
   Worker* const worker = book_.find_worker(command.pool, command.worker);
   if (worker == nullptr) {
     return no_such_worker();
@@ -222,45 +223,46 @@ Answer Dispatcher::run(const Drain& command, const Moment&) {
   worker->record->draining = !command.undo;
   ++worker->pool->changes;
   book_.touch(*worker);
-  book_.add_news();
+  book_.bump_wake_count();
   return Drained{worker->running()};
 }
 
-Answer Dispatcher::run(const Leave& command, const Moment& moment) {
+Answer Dispatcher::run(const Leave& command, const ApplyContext& context) {
   Worker* const worker = book_.find_worker(command.pool, command.worker);
   if (worker == nullptr) {
     return no_such_worker();
   }
-  return Left{remove(*worker, moment)};
+  return Left{remove(*worker, context)};
 }
 
-void Dispatcher::run_due(Worker& worker, const RenewedLeases& renewed, const Moment& moment) {
+void Dispatcher::run_due(Worker& worker, const RenewedLeases& renewed,
+                         const ApplyContext& context) {
   const std::string key = worker_key(worker.pool->name, worker.name);
-  const auto lease_end = renewed.end_of(key, worker.record->lease, moment.at);
+  const auto lease_end = renewed.end_of(key, worker.record->lease, context.at);
   if (lease_end.has_value() && !MUTANT(task_ignores_heartbeats)) {
     extend(worker, *lease_end);
     return;
   }
   lost_workers_ = {lost_workers_.count + 1, std::string(worker.name),
                    std::string(worker.pool->name)};
-  remove(worker, moment);
+  remove(worker, context);
 }
 
 // Other workers run its tasks; returns the number of these tasks. One loss may stop a run, which
 // turns the next attempts into ones that are to stop.
-uint64_t Dispatcher::remove(Worker& worker, const Moment& moment) {
+uint64_t Dispatcher::remove(Worker& worker, const ApplyContext& context) {
   const std::vector<Attempt> lost = worker.attempts();
   for (const Attempt& attempt : lost) {
     Run& run = *book_.find_run(attempt.run);
     if (!tasks_.end_stopping(run, attempt)) {
-      tasks_.lose(run, attempt.task, moment);
+      tasks_.lose(run, attempt.task, context);
     }
-    runs_.work(run, moment);
+    runs_.work(run, context);
   }
   runs_.spend(lost.size());
   due_.remove(worker.record->lease_end, worker_key(worker.pool->name, worker.name));
   book_.forget(worker);
-  book_.add_news();
+  book_.bump_wake_count();
   return lost.size();
 }
 

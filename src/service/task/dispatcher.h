@@ -32,17 +32,17 @@ class Dispatcher {
   Dispatcher(Table& table, Due& due, Book& book, Tasks& tasks, Runs& runs)
       : table_(table), due_(due), book_(book), tasks_(tasks), runs_(runs) {}
 
-  Answer run(const Register& command, const Moment& moment);
-  Answer run(const Return& command, const Moment& moment);
-  Answer run(const Report& command, const Moment& moment);
-  Answer run(const Drain& command, const Moment& moment);
-  Answer run(const Leave& command, const Moment& moment);
+  Answer run(const Register& command, const ApplyContext& context);
+  Answer run(const Return& command, const ApplyContext& context);
+  Answer run(const Report& command, const ApplyContext& context);
+  Answer run(const Drain& command, const ApplyContext& context);
+  Answer run(const Leave& command, const ApplyContext& context);
   // Returns the attempts for taken_of(). It pushes, too.
-  [[nodiscard]] Result<NewLeases> take(const Take& command, const Moment& moment);
+  [[nodiscard]] Result<NewLeases> lease_tasks(const Take& command, const ApplyContext& context);
   // Leases waiting tasks to the workers that want them without asking.
-  void push(std::string_view pool_name, const Moment& moment);
+  void push(std::string_view pool_name, const ApplyContext& context);
   // The lease of a worker has run out: it is lost, unless the leader has heard of it.
-  void run_due(Worker& worker, const RenewedLeases& renewed, const Moment& moment);
+  void run_due(Worker& worker, const RenewedLeases& renewed, const ApplyContext& context);
   // Takes a kWorker record of an image; returns false if it is damaged.
   [[nodiscard]] bool restore(const KeyParts& parts, std::string_view record);
 
@@ -51,14 +51,15 @@ class Dispatcher {
  private:
   // The worker is there at least until then.
   void extend(Worker& worker, Stamp lease_end);
-  // Leases at most `most` tasks that share a process, and returns their attempts.
-  std::vector<Attempt> lease_batch(const Choice& choice, Worker& worker, size_t most,
-                                   const Moment& moment);
-  void compare_held(const Take& command, Worker& worker, const Moment& moment);
-  [[nodiscard]] Fate report(std::string_view pool, const TaskResult& result, const Moment& moment);
+  // Leases at most `max` tasks that share a process, and returns their attempts.
+  std::vector<Attempt> lease_batch(const Choice& choice, Worker& worker, size_t max,
+                                   const ApplyContext& context);
+  void compare_held(const Take& command, Worker& worker, const ApplyContext& context);
+  [[nodiscard]] Fate report(std::string_view pool, const TaskResult& result,
+                            const ApplyContext& context);
   // The process of the attempt is gone, if it had one. After: a dropped run may be gone.
-  void end_stopping(const Attempt& attempt, const Moment& moment);
-  uint64_t remove(Worker& worker, const Moment& moment);
+  void end_stopping(const Attempt& attempt, const ApplyContext& context);
+  uint64_t remove(Worker& worker, const ApplyContext& context);
 
   Table& table_;
   Due& due_;

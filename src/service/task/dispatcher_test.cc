@@ -17,7 +17,9 @@ class TaskDispatcher : public TaskParts {
     runs.begin();
     dispatcher.run(Register{.worker = "w", .cpu = 2}, next());
   }
-  std::vector<Attempt> take(const Take& command) { return dispatcher.take(command, next())->tasks; }
+  std::vector<Attempt> lease_tasks(const Take& command) {
+    return dispatcher.lease_tasks(command, next())->tasks;
+  }
 
   Runs runs{table, due, book, tasks};
   Dispatcher dispatcher{table, due, book, tasks, runs};
@@ -25,20 +27,20 @@ class TaskDispatcher : public TaskParts {
 
 TEST_F(TaskDispatcher, a_task_whose_response_was_lost_is_leased_again) {
   const TaskNumber task = add(run);
-  const std::vector<Attempt> lost = take({.worker = "w", .number = 1});
-  const std::vector<Attempt> again = take({.worker = "w", .number = 2});
+  const std::vector<Attempt> lost = lease_tasks({.worker = "w", .number = 1});
+  const std::vector<Attempt> again = lease_tasks({.worker = "w", .number = 2});
   ASSERT_EQ(again.size(), 1u);
   EXPECT_NE(again, lost);
   EXPECT_EQ(book.course_of(run.number, task).tries, 1u);
-  EXPECT_TRUE(take({.worker = "w", .number = 1}).empty()) << "a late take changes nothing";
-  EXPECT_TRUE(take({.worker = "w", .number = 3, .held = again}).empty());
+  EXPECT_TRUE(lease_tasks({.worker = "w", .number = 1}).empty()) << "a late take changes nothing";
+  EXPECT_TRUE(lease_tasks({.worker = "w", .number = 3, .held = again}).empty());
   EXPECT_EQ(worker.attempts(), again);
 }
 
 TEST_F(TaskDispatcher, a_push_goes_to_the_worker_with_the_most_free_processors) {
   dispatcher.run(Register{.worker = "v", .cpu = 4}, next());
-  take({.worker = "v", .push = true});
-  take({.worker = "w", .push = true});
+  lease_tasks({.worker = "v", .push = true});
+  lease_tasks({.worker = "w", .push = true});
   for (int count = 0; count < 4; ++count) {
     add(run);
   }
@@ -49,12 +51,12 @@ TEST_F(TaskDispatcher, a_push_goes_to_the_worker_with_the_most_free_processors) 
 
 TEST_F(TaskDispatcher, a_worker_is_lost_only_without_a_heartbeat) {
   const TaskNumber task = add(run);
-  take({.worker = "w"});
+  lease_tasks({.worker = "w"});
   const std::string key = worker_key(kDefaultPool, "w");
-  moment.at = due.next();
+  context.at = due.next();
   dispatcher.run_due(worker, RenewedLeases({{key, Duration::seconds(1)}}), next());
-  EXPECT_EQ(due.next(), moment.at + Duration::seconds(9));
-  moment.at = due.next();
+  EXPECT_EQ(due.next(), context.at + Duration::seconds(9));
+  context.at = due.next();
   dispatcher.run_due(worker, RenewedLeases({}), next());
   EXPECT_EQ(book.workers(), 0u);
   EXPECT_EQ(dispatcher.lost_workers().last_name, "w");
@@ -64,7 +66,7 @@ TEST_F(TaskDispatcher, a_worker_is_lost_only_without_a_heartbeat) {
 
 TEST_F(TaskDispatcher, the_report_of_its_last_process_ends_a_dropped_run) {
   add(run);
-  const Attempt attempt = take({.worker = "w"}).at(0);
+  const Attempt attempt = lease_tasks({.worker = "w"}).at(0);
   runs.run(Cancel{.run = "r"}, next());
   runs.run(Drop{.run = "r"}, next());
   EXPECT_EQ(book.runs().size(), 1u);

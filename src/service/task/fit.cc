@@ -172,12 +172,12 @@ std::vector<Holdup> Holdups::of(const Run& run) {
 const Holdup& Holdups::of(const Run& run, const Shape& shape) {
   const auto [place, is_new] = known_.try_emplace({run.number, shape.key});
   if (is_new) {
-    place->second = look(run, shape.needs);
+    place->second = diagnose(run, shape.needs);
   }
   return place->second;
 }
 
-Holdup Holdups::look(const Run& run, const Needs& needs) {
+Holdup Holdups::diagnose(const Run& run, const Needs& needs) {
   constexpr uint64_t kCostOfSentence = 20;
   seen_ += kCostOfSentence;
   Obstacle least = Obstacle::kNoWorker;

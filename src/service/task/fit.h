@@ -34,7 +34,7 @@ class Holdups {
   [[nodiscard]] const Holdup& of(const Run& run, const Shape& shape);
 
  private:
-  [[nodiscard]] Holdup look(const Run& run, const Needs& needs);
+  [[nodiscard]] Holdup diagnose(const Run& run, const Needs& needs);
 
   std::map<std::pair<RunNumber, std::string_view>, Holdup> known_;
   uint64_t seen_ = 0;

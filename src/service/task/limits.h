@@ -64,6 +64,6 @@ inline constexpr uint64_t kTaskWhySeenMax = 100'000;
 inline constexpr size_t kTaskWhyMax = 8;
 // Tasks that a query examines to find the requested ones: a page may be empty, and then says where
 // to continue.
-inline constexpr uint64_t kTaskLookedAtMax = 20'000;
+inline constexpr uint64_t kTaskScannedMax = 20'000;
 
 }  // namespace quorate::limits

@@ -30,8 +30,8 @@ class TaskLimitsTest : public ::testing::Test {
 
   template <class V>
   Result<typename V::Answer> apply(const V& verb) {
-    ++moment.index;
-    const Answer answer = state.apply(verb, moment);
+    ++context.index;
+    const Answer answer = state.apply(verb, context);
     if (const Status* const refusal = std::get_if<Status>(&answer)) {
       return *refusal;
     }
@@ -39,7 +39,7 @@ class TaskLimitsTest : public ::testing::Test {
   }
   template <class V>
   typename V::Answer ask(const V& query) {
-    return std::get<typename V::Answer>(state.query(query, moment.at));
+    return std::get<typename V::Answer>(state.query(query, context.at));
   }
   // Takes tasks, and reports all of them like this.
   void work(uint64_t limit, const TaskResult& result) {
@@ -53,14 +53,14 @@ class TaskLimitsTest : public ::testing::Test {
   }
   // Runs due commands like the leader.
   void run_due(Duration silence) {
-    for (int steps = 0; state.next_due() <= moment.at; ++steps) {
+    for (int steps = 0; state.next_due() <= context.at; ++steps) {
       ASSERT_LT(steps, 100);
-      const DueStep step = state.due_step(moment.at, AllSilent(silence));
+      const DueStep step = state.due_step(context.at, AllSilent(silence));
       if (step.command.empty()) {
         return;
       }
-      ++moment.index;
-      (void)state.apply(*State::decode_command(step.command), moment);
+      ++context.index;
+      (void)state.apply(*State::decode_command(step.command), context);
     }
   }
   static size_t bytes_of(const Taken& taken) {
@@ -70,7 +70,7 @@ class TaskLimitsTest : public ::testing::Test {
   }
 
   State state;
-  Moment moment{Stamp::from_millis(1'000'000), Index(1)};
+  ApplyContext context{Stamp::from_millis(1'000'000), Index(1)};
 };
 
 class FullTaskMachineTest : public TaskLimitsTest {
@@ -111,7 +111,7 @@ TEST_F(TaskLimitsTest, a_worker_behind_much_due_work_is_not_lost) {
     const std::string name = "run " + std::to_string(run);
     ASSERT_TRUE(apply(Configure{name, kDefaultPool, {.time_limit = Duration::seconds(3)}}).ok());
   }
-  moment.at = moment.at + Duration::seconds(20);
+  context.at = context.at + Duration::seconds(20);
   run_due(Duration::millis(100));
   EXPECT_EQ(ask(Stats{}).workers, 1u);
   EXPECT_EQ(ask(Info{.run = "run 599"}).outcome, RunOutcome::kTimedOut);
@@ -123,13 +123,13 @@ TEST_F(TaskLimitsTest, a_task_of_a_worker_that_came_back_still_has_its_time_limi
       apply(Submit{.run = "r", .tasks = {{.name = "t", .time_limit = Duration::seconds(30)}}})
           .ok());
   const Attempt attempt = apply(Take{.worker = "w", .number = 1})->tasks.at(0).attempt;
-  moment.at = moment.at + Duration::seconds(11);
+  context.at = context.at + Duration::seconds(11);
   run_due(Duration::seconds(11));
   ASSERT_EQ(ask(Stats{}).workers, 0u);
   ASSERT_TRUE(apply(Register{.worker = "w"}).ok());
   ASSERT_TRUE(apply(Take{.worker = "w", .number = 1, .limit = 0, .held = {attempt}}).ok());
   ASSERT_EQ(ask(Info{.run = "r"}).counts.running, 1u);
-  moment.at = moment.at + Duration::seconds(80);
+  context.at = context.at + Duration::seconds(80);
   run_due(Duration());
   EXPECT_EQ(ask(Info{.run = "r"}).counts.running, 0u);
   EXPECT_EQ(ask(Info{.run = "r"}).counts.failed, 1u);
@@ -149,7 +149,7 @@ TEST_F(TaskLimitsTest, a_command_does_only_so_much_for_all_runs_together) {
   EXPECT_EQ(cancelled(), 3'000u);
   for (uint64_t steps = 4; steps <= 6; ++steps) {
     EXPECT_EQ(state.next_due(), Stamp()) << "the rest is due at once";
-    ASSERT_TRUE(apply(RunDue{.through = moment.at, .limit = limits::kExpireItemsMax}).ok());
+    ASSERT_TRUE(apply(RunDue{.through = context.at, .limit = limits::kExpireItemsMax}).ok());
     EXPECT_EQ(cancelled(), steps * limits::kTaskStepMax);
   }
 }

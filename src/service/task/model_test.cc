@@ -91,7 +91,7 @@ class Model {
     return best;
   }
 
-  void settle(Entry& entry, Verdict verdict) {
+  void record_result(Entry& entry, Verdict verdict) {
     entry.failures += is_failure(verdict) ? 1 : 0;
     const bool again =
         verdict == Verdict::kLost || (is_failure(verdict) && entry.failures <= kRetries);
@@ -117,11 +117,11 @@ class Walk {
       case 0: submit(); break;
       case 1:
       case 2:
-      case 3: take(prng_.chance(1, 2) ? "a" : "b"); break;
+      case 3: lease_tasks(prng_.bernoulli(1, 2) ? "a" : "b"); break;
       case 4:
       case 5: report(); break;
       case 6: give_back(); break;
-      default: prng_.chance(1, 4) ? lose(prng_.chance(1, 2) ? "a" : "b") : report(); break;
+      default: prng_.bernoulli(1, 4) ? lose(prng_.bernoulli(1, 2) ? "a" : "b") : report(); break;
     }
     state_.check_invariants();
     compare();
@@ -135,11 +135,11 @@ class Walk {
     Entry entry{.number = model_.tasks.size() + 1};
     entry.cpu = prng_.below(4);
     entry.expected = Duration::millis(static_cast<int64_t>(prng_.below(4)) * 100);
-    entry.lock = prng_.chance(1, 3) ? "l" : "";
-    entry.needs_success = prng_.chance(1, 2);
+    entry.lock = prng_.bernoulli(1, 3) ? "l" : "";
+    entry.needs_success = prng_.bernoulli(1, 2);
     Submit::Task task{.name = "t", .cpu = entry.cpu, .expected = entry.expected};
     for (uint64_t other = 1; other < entry.number; ++other) {
-      if (prng_.chance(1, 2 * entry.number)) {
+      if (prng_.bernoulli(1, 2 * entry.number)) {
         entry.after.push_back(other);
         (entry.needs_success ? task.after_success : task.after)
             .emplace_back(static_cast<uint32_t>(other));
@@ -153,7 +153,7 @@ class Walk {
     model_.end_the_doomed();
   }
 
-  void take(const std::string& worker) {
+  void lease_tasks(const std::string& worker) {
     Take command{.worker = worker};
     for (const Entry& entry : model_.tasks) {
       if (entry.state == TaskState::kRunning && entry.worker == worker) {
@@ -180,8 +180,8 @@ class Walk {
 
   // Reports the newest attempt of a task, or an older one that has a successor.
   void report() {
-    const Verdict verdict = prng_.chance(1, 3) ? Verdict::kFailed : Verdict::kPassed;
-    if (!older_.empty() && prng_.chance(1, 4)) {
+    const Verdict verdict = prng_.bernoulli(1, 3) ? Verdict::kFailed : Verdict::kPassed;
+    if (!older_.empty() && prng_.bernoulli(1, 4)) {
       Older& older = older_[prng_.below(older_.size())];
       const Fate expected = older.is_open ? Fate::kSuperseded : Fate::kKnown;
       ASSERT_EQ(report(older.attempt, verdict), expected);
@@ -202,7 +202,7 @@ class Walk {
       ASSERT_EQ(fate, Fate::kKnown);
       return;
     }
-    model_.settle(entry, verdict);
+    model_.record_result(entry, verdict);
     ASSERT_EQ(fate, entry.state == TaskState::kEnded ? Fate::kCounted : Fate::kRepeated);
     counted_ += fate == Fate::kCounted ? 1 : 0;
   }
@@ -234,7 +234,7 @@ class Walk {
     (void)apply(Register{.worker = worker, .cpu = kCpuOfWorkers.at(worker)});
     for (Entry& entry : model_.tasks) {
       if (entry.state == TaskState::kRunning && entry.worker == worker) {
-        model_.settle(entry, Verdict::kLost);
+        model_.record_result(entry, Verdict::kLost);
       }
     }
   }

@@ -106,8 +106,8 @@ inline constexpr char kFollowsEnds = 'f';  // ... or only their ends
 
 namespace quorate::verb {
 template <>
-inline constexpr std::array<std::string_view, 3> kNamesOf<service::task::RunState> = {"open", "sealed",
-                                                                             "ended"};
+inline constexpr std::array<std::string_view, 3> kNamesOf<service::task::RunState> = {
+    "open", "sealed", "ended"};
 template <>
 inline constexpr std::array<std::string_view, 5> kNamesOf<service::task::RunOutcome> = {
     "none", "passed", "failed", "cancelled", "timed_out"};
@@ -115,9 +115,10 @@ template <>
 inline constexpr std::array<std::string_view, 5> kNamesOf<service::task::TaskState> = {
     "blocked", "delayed", "waiting", "running", "ended"};
 template <>
-inline constexpr std::array<std::string_view, service::task::kVerdicts> kNamesOf<service::task::Verdict> = {
-    "none",    "passed",    "skipped", "expected_failure", "unexpected_pass", "failed",
-    "crashed", "timed_out", "lost",    "cancelled",        "not_run"};
+inline constexpr std::array<std::string_view, service::task::kVerdicts>
+    kNamesOf<service::task::Verdict> = {
+        "none",    "passed",    "skipped", "expected_failure", "unexpected_pass", "failed",
+        "crashed", "timed_out", "lost",    "cancelled",        "not_run"};
 template <>
 inline constexpr std::array<std::string_view, 5> kNamesOf<service::task::Fate> = {
     "counted", "repeated", "known", "superseded", "unknown"};

@@ -14,12 +14,12 @@ namespace quorate::service::task {
 class TaskParts : public ::testing::Test {
  protected:
   // The moment of another entry.
-  const Moment& next() {
-    ++moment.index;
-    return moment;
+  const ApplyContext& next() {
+    ++context.index;
+    return context;
   }
   task::Run& make_run(std::string_view name) {
-    return **book.find_or_make(kDefaultPool, name, moment);
+    return **book.find_or_make(kDefaultPool, name, context);
   }
   Worker& make_worker(std::string_view name, uint64_t cpu) {
     Worker& made = book.find_or_make_worker(kDefaultPool, name);
@@ -35,7 +35,7 @@ class TaskParts : public ::testing::Test {
   Attempt lease(task::Run& of, TaskNumber task, Worker& to) {
     const Sequence token = of.next_sequence(next());
     ++to.record->leases;
-    tasks.lease(of, task, to, token, moment);
+    tasks.lease(of, task, to, token, context);
     return {of.number, task, token};
   }
   Fate report(const Attempt& attempt, Verdict verdict) {
@@ -48,7 +48,7 @@ class TaskParts : public ::testing::Test {
     return status == nullptr ? Code::kOk : status->code();
   }
 
-  Moment moment{Stamp() + Duration::seconds(100), {}};
+  ApplyContext context{Stamp() + Duration::seconds(100), {}};
   Table table;
   Due due;
   Book book{table, limits::kTaskBytesMax};

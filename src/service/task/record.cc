@@ -7,8 +7,8 @@
 namespace quorate::service::task {
 namespace {
 
-bool is_name_of_record(std::string_view name, size_t most) {
-  return !name.empty() && name.size() <= most;
+bool is_name_of_record(std::string_view name, size_t max) {
+  return !name.empty() && name.size() <= max;
 }
 
 bool parse_task_key(Reader& reader, KeyParts& parts) {

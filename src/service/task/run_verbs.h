@@ -214,7 +214,7 @@ struct Submit {
     io("last", self.last, kLast);
     io("", self.plan);
   }
-  [[nodiscard]] Fault error() const {
+  [[nodiscard]] FieldError error() const {
     size_t bytes = 0;
     size_t others = 0;
     for (const Task& task : tasks) {
@@ -226,8 +226,9 @@ struct Submit {
               "the tasks of a batch must wait for at most 100,000 others together"};
     }
     return bytes <= limits::kRequestBytesMax
-               ? Fault()
-               : Fault{Code::kTooLarge, "the tasks of a batch must have at most 16 MiB together"};
+               ? FieldError()
+               : FieldError{Code::kTooLarge,
+                            "the tasks of a batch must have at most 16 MiB together"};
   }
   bool operator==(const Submit&) const = default;
 };
@@ -284,10 +285,10 @@ struct Cancel {
     io("reason", self.reason, kReason);
     io("unstarted", self.unstarted, kUnstarted);
   }
-  [[nodiscard]] Fault error() const {
+  [[nodiscard]] FieldError error() const {
     return unstarted && tasks.empty()
-               ? Fault{Code::kInvalidArgument, "'unstarted' needs a list of 'tasks'"}
-               : Fault();
+               ? FieldError{Code::kInvalidArgument, "'unstarted' needs a list of 'tasks'"}
+               : FieldError();
   }
   bool operator==(const Cancel&) const = default;
 };

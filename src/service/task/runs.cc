@@ -61,7 +61,7 @@ RunOutcome outcome_of(const Counts& counts) {
                                                           : RunOutcome::kPassed;
 }
 
-void finish_if_done(Run& run, const Moment& moment) {
+void finish_if_done(Run& run, const ApplyContext& context) {
   RunRecord& record = *run.record;
   const bool is_whole = record.state == RunState::kSealed ||
                         (record.state == RunState::kOpen && record.outcome != RunOutcome::kNone);
@@ -69,7 +69,7 @@ void finish_if_done(Run& run, const Moment& moment) {
     record.state = RunState::kEnded;
     record.outcome =
         record.outcome == RunOutcome::kNone ? outcome_of(record.counts) : record.outcome;
-    record.ended_at = moment.at;
+    record.ended_at = context.at;
   }
 }
 
@@ -78,7 +78,7 @@ void finish_if_done(Run& run, const Moment& moment) {
 // ---- submitting ---------------------------------------------------------------------------------
 
 // A client may repeat a submission: the tasks whose places are taken are `known`, and are skipped.
-Answer Runs::run(const Submit& command, const Moment& moment) {
+Answer Runs::run(const Submit& command, const ApplyContext& context) {
   const Run* const before = book_.find_run(command.pool, command.run);
   const uint64_t there = before == nullptr ? 0 : before->record->tasks;
   const uint64_t first = command.first == 0 ? there + 1 : command.first;
@@ -90,7 +90,7 @@ Answer Runs::run(const Submit& command, const Moment& moment) {
   const size_t known = std::min<uint64_t>(command.tasks.size(), there + 1 - first);
   RETURN_IF_ERROR(check_tasks(before, command, first, known));
   RETURN_IF_ERROR(check_shared(before, command.plan));
-  const Result<Run*> made = book_.find_or_make(command.pool, command.run, moment);
+  const Result<Run*> made = book_.find_or_make(command.pool, command.run, context);
   RETURN_IF_ERROR(made);
   Run& run = **made;
   configure(run, command.plan);
@@ -109,7 +109,7 @@ Answer Runs::run(const Submit& command, const Moment& moment) {
   if (command.last && run.record->state == RunState::kOpen) {
     run.record->state = RunState::kSealed;
   }
-  work(run, moment);
+  work(run, context);
   return Submitted{first, command.tasks.size() - known, known};
 }
 
@@ -202,21 +202,21 @@ void Runs::configure(Run& run, const Plan& plan) {
   }
 }
 
-Answer Runs::run(const Configure& command, const Moment& moment) {
+Answer Runs::run(const Configure& command, const ApplyContext& context) {
   const Run* const before = book_.find_run(command.pool, command.run);
   const bool is_new = before == nullptr;
   RETURN_IF_ERROR(check_shared(before, command.plan));
-  const Result<Run*> made = book_.find_or_make(command.pool, command.run, moment);
+  const Result<Run*> made = book_.find_or_make(command.pool, command.run, context);
   RETURN_IF_ERROR(made);
   configure(**made, command.plan);
-  book_.add_news();
+  book_.bump_wake_count();
   return Configured{is_new};
 }
 
 // ---- retrying -----------------------------------------------------------------------------------
 
 // The tasks go to a new run with the settings of the old one, which keeps its results.
-Answer Runs::run(const Rerun& command, const Moment& moment) {
+Answer Runs::run(const Rerun& command, const ApplyContext& context) {
   const Run* const old = book_.find_run(command.pool, command.run);
   if (old == nullptr) {
     return no_such_run();
@@ -253,11 +253,11 @@ Answer Runs::run(const Rerun& command, const Moment& moment) {
     task->after = task->after_success = {};
     submit.tasks.push_back(std::move(*task));
   }
-  if (const Fault fault = submit.error(); fault.code != Code::kOk) {
-    return Status(fault.code, std::string(fault.text));
+  if (const FieldError error = submit.error(); error.code != Code::kOk) {
+    return Status(error.code, std::string(error.text));
   }
   // The tasks view the table, which is about to change.
-  const Answer answer = run(*OwnedVerb<Submit>(submit), moment);
+  const Answer answer = run(*OwnedVerb<Submit>(submit), context);
   return std::holds_alternative<Status>(answer)
              ? answer
              : Answer(Retried{book_.find_run(command.pool, name)->record->name});
@@ -288,7 +288,7 @@ Result<Submit::Task> Runs::task_to_retry(const Run& run, TaskNumber number) cons
 
 // ---- cancelling ---------------------------------------------------------------------------------
 
-Answer Runs::run(const Cancel& command, const Moment& moment) {
+Answer Runs::run(const Cancel& command, const ApplyContext& context) {
   Run* const run = book_.find_run(command.pool, command.run);
   if (run == nullptr) {
     return no_such_run();
@@ -298,7 +298,7 @@ Answer Runs::run(const Cancel& command, const Moment& moment) {
     if (run->record->state != RunState::kEnded) {
       run->stop(RunOutcome::kCancelled, command.reason);
     }
-    work(*run, moment);
+    work(*run, context);
     return Cancelled{before};
   }
   if (!std::all_of(command.tasks.begin(), command.tasks.end(),
@@ -309,15 +309,15 @@ Answer Runs::run(const Cancel& command, const Moment& moment) {
   for (const TaskNumber task : command.tasks) {
     const Course course = book_.course_of(run->number, task);
     if (course.state != TaskState::kEnded && (!command.unstarted || course.tries == 0)) {
-      spend(tasks_.end_unrun(*run, task, Verdict::kCancelled, moment));
+      spend(tasks_.end_unrun(*run, task, Verdict::kCancelled, context));
       ++count;
     }
   }
-  work(*run, moment);
+  work(*run, context);
   return Cancelled{count};
 }
 
-Answer Runs::run(const Drop& command, const Moment& moment) {
+Answer Runs::run(const Drop& command, const ApplyContext& context) {
   Run* const run = book_.find_run(command.pool, command.run);
   if (run == nullptr) {
     return no_such_run();
@@ -325,25 +325,25 @@ Answer Runs::run(const Drop& command, const Moment& moment) {
   if (run->record->state != RunState::kEnded) {
     return Status(Code::kPreconditionFailed, "the run has not ended; cancel it first");
   }
-  drop(*run, moment);
+  drop(*run, context);
   return Dropped{};
 }
 
-void Runs::drop(Run& run, const Moment& moment) {
+void Runs::drop(Run& run, const ApplyContext& context) {
   run.record->dropped = true;
   run.pool->names.erase(run.pool->names.find(run.record->name));
   book_.touch(run);
-  work(run, moment);
+  work(run, context);
 }
 
 // ---- work in steps -----------------------------------------------------------------------------
 
 // A dropped run stays while a worker may still run one of its tasks, because that holds locks.
-void Runs::work(Run& run, const Moment& moment) {
-  book_.add_news();
+void Runs::work(Run& run, const ApplyContext& context) {
+  book_.bump_wake_count();
   ++run.pool->changes;
   book_.touch(run);
-  run.record->changed_at = moment.at;
+  run.record->changed_at = context.at;
   if (run.record->dropped) {
     if (!run.stopping.empty() || !purge(run)) {
       schedule(run);
@@ -357,9 +357,9 @@ void Runs::work(Run& run, const Moment& moment) {
       break;
     }
     --steps_left_;
-    spend(tasks_.end_unrun(run, *next, is_over ? Verdict::kCancelled : Verdict::kNotRun, moment));
+    spend(tasks_.end_unrun(run, *next, is_over ? Verdict::kCancelled : Verdict::kNotRun, context));
   }
-  finish_if_done(run, moment);
+  finish_if_done(run, context);
   schedule(run);
 }
 
@@ -416,9 +416,9 @@ void Runs::schedule_all() {
   }
 }
 
-void Runs::pass_deadline(Run& run, const Moment& moment) {
+void Runs::pass_deadline(Run& run, const ApplyContext& context) {
   if (run.record->state == RunState::kEnded) {
-    drop(run, moment);
+    drop(run, context);
     return;
   }
   if (run.deadline < end_of_time(*run.record)) {
@@ -426,7 +426,7 @@ void Runs::pass_deadline(Run& run, const Moment& moment) {
   } else {
     run.stop(RunOutcome::kTimedOut);
   }
-  work(run, moment);
+  work(run, context);
 }
 
 }  // namespace quorate::service::task

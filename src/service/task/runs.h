@@ -25,15 +25,15 @@ class Runs {
   // Begins a command, with so many steps.
   void begin(uint64_t steps = limits::kTaskStepMax) { steps_left_ = steps; }
   void spend(uint64_t steps) { steps_left_ -= std::min(steps_left_, steps); }
-  Answer run(const Submit& command, const Moment& moment);
-  Answer run(const Configure& command, const Moment& moment);
-  Answer run(const Cancel& command, const Moment& moment);
-  Answer run(const Rerun& command, const Moment& moment);
-  Answer run(const Drop& command, const Moment& moment);
+  Answer run(const Submit& command, const ApplyContext& context);
+  Answer run(const Configure& command, const ApplyContext& context);
+  Answer run(const Cancel& command, const ApplyContext& context);
+  Answer run(const Rerun& command, const ApplyContext& context);
+  Answer run(const Drop& command, const ApplyContext& context);
   // Does the remaining work of a run, after each change of it. After: a dropped run may be gone.
-  void work(Run& run, const Moment& moment);
+  void work(Run& run, const ApplyContext& context);
   // The deadline of a run has come: it is sealed, stopped or dropped. After: as work().
-  void pass_deadline(Run& run, const Moment& moment);
+  void pass_deadline(Run& run, const ApplyContext& context);
   // Tells Due about all runs, when they have been restored.
   void schedule_all();
 
@@ -46,7 +46,7 @@ class Runs {
   [[nodiscard]] Status check_shared(const Run* run, const Plan& plan) const;
   // Refuses a task that has not ended, or that could not begin now because of its predecessors.
   [[nodiscard]] Result<Submit::Task> task_to_retry(const Run& run, TaskNumber number) const;
-  void drop(Run& run, const Moment& moment);
+  void drop(Run& run, const ApplyContext& context);
   // Returns true if nothing is left of it.
   [[nodiscard]] bool purge(Run& run);
   void schedule(Run& run);

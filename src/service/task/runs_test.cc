@@ -47,7 +47,7 @@ TEST_F(TaskRuns, a_cancelled_run_is_due_until_its_last_task_has_ended) {
   EXPECT_EQ(refusal_of(apply(Drop{.run = "r"})), Code::kPreconditionFailed);
   work(2);
   EXPECT_EQ(run.record->state, RunState::kEnded);
-  EXPECT_EQ(due.next(), moment.at + run.record->settings.keep);
+  EXPECT_EQ(due.next(), context.at + run.record->settings.keep);
 }
 
 TEST_F(TaskRuns, a_dropped_run_frees_its_name_at_once_and_its_records_in_steps) {

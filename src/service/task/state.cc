@@ -8,30 +8,30 @@
 
 namespace quorate::service::task {
 
-Answer State::apply(const Command& command, const Moment& moment) {
+Answer State::apply(const Command& command, const ApplyContext& context) {
   runs_.begin();
-  Answer answer = std::visit([&](const auto& verb) { return run(verb, moment); }, command);
+  Answer answer = std::visit([&](const auto& verb) { return run(verb, context); }, command);
   book_.save(suites_.hand());
   return answer;
 }
 
 // Any command may bring a task or make room for one, so it ends with a push.
 template <class V>
-Answer State::run(const V& command, const Moment& moment) {
+Answer State::run(const V& command, const ApplyContext& context) {
   Answer answer;
-  if constexpr (requires { runs_.run(command, moment); }) {
-    answer = runs_.run(command, moment);
+  if constexpr (requires { runs_.run(command, context); }) {
+    answer = runs_.run(command, context);
   } else {
-    answer = dispatcher_.run(command, moment);
+    answer = dispatcher_.run(command, context);
   }
   if (!std::holds_alternative<Status>(answer)) {
-    dispatcher_.push(command.pool, moment);
+    dispatcher_.push(command.pool, context);
   }
   return answer;
 }
 
-Answer State::run(const Take& command, const Moment& moment) {
-  const Result<NewLeases> leases = dispatcher_.take(command, moment);
+Answer State::run(const Take& command, const ApplyContext& context) {
+  const Result<NewLeases> leases = dispatcher_.lease_tasks(command, context);
   RETURN_IF_ERROR(leases);
   book_.save(suites_.hand());  // before the answer, which views the table
   return taken_of(book_, *leases);
@@ -39,35 +39,35 @@ Answer State::run(const Take& command, const Moment& moment) {
 
 // ---- time ---------------------------------------------------------------------------------------
 
-Answer State::run(const RunDue& command, const Moment& moment) {
-  const Stamp through = std::min(command.through, moment.at);
+Answer State::run(const RunDue& command, const ApplyContext& context) {
+  const Stamp through = std::min(command.through, context.at);
   const RenewedLeases renewed(command.heard);
   Ran ran;
   for (; ran.count < command.limit && runs_.has_steps() && due_.next() <= through; ++ran.count) {
-    dispatcher_.push(run_first_due(renewed, moment), moment);
+    dispatcher_.push(run_first_due(renewed, context), context);
   }
   return ran;
 }
 
-std::string State::run_first_due(const RenewedLeases& renewed, const Moment& moment) {
+std::string State::run_first_due(const RenewedLeases& renewed, const ApplyContext& context) {
   const std::string key(due_.first_item());
   KeyParts parts;
   const bool is_key = parse_key(key, parts);
   ASSERT(is_key);
   if (parts.kind == Kind::kWorker) {
-    dispatcher_.run_due(*book_.find_worker(parts.pool, parts.name), renewed, moment);
+    dispatcher_.run_due(*book_.find_worker(parts.pool, parts.name), renewed, context);
     return std::string(parts.pool);
   }
   Run& run = *book_.find_run(parts.run);
   std::string pool(run.pool->name);  // a copy: the pool may go with its last run
   if (parts.kind == Kind::kRun) {
-    runs_.pass_deadline(run, moment);
+    runs_.pass_deadline(run, context);
     return pool;
   }
   if (parts.kind == Kind::kTask) {
-    tasks_.run_due(run, parts.task, moment);
+    tasks_.run_due(run, parts.task, context);
   }
-  runs_.work(run, moment);
+  runs_.work(run, context);
   return pool;
 }
 

@@ -52,15 +52,15 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   explicit State(const Options& options)
       : table_(options.hash_seed), book_(table_, options.bytes_max) {}
 
-  // Before: the command passed check(). The views of the answer are valid until the next apply().
-  [[nodiscard]] Answer apply(const Command& command, const Moment& moment);
-  // Before: the query passed check(). The answer's views are valid until the next apply().
+  // REQUIRES: the command passed check(). The views of the answer are valid until the next apply().
+  [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
+  // REQUIRES: the query passed check(). The answer's views are valid until the next apply().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
   // Returns 1 if a client that waits for the subject (subject_of()) may continue.
   [[nodiscard]] uint64_t ready(std::string_view subject) const;
   // Grows with each change that a client may wait for. It belongs to this process and is not part
   // of the state.
-  [[nodiscard]] uint64_t news() const { return book_.news(); }
+  [[nodiscard]] uint64_t wake_count() const { return book_.wake_count(); }
   [[nodiscard]] const LostWorkers& lost_workers() const { return dispatcher_.lost_workers(); }
 
   [[nodiscard]] Stamp next_due() const { return due_.next(); }
@@ -82,11 +82,11 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
  private:
   template <class V>
-  Answer run(const V& command, const Moment& moment);
-  Answer run(const Take& command, const Moment& moment);
-  Answer run(const RunDue& command, const Moment& moment);
+  Answer run(const V& command, const ApplyContext& context);
+  Answer run(const Take& command, const ApplyContext& context);
+  Answer run(const RunDue& command, const ApplyContext& context);
   // Returns the name of the pool.
-  std::string run_first_due(const RenewedLeases& renewed, const Moment& moment);
+  std::string run_first_due(const RenewedLeases& renewed, const ApplyContext& context);
   bool on_restored(std::string_view key, std::string_view record) override;
 
   Table table_;

@@ -19,9 +19,9 @@ std::string_view reason_of(const RunRecord& run) {
   if (run.outcome == RunOutcome::kTimedOut) {
     return "its time limit was over";
   }
-  const uint64_t most = run.settings.failures_max;
-  const bool failed_too_often = run.outcome == RunOutcome::kFailed && most != 0 &&
-                                run.counts.failed + run.counts.lost >= most;
+  const uint64_t max = run.settings.failures_max;
+  const bool failed_too_often =
+      run.outcome == RunOutcome::kFailed && max != 0 && run.counts.failed + run.counts.lost >= max;
   return failed_too_often ? "too many failures" : run.reason;
 }
 
@@ -216,10 +216,10 @@ Answer answer(const Book& book, const Results& query) {
   TaskPage page;
   Holdups holdups;
   size_t bytes = 0;
-  uint64_t looked_at = 0;
+  uint64_t scanned = 0;
   for (uint64_t at = query.after + 1; at > query.after && at <= run->record->tasks; ++at) {
     if (page.tasks.size() == page_of(query.limit) || bytes > limits::kScanBytesMax ||
-        looked_at++ == limits::kTaskLookedAtMax) {
+        scanned++ == limits::kTaskScannedMax) {
       page.more = true;
       page.next = at - 1;
       break;

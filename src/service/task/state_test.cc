@@ -182,7 +182,7 @@ class TaskScript final : public MachineScript<State> {
   }
 
   // The worker holds all tasks that it got and has not reported, unless the script says otherwise.
-  Command take(const Line& line) {
+  Command parse_take(const Line& line) {
     Take take{.worker = line.arg(0),
               .number = line.option_number("number", ++takes_),
               .limit = line.option_number("limit", 1),
@@ -253,7 +253,7 @@ class TaskScript final : public MachineScript<State> {
                       .labels = list_of(line, "labels")};
     }
     if (line.verb == "take") {
-      return take(line);
+      return parse_take(line);
     }
     if (line.verb == "return") {
       const Attempt attempt = attempt_of(line.arg(0));
@@ -475,10 +475,10 @@ TEST(task_state, an_unused_machine_adds_nothing_to_the_digest_of_its_group) {
 
 TEST(task_state, a_damaged_image_leaves_an_empty_machine) {
   State state;
-  Moment moment{Stamp::from_millis(1), Index(1)};
+  ApplyContext context{Stamp::from_millis(1), Index(1)};
   const auto apply = [&](const Command& command) {
-    (void)state.apply(command, moment);
-    ++moment.index;
+    (void)state.apply(command, context);
+    ++context.index;
   };
   apply(Register{.worker = "w", .cpu = 2});
   apply(Submit{.run = "r", .tasks = {{.name = "a"}, {.name = "b", .after = {TaskNumber(1)}}}});
@@ -489,12 +489,12 @@ TEST(task_state, a_damaged_image_leaves_an_empty_machine) {
 // Workers of several pools may have the same name, and a client may have a right to just one pool.
 TEST(task_state, attempts_of_another_pool_are_not_there) {
   State state;
-  Moment moment{Stamp::from_millis(1'000), Index(1)};
+  ApplyContext context{Stamp::from_millis(1'000), Index(1)};
   const auto apply = [&](const Command& command) {
-    ++moment.index;
-    return state.apply(command, moment);
+    ++context.index;
+    return state.apply(command, context);
   };
-  const auto counts = [&] { return std::get<Usage>(state.query(Stats{}, moment.at)).counts; };
+  const auto counts = [&] { return std::get<Usage>(state.query(Stats{}, context.at)).counts; };
   apply(Submit{.run = "r", .pool = "a", .tasks = {{.name = "t"}}});
   apply(Register{.worker = "w", .pool = "a"});
   apply(Register{.worker = "w", .pool = "b"});

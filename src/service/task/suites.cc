@@ -48,7 +48,7 @@ void Suites::forget_a_test() {
   Stamp oldest_at = Stamp::never();
   const std::string first(1, static_cast<char>(Kind::kTest));
   Table::Cursor at = table_.at_or_after(std::max(hand_, first));
-  for (int looked_at = 0; looked_at < kForgetAmong; ++looked_at, at.next()) {
+  for (int scanned = 0; scanned < kForgetAmong; ++scanned, at.next()) {
     if (!at.valid()) {
       at = table_.at_or_after(first);  // tests are the last records of the table
     }
@@ -81,14 +81,14 @@ Duration Suites::expected(std::string_view key) const {
 HistoryPage Suites::page(const History& query) const {
   HistoryPage page;
   const std::string suite = test_key(query.pool, query.suite);
-  uint64_t looked_at = 0;
+  uint64_t scanned = 0;
   for (Table::Cursor at = table_.at_or_after(suite + std::string(query.after));
        at.valid() && at.key().starts_with(suite); at.next()) {
     const std::string_view name = at.key().substr(suite.size());
     if (name == query.after) {
       continue;
     }
-    if (page.tests.size() == page_of(query.limit) || looked_at++ == limits::kTaskLookedAtMax) {
+    if (page.tests.size() == page_of(query.limit) || scanned++ == limits::kTaskScannedMax) {
       page.more = true;
       break;
     }

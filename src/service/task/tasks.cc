@@ -15,7 +15,7 @@ namespace {
 // The assumed duration of a task if it is unknown.
 constexpr Duration kUnknownTime = Duration::millis(100);
 // The pause before a repetition is never longer than this.
-constexpr Duration kPauseMost = Duration::seconds(3'600);
+constexpr Duration kPauseMax = Duration::seconds(3'600);
 // A task that waits for so many others takes twice as long to end as one that waits for none.
 constexpr size_t kOthersPerStep = 50;
 
@@ -25,7 +25,7 @@ Duration time_of(const Submit::Task& task) {
 
 Duration pause_after(uint64_t failures, Duration first) {
   Duration pause = first;
-  for (; failures > 1 && pause < kPauseMost && pause > Duration(); --failures) {
+  for (; failures > 1 && pause < kPauseMax && pause > Duration(); --failures) {
     pause = pause * 2;
   }
   return pause;
@@ -47,9 +47,9 @@ uint64_t& place_of(Counts& counts, Verdict verdict) {
 
 // When the cluster ends an attempt that began then, or zero. A worker ends a task at its time
 // limit. If there is no result so long after that, the worker may be alive but unable to do it.
-Stamp end_of_patience(const Submit::Task& task, Stamp started_at) {
-  constexpr Duration kPatience = Duration::seconds(60);
-  return task.time_limit == Duration() ? Stamp() : started_at + task.time_limit + kPatience;
+Stamp result_deadline(const Submit::Task& task, Stamp started_at) {
+  constexpr Duration kResultGrace = Duration::seconds(60);
+  return task.time_limit == Duration() ? Stamp() : started_at + task.time_limit + kResultGrace;
 }
 
 void enter_stopping(Run& run, const Task& task, const Try& attempt) {
@@ -225,7 +225,7 @@ void Tasks::keep_last_try(const Run& run, TaskNumber number, const Course& cours
 }
 
 void Tasks::lease(Run& run, TaskNumber number, const Worker& worker, Sequence token,
-                  const Moment& moment) {
+                  const ApplyContext& context) {
   keep_last_try(run, number, book_.course_of(run.number, number));
   const Task task = book_.task_of(run, number);
   run.charge(task.spec, time_of(task.spec), {});
@@ -235,25 +235,25 @@ void Tasks::lease(Run& run, TaskNumber number, const Worker& worker, Sequence to
   next.state = TaskState::kRunning;
   ++next.tries;
   // The tasks of a batch share their token, but each event needs a number of its own.
-  next.changed = run.changed.contains(token) ? run.next_sequence(moment) : token;
-  next.until = end_of_patience(task.spec, moment.at);
+  next.changed = run.changed.contains(token) ? run.next_sequence(context) : token;
+  next.until = result_deadline(task.spec, context.at);
   next.last = {.token = token,
                .worker = worker.name,
                .lease = worker.record->leases,
-               .started_at = moment.at};
+               .started_at = context.at};
   change(run, task, next);
 }
 
 // The newest attempt of a task has ended. So has the task, unless it is repeated.
-Fate Tasks::settle(Run& run, const Task& task, const Try& result, const Moment& moment,
-                   bool is_final) {
+Fate Tasks::record_result(Run& run, const Task& task, const Try& result,
+                          const ApplyContext& context, bool is_final) {
   const Settings& settings = run.record->settings;
   const bool is_lost = result.verdict == Verdict::kLost;
   const bool has_failed = is_failure(result.verdict);
   run.charge(task.spec, result.duration, time_of(task.spec));
   Course next = task.course;
   next.last = result;
-  next.changed = run.next_sequence(moment);
+  next.changed = run.next_sequence(context);
   next.until = {};
   next.losses += is_lost ? 1 : 0;
   next.failures += has_failed ? 1 : 0;
@@ -269,7 +269,7 @@ Fate Tasks::settle(Run& run, const Task& task, const Try& result, const Moment& 
                            : is_lost ? Duration()
                                      : pause_after(next.failures, settings.backoff);
     next.state = pause == Duration() ? TaskState::kWaiting : TaskState::kDelayed;
-    next.until = pause == Duration() ? Stamp() : moment.at + pause;
+    next.until = pause == Duration() ? Stamp() : context.at + pause;
     change(run, task, next);
     if (next.last.stopping) {
       begin_stopping(run, number);
@@ -292,7 +292,7 @@ Fate Tasks::settle(Run& run, const Task& task, const Try& result, const Moment& 
   }
   release_followers(run, number, is_good);
   if (!test.empty()) {
-    suites_.remember(test, outcome, moment.at);
+    suites_.remember(test, outcome, context.at);
   }
   const uint64_t failed = run.record->counts.failed + run.record->counts.lost;
   if (settings.failures_max != 0 && failed >= settings.failures_max) {
@@ -301,14 +301,14 @@ Fate Tasks::settle(Run& run, const Task& task, const Try& result, const Moment& 
   return Fate::kCounted;
 }
 
-void Tasks::lose(Run& run, TaskNumber number, const Moment& moment) {
+void Tasks::lose(Run& run, TaskNumber number, const ApplyContext& context) {
   const Task task = book_.task_of(run, number);
   Try result = task.course.last;
   result.verdict = Verdict::kLost;
-  settle(run, task, result, moment);
+  record_result(run, task, result, context);
 }
 
-void Tasks::run_due(Run& run, TaskNumber number, const Moment& moment) {
+void Tasks::run_due(Run& run, TaskNumber number, const ApplyContext& context) {
   const Task task = book_.task_of(run, number);
   if (task.course.state == TaskState::kDelayed) {
     Course next = task.course;
@@ -319,11 +319,12 @@ void Tasks::run_due(Run& run, TaskNumber number, const Moment& moment) {
     Try result = task.course.last;
     result.verdict = Verdict::kTimedOut;
     result.stopping = true;
-    settle(run, task, result, moment);
+    record_result(run, task, result, context);
   }
 }
 
-uint64_t Tasks::end_unrun(Run& run, TaskNumber number, Verdict verdict, const Moment& moment) {
+uint64_t Tasks::end_unrun(Run& run, TaskNumber number, Verdict verdict,
+                          const ApplyContext& context) {
   const Course before = book_.course_of(run.number, number);
   const bool was_running = before.state == TaskState::kRunning;
   if (!was_running) {
@@ -333,7 +334,7 @@ uint64_t Tasks::end_unrun(Run& run, TaskNumber number, Verdict verdict, const Mo
   const size_t others = task.spec.after.size() + task.spec.after_success.size();
   Course next = task.course;
   next.state = TaskState::kEnded;
-  next.changed = run.next_sequence(moment);
+  next.changed = run.next_sequence(context);
   next.until = {};
   next.last = was_running ? next.last : Try();
   next.last.verdict = verdict;
@@ -347,7 +348,7 @@ uint64_t Tasks::end_unrun(Run& run, TaskNumber number, Verdict verdict, const Mo
 }
 
 // The attempt before, if there is one, becomes the newest again.
-bool Tasks::give_back(const Attempt& attempt, const Moment& moment) {
+bool Tasks::give_back(const Attempt& attempt, const ApplyContext& context) {
   Run* const run = book_.find_run(attempt.run);
   if (run == nullptr || !run->running.contains(attempt.task)) {
     return false;
@@ -358,7 +359,7 @@ bool Tasks::give_back(const Attempt& attempt, const Moment& moment) {
   }
   --next.tries;
   next.state = TaskState::kWaiting;
-  next.changed = run->next_sequence(moment);
+  next.changed = run->next_sequence(context);
   next.until = {};
   next.last = {};
   const std::string key = try_key(attempt);
@@ -379,7 +380,8 @@ bool Tasks::give_back(const Attempt& attempt, const Moment& moment) {
   return true;
 }
 
-bool Tasks::resume(Run& run, const Attempt& attempt, const Worker& worker, const Moment& moment) {
+bool Tasks::resume(Run& run, const Attempt& attempt, const Worker& worker,
+                   const ApplyContext& context) {
   if (!has_task(run, attempt.task)) {
     return false;
   }
@@ -392,8 +394,8 @@ bool Tasks::resume(Run& run, const Attempt& attempt, const Worker& worker, const
   }
   Course next = course;
   next.state = TaskState::kRunning;
-  next.changed = run.next_sequence(moment);
-  next.until = end_of_patience(task.spec, next.last.started_at);
+  next.changed = run.next_sequence(context);
+  next.until = result_deadline(task.spec, next.last.started_at);
   next.last.verdict = Verdict::kNone;
   // The leases of a worker that was lost are counted from 1 again. Its next ones could have smaller
   // numbers than this one, and the verb next would leave them out.
@@ -404,7 +406,7 @@ bool Tasks::resume(Run& run, const Attempt& attempt, const Worker& worker, const
 
 // The result of a lost attempt still counts while no other attempt has begun. Any other late result
 // is kept beside the task.
-Fate Tasks::report(Run& run, const TaskResult& result, const Moment& moment) {
+Fate Tasks::report(Run& run, const TaskResult& result, const ApplyContext& context) {
   const Attempt& attempt = result.attempt;
   const Task task = book_.task_of(run, attempt.task);
   const bool is_newest = task.course.last.token == attempt.token;
@@ -438,7 +440,7 @@ Fate Tasks::report(Run& run, const TaskResult& result, const Moment& moment) {
       worker->record->failed += is_failure(result.verdict) ? 1 : 0;
       book_.touch(*worker);
     }
-    return settle(run, task, now, moment, result.is_final);
+    return record_result(run, task, now, context, result.is_final);
   }
   now.superseded = true;
   ++run.record->counts.superseded;

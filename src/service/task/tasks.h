@@ -26,30 +26,30 @@ class Tasks {
   Tasks(Table& table, Due& due, Book& book, Suites& suites)
       : table_(table), due_(due), book_(book), suites_(suites) {}
 
-  // Before: it is the next task of the run.
+  // REQUIRES: it is the next task of the run.
   void add(Run& run, TaskNumber number, const Submit::Task& given);
   // Erases all records of a task that has ended.
   void erase(Run& run, TaskNumber number);
-  // Before: the task waits, and the worker has room for it.
+  // REQUIRES: the task waits, and the worker has room for it.
   void lease(Run& run, TaskNumber number, const Worker& worker, Sequence token,
-             const Moment& moment);
-  // Before: the run has the task.
-  [[nodiscard]] Fate report(Run& run, const TaskResult& result, const Moment& moment);
+             const ApplyContext& context);
+  // REQUIRES: the run has the task.
+  [[nodiscard]] Fate report(Run& run, const TaskResult& result, const ApplyContext& context);
   // Puts the task back as if it had not been leased. Returns false if the attempt is not running.
-  [[nodiscard]] bool give_back(const Attempt& attempt, const Moment& moment);
+  [[nodiscard]] bool give_back(const Attempt& attempt, const ApplyContext& context);
   // The worker of a running task is gone.
-  void lose(Run& run, TaskNumber number, const Moment& moment);
+  void lose(Run& run, TaskNumber number, const ApplyContext& context);
   // The worker was considered lost, and is back. Returns true if the attempt runs again, because no
   // other one has begun.
   [[nodiscard]] bool resume(Run& run, const Attempt& attempt, const Worker& worker,
-                            const Moment& moment);
+                            const ApplyContext& context);
   // Ends a task without a result. Returns the steps that this has cost beyond one.
   [[nodiscard]] uint64_t end_unrun(Run& run, TaskNumber number, Verdict verdict,
-                                   const Moment& moment);
+                                   const ApplyContext& context);
   // The process of an attempt is gone. Returns true if it had kept its room and its locks.
   [[nodiscard]] bool end_stopping(Run& run, const Attempt& attempt);
   // The pause of a task is over, or the patience with its attempt.
-  void run_due(Run& run, TaskNumber number, const Moment& moment);
+  void run_due(Run& run, TaskNumber number, const ApplyContext& context);
   // Takes a kTask record of an image; returns false if it is damaged.
   [[nodiscard]] bool restore(const KeyParts& parts, std::string_view record);
 
@@ -65,8 +65,8 @@ class Tasks {
   // end_stopping(), it keeps its room and its locks.
   void begin_stopping(Run& run, TaskNumber number);
   // `is_final`: a failure is not repeated.
-  Fate settle(Run& run, const Task& task, const Try& result, const Moment& moment,
-              bool is_final = false);
+  Fate record_result(Run& run, const Task& task, const Try& result, const ApplyContext& context,
+                     bool is_final = false);
   void keep_last_try(const Run& run, TaskNumber number, const Course& course);
   [[nodiscard]] std::string_view fitting(std::string_view text) const;
   [[nodiscard]] bool restore_stopping(Run& run, TaskNumber number, const Try& attempt);

@@ -39,7 +39,7 @@ TEST_F(TaskCourse, the_pause_before_a_retry_doubles) {
   const TaskNumber task = add(run, {.retries = 3});
   for (const int64_t seconds : {1, 2, 4}) {
     EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Fate::kRepeated);
-    EXPECT_EQ(due.next(), moment.at + Duration::seconds(seconds));
+    EXPECT_EQ(due.next(), context.at + Duration::seconds(seconds));
     tasks.run_due(run, task, next());
     EXPECT_EQ(state_of(task), TaskState::kWaiting);
   }

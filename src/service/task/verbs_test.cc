@@ -181,18 +181,18 @@ TEST(task_verbs, any_bytes_do_no_harm) {
   const std::vector<Golden<Command>> all = commands();
   for (int round = 0; round < 30'000; ++round) {
     std::string bytes = noise(prng);
-    if (prng.chance(1, 2)) {
+    if (prng.bernoulli(1, 2)) {
       bytes = verb_bytes(all[prng.below(all.size())].verb);
       bytes[prng.below(bytes.size())] = static_cast<char>(prng.below(256));
     }
     (void)read_answer<Answer>(bytes);
-    const Moment moment{Stamp::from_micros(round), Index(static_cast<uint64_t>(round) + 1)};
+    const ApplyContext context{Stamp::from_micros(round), Index(static_cast<uint64_t>(round) + 1)};
     if (const Result<Command> command = State::decode_command(bytes); command.ok()) {
-      (void)state.apply(*command, moment);
+      (void)state.apply(*command, context);
       ++applied;
     }
     if (const Result<Query> query = State::decode_query(bytes); query.ok()) {
-      (void)state.query(*query, moment.at);
+      (void)state.query(*query, context.at);
     }
     (void)state.ready(bytes);
   }
@@ -237,7 +237,7 @@ TEST(task_verbs, each_command_needs_its_rights) {
 template <class... Verbs>
 size_t refuse_foreign_pool(std::type_identity<std::variant<Verbs...>>) {
   const Caller ada{"ada", {{static_cast<uint8_t>(ServiceId::kTask), false, 0, "a/", rights::kAll}}};
-  size_t tried = 0;
+  size_t attempted = 0;
   const auto try_one = [&]<class V>(V verb) {
     if constexpr (requires { verb.pool = std::string_view(); }) {
       auto name_all = [](std::string_view, auto& value, const auto&...) {
@@ -249,11 +249,11 @@ size_t refuse_foreign_pool(std::type_identity<std::variant<Verbs...>>) {
       EXPECT_TRUE(permit(&ada, ServiceId::kTask, verb).ok()) << V::kVerb.name;
       verb.pool = "prod";
       EXPECT_FALSE(permit(&ada, ServiceId::kTask, verb).ok()) << V::kVerb.name;
-      ++tried;
+      ++attempted;
     }
   };
   (try_one(Verbs()), ...);
-  return tried;
+  return attempted;
 }
 
 TEST(task_verbs, no_verb_reaches_into_a_foreign_pool) {

@@ -25,7 +25,7 @@ class Fleet {
   explicit Fleet(uint64_t seed) : prng_(seed) {}
 
   void step() {
-    const std::string worker = prng_.chance(1, 2) ? "v" : "w";
+    const std::string worker = prng_.bernoulli(1, 2) ? "v" : "w";
     now_ = now_ + Duration::millis(static_cast<int64_t>(prng_.below(200)));
     switch (prng_.below(13)) {
       case 0:
@@ -34,7 +34,7 @@ class Fleet {
       case 3: (void)apply(Drop{.run = run()}); break;
       case 4: register_again(worker); break;
       case 5:
-      case 6: take(worker); break;
+      case 6: lease_tasks(worker); break;
       case 7:
       case 8: next(worker); break;
       case 9: stop(worker); break;
@@ -61,9 +61,9 @@ class Fleet {
   // The name of a task says what it uses.
   void submit() {
     std::vector<std::string> names;
-    Submit command{.run = run(), .last = prng_.chance(1, 3)};
+    Submit command{.run = run(), .last = prng_.bernoulli(1, 3)};
     for (uint64_t left = 1 + prng_.below(4); left > 0; --left) {
-      const std::string lock(prng_.chance(1, 2) ? kLocks[prng_.below(2)] : "-");
+      const std::string lock(prng_.bernoulli(1, 2) ? kLocks[prng_.below(2)] : "-");
       names.push_back(lock + std::to_string(prng_.below(3)));
     }
     for (const std::string& name : names) {
@@ -71,7 +71,7 @@ class Fleet {
       if (name[0] != '-') {
         task.locks = {std::string_view(name).substr(0, 1)};
       }
-      task.time_limit = prng_.chance(1, 4) ? Duration::millis(1) : Duration();
+      task.time_limit = prng_.bernoulli(1, 4) ? Duration::millis(1) : Duration();
       task.retries = prng_.below(2);
       command.tasks.push_back(task);
     }
@@ -82,16 +82,16 @@ class Fleet {
   void register_again(const std::string& worker) {
     processes_[worker].clear();
     last_[worker] = {};
-    if (prng_.chance(1, 2)) {
+    if (prng_.bernoulli(1, 2)) {
       (void)apply(Leave{.worker = worker});
     }
     (void)apply(Register{.worker = worker, .cpu = kCpu});
-    take(worker);
+    lease_tasks(worker);
   }
 
-  void take(const std::string& worker) {
+  void lease_tasks(const std::string& worker) {
     Take command{.worker = worker, .number = ++takes_, .limit = prng_.below(3)};
-    command.push = prng_.chance(2, 3);
+    command.push = prng_.bernoulli(2, 3);
     for (const auto& [attempt, process] : processes_[worker]) {
       command.held.push_back(attempt);
     }
@@ -122,7 +122,7 @@ class Fleet {
   void report(const std::string& worker) {
     if (!processes_[worker].empty()) {
       const Attempt attempt = processes_[worker].begin()->first;
-      const Verdict verdict = prng_.chance(1, 4) ? Verdict::kFailed : Verdict::kPassed;
+      const Verdict verdict = prng_.bernoulli(1, 4) ? Verdict::kFailed : Verdict::kPassed;
       processes_[worker].erase(attempt);
       (void)apply(Report{.results = {{.attempt = attempt, .verdict = verdict}}});
     }
@@ -143,7 +143,7 @@ class Fleet {
     }
   }
   void run_due() {
-    now_ = now_ + Duration::seconds(prng_.chance(1, 4) ? 70 : 1);
+    now_ = now_ + Duration::seconds(prng_.bernoulli(1, 4) ? 70 : 1);
     RunDue command{.through = now_, .limit = 100};
     const std::string workers[] = {worker_key(kDefaultPool, "v"), worker_key(kDefaultPool, "w")};
     for (const std::string& worker : workers) {

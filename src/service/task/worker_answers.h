@@ -139,11 +139,12 @@ struct TaskResult {
     io("value", self.value, kValue);
     io("final", self.is_final, kFinal);
   }
-  [[nodiscard]] Fault error() const {
+  [[nodiscard]] FieldError error() const {
     return verdict != Verdict::kNone && verdict < Verdict::kCancelled
-               ? Fault()
-               : Fault{Code::kInvalidArgument,
-                       "'verdict' of a result must be from passed to lost, as it is documented"};
+               ? FieldError()
+               : FieldError{
+                     Code::kInvalidArgument,
+                     "'verdict' of a result must be from passed to lost, as it is documented"};
   }
   bool operator==(const TaskResult&) const = default;
 };

@@ -215,14 +215,15 @@ struct Report {
     io("pool", self.pool, kWorkPool);
     io("results", self.results, kResults);
   }
-  [[nodiscard]] Fault error() const {
+  [[nodiscard]] FieldError error() const {
     size_t bytes = 0;
     for (const TaskResult& result : results) {
       bytes += result.message.size() + result.output.size() + result.value.size();
     }
     return bytes <= limits::kScanBytesMax
-               ? Fault()
-               : Fault{Code::kTooLarge, "the output of a batch must have at most 8 MiB together"};
+               ? FieldError()
+               : FieldError{Code::kTooLarge,
+                            "the output of a batch must have at most 8 MiB together"};
   }
   bool operator==(const Report&) const = default;
 };

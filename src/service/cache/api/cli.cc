@@ -12,9 +12,9 @@
 #include "cli/table.h"
 #include "cli/typed.h"
 #include "cli/verb_commands.h"
+#include "kv/api/cli_keyspace_list.h"
 #include "service/cache/api/describe.h"
 #include "service/cache/verbs.h"
-#include "kv/api/cli_keyspace_list.h"
 
 namespace quorate::cli {
 
@@ -51,12 +51,12 @@ Exit get_many(Session& session) {
 Exit load(Session& session) {
   const std::vector<std::string>& words = session.arguments().words;
   // Another client may load the value. It has it soon, or its lease ends.
-  constexpr Duration kPatience = Duration::seconds(20);
-  client::HttpClient http = session.client_for(kPatience);
+  constexpr Duration kLoadTimeout = Duration::seconds(20);
+  client::HttpClient http = session.client_for(kLoadTimeout);
   while (true) {
     const auto answer =
         client::ask(http, cache::Load{words[0], words[1]}, {.idempotent = true, .waits = true},
-                    passed(session, {"--lease"}, client::waiting_for(kPatience)));
+                    passed(session, {"--lease"}, client::waiting_for(kLoadTimeout)));
     if (!answer.ok() || !cache::Load::is_empty(*answer)) {
       const Exit exit = show(session, answer, [&session](const cache::Loaded& loaded) {
         return loaded.load.none() ? printed(session, loaded.value)

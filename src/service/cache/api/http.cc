@@ -18,7 +18,7 @@ using state::Origin;
 
 constexpr std::string_view kDefaultRegion = Caller::kDefaultScopeName;
 
-struct Door {
+struct RouteContext {
   cache::Caches& caches;
   const env::Clock& clock;
 };
@@ -29,50 +29,50 @@ std::string_view region_of(const Request& request) {
   return request.parameters.size() < kRegionAndKey ? kDefaultRegion : request.parameter("region");
 }
 
-Status get(Door& door, const Request& request, const Responder& responder) {
+Status get(RouteContext& context, const Request& request, const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   RETURN_IF_ERROR(call);
   const cache::Get verb{region_of(request), request.parameter("key")};
-  door.caches.call(verb, {.timeout = call->timeout, .caller = call->caller},
-                   [responder](const Result<cache::Entry>& entry, const Origin& origin) {
-                     if (!entry.ok()) {
-                       fail_from(responder, entry.status(), origin);
-                       return;
-                     }
-                     Response response;
-                     response.content_type = "application/octet-stream";
-                     response.body = entry->value;
-                     response.headers.emplace_back("Quorate-Version",
-                                                   std::to_string(entry->version));
-                     add_origin(origin, response);
-                     responder.send(std::move(response));
-                   });
+  context.caches.call(verb, {.timeout = call->timeout, .caller = call->caller},
+                      [responder](const Result<cache::Entry>& entry, const Origin& origin) {
+                        if (!entry.ok()) {
+                          fail_from(responder, entry.status(), origin);
+                          return;
+                        }
+                        Response response;
+                        response.content_type = "application/octet-stream";
+                        response.body = entry->value;
+                        response.headers.emplace_back("Quorate-Version",
+                                                      std::to_string(entry->version));
+                        add_origin(origin, response);
+                        responder.send(std::move(response));
+                      });
   return Status::success();
 }
 
-Status put(Door& door, const Request& request, const Responder& responder) {
+Status put(RouteContext& context, const Request& request, const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   RETURN_IF_ERROR(call);
   const auto text = request.query_value("ttl");
   const Result<Duration> ttl = text ? parse_duration(*text, "ttl") : Result<Duration>(Duration());
   RETURN_IF_ERROR(ttl);
-  door.caches.call(cache::Put{region_of(request), request.parameter("key"), request.body, *ttl},
-                   {.timeout = call->timeout, .caller = call->caller, .key = call->key},
-                   sender_of<cache::Written>(responder, door.clock));
+  context.caches.call(cache::Put{region_of(request), request.parameter("key"), request.body, *ttl},
+                      {.timeout = call->timeout, .caller = call->caller, .key = call->key},
+                      sender_of<cache::Written>(responder, context.clock));
   return Status::success();
 }
 
-Status remove(Door& door, const Request& request, const Responder& responder) {
+Status remove(RouteContext& context, const Request& request, const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   RETURN_IF_ERROR(call);
-  door.caches.call(cache::Delete{region_of(request), {request.parameter("key")}},
-                   {.timeout = call->timeout, .caller = call->caller, .key = call->key},
-                   sender_of<cache::Counted>(responder, door.clock));
+  context.caches.call(cache::Delete{region_of(request), {request.parameter("key")}},
+                      {.timeout = call->timeout, .caller = call->caller, .key = call->key},
+                      sender_of<cache::Counted>(responder, context.clock));
   return Status::success();
 }
 
 // {"key": "a", "value": "1", "ttl": "30s"}
-Status put_old(Door& door, const Request& request, const Responder& responder) {
+Status put_old(RouteContext& context, const Request& request, const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   RETURN_IF_ERROR(call);
   JsonSource source(request, JsonSource::In::kBody);
@@ -80,9 +80,9 @@ Status put_old(Door& door, const Request& request, const Responder& responder) {
   cache::PutMany::Item item;
   cache::PutMany::Item::fields(item, input);
   RETURN_IF_ERROR(source.finish());
-  door.caches.call(cache::Put{kDefaultRegion, item.key, item.value, item.ttl},
-                   {.timeout = call->timeout, .caller = call->caller, .key = call->key},
-                   sender_of<cache::Written>(responder, door.clock));
+  context.caches.call(cache::Put{kDefaultRegion, item.key, item.value, item.ttl},
+                      {.timeout = call->timeout, .caller = call->caller, .key = call->key},
+                      sender_of<cache::Written>(responder, context.clock));
   return Status::success();
 }
 
@@ -100,7 +100,7 @@ constexpr Parameter kOldPut[] = {kKeyParameter, kTimeoutParameter};
 constexpr std::string_view kGroup = "Caches";
 constexpr std::string_view kStored = R"({"version":1})";
 
-constexpr RouteRow<Door> kRows[] = {
+constexpr RouteRow<RouteContext> kRows[] = {
     {{Method::kGet, "/v1/caches/{region}/{key...}", kGroup,
       "The newest value, byte for byte, from the memory of the asked node if it is there.", kGet,
       Body::kNone, "", "ada", Access::kKnown, "", true},
@@ -127,7 +127,7 @@ constexpr RouteRow<Door> kRows[] = {
 
 void bind_cache(const ServiceParts& parts, Router& router) {
   cache::Caches& caches = verb::api_of<cache::Verbs>(parts.services);
-  add_routes(kRows, std::make_shared<Door>(Door{caches, parts.clock}), router);
+  add_routes(kRows, std::make_shared<RouteContext>(RouteContext{caches, parts.clock}), router);
 }
 
 }  // namespace quorate::http

@@ -6,10 +6,10 @@
 
 #include "http/bind_verbs.h"
 #include "http/testing.h"
-#include "listener/testing.h"
-#include "service/cache/caches.h"
-#include "service/cache/api/http.h"
 #include "kv/cluster_test.h"
+#include "listener/testing.h"
+#include "service/cache/api/http.h"
+#include "service/cache/caches.h"
 
 namespace quorate::http {
 namespace {

@@ -102,9 +102,9 @@ void RedisBacking::load(const Access& access, Loaded done) {
   }
   const std::string fence = fence_of(access);
   const std::string number = padded(access.number);
-  const std::string most = std::to_string(limits::kValueBytesMax);
+  const std::string max = std::to_string(limits::kValueBytesMax);
   link_of(access.region)
-      ->call({"EVAL", kLoadScript, "2", access.key, fence, number, most},
+      ->call({"EVAL", kLoadScript, "2", access.key, fence, number, max},
              [done = std::move(done)](const Status& status, const RedisReply& reply) mutable {
                const Status outcome = status_of(status, reply);
                if (!outcome.ok()) {

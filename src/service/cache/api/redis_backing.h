@@ -10,8 +10,8 @@
 #include <memory>
 #include <string>
 
-#include "service/cache/backing.h"
 #include "service/cache/api/redis_link.h"
+#include "service/cache/backing.h"
 
 namespace quorate::server {
 

@@ -14,8 +14,8 @@ namespace {
 namespace asio = boost::asio;
 using asio::ip::tcp;
 
-constexpr Duration kCallPatience = Duration::seconds(2);
-constexpr Duration kLookAtCalls = Duration::millis(250);
+constexpr Duration kCallTimeout = Duration::seconds(2);
+constexpr Duration kTimeoutCheckInterval = Duration::millis(250);
 constexpr Duration kConnectPause = Duration::millis(500);
 
 }  // namespace
@@ -39,7 +39,7 @@ void RedisLink::call(const std::vector<std::string_view>& words, Done done) {
     return;
   }
   write_command(words, unsent_);
-  calls_.push_back({std::move(done), world_.clock.now() + kCallPatience});
+  calls_.push_back({std::move(done), world_.clock.now() + kCallTimeout});
   watch();
   if (state_ == State::kIdle) {
     connect();
@@ -63,8 +63,8 @@ void RedisLink::connect() {
   };
   // The kernel tries for minutes, with longer and longer pauses. No call would notice it, because
   // calls are refused meanwhile.
-  world_.timer.start(world_.clock.now() + kCallPatience, [weak = weak_from_this(),
-                                                          connection = connection_] {
+  world_.timer.start(world_.clock.now() + kCallTimeout, [weak = weak_from_this(),
+                                                         connection = connection_] {
     const auto self = weak.lock();
     if (self != nullptr && self->connection_ == connection && self->state_ == State::kConnecting) {
       self->fail("it does not answer");
@@ -123,7 +123,7 @@ void RedisLink::expect(void (*then)(RedisLink&)) {
            reply.is_error ? self->fail(reply.items.front()) : then(*self);
          }
        },
-       world_.clock.now() + kCallPatience});
+       world_.clock.now() + kCallTimeout});
 }
 
 void RedisLink::begin() {
@@ -203,7 +203,7 @@ void RedisLink::watch() {
     return;
   }
   is_watched_ = true;
-  world_.timer.start(world_.clock.now() + kLookAtCalls, [weak = weak_from_this()] {
+  world_.timer.start(world_.clock.now() + kTimeoutCheckInterval, [weak = weak_from_this()] {
     const auto self = weak.lock();
     if (self == nullptr) {
       return;

@@ -8,11 +8,11 @@
 #include <vector>
 
 #include "base/text.h"
+#include "resp/place.h"
 #include "resp/protocol/reply_sink.h"
 #include "resp/protocol/words_source.h"
-#include "service/cache/caches.h"
-#include "resp/place.h"
 #include "resp/verb_rows.h"
+#include "service/cache/caches.h"
 
 namespace quorate::resp {
 namespace {
@@ -158,14 +158,14 @@ Taken cas_many(Client& client, Arguments arguments) {
 }
 
 constexpr std::string_view kSince = "7.0.15";
-constexpr uint32_t kLook = kReadOnly | kNoScript | kNoMulti;
+constexpr uint32_t kReadFlags = kReadOnly | kNoScript | kNoMulti;
 constexpr uint32_t kChange = kWrite | kNoScript | kNoMulti;
 
 constexpr Row kCacheCommands[] = {
-    {"cache.get", -3, kLook, 2, 2, 1, "cache", kSince,
+    {"cache.get", -3, kReadFlags, 2, 2, 1, "cache", kSince,
      "The newest value, from this node's memory if it is there; and its VERSION.", get},
-    {"cache.getmany", -3, kLook, 2, -1, 1, "cache", kSince, "The newest values of several keys.",
-     get_many},
+    {"cache.getmany", -3, kReadFlags, 2, -1, 1, "cache", kSince,
+     "The newest values of several keys.", get_many},
     {"cache.put", -4, kChange, 2, 2, 1, "cache", kSince,
      "Stores a value, valid for TTL milliseconds if that is given.", write_one<cache::Put>},
     {"cache.cas", -4, kChange, 2, 2, 1, "cache", kSince,

@@ -19,7 +19,7 @@ namespace quorate::cli {
 // Before a wait that a node gave up begins again.
 inline constexpr std::chrono::milliseconds kPauseBetweenWaits(50);
 
-// cli_look.cc
+// cli_inspect.cc
 [[nodiscard]] Exit lock_list(Session& session);
 [[nodiscard]] Exit lock_info(Session& session);
 [[nodiscard]] Exit lock_owner(Session& session);

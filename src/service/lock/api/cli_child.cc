@@ -20,7 +20,7 @@ namespace {
 constexpr int kNotExecutable = 126;  // as shells say it
 constexpr int kNotFound = 127;
 constexpr int kBySignal = 128;
-constexpr auto kLook = std::chrono::milliseconds(20);
+constexpr auto kChildPollInterval = std::chrono::milliseconds(20);
 
 // The parent of a process and whether it runs: "pid (name) state parent ...", where the name may
 // hold anything. Zero if it is gone, or has ended and only waits to be asked.
@@ -93,7 +93,7 @@ bool Child::start(const std::vector<std::string>& command) {
 }
 
 void Child::attend() const {
-  const timespec pause = {0, std::chrono::nanoseconds(kLook).count()};
+  const timespec pause = {0, std::chrono::nanoseconds(kChildPollInterval).count()};
   siginfo_t info;
   const int number = signals_.next(info, pause);
   // The terminal sends its signals to the command as well; it must not get them twice.

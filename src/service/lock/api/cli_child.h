@@ -31,7 +31,7 @@ class Child {
   [[nodiscard]] bool all_ended();
   // Sends the signal to the command and to all processes that it started.
   void signal_all(int number) const;
-  // The exit code of the command, as a shell reports it. Before: ended().
+  // The exit code of the command, as a shell reports it. REQUIRES: ended().
   [[nodiscard]] int code() const { return code_; }
 
  private:

@@ -100,7 +100,7 @@ Result<Claim::Fate> Claim::ask_again(client::HttpClient& http, Request request) 
   return Fate{.token = said->token.value(), .ticket = said->ticket.value()};
 }
 
-void Claim::withdraw(Duration patience) {
+void Claim::withdraw(Duration timeout) {
   std::unique_lock guard(mutex_);
   is_withdrawn_ = true;
   const Request request = request_;
@@ -109,7 +109,7 @@ void Claim::withdraw(Duration patience) {
     return;
   }
   client::Options options = session_.client_options();
-  options.timeout = options.try_timeout = std::min(options.timeout, patience);
+  options.timeout = options.try_timeout = std::min(options.timeout, timeout);
   client::HttpClient http(options);
   const Result<Fate> fate = ask_again(http, request);
   bool is_granted = fate.ok() && fate->token != 0;

@@ -28,11 +28,11 @@ class Claim {
 
   // Notes how often the owner holds each lock, or how many permits.
   void note_held(const service::lock::OwnerDetails& owner);
-  // Returns the token, or the error. Before: the owner is open.
+  // Returns the token, or the error. REQUIRES: the owner is open.
   [[nodiscard]] Result<uint64_t> acquire(Duration wait, const IsOver& is_over);
   // Ends the wait, or releases what was granted. Another thread may call it during acquire(), which
-  // asks no more then. Each of its few requests ends within `patience`.
-  void withdraw(Duration patience);
+  // asks no more then. Each of its few requests ends within `timeout`.
+  void withdraw(Duration timeout);
   // Releases each lock once, with the permits that were taken. Returns false if one was already
   // lost.
   bool release(client::HttpClient& http) const;

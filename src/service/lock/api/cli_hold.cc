@@ -5,9 +5,9 @@
 #include <array>
 #include <thread>
 
+#include "cli/client/lease_clock.h"
 #include "cli/requests.h"
 #include "cli/table.h"
-#include "cli/client/lease_clock.h"
 #include "service/lock/api/cli.h"
 
 namespace quorate::cli {

@@ -25,7 +25,7 @@ class Keeper {
  public:
   using Clock = client::LeaseClock;
 
-  // `renewal`: the request that renews it. Before: the owner was opened by a call that began at
+  // `renewal`: the request that renews it. REQUIRES: the owner was opened by a call that began at
   // `since`.
   Keeper(client::Options options, client::Call renewal, Duration lease, Clock::time_point since);
   ~Keeper();

@@ -33,14 +33,14 @@ using Clock = Keeper::Clock;
 
 constexpr int kLost = 5;  // the lease was lost, and the command ended for that, or did not begin
 // The machine refuses longer waits.
-constexpr Duration kWaitMost = Duration::seconds(86'400);
+constexpr Duration kWaitMax = Duration::seconds(86'400);
 // A process that gets TERM ends soon, even if no node responds.
-constexpr Duration kFarewellMost = Duration::seconds(1);
+constexpr Duration kReleaseTimeout = Duration::seconds(1);
 
 Result<Duration> duration_of(const Arguments& arguments, std::string_view flag,
                              Duration otherwise) {
   const auto text = arguments.value(flag);
-  return text ? parse_span(*text, flag, {.most = kWaitMost}) : otherwise;
+  return text ? parse_span(*text, flag, {.max = kWaitMax}) : otherwise;
 }
 
 // Waits until the command has ended. Returns true if it was stopped because the lease was lost;
@@ -94,7 +94,7 @@ Result<Plan> plan_of(const Session& session) {
     return Status(Code::kInvalidArgument, "--try and --wait exclude each other");
   }
   const Result<Duration> lease = duration_of(arguments, "--lease", Duration::seconds(10));
-  const Result<Duration> wait = duration_of(arguments, "--wait", tries ? Duration() : kWaitMost);
+  const Result<Duration> wait = duration_of(arguments, "--wait", tries ? Duration() : kWaitMax);
   const Result<Duration> grace = duration_of(arguments, "--grace", Duration::seconds(5));
   Result<LockItems> items = items_of(session, Names(words).first(names));
   RETURN_IF_ERROR(lease);
@@ -142,10 +142,10 @@ bool give_back(Session& session, const Plan& plan) {
 // The process got TERM while it waited for the lock.
 void give_up(const Session& session, const Plan& plan) {
   if (plan.is_named) {
-    return plan.claim->withdraw(kFarewellMost);
+    return plan.claim->withdraw(kReleaseTimeout);
   }
   client::Options options = session.client_options();
-  options.timeout = options.try_timeout = std::min(options.timeout, kFarewellMost);
+  options.timeout = options.try_timeout = std::min(options.timeout, kReleaseTimeout);
   client::HttpClient http(options);
   (void)client::ask(http, lock::Close{plan.who()}, {}, domain_of(session));
 }
@@ -169,7 +169,7 @@ struct Taken {
   Result<uint64_t> answer;  // the token
 };
 
-Taken take(Session& session, const Signals& signals, Plan& plan) {
+Taken acquire_locks(Session& session, const Signals& signals, Plan& plan) {
   const Interruption interruption(signals, [&] { give_up(session, plan); });
   const Clock::time_point since = Clock::now();
   const Status opened = open_owner(session, plan);
@@ -238,7 +238,7 @@ Exit say_that_it_did_not_run(Session& session) {
   return static_cast<Exit>(kLost);
 }
 
-// Before: the locks were granted.
+// REQUIRES: the locks were granted.
 Exit run_command_under(Session& session, const Signals& signals, const Plan& plan,
                        const Taken& taken) {
   const std::string token = std::to_string(token_of(session, plan, *taken.answer));
@@ -284,7 +284,7 @@ Exit lock_run(Session& session) {
     return session.usage_error(plan.status().message());
   }
   warn_of_itself(session, *plan);
-  Taken taken = take(session, signals, *plan);
+  Taken taken = acquire_locks(session, signals, *plan);
   if (taken.keeper == nullptr) {
     return session.fail(taken.answer.status());
   }

@@ -39,8 +39,8 @@ Signals::Signals() {
   pthread_sigmask(SIG_BLOCK, &heard_, &usual_);
 }
 
-int Signals::next(siginfo_t& info, const timespec& most) const {
-  return sigtimedwait(&heard_, &info, &most);
+int Signals::next(siginfo_t& info, const timespec& timeout) const {
+  return sigtimedwait(&heard_, &info, &timeout);
 }
 
 Interruption::Interruption(const Signals& signals, std::function<void()> farewell)

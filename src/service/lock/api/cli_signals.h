@@ -16,13 +16,13 @@ namespace quorate::cli {
 
 class Signals {
  public:
-  // Before: this is the only thread.
+  // REQUIRES: this is the only thread.
   Signals();
   // The signals that the thread accepted before; the command gets this mask.
   [[nodiscard]] const sigset_t& usual() const { return usual_; }
-  // The number of the next one, of whom `info` tells more; not positive if none came within `most`.
-  // SIGCHLD: look who has ended.
-  [[nodiscard]] int next(siginfo_t& info, const timespec& most) const;
+  // The number of the next one, of whom `info` tells more; not positive if none came within
+  // `timeout`. SIGCHLD: look who has ended.
+  [[nodiscard]] int next(siginfo_t& info, const timespec& timeout) const;
 
  private:
   sigset_t heard_;

@@ -18,7 +18,7 @@ namespace {
 
 using Item = lock::Acquire::Item;
 
-struct LockDoor {
+struct LockContext {
   lock::Api& api;
   const env::Clock& clock;
   verb::AnyApi any;
@@ -27,20 +27,21 @@ struct LockDoor {
 
 // Responds when the wait is over. A client that leaves before that gives up its wait.
 template <class V>
-Status run_verb(LockDoor& door, const V& verb, const Request& request, const Responder& responder) {
+Status run_verb(LockContext& context, const V& verb, const Request& request,
+                const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   RETURN_IF_ERROR(call);
   const uint64_t wait =
-      door.api.call(verb, {.timeout = call->timeout, .caller = call->caller, .key = call->key},
-                    sender_of<typename V::Answer>(responder, door.clock));
+      context.api.call(verb, {.timeout = call->timeout, .caller = call->caller, .key = call->key},
+                       sender_of<typename V::Answer>(responder, context.clock));
   if (wait != 0) {
-    give_up_if_gone(door.any, wait, responder);
+    give_up_if_gone(context.any, wait, responder);
   }
   return Status::success();
 }
 
 // The fields of an acquire, with those of its only lock among them.
-Status acquire_one(LockDoor& door, const Request& request, const Responder& responder) {
+Status acquire_one(LockContext& context, const Request& request, const Responder& responder) {
   JsonSource source(request, JsonSource::In::kBody);
   verb::FieldInput input(source);
   lock::Acquire acquire;
@@ -50,14 +51,14 @@ Status acquire_one(LockDoor& door, const Request& request, const Responder& resp
   lock::Acquire::options(acquire, input);
   RETURN_IF_ERROR(source.finish());
   acquire.items = {item.value()};
-  return run_verb(door, acquire, request, responder);
+  return run_verb(context, acquire, request, responder);
 }
 
 // ---- the API of older lock services: a client is an owner, and every lock request waits ---------
 
 constexpr verb::Rule kTimeoutOld = {.preset = 10'000};
 
-Status lock_old(LockDoor& door, const Request& request, const Responder& responder) {
+Status lock_old(LockContext& context, const Request& request, const Responder& responder) {
   JsonSource source(request, JsonSource::In::kBody);
   verb::FieldInput input(source);
   lock::Acquire acquire;
@@ -70,10 +71,10 @@ Status lock_old(LockDoor& door, const Request& request, const Responder& respond
   input("lease", acquire.lease, lock::kLeaseIfMade);
   RETURN_IF_ERROR(source.finish());
   acquire.items = {item.value()};
-  return run_verb(door, acquire, request, responder);
+  return run_verb(context, acquire, request, responder);
 }
 
-Status unlock_old(LockDoor& door, const Request& request, const Responder& responder) {
+Status unlock_old(LockContext& context, const Request& request, const Responder& responder) {
   JsonSource source(request, JsonSource::In::kBody);
   verb::FieldInput input(source);
   lock::Release release;
@@ -82,11 +83,11 @@ Status unlock_old(LockDoor& door, const Request& request, const Responder& respo
   input("client_id", release.who.owner, lock::kOwner);
   input("token", release.token, lock::Release::kToken);
   RETURN_IF_ERROR(source.finish());
-  return run_verb(door, release, request, responder);
+  return run_verb(context, release, request, responder);
 }
 
-Status watch(LockDoor& door, const Request& request, const Responder& responder) {
-  return door.watches->watch(request, responder);
+Status watch(LockContext& context, const Request& request, const Responder& responder) {
+  return context.watches->watch(request, responder);
 }
 
 // ---- the table ----------------------------------------------------------------------------------
@@ -107,7 +108,7 @@ constexpr Parameter kOfWatch[] = {
 constexpr std::string_view kGranted =
     R"({"granted":true,"token":17,"lease_end_ms":1700000033750,"lease_left_ms":33750})";
 
-constexpr RouteRow<LockDoor> kRows[] = {
+constexpr RouteRow<LockContext> kRows[] = {
     {waiting(
          {Method::kPost, "/v1/locks/{name...}/acquire", lock::State::kName.text,
           "Take a lock: mode is exclusive (default), shared, or permits of a semaphore that has "
@@ -152,9 +153,9 @@ constexpr RouteRow<LockDoor> kRows[] = {
 void bind_lock(const ServiceParts& parts, Router& router) {
   lock::Api& api = verb::api_of<lock::State>(parts.services);
   add_routes(kRows,
-             std::make_shared<LockDoor>(
-                 LockDoor{api, parts.clock, verb::AnyApi(api),
-                          std::make_shared<LockWatches>(api, parts.clock, parts.timer)}),
+             std::make_shared<LockContext>(
+                 LockContext{api, parts.clock, verb::AnyApi(api),
+                             std::make_shared<LockWatches>(api, parts.clock, parts.timer)}),
              router);
 }
 

@@ -308,12 +308,12 @@ TEST_F(LocksOverHttp, a_watch_ends_when_its_caller_may_look_no_more) {
   watch->caught->bytes.clear();
   watch->the_request.caller = std::make_shared<const Caller>("ada", std::vector<Caller::Grant>());
   post("/v1/locks/w/a/acquire", R"({"owner":"me"})");
-  let_watches_look();
+  poll_watches();
   EXPECT_TRUE(watch->caught->bytes.starts_with(R"({"error":{"code":"permission_denied")"))
       << watch->caught->bytes;
   EXPECT_EQ(watch->caught->bytes.find("w/a"), std::string::npos);
   EXPECT_FALSE(watch->caught->open());
-  let_watches_look();
+  poll_watches();
 }
 
 TEST_F(LocksOverHttp, a_watch_tells_each_new_state) {
@@ -324,26 +324,26 @@ TEST_F(LocksOverHttp, a_watch_tells_each_new_state) {
       R"("token":1})"
       "\n{\"type\":\"ready\"}\n";
   EXPECT_EQ(watch->caught->bytes, first);
-  let_watches_look();
+  poll_watches();
   post("/v1/locks/elsewhere/acquire", R"({"owner":"me"})");
-  let_watches_look();
+  poll_watches();
   EXPECT_EQ(watch->caught->bytes, first) << "nothing that it watches has changed";
   watch->caught->bytes.clear();
   const auto waiting = begin_post("/v1/locks/w/a/acquire", R"({"owner":"you","wait":"5s"})");
   post("/v1/locks/w/a/release", R"({"owner":"me"})");
-  let_watches_look();
+  poll_watches();
   EXPECT_EQ(watch->caught->bytes,
             R"({"type":"lock","name":"w/a","mode":"exclusive","holders":1,"waiters":0,)"
             R"("owner":"you","token":3})"
             "\n");
   watch->caught->bytes.clear();
   post("/v1/locks/w/a/release", R"({"owner":"you"})");
-  let_watches_look();
+  poll_watches();
   EXPECT_EQ(watch->caught->bytes, "{\"type\":\"free\",\"name\":\"w/a\"}\n");
   EXPECT_EQ(waiting->answer.status, 200);
   watch->caught->is_open = false;
   clock_.monotonic = clock_.monotonic + Duration::seconds(1);
-  let_watches_look();
+  poll_watches();
   EXPECT_TRUE(timer_.idle()) << "nobody looks on any more";
 }
 
@@ -364,7 +364,7 @@ TEST_F(LocksOverHttp, a_watch_outlasts_a_time_without_replica_and_leader) {
   (void)watch->caught->read();
   post("/v1/locks/x/acquire", R"({"owner":"me"})");
   group_.weather = Status(Code::kUnavailable, "no leader");
-  let_watches_look();
+  poll_watches();
   clock_.monotonic = clock_.monotonic + Duration::millis(250);
   timer_.fire(3);
   EXPECT_EQ(watch->caught->bytes, "");
@@ -379,14 +379,14 @@ TEST_F(LocksOverHttp, a_watch_of_one_lock_shows_who) {
   EXPECT_EQ(watch->caught->bytes, "event: ready\ndata: {\"type\":\"ready\"}\n\n");
   watch->caught->bytes.clear();
   post("/v1/locks/x/acquire", R"({"owner":"me"})");
-  let_watches_look();
+  poll_watches();
   EXPECT_NE(watch->caught->bytes.find(R"("holders":[{"owner":"me")"), std::string::npos);
   watch->caught->bytes.clear();
   group_.now = group_.now + Duration::millis(10);
-  let_watches_look();
+  poll_watches();
   EXPECT_EQ(watch->caught->bytes, "");
   clock_.monotonic = clock_.monotonic + Duration::seconds(6);
-  let_watches_look();
+  poll_watches();
   EXPECT_EQ(watch->caught->bytes, "") << "events have pings of their own";
 }
 
@@ -411,12 +411,12 @@ TEST_F(LocksOverHttp, a_watch_shows_that_it_is_alive_and_does_not_outrun_its_rea
   const auto watch = begin_watch("/v1/locks:watch?prefix=");
   watch->caught->bytes.clear();
   clock_.monotonic = clock_.monotonic + Duration::seconds(6);
-  let_watches_look();
+  poll_watches();
   EXPECT_EQ(watch->caught->bytes, "{\"type\":\"progress\"}\n");
   watch->caught->bytes.clear();
   watch->caught->queued = 1'000'000;
   post("/v1/locks/x/acquire", R"({"owner":"me"})");
-  let_watches_look();
+  poll_watches();
   EXPECT_EQ(watch->caught->bytes, "");
   watch->caught->queued = 0;
   (void)watch->caught->read();

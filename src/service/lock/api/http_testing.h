@@ -49,8 +49,7 @@ class LockGroup final : public state::NotifyingProposer {
     }
     query(beat, std::move(done));
   }
-  state::LocalRead read_here(GroupId group, state::ServiceId service,
-                               state::ReadMode) override {
+  state::LocalRead read_here(GroupId group, state::ServiceId service, state::ReadMode) override {
     if (!weather.ok()) {
       return {};
     }
@@ -108,7 +107,7 @@ class LocksOverHttp : public ::testing::Test {
     return say(Method::kPost, std::move(target), std::move(body));
   }
   // Announces the entries so far, and runs the timers once the pause after the last look is over.
-  void let_watches_look() {
+  void poll_watches() {
     group_.notify();
     clock_.monotonic = clock_.monotonic + Duration::millis(10);
     timer_.fire();

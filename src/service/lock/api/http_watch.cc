@@ -30,7 +30,7 @@ constexpr Duration kRestPerPage = Duration::millis(50);
 constexpr size_t kKnownBytes = 96;
 
 constexpr state::ReadMode kHere = {
-    .consistency = state::Consistency::kEventual, .bound = {}, .wants_notice = true};
+    .consistency = state::Consistency::kEventual, .bound = {}, .wants_notification = true};
 
 }  // namespace
 
@@ -69,10 +69,10 @@ class LockWatches::LockWatch final : public verb::Watch {
   [[nodiscard]] Status permit(const Caller* caller) const override {
     return verb::permit(caller, state::ServiceId::kLock, scope_.query());
   }
-  [[nodiscard]] bool has_news(size_t, const state::LocalRead& here) const override {
+  [[nodiscard]] bool has_changes(size_t, const state::LocalRead& here) const override {
     return !is_asking_ &&
            (!next_page_.empty() ||
-            (here.machine == nullptr ? is_stale(0) : here.origin.index != looked_at_));
+            (here.machine == nullptr ? is_stale(0) : here.origin.index != scanned_index_));
   }
   [[nodiscard]] Instant advance(size_t, const state::LocalRead& here, Instant now) override {
     const bool is_first_page = next_page_.empty();
@@ -82,10 +82,10 @@ class LockWatches::LockWatch final : public verb::Watch {
       return due;
     }
     if (is_first_page) {
-      looked_at_ = is_here ? std::optional(here.origin.index) : std::nullopt;
+      scanned_index_ = is_here ? std::optional(here.origin.index) : std::nullopt;
       ask_at_ = now + kAskPause;
       set_stale(0, false);
-      ++look_;
+      ++scan_number_;
     }
     const std::string after = std::exchange(next_page_, {});
     if (scope_.is_one) {
@@ -168,7 +168,7 @@ class LockWatches::LockWatch final : public verb::Watch {
       known = known_.emplace(name, Known()).first;
       known_bytes_ += name.size() + kKnownBytes;
     }
-    known->second.look = look_;
+    known->second.last_scan = scan_number_;
     const uint64_t digest = hash64(state);
     if (!is_new && known->second.digest == digest) {
       return;
@@ -186,7 +186,7 @@ class LockWatches::LockWatch final : public verb::Watch {
   void finish() {
     std::erase_if(known_, [this](const auto& each) {
       const auto& [name, known] = each;
-      if (known.look == look_) {
+      if (known.last_scan == scan_number_) {
         return false;
       }
       known_bytes_ -= name.size() + kKnownBytes;
@@ -205,7 +205,7 @@ class LockWatches::LockWatch final : public verb::Watch {
   // A group without a leader has no news either.
   void retry() {
     pages_ = 0;
-    looked_at_.reset();
+    scanned_index_.reset();
     set_stale(0, true);
   }
 
@@ -215,8 +215,8 @@ class LockWatches::LockWatch final : public verb::Watch {
   }
 
   struct Known {
-    uint64_t digest = 0;  // of the state that was sent last
-    uint64_t look = 0;    // that saw the lock last
+    uint64_t digest = 0;     // of the state that was sent last
+    uint64_t last_scan = 0;  // that saw the lock last
   };
 
   LockWatches& owner_;
@@ -225,8 +225,8 @@ class LockWatches::LockWatch final : public verb::Watch {
   LockStream& stream_;                               // the base class owns it
   std::map<std::string, Known, std::less<>> known_;  // by the name of a lock
   size_t known_bytes_ = 0;
-  uint64_t look_ = 0;               // the number of the look under way, or of the last one
-  std::optional<Index> looked_at_;  // of this node's replica, when that look began
+  uint64_t scan_number_ = 0;            // the number of the look under way, or of the last one
+  std::optional<Index> scanned_index_;  // of this node's replica, when that look began
   Instant ask_at_;
   Instant rested_at_;
   std::string next_page_;  // of the look under way, behind this name

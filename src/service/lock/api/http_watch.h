@@ -11,8 +11,8 @@
 #include <memory>
 
 #include "base/limits.h"
-#include "listener/byte_budget.h"
 #include "http/message.h"
+#include "listener/byte_budget.h"
 #include "listener/wait_timer.h"
 #include "service/lock/api.h"
 #include "verb/watch_loop.h"

@@ -9,10 +9,10 @@
 #include "base/limits.h"
 #include "base/text.h"
 #include "http/json_source.h"
-#include "resp/protocol/reply_sink.h"
-#include "resp/protocol/words_source.h"
 #include "meta/state.h"
 #include "resp/place.h"
+#include "resp/protocol/reply_sink.h"
+#include "resp/protocol/words_source.h"
 #include "resp/verb_rows.h"
 #include "service/lock/api.h"
 #include "service/lock/api/resp_words.h"
@@ -235,7 +235,7 @@ void start_owner(Client& client, Arguments arguments, Ticket ticket) {
 // Returns an empty text while this node does not know its cluster.
 std::string identity_of(state::Proposer& proposer) {
   const state::LocalRead here = proposer.read_here(meta::kMetaGroup, state::ServiceId::kMeta,
-                                                     {state::Consistency::kEventual, {}});
+                                                   {state::Consistency::kEventual, {}});
   const meta::State* const state = state::typed<meta::State>(here.machine);
   char text[17] = {};
   if (state != nullptr && state->map().settings.cluster_id != 0) {
@@ -298,7 +298,7 @@ constexpr std::string_view kGroup = "lock";
 constexpr std::string_view kSince = "7.0.15";
 constexpr uint32_t kBeat = kWrite | kNoScript | kNoMulti;
 constexpr uint32_t kChange = kBeat | kOnceToo;
-constexpr uint32_t kLook = kReadOnly | kNoScript | kNoMulti;
+constexpr uint32_t kReadFlags = kReadOnly | kNoScript | kNoMulti;
 
 constexpr Row kLockCommands[] = {
     {"lock.acquire", -4, kChange, 1, 1, 1, kGroup, kSince,
@@ -326,7 +326,7 @@ constexpr Row kLockCommands[] = {
      start_renew},
     {"lock.break", -2, kChange, 1, 1, 1, kGroup, kSince,
      "Takes a lock from its holders, who are not asked; gives how many there were.", start_break},
-    {"lock.owner", -2, kLook, 0, 0, 0, kGroup, kSince, "What an owner holds and waits for.",
+    {"lock.owner", -2, kReadFlags, 0, 0, 0, kGroup, kSince, "What an owner holds and waits for.",
      start_owner},
     {"lock.call", 5, kChange, 0, 0, 0, kGroup, kSince,
      "Calls any verb of locks: the identity of the cluster or 'any', the verb, the domain, and the "

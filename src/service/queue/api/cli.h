@@ -14,7 +14,7 @@ namespace quorate::cli {
 [[nodiscard]] Exit queue_consume(Session& session);
 [[nodiscard]] Exit queue_peek(Session& session);
 
-// cli_look.cc
+// cli_queues.cc
 [[nodiscard]] Exit queue_list(Session& session);
 [[nodiscard]] Exit queue_info(Session& session);
 [[nodiscard]] Exit queue_partitions(Session& session);

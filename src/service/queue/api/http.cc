@@ -17,14 +17,14 @@ using state::Origin;
 
 namespace {
 
-struct Door {
+struct RouteContext {
   verb::Api<queue::State>& api;
   const env::Clock& clock;
   verb::AnyApi any;
 };
 
 // The body is the message, byte for byte; its other fields stand in the query string.
-Status send(Door& door, const Request& request, const Responder& responder) {
+Status send(RouteContext& context, const Request& request, const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   const Result<verb::Fence> fence = read_fence(request);
   RETURN_IF_ERROR(call);
@@ -35,15 +35,16 @@ Status send(Door& door, const Request& request, const Responder& responder) {
   queue::Produce::Message::fields(message, input);
   RETURN_IF_ERROR(source.finish());
   message.body = request.body;
-  door.api.call(
+  context.api.call(
       queue::Produce{request.parameter("queue"), {message}},
       {.timeout = call->timeout, .caller = call->caller, .key = call->key, .fence = *fence},
-      sender_of<queue::Produced>(responder, door.clock));
+      sender_of<queue::Produced>(responder, context.clock));
   return Status::success();
 }
 
 // The message is acknowledged before the client gets it, so that the client need not come back.
-void take(Door& door, const queue::Delivered& delivered, const Responder& responder) {
+void ack_and_respond(RouteContext& context, const queue::Delivered& delivered,
+                     const Responder& responder) {
   Response response;
   JsonWriter json(response.body);
   json.begin_object().key("message");
@@ -56,34 +57,34 @@ void take(Door& door, const queue::Delivered& delivered, const Responder& respon
   const queue::MessageView& message = delivered.messages.front();
   queue::Delivered::Delivery shown = delivered.delivery_of(message);
   shown.receipt = {};  // the client has no use for it
-  JsonSink sink(json, door.clock.wall());
+  JsonSink sink(json, context.clock.wall());
   json.begin_object();
   verb::Printable(shown).print(sink);
   json.end_object().end_object();
   response.body += '\n';
-  door.api.call(
+  context.api.call(
       queue::Ack{responder.request().parameter("queue"), {delivered.receipt_of(message)}}, {},
       [responder, response](const Result<queue::Settled>& acked, const Origin& where) {
         acked.ok() ? responder.send(response) : fail_from(responder, acked.status(), where);
       });
 }
 
-Status consume_old(Door& door, const Request& request, const Responder& responder) {
+Status consume_old(RouteContext& context, const Request& request, const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   const auto text = request.query_value("wait");
   const Result<Duration> wait = text ? parse_duration(*text, "wait") : Result<Duration>(Duration());
   RETURN_IF_ERROR(call);
   RETURN_IF_ERROR(wait);
-  const Instant until = *wait == Duration() ? Instant() : door.clock.now() + *wait;
-  const uint64_t waiting = door.api.call(
+  const Instant until = *wait == Duration() ? Instant() : context.clock.now() + *wait;
+  const uint64_t waiting = context.api.call(
       queue::Consume{.queue = request.parameter("queue")},
       {.timeout = call->timeout, .caller = call->caller, .until = until},
-      [&door, responder](const Result<queue::Delivered>& answer, const Origin& origin) {
-        answer.ok() ? take(door, *answer, responder)
+      [&context, responder](const Result<queue::Delivered>& answer, const Origin& origin) {
+        answer.ok() ? ack_and_respond(context, *answer, responder)
                     : fail_from(responder, answer.status(), origin);
       });
   if (until != Instant()) {
-    give_up_if_gone(door.any, waiting, responder);
+    give_up_if_gone(context.any, waiting, responder);
   }
   return Status::success();
 }
@@ -111,7 +112,7 @@ constexpr Parameter kTake[] = {
 constexpr std::string_view kGroup = "Queues";
 constexpr std::string_view kSent = R"({"ids":[17],"known":0})";
 
-constexpr RouteRow<Door> kRows[] = {
+constexpr RouteRow<RouteContext> kRows[] = {
     {{Method::kPost, "/v1/queues/{queue...}/messages", kGroup,
       "Send the body, byte for byte, as one message. It is on the disks of a majority when this is "
       "answered. A queue exists from its first message on.",
@@ -136,7 +137,9 @@ constexpr RouteRow<Door> kRows[] = {
 
 void bind_queue(const ServiceParts& parts, Router& router) {
   verb::Api<queue::State>& api = verb::api_of<queue::State>(parts.services);
-  add_routes(kRows, std::make_shared<Door>(Door{api, parts.clock, verb::AnyApi(api)}), router);
+  add_routes(kRows,
+             std::make_shared<RouteContext>(RouteContext{api, parts.clock, verb::AnyApi(api)}),
+             router);
 }
 
 }  // namespace quorate::http

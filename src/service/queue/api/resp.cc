@@ -5,9 +5,9 @@
 #include <string>
 #include <vector>
 
+#include "resp/place.h"
 #include "resp/protocol/reply_sink.h"
 #include "resp/protocol/words_source.h"
-#include "resp/place.h"
 #include "resp/verb_rows.h"
 #include "service/queue/state.h"
 

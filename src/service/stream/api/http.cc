@@ -36,12 +36,12 @@ std::string id_of(std::string_view script) {
   return text;
 }
 
-struct Door {
+struct RouteContext {
   verb::Api<stream::State>& api;
   const env::Clock& clock;
 };
 
-Status submit(Door& door, const Request& request, const Responder& responder) {
+Status submit(RouteContext& context, const Request& request, const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   RETURN_IF_ERROR(call);
   const Result<std::string_view> script =
@@ -50,41 +50,43 @@ Status submit(Door& door, const Request& request, const Responder& responder) {
   JsonSource source(request, JsonSource::In::kQuery);
   const std::string id(source.text({.name = "name"}).value_or(std::string_view(id_of(*script))));
   RETURN_IF_ERROR(source.finish());
-  door.api.call(stream::Submit{.job = id, .script = *script},
-                {.timeout = call->timeout, .caller = call->caller, .key = call->key},
-                [id, responder, &clock = door.clock](const Result<stream::Submitted>& answer,
-                                                     const Origin& origin) {
-                  const SubmittedJob job{id, answer.ok() && answer->created};
-                  send_answer(answer.ok() ? Result<verb::Printable>(verb::Printable(job))
-                                          : Result<verb::Printable>(answer.status()),
-                              origin, clock.wall(), responder);
-                });
+  context.api.call(stream::Submit{.job = id, .script = *script},
+                   {.timeout = call->timeout, .caller = call->caller, .key = call->key},
+                   [id, responder, &clock = context.clock](const Result<stream::Submitted>& answer,
+                                                           const Origin& origin) {
+                     const SubmittedJob job{id, answer.ok() && answer->created};
+                     send_answer(answer.ok() ? Result<verb::Printable>(verb::Printable(job))
+                                             : Result<verb::Printable>(answer.status()),
+                                 origin, clock.wall(), responder);
+                   });
   return Status::success();
 }
 
 // `part`: what of the job to send.
 template <class Part>
-Status tell(Door& door, const Request& request, const Responder& responder, const Part& part) {
+Status tell(RouteContext& context, const Request& request, const Responder& responder,
+            const Part& part) {
   const Result<CallOptions> call = read_call_options(request);
   RETURN_IF_ERROR(call);
-  door.api.call(stream::Info{.job = request.parameter("id")},
-                {.timeout = call->timeout, .caller = call->caller},
-                [responder, &clock = door.clock, part](const Result<stream::JobDetails>& answer,
-                                                       const Origin& origin) {
-                  send_answer(answer.ok()
-                                  ? Result<verb::Printable>(verb::Printable(part(*answer)))
-                                  : Result<verb::Printable>(answer.status()),
-                              origin, clock.wall(), responder);
-                });
+  context.api.call(stream::Info{.job = request.parameter("id")},
+                   {.timeout = call->timeout, .caller = call->caller},
+                   [responder, &clock = context.clock, part](
+                       const Result<stream::JobDetails>& answer, const Origin& origin) {
+                     send_answer(answer.ok()
+                                     ? Result<verb::Printable>(verb::Printable(part(*answer)))
+                                     : Result<verb::Printable>(answer.status()),
+                                 origin, clock.wall(), responder);
+                   });
   return Status::success();
 }
 
-Status tell_status(Door& door, const Request& request, const Responder& responder) {
-  return tell(door, request, responder, [](const stream::JobDetails& job) { return job; });
+Status tell_status(RouteContext& context, const Request& request, const Responder& responder) {
+  return tell(context, request, responder, [](const stream::JobDetails& job) { return job; });
 }
 
-Status tell_metrics(Door& door, const Request& request, const Responder& responder) {
-  return tell(door, request, responder, [](const stream::JobDetails& job) { return job.progress; });
+Status tell_metrics(RouteContext& context, const Request& request, const Responder& responder) {
+  return tell(context, request, responder,
+              [](const stream::JobDetails& job) { return job.progress; });
 }
 
 constexpr Parameter kId = {"id", In::kPath, "string", "Name of the job."};
@@ -92,7 +94,7 @@ constexpr Parameter kSubmit[] = {
     {"name", In::kQuery, "string", "Name of the job (made from the script)."}, kTimeoutParameter};
 constexpr Parameter kStatus[] = {kId, kTimeoutParameter};
 
-constexpr RouteRow<Door> kRows[] = {
+constexpr RouteRow<RouteContext> kRows[] = {
     {{Method::kPost, "/jobs/submit", "Streams",
       "Run the SQL of the body, or of the file in a form, as a job of the default pool, as older "
       "stream platforms have it. If the SQL is wrong, the job fails, and its status has the error.",
@@ -111,10 +113,10 @@ constexpr RouteRow<Door> kRows[] = {
 }  // namespace
 
 void bind_stream(const ServiceParts& parts, Router& router) {
-  add_routes(
-      kRows,
-      std::make_shared<Door>(Door{verb::api_of<stream::State>(parts.services), parts.clock}),
-      router);
+  add_routes(kRows,
+             std::make_shared<RouteContext>(
+                 RouteContext{verb::api_of<stream::State>(parts.services), parts.clock}),
+             router);
 }
 
 }  // namespace quorate::http

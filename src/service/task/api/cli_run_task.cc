@@ -154,18 +154,18 @@ Exit run_follow(Session& session) {
   task::Events query = {.run = session.arguments().words[0], .only_ends = true};
   client::HttpClient http = session.client_for(kRunWait);
   for (bool ended = false; !ended;) {
-    const auto news = client::ask(http, query, {.idempotent = true, .waits = true},
-                                  passed(session, {"--pool"}, client::waiting_for(kRunWait)));
-    if (const Status status = print_items(session, news, "tasks"); !status.ok()) {
+    const auto updates = client::ask(http, query, {.idempotent = true, .waits = true},
+                                     passed(session, {"--pool"}, client::waiting_for(kRunWait)));
+    if (const Status status = print_items(session, updates, "tasks"); !status.ok()) {
       return session.fail(status);
     }
-    for (const task::TaskView& each : news->tasks) {
+    for (const task::TaskView& each : updates->tasks) {
       query.after = each.sequence;
       if (!session.json()) {
         session.print(describe_task(each));
       }
     }
-    ended = news->ended;
+    ended = updates->ended;
   }
   const auto run = ask(session, task::Info{query.run}, {"--pool"});
   const Exit exit = show(session, run, [](const task::RunView& said) {

@@ -108,8 +108,7 @@ Status submit_task(const RunStreams& parts, const Request& request, const Respon
   const json::value* const labels = needs != nullptr && needs->is_object()
                                         ? needs->get_object().if_contains("capabilities")
                                         : nullptr;
-  const state::CommandKey key =
-      call->key.none() ? state::CommandKey::of("task " + *id) : call->key;
+  const state::CommandKey key = call->key.none() ? state::CommandKey::of("task " + *id) : call->key;
   parts.api.call(
       task::Submit{.run = kRun,
                    .tasks = {{.name = *id, .payload = request.body, .labels = texts_of(labels)}}},
@@ -126,10 +125,9 @@ Status list_tasks(const RunStreams& parts, const Request& request, const Respond
                                                    const Origin& origin) {
                    const bool is_new = !answer.ok() && answer.status().code() == Code::kNotFound;
                    const task::TaskPage none;
-                   send_answer(is_new ? Result<verb::Printable>(verb::Printable(none))
-                               : answer.ok()
-                                   ? Result<verb::Printable>(verb::Printable(*answer))
-                                   : Result<verb::Printable>(answer.status()),
+                   send_answer(is_new        ? Result<verb::Printable>(verb::Printable(none))
+                               : answer.ok() ? Result<verb::Printable>(verb::Printable(*answer))
+                                             : Result<verb::Printable>(answer.status()),
                                origin, clock.wall(), responder);
                  });
   return Status::success();
@@ -177,8 +175,8 @@ constexpr RouteRow<const RunStreams> kRows[] = {
 
 void bind_task(const ServiceParts& parts, Router& router) {
   add_routes(kRows,
-             std::make_shared<const RunStreams>(RunStreams{
-                 verb::api_of<task::State>(parts.services), parts.clock, parts.timer}),
+             std::make_shared<const RunStreams>(
+                 RunStreams{verb::api_of<task::State>(parts.services), parts.clock, parts.timer}),
              router);
 }
 

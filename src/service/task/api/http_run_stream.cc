@@ -36,11 +36,11 @@ class RunStream : public std::enable_shared_from_this<RunStream> {
 
   void start() {
     // The run may be new, so the first look must not use a replica that is behind.
-    parts_.api.call(task::Info{run_, pool_}, {.caller = responder_.request().caller.get()},
-                    [self = shared_from_this()](const Result<task::RunView>& run,
-                                                const state::Origin& origin) {
-                      run.ok() ? self->open() : fail_from(self->responder_, run.status(), origin);
-                    });
+    parts_.api.call(
+        task::Info{run_, pool_}, {.caller = responder_.request().caller.get()},
+        [self = shared_from_this()](const Result<task::RunView>& run, const state::Origin& origin) {
+          run.ok() ? self->open() : fail_from(self->responder_, run.status(), origin);
+        });
   }
 
  private:
@@ -68,16 +68,17 @@ class RunStream : public std::enable_shared_from_this<RunStream> {
       return;
     }
     const task::Events query{run_, pool_, after_, only_ends_, kPage};
-    call_ =
-        parts_.api.call(query,
-                        {.caller = responder_.request().caller.get(),
-                         .mode = {.consistency = state::Consistency::kEventual, .bound = {}},
-                         .until = parts_.clock.now() + kWait},
-                        [self = shared_from_this()](const Result<task::EventPage>& page,
-                                                    const state::Origin&) { self->take(page); });
+    call_ = parts_.api.call(
+        query,
+        {.caller = responder_.request().caller.get(),
+         .mode = {.consistency = state::Consistency::kEventual, .bound = {}},
+         .until = parts_.clock.now() + kWait},
+        [self = shared_from_this()](const Result<task::EventPage>& page, const state::Origin&) {
+          self->handle_page(page);
+        });
   }
 
-  void take(const Result<task::EventPage>& page) {
+  void handle_page(const Result<task::EventPage>& page) {
     call_ = 0;
     if (!page.ok() && row_of(page.status().code()).retry != Retry::kNo) {
       ask_after(kPause);

@@ -6,9 +6,9 @@
 
 #include <memory>
 
-#include "http/message.h"
 #include "env/clock.h"
 #include "env/timer.h"
+#include "http/message.h"
 #include "service/task/state.h"
 #include "verb/api.h"
 

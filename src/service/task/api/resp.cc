@@ -7,8 +7,8 @@
 #include <utility>
 #include <vector>
 
-#include "resp/protocol/words_source.h"
 #include "resp/place.h"
+#include "resp/protocol/words_source.h"
 #include "resp/verb_rows.h"
 #include "service/task/state.h"
 

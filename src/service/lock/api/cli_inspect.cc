@@ -77,10 +77,10 @@ std::string describe_owner(const std::string& name, const Received<lock::OwnerDe
 // The lines of one watch, cut and shown.
 class LockLines {
  public:
-  LockLines(Session& session, uint64_t most) : session_(session), left_(most) {}
+  LockLines(Session& session, uint64_t max) : session_(session), left_(max) {}
 
   // False when enough was seen.
-  bool take(std::string_view piece) {
+  bool handle_chunk(std::string_view piece) {
     rest_ += piece;
     for (size_t end = rest_.find('\n'); end != std::string::npos; end = rest_.find('\n')) {
       const std::string line = rest_.substr(0, end);
@@ -177,13 +177,14 @@ Exit lock_watch(Session& session) {
     return session.usage_error(count.status().message());
   }
   LockLines lines(session, *count == 0 ? UINT64_MAX : *count);
-  for (Patience patience = session.patience();;) {
+  for (RetryTimer retry_timer = session.retry_timer();;) {
     Target target("/v1/locks:watch");
     target.pass(arguments, "--domain", "domain");
     target.add("prefix", arguments.words.empty() ? "" : arguments.words[0]).add("format", "lines");
     lines.begin_again();
-    const Status status = session.stream({.target = target.text()}, kSilence,
-                                         [&](std::string piece) { return lines.take(piece); });
+    const Status status =
+        session.stream({.target = target.text()}, kSilence,
+                       [&](std::string piece) { return lines.handle_chunk(piece); });
     if (!status.ok() && row_of(status.code()).retry == Retry::kNo) {
       return session.fail(status);
     }
@@ -191,9 +192,9 @@ Exit lock_watch(Session& session) {
       return Exit::kDone;
     }
     if (lines.moved()) {
-      patience = session.patience();
+      retry_timer = session.retry_timer();
     }
-    if (!patience.wait()) {
+    if (!retry_timer.wait()) {
       return session.fail(status.ok() ? Status(Code::kUnavailable, "the watch ended") : status);
     }
   }

@@ -13,7 +13,7 @@
 
 namespace quorate::cli {
 
-struct Moment {
+struct RestorePoint {
   std::optional<uint64_t> at_ms = {};
   std::map<uint64_t, uint64_t> revisions = {};  // by group; {0, R}: of the only group there is
   [[nodiscard]] bool is_newest() const { return !at_ms.has_value() && revisions.empty(); }
@@ -21,7 +21,7 @@ struct Moment {
 
 // "2026-11-21T10:00:00.250Z" (or +01:00, or a blank for the T), "@1764000000.250" seconds since
 // 1970, "3:120,4:7" as a watch says it, or one revision. kInvalidArgument for anything else.
-[[nodiscard]] Result<Moment> parse_moment(std::string_view text);
+[[nodiscard]] Result<RestorePoint> parse_restore_point(std::string_view text);
 [[nodiscard]] std::string time_text(uint64_t at_ms);
 
 }  // namespace quorate::cli

@@ -14,9 +14,9 @@
 #include <string>
 #include <vector>
 
-#include "resp/protocol/connection.h"
-#include "redis/command.h"
 #include "kv/api.h"
+#include "redis/command.h"
+#include "resp/protocol/connection.h"
 
 namespace quorate::resp {
 
@@ -31,7 +31,7 @@ struct Batch {
   std::string commands = {};
   uint16_t slot = 0;  // of a key; it names the partition
   bool writes = false;
-  bool has_tried = false;
+  bool has_speculative = false;
   // A pipeline has the place of each reply, ...
   std::vector<Ticket> tickets = {};
   // ... and others have a callback, which keeps alive what `run` and `options` have views of.
@@ -41,9 +41,9 @@ struct Batch {
   state::ReadMode mode = {};
 };
 
-class Lane {
+class Pipeline {
  public:
-  Lane(Client& client, GroupId group) : client_(client), group_(group) {}
+  Pipeline(Client& client, GroupId group) : client_(client), group_(group) {}
 
   [[nodiscard]] GroupId group() const { return group_; }
   [[nodiscard]] bool is_idle() const { return !is_busy_ && next_.tickets.empty(); }

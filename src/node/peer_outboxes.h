@@ -17,9 +17,9 @@
 
 namespace quorate::node {
 
-class Lanes {
+class PeerOutboxes {
  public:
-  Lanes(env::Net& net, Counters& counters)
+  PeerOutboxes(env::Net& net, Counters& counters)
       : net_(net), counters_(counters), ordered_(net), express_(net, rpc::Outbox::Order::kFirst) {}
 
   [[nodiscard]] rpc::Outbox& ordered() { return ordered_; }
@@ -34,9 +34,9 @@ class Lanes {
     const bool carries = message.as<raft::Append>() != nullptr ||
                          message.as<raft::Snapshot>() != nullptr ||
                          message.as<raft::RepairAnswer>() != nullptr;
-    rpc::Outbox& lane = carries ? ordered_ : fastest_to(message.to);
-    lane.add(message.to, group, rpc::ItemKind::kRaft,
-             [&message](std::string& out) { raft::encode(message, out); });
+    rpc::Outbox& outbox = carries ? ordered_ : fastest_to(message.to);
+    outbox.add(message.to, group, rpc::ItemKind::kRaft,
+               [&message](std::string& out) { raft::encode(message, out); });
   }
   void send(GroupId group, const raft::SingleAppend& append, const raft::Receivers& followers) {
     raft::ShortMessage head;

@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// LockDoor: the Api of the locks, the search for deadlocks, and the keys that are written under
+// LockFrontend: the Api of the locks, the search for deadlocks, and the keys that are written under
 // locks.
 #pragma once
 
 #include "kv/api.h"
+#include "programs/sim/world/frontend.h"
 #include "service/lock/api.h"
 #include "service/lock/detector.h"
-#include "programs/sim/world/door.h"
 
 namespace quorate::sim {
 
-class LockDoor final : public Door {
+class LockFrontend final : public Frontend {
  public:
-  explicit LockDoor(node::Node& node) : api_(node), detector_(node), kv_(node) {}
+  explicit LockFrontend(node::Node& node) : api_(node), detector_(node), kv_(node) {}
 
   [[nodiscard]] service::lock::Api& api() { return api_; }
   [[nodiscard]] kv::Api& kv() { return kv_; }

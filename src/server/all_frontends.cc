@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/all_edges.h"
+#include "server/all_frontends.h"
 
 #include <vector>
 
 #include "http/bind_verbs.h"
+#include "resp/families.h"
+#include "resp/kv_families.h"
+#include "resp/pubsub/sentinel.h"
+#include "resp/pubsub/subscribers.h"
+#include "resp/verb_rows.h"
 #include "server/all_services.h"
 #include "service/cache/api/http.h"
 #include "service/cache/api/resp.h"
-#include "resp/families.h"
-#include "resp/pubsub/sentinel.h"
-#include "resp/pubsub/subscribers.h"
-#include "resp/kv_families.h"
-#include "resp/verb_rows.h"
 #include "service/lock/api/http.h"
 #include "service/lock/api/resp.h"
 #include "service/queue/api/http.h"

@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-// StoreDoor: the Api of the keys and their watches. Each group has a keyspace of its own, with its
-// number: unique indexes need one group, and so has every answer a revision.
+// StoreFrontend: the Api of the keys and their watches. Each group has a keyspace of its own, with
+// its number: unique indexes need one group, and so has every answer a revision.
 #pragma once
 
 #include "kv/api.h"
 #include "kv/watches.h"
-#include "programs/sim/world/door.h"
+#include "programs/sim/world/frontend.h"
 
 namespace quorate::sim {
 
-class StoreDoor final : public Door {
+class StoreFrontend final : public Frontend {
  public:
-  explicit StoreDoor(node::Node& node) : api_(node), watches_(api_) {
+  explicit StoreFrontend(node::Node& node) : api_(node), watches_(api_) {
     for (uint32_t number = 1; number <= node.groups(); ++number) {
       api_.define(kv::KeyspaceId(number), {GroupId(number)});
     }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "resp/lane.h"
+#include "resp/pipeline.h"
 
 #include <algorithm>
 #include <utility>
@@ -10,12 +10,11 @@
 namespace quorate::resp {
 namespace {
 
-
 // The limits of a pipeline's Run, unless it has only one command.
 constexpr size_t kRunCommandsMax = 1'000;
 constexpr size_t kRunBytesMax = 1024 * 1024;
 // A client waits so long for a leader.
-constexpr Duration kPatience = Duration::seconds(10);
+constexpr Duration kLeaderTimeout = Duration::seconds(10);
 constexpr Duration kRetryPauseStep = Duration::millis(2);
 constexpr Duration kRetryPauseMax = Duration::millis(50);
 
@@ -33,26 +32,27 @@ bool is_unanswered(const Status& status) {
 // A script always needs a trial; a read with a sine in it only needs one beside a write.
 void Batch::add(const redis::Command& command, Arguments arguments) {
   redis::append_command(arguments, commands);
-  const bool is_tried = (command.flags & kTried) != 0;
-  has_tried = has_tried || is_tried;
-  writes = writes || command.may_change() || (is_tried && command.group == "scripting");
+  const bool is_speculative = (command.flags & kSpeculative) != 0;
+  has_speculative = has_speculative || is_speculative;
+  writes = writes || command.may_change() || (is_speculative && command.group == "scripting");
 }
 
 // A script may only use the keys of the partition that its Run names.
-bool Lane::has_room(uint16_t slot, const redis::Command& command, size_t bytes) const {
-  const bool is_tried = next_.has_tried || (command.flags & kTried) != 0;
+bool Pipeline::has_room(uint16_t slot, const redis::Command& command, size_t bytes) const {
+  const bool is_speculative = next_.has_speculative || (command.flags & kSpeculative) != 0;
   return next_.tickets.empty() ||
          (next_.tickets.size() < kRunCommandsMax && next_.commands.size() + bytes <= kRunBytesMax &&
-          (!is_tried || slot == next_.slot));
+          (!is_speculative || slot == next_.slot));
 }
 
-void Lane::add(const redis::Command& command, Arguments arguments, uint16_t slot, Ticket ticket) {
+void Pipeline::add(const redis::Command& command, Arguments arguments, uint16_t slot,
+                   Ticket ticket) {
   next_.add(command, arguments);
   next_.slot = slot;
   next_.tickets.push_back(ticket);
 }
 
-bool Lane::flush() {
+bool Pipeline::flush() {
   if (is_busy_ || next_.tickets.empty()) {
     return false;
   }
@@ -60,14 +60,14 @@ bool Lane::flush() {
   sent_.tickets.swap(next_.tickets);
   sent_.slot = next_.slot;
   sent_.writes = std::exchange(next_.writes, false);
-  sent_.has_tried = std::exchange(next_.has_tried, false);
+  sent_.has_speculative = std::exchange(next_.has_speculative, false);
   is_busy_ = true;
   deadline_ = Instant::never();
   send();
   return true;
 }
 
-void Lane::start(Batch batch) {
+void Pipeline::start(Batch batch) {
   if (is_busy_) {
     started_.push_back(std::move(batch));
     return;
@@ -78,7 +78,7 @@ void Lane::start(Batch batch) {
   send();
 }
 
-void Lane::send() {
+void Pipeline::send() {
   Context& context = client_.context();
   listener::Connection& connection = client_.connection();
   if (!sent_.tickets.empty() && !connection.is_closed() &&
@@ -86,7 +86,7 @@ void Lane::send() {
     return connection.notify_on_progress([this] { send_later({}); });
   }
   if (deadline_ == Instant::never()) {
-    deadline_ = context.clock.now() + kPatience;
+    deadline_ = context.clock.now() + kLeaderTimeout;
     retries_ = 0;
   }
   kv::WriteOptions options = sent_.options;
@@ -97,35 +97,35 @@ void Lane::send() {
   }
   const bool writes = sent_.writes || !options.fence.none() || !options.key.none();
   kv::Run& run = sent_.run;
-  run.is_tried = writes && sent_.has_tried;
+  run.is_speculative = writes && sent_.has_speculative;
   run.keyspace = client_.keyspace();
   run.db = client_.db();
   run.is_resp3 = connection.protocol() == 3;
   // A repetition of ONCE must have the same bytes.
-  run.seed = options.key.none() ? context.chance() >> 40 : 0;
+  run.seed = options.key.none() ? context.random() >> 40 : 0;
   // Only the trial shows whether a script adds data. One that releases a lock, or drains a queue,
   // must still run.
-  run.must_not_grow = run.is_tried && options.key.none() &&
+  run.must_not_grow = run.is_speculative && options.key.none() &&
                       context.kv.proposer().is_short_of_memory(state::ServiceId::kKv);
   run.commands = sent_.commands;
-  run.access = context.kv.access_of(options.caller, run.keyspace, sent_.slot, run.is_tried);
+  run.access = context.kv.access_of(options.caller, run.keyspace, sent_.slot, run.is_speculative);
   auto done = [this, held = connection.shared_from_this()](const Result<kv::Ran>& ran,
                                                            const state::Origin&) {
     ran.ok() ? on_answer(ran.status(), *ran) : on_answer(ran.status(), {});
   };
   writes ? context.kv.run(group_, run, options, std::move(done))
-         : context.kv.look(group_, run, {.mode = sent_.mode}, std::move(done));
+         : context.kv.run_query(group_, run, {.mode = sent_.mode}, std::move(done));
 }
 
 // The machine has a short way for a Put, and a SET by itself is the most frequent write.
-bool Lane::send_as_put(const kv::WriteOptions& options) {
+bool Pipeline::send_as_put(const kv::WriteOptions& options) {
   Reader reader(sent_.commands);
   if (sent_.tickets.size() != 1 || sent_.commands.size() > kRunBytesMax || reader.varint() != 3 ||
       !is_word(reader.bytes(), "set")) {
     return false;
   }
   const kv::Put put{.keyspace = client_.database(), .key = reader.bytes(), .value = reader.bytes()};
-  if (!redis::fault_of_key(put.key).empty()) {
+  if (!redis::key_error(put.key).empty()) {
     return false;
   }
   client_.context().kv.write_to(group_, put, {.session = options.session},
@@ -141,20 +141,20 @@ bool Lane::send_as_put(const kv::WriteOptions& options) {
   return true;
 }
 
-void Lane::send_later(Duration pause) {
+void Pipeline::send_later(Duration pause) {
   Context& context = client_.context();
   context.wake_at(context.clock.now() + pause,
                   [this, held = client_.connection().shared_from_this()] { send(); });
 }
 
-void Lane::on_answer(const Status& status, const kv::Ran& ran) {
+void Pipeline::on_answer(const Status& status, const kv::Ran& ran) {
   if (!status.ok()) {
     return on_failure(status);
   }
   const bool goes_on = ran.end == kv::Ran::End::kWrites || ran.end == kv::Ran::End::kTooLong;
   if (goes_on && ran.sizes.empty()) {
     sent_.writes = true;
-    sent_.has_tried = sent_.has_tried || ran.end == kv::Ran::End::kTooLong;
+    sent_.has_speculative = sent_.has_speculative || ran.end == kv::Ran::End::kTooLong;
     return send();
   }
   if (sent_.done) {
@@ -169,7 +169,7 @@ void Lane::on_answer(const Status& status, const kv::Ran& ran) {
   send_later({});
 }
 
-void Lane::deliver(const kv::Ran& ran) {
+void Pipeline::deliver(const kv::Ran& ran) {
   const size_t count = std::min(ran.sizes.size(), sent_.tickets.size());
   std::string_view replies = ran.replies;
   for (size_t at = 0; at < count; ++at) {
@@ -191,7 +191,7 @@ void Lane::deliver(const kv::Ran& ran) {
   }
 }
 
-void Lane::on_failure(const Status& status) {
+void Pipeline::on_failure(const Status& status) {
   const bool may_repeat =
       row_of(status.code()).retry == Retry::kSafe && !is_short_of_memory(status);
   if (may_repeat && client_.context().clock.now() < deadline_ &&
@@ -208,7 +208,7 @@ void Lane::on_failure(const Status& status) {
   end(status, {});
 }
 
-void Lane::end(const Status& status, const kv::Ran& ran) {
+void Pipeline::end(const Status& status, const kv::Ran& ran) {
   is_busy_ = false;
   if (sent_.done) {
     Batch ended = std::exchange(sent_, {});

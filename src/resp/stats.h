@@ -10,7 +10,7 @@
 
 namespace quorate::resp {
 
-struct ProcessFigures {
+struct ProcessStats {
   uint64_t resident_bytes = 0;
   Duration user;  // CPU time
   Duration system;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Pauses, trials and repeats, on three whole nodes with a machine that is one number.
-#include "node/trial.h"
+#include "node/speculation.h"
 
 #include <gtest/gtest.h>
 
@@ -20,7 +20,7 @@ constexpr GroupId kTallyGroup(1);
 // Shared by all replicas, and set by the tests.
 struct TallyControl {
   bool is_held = false;  // long commands breathe until this is false
-  int stops = 0;         // commands for which breathe() returned false
+  int stops = 0;         // commands for which maybe_yield() returned false
   int tries = 0;
 } tally_control;
 
@@ -32,32 +32,33 @@ struct TallyControl {
 // Each answers the number afterwards.
 class Tally final : public state::Hosted {
  public:
-  bool apply(std::string_view command, const state::Moment& moment,
+  bool apply(std::string_view command, const state::ApplyContext& context,
              std::string* answer) override {
-    EXPECT_NE(effort_of(command), state::Effort::kTried) << "it is in the log";
-    const std::string said = answer_of(run(command, moment));
+    EXPECT_NE(effort_of(command), state::Effort::kSpeculative) << "it is in the log";
+    const std::string said = answer_of(run(command, context));
     if (answer != nullptr) {
       *answer += said;
     }
     return true;
   }
   state::Effort effort_of(std::string_view command) const override {
-    return command == "double" || command == "huge" || command == "peek" ? state::Effort::kTried
-           : command == "long"                                           ? state::Effort::kLong
-                                                                         : state::Effort::kShort;
+    return command == "double" || command == "huge" || command == "peek"
+               ? state::Effort::kSpeculative
+           : command == "long" ? state::Effort::kLong
+                               : state::Effort::kShort;
   }
-  void begin_trial() override { before_trial_ = value_; }
-  void try_out(std::string_view command, const state::Moment& moment,
-               state::Tried& tried) override {
+  void begin_speculation() override { before_speculation_ = value_; }
+  void speculate(std::string_view command, const state::ApplyContext& context,
+                 state::SpeculationResult& result) override {
     const uint64_t before = value_;
-    const Status status = run(command, moment);
-    if (effort_of(command) == state::Effort::kTried) {
+    const Status status = run(command, context);
+    if (effort_of(command) == state::Effort::kSpeculative) {
       ++tally_control.tries;
-      tried = {replacement(before, moment) + (command == "huge" ? std::string(9 << 20, ' ') : ""),
-               answer_of(status), value_ != before};
+      result = {replacement(before, context) + (command == "huge" ? std::string(9 << 20, ' ') : ""),
+                answer_of(status), value_ != before};
     }
   }
-  void end_trial(state::Breath*) override { value_ = before_trial_; }
+  void end_speculation(state::Yielder*) override { value_ = before_speculation_; }
   void query(std::string_view, Stamp, std::string& answer) const override {
     answer += answer_of({});
   }
@@ -86,18 +87,18 @@ class Tally final : public state::Hosted {
     uint64_t value;
   };
 
-  Status run(std::string_view command, const state::Moment& moment) {
+  Status run(std::string_view command, const state::ApplyContext& context) {
     const uint64_t before = value_;
     if (command.starts_with('=')) {
       value_ = std::stoull(std::string(command.substr(command.find(',') + 1, 20)));
-      EXPECT_TRUE(command.starts_with(replacement(before, moment))) << "another state or stamp";
+      EXPECT_TRUE(command.starts_with(replacement(before, context))) << "another state or stamp";
       return {};
     }
     value_ += 1000;
     for (bool is_first = true;
-         command != "add" && moment.breath != nullptr && (is_first || tally_control.is_held);
+         command != "add" && context.yielder != nullptr && (is_first || tally_control.is_held);
          is_first = false) {
-      if (!moment.breath->breathe()) {
+      if (!context.yielder->maybe_yield()) {
         ++tally_control.stops;
         value_ = before;
         return Status(Code::kInvalidArgument, "stopped");
@@ -108,9 +109,9 @@ class Tally final : public state::Hosted {
                                                      : 2 * before;
     return {};
   }
-  std::string replacement(uint64_t before, const state::Moment& moment) const {
+  std::string replacement(uint64_t before, const state::ApplyContext& context) const {
     return "=" + std::to_string(before) + "," + std::to_string(value_) + "," +
-           std::to_string(moment.at.micros());
+           std::to_string(context.at.micros());
   }
   std::string answer_of(const Status& status) const {
     std::string answer;
@@ -119,7 +120,7 @@ class Tally final : public state::Hosted {
   }
 
   uint64_t value_ = 0;
-  uint64_t before_trial_ = 0;
+  uint64_t before_speculation_ = 0;
 };
 
 constexpr sim::SimulatedService kTallyService[] = {
@@ -220,10 +221,9 @@ TEST_F(Tallies, nobody_reads_during_a_long_command_and_its_leader_stays) {
   Heard eventual = query(first, "?", state::Consistency::kEventual);
   Heard linearizable = query(first);
   run_for(Duration::millis(700));
-  EXPECT_EQ(
-      node(first).read_here(kTallyGroup, kTally, {state::Consistency::kEventual, {}}).machine,
-      nullptr);
-  EXPECT_EQ(node(first).look(kTallyGroup, kTally).machine, nullptr);
+  EXPECT_EQ(node(first).read_here(kTallyGroup, kTally, {state::Consistency::kEventual, {}}).machine,
+            nullptr);
+  EXPECT_EQ(node(first).peek(kTallyGroup, kTally).machine, nullptr);
   EXPECT_FALSE(group(first).state_mark().has_value());
   EXPECT_EQ(slow + eventual + linearizable, "");
   tally_control.is_held = false;
@@ -303,14 +303,14 @@ TEST_F(TalliesWithoutLeases, a_leader_that_is_cut_off_does_not_answer_from_its_t
 }
 
 TEST_F(Tallies, a_client_stops_the_command_that_is_tried_and_not_the_next_one) {
-  EXPECT_EQ(await(query(follower(), state::kStopTrialQuery)), "not_found");
+  EXPECT_EQ(await(query(follower(), state::kStopSpeculationQuery)), "not_found");
   Heard endless = hold(leader(), "double");
   Heard next = propose(leader(), "double");
-  EXPECT_EQ(query(leader(), state::kStopTrialQuery), "ok");
+  EXPECT_EQ(query(leader(), state::kStopSpeculationQuery), "ok");
   tally_control.is_held = false;
   EXPECT_EQ(await(endless), "invalid_argument");
   EXPECT_EQ(await(next), "2");
-  EXPECT_EQ(node(leader()).counters().trials_stopped, 1u);
+  EXPECT_EQ(node(leader()).counters().speculations_stopped, 1u);
 }
 
 TEST_F(Tallies, slow_commands_hold_the_group_for_one_limit_at_a_time) {
@@ -318,7 +318,7 @@ TEST_F(Tallies, slow_commands_hold_the_group_for_one_limit_at_a_time) {
   Heard first = propose(leader(), "double");
   Heard second = propose(leader(), "double");
   Heard hasty = propose(leader(), "add", {}, Duration::seconds(1));
-  run_for(Duration::millis(limits::kTrialMillisMax - 100));
+  run_for(Duration::millis(limits::kSpeculationMillisMax - 100));
   Heard read = query(leader());
   EXPECT_EQ(first + read, "");
   run_for(Duration::millis(200));
@@ -375,33 +375,33 @@ TEST_F(Tallies, a_command_that_a_dead_leader_has_committed_counts_once) {
 
 TEST_F(Tallies, commands_at_a_suspended_leader_go_to_the_next_one_and_count_once) {
   const NodeId old = leader();
-  const NodeId door = follower();
+  const NodeId entry_node = follower();
   all_.pause(old);
   const Instant begun = world_.now();
   for (int count = 0; count < 200; ++count) {
-    (void)propose(door, "add");
+    (void)propose(entry_node, "add");
   }
   run_until([&] { return std::find(heard_.begin(), heard_.end(), "") == heard_.end(); });
   EXPECT_LT(world_.now() - begun, Duration::seconds(1));
   all_.resume(old);
   run_for(Duration::seconds(1));
-  EXPECT_EQ(await(query(door)), "201");
+  EXPECT_EQ(await(query(entry_node)), "201");
 }
 
 TEST_F(Tallies, a_command_without_a_quorum_is_unknown_only_if_it_was_sent) {
-  const NodeId door = follower();
-  Heard sent = propose(door, "add", {}, Duration::seconds(2));
+  const NodeId entry_node = follower();
+  Heard sent = propose(entry_node, "add", {}, Duration::seconds(2));
   all_.pause(leader());
-  all_.end(NodeId(door.value() % 3 + 1), sim::Cluster::End::kKill);
+  all_.end(NodeId(entry_node.value() % 3 + 1), sim::Cluster::End::kKill);
   EXPECT_EQ(await(sent), "unknown_outcome");
-  EXPECT_EQ(await(propose(door, "add", {}, Duration::seconds(2))), "unavailable");
+  EXPECT_EQ(await(propose(entry_node, "add", {}, Duration::seconds(2))), "unavailable");
 }
 
 TEST_F(Tallies, a_tried_command_is_given_up_with_the_second_leader_that_it_loses) {
-  const NodeId door = follower();
-  Heard fatal = hold(door, "double");
-  all_.network().flap(door, leader());
-  run_until([&] { return node(door).counters().repeated == 1; });
+  const NodeId entry_node = follower();
+  Heard fatal = hold(entry_node, "double");
+  all_.network().flap(entry_node, leader());
+  run_until([&] { return node(entry_node).counters().repeated == 1; });
   run_for(Duration::seconds(1));
   EXPECT_EQ(fatal, "");
   all_.end(leader(), sim::Cluster::End::kKill);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "resp/pubsub/roll.h"
+#include "resp/pubsub/subscriptions.h"
 
 #include <algorithm>
 
@@ -8,7 +8,6 @@
 #include "state/sessions.h"
 
 namespace quorate::resp {
-
 
 namespace {
 
@@ -19,12 +18,12 @@ constexpr Duration kForgetTime = Duration::seconds(1);
 
 // Nodes that start at about the same time have overlapping sequences of chance.
 uint64_t new_listener(Context& context) {
-  return mix64(context.chance() + context.topology.view().self.value());
+  return mix64(context.random() + context.topology.view().self.value());
 }
 
 }  // namespace
 
-Roll::Roll(Context& context, kv::KeyspaceId keyspace, OnMessage on_message)
+Subscriptions::Subscriptions(Context& context, kv::KeyspaceId keyspace, OnMessage on_message)
     : context_(context),
       keyspace_(keyspace),
       listener_(new_listener(context)),
@@ -34,13 +33,13 @@ Roll::Roll(Context& context, kv::KeyspaceId keyspace, OnMessage on_message)
   }
 }
 
-Roll::~Roll() {
+Subscriptions::~Subscriptions() {
   for (const auto& [group, at] : renewed_) {
     context_.message_feed.leave(group, *this);
   }
 }
 
-void Roll::set(const std::string& topic, size_t count) {
+void Subscriptions::set(const std::string& topic, size_t count) {
   if (batches_.empty()) {
     context_.timer.defer(lifetime_.guard([this] { send_batch(); }));
   }
@@ -51,11 +50,11 @@ void Roll::set(const std::string& topic, size_t count) {
   batches_.back().counts[topic] = count;
 }
 
-void Roll::when_written(UniqueFunction<void(const Revisions&)> done) {
+void Subscriptions::when_written(UniqueFunction<void(const Revisions&)> done) {
   batches_.back().waiting.push_back(std::move(done));
 }
 
-void Roll::send_batch() {
+void Subscriptions::send_batch() {
   Batch& batch = batches_.front();
   const std::string listener = std::to_string(listener_);
   for (const auto& [topic, count] : batch.counts) {
@@ -71,7 +70,7 @@ void Roll::send_batch() {
   }
 }
 
-void Roll::send_to(GroupId group) {
+void Subscriptions::send_to(GroupId group) {
   const auto take = [this, group](const Result<kv::Ran>& ran, const state::Origin&) {
     if (row_of(ran.status().code()).retry != Retry::kNo) {
       context_.timer.start(context_.clock.now() + kRepeatAfter,
@@ -91,7 +90,7 @@ void Roll::send_to(GroupId group) {
   context_.kv.run(group, run, {.key = key}, lifetime_.guard(take));
 }
 
-void Roll::on_reached(GroupId group, Revision revision) {
+void Subscriptions::on_reached(GroupId group, Revision revision) {
   batches_.front().reached[group] = revision;
   if (is_lost_ || batches_.front().reached.size() < renewed_.size()) {
     return;
@@ -106,9 +105,9 @@ void Roll::on_reached(GroupId group, Revision revision) {
   }
 }
 
-void Roll::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) {
+void Subscriptions::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) {
   using Kind = kv::Change::Kind;
-  const bool is_ours = kv::home_of(keyspace) == keyspace_;
+  const bool is_ours = kv::parent_keyspace(keyspace) == keyspace_;
   if ((change.kind == Kind::kForgotten && change.version == listener_) ||
       (change.kind == Kind::kDrop && is_ours)) {
     is_lost_ = true;
@@ -119,7 +118,7 @@ void Roll::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& c
 }
 
 // A node that is cut off does not see its kForgotten, so it also counts the time itself.
-void Roll::beat() {
+void Subscriptions::beat() {
   const Instant now = context_.clock.now();
   for (auto& [group, at] : renewed_) {
     is_lost_ = is_lost_ || now > at + kv::kListenerSilenceMax;
@@ -130,10 +129,10 @@ void Roll::beat() {
   }
 }
 
-void Roll::forget(const std::shared_ptr<void>& keep) {
+void Subscriptions::forget(const std::shared_ptr<void>& keep) {
   for (const auto& [group, at] : renewed_) {
-    context_.kv.settle(group, kv::Forget{listener_}, {.timeout = kForgetTime},
-                       [keep](const auto&, const auto&) {});
+    context_.kv.send_control(group, kv::Forget{listener_}, {.timeout = kForgetTime},
+                             [keep](const auto&, const auto&) {});
   }
 }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "programs/quorate/backup/moment.h"
+#include "programs/quorate/backup/restore_point.h"
 
 #include <array>
 #include <charconv>
@@ -11,7 +11,7 @@ namespace {
 
 using std::chrono::milliseconds;
 
-Status no_moment() {
+Status invalid_restore_point() {
   return Status(Code::kInvalidArgument,
                 "--at takes a time such as 2026-01-31T10:00:00Z or @1764000000, a revision, or a "
                 "cursor such as 3:120,4:7");
@@ -28,10 +28,10 @@ bool take_number(std::string_view& text, uint64_t& number) {
   return true;
 }
 
-// Takes a field with exactly so many digits, and a value of at most `most`.
-bool take_field(std::string_view& text, size_t digits, uint64_t most, uint64_t& number) {
+// Takes a field with exactly so many digits, and a value of at most `max`.
+bool take_field(std::string_view& text, size_t digits, uint64_t max, uint64_t& number) {
   std::string_view field = text.substr(0, digits);
-  if (field.size() < digits || !take_number(field, number) || !field.empty() || number > most) {
+  if (field.size() < digits || !take_number(field, number) || !field.empty() || number > max) {
     return false;
   }
   text.remove_prefix(digits);
@@ -131,16 +131,17 @@ bool parse_cursor(std::string_view text, std::map<uint64_t, uint64_t>& revisions
 
 }  // namespace
 
-Result<Moment> parse_moment(std::string_view text) {
-  Moment moment;
+Result<RestorePoint> parse_restore_point(std::string_view text) {
+  RestorePoint point;
   if (text.starts_with("@")) {
-    moment.at_ms = parse_seconds(text.substr(1));
+    point.at_ms = parse_seconds(text.substr(1));
   } else if (text.find('-') != text.npos) {
-    moment.at_ms = parse_date(text);
-  } else if (!parse_cursor(text, moment.revisions)) {
-    return no_moment();
+    point.at_ms = parse_date(text);
+  } else if (!parse_cursor(text, point.revisions)) {
+    return invalid_restore_point();
   }
-  return moment.is_newest() ? Result<Moment>(no_moment()) : Result<Moment>(std::move(moment));
+  return point.is_newest() ? Result<RestorePoint>(invalid_restore_point())
+                           : Result<RestorePoint>(std::move(point));
 }
 
 std::string time_text(uint64_t at_ms) {

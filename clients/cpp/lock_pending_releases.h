@@ -10,17 +10,17 @@
 #include <mutex>
 #include <variant>
 
-#include "clients/cpp/lock_door.h"
+#include "clients/cpp/lock_backend.h"
 #include "clients/cpp/lock_grants.h"
 
 namespace quorate {
 
-class Debts {
+class PendingReleases {
  public:
-  Debts(locks::Door& door, Grants& grants) : door_(door), grants_(grants) {}
+  PendingReleases(locks::Backend& backend, Grants& grants) : backend_(backend), grants_(grants) {}
 
-  using Debt = std::variant<locks::Return, locks::Claim>;
-  void add(Debt debt);
+  using PendingRelease = std::variant<locks::Return, locks::Claim>;
+  void add(PendingRelease release);
   // Releases locks until no node answers. Returns true if none are left.
   [[nodiscard]] bool pay();
   // The same, but returns false at once while the other thread is doing it.
@@ -32,11 +32,11 @@ class Debts {
   [[nodiscard]] bool pay(const locks::Return& lock);
   [[nodiscard]] bool pay(const locks::Claim& claim);
 
-  locks::Door& door_;
+  locks::Backend& backend_;
   Grants& grants_;
   std::mutex paying_;
   std::mutex mutex_;
-  std::deque<Debt> owed_;  // guarded by mutex_; who pays takes from its front
+  std::deque<PendingRelease> owed_;  // guarded by mutex_; who pays takes from its front
 };
 
 }  // namespace quorate

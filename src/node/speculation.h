@@ -9,7 +9,7 @@
 // has taken so long that others should have a turn.
 //
 //   1. The machine is at the end of the leader's log, and is the same after the trial.
-//   2. The entry is only valid at the index and with the stamp of moment(), in term().
+//   2. The entry is only valid at the index and with the stamp of apply_context(), in term().
 //   3. The entry has no tried command.
 #pragma once
 
@@ -28,30 +28,30 @@
 
 namespace quorate::node {
 
-class Trial final : public state::LongWork, private state::Breath {
+class Speculation final : public state::LongWork, private state::Yielder {
  public:
   // After this time no further tried command begins.
   static constexpr Duration kLongEnough = Duration::millis(100);
 
   struct Subject {
     Buffer batch;
-    state::Moment moment;
+    state::ApplyContext apply_context;
     Term term;
   };
 
   // The references must outlive it.
-  Trial(Subject subject, state::GroupMachine& machine, const env::Clock& clock,
-        Counters& counters)
+  Speculation(Subject subject, state::GroupMachine& machine, const env::Clock& clock,
+              Counters& counters)
       : subject_(std::move(subject)), machine_(machine), clock_(clock), counters_(counters) {}
 
-  // Before: `breath` is not null.
-  void run(state::Breath* breath) override;
+  // Before: `yielder` is not null.
+  void run(state::Yielder* yielder) override;
   // Stops the tried command that is running, as its time limit would. False if there is none.
   [[nodiscard]] bool stop_command();
   // The trial ends as soon as it can, and its results must not be used.
   void cancel() { is_cancelled_ = true; }
 
-  [[nodiscard]] const state::Moment& moment() const { return subject_.moment; }
+  [[nodiscard]] const state::ApplyContext& apply_context() const { return subject_.apply_context; }
   [[nodiscard]] Term term() const { return subject_.term; }
   [[nodiscard]] bool is_cancelled() const { return is_cancelled_; }
   [[nodiscard]] bool is_over() const { return is_over_; }
@@ -70,16 +70,16 @@ class Trial final : public state::LongWork, private state::Breath {
 
   [[nodiscard]] Extent extent() const;
   // These return false if the entry ends: with this command, or before it.
-  [[nodiscard]] bool take_tried(state::BatchCommand command);
+  [[nodiscard]] bool run_speculative(state::BatchCommand command);
   [[nodiscard]] bool add(const state::BatchCommand& command);
-  [[nodiscard]] state::Tried try_out(const state::BatchCommand& command);
-  bool breathe() override;
+  [[nodiscard]] state::SpeculationResult speculate(const state::BatchCommand& command);
+  bool maybe_yield() override;
 
   const Subject subject_;
   state::GroupMachine& machine_;
   const env::Clock& clock_;
   Counters& counters_;
-  state::Breath* pauses_ = nullptr;
+  state::Yielder* pauses_ = nullptr;
   Instant begun_;
   Instant command_ends_ = Instant::never();  // never: no tried command is running
   bool is_stopped_ = false;                  // that command

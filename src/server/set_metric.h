@@ -10,14 +10,14 @@
 
 namespace quorate::server {
 
-inline void set_figure(Metrics& metrics, std::string_view name, std::string_view help,
-                       uint64_t value) {
+inline void set_gauge(Metrics& metrics, std::string_view name, std::string_view help,
+                      uint64_t value) {
   metrics.gauge(name, help).set(static_cast<int64_t>(value));
 }
 
 // A counter: it falls when a leadership leaves, as after a restart.
-inline void count_figure(Metrics& metrics, std::string_view name, std::string_view help,
-                         uint64_t value) {
+inline void set_counter(Metrics& metrics, std::string_view name, std::string_view help,
+                        uint64_t value) {
   Counter& counter = metrics.counter(name, help);
   counter.add(value - counter.value());
 }

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-// VerbDoor: the Api of a machine with declared verbs, and the clients that wait at it.
+// VerbFrontend: the Api of a machine with declared verbs, and the clients that wait at it.
 #pragma once
 
-#include "programs/sim/world/door.h"
+#include "programs/sim/world/frontend.h"
 #include "verb/api.h"
 
 namespace quorate::sim {
 
 template <class Machine>
-class VerbDoor final : public Door {
+class VerbFrontend final : public Frontend {
  public:
-  explicit VerbDoor(node::Node& node) : api_(node) {
+  explicit VerbFrontend(node::Node& node) : api_(node) {
     if constexpr (requires { api_.set_front(node.cache()); }) {
       api_.set_front(node.cache());
     }

@@ -13,15 +13,15 @@ namespace {
 using Clock = client::LeaseClock;
 using client::nanos;
 
-constexpr std::chrono::nanoseconds kBetweenLooks = std::chrono::milliseconds(250);
+constexpr std::chrono::nanoseconds kLockPollInterval = std::chrono::milliseconds(250);
 
 using States = std::map<std::string, LockState>;
 
-Result<States> all_of(locks::Door& door, const std::string& prefix) {
+Result<States> all_of(locks::Backend& backend, const std::string& prefix) {
   States states;
   for (bool more = true; more;) {
     Result<std::vector<LockState>> page =
-        door.list(prefix, states.empty() ? "" : states.rbegin()->first);
+        backend.list(prefix, states.empty() ? "" : states.rbegin()->first);
     RETURN_IF_ERROR(page);
     more = !page->empty();
     for (LockState& lock : *page) {
@@ -32,7 +32,7 @@ Result<States> all_of(locks::Door& door, const std::string& prefix) {
 }
 
 // False once it is enough.
-bool show_news(const States& before, const States& now, const LockSession::See& see) {
+bool show_changes(const States& before, const States& now, const LockSession::See& see) {
   const bool wants_more = std::all_of(before.begin(), before.end(), [&](const auto& lock) {
     return now.contains(lock.first) || see({.name = lock.first});
   });
@@ -53,27 +53,27 @@ Result<std::pair<std::string, uint64_t>> LockSession::holder(const std::string& 
   return std::pair(found->holders.front().owner, found->holders.front().token);
 }
 
-Result<LockInfo> LockSession::info(const std::string& name) { return state_->door->info(name); }
+Result<LockInfo> LockSession::info(const std::string& name) { return state_->backend->info(name); }
 
 Result<std::vector<LockState>> LockSession::list(const std::string& prefix,
                                                  const std::string& after) {
-  return state_->door->list(prefix, after);
+  return state_->backend->list(prefix, after);
 }
 
 Result<uint64_t> LockSession::break_lock(const std::string& name, const std::string& owner) {
-  return state_->door->break_lock(name, owner);
+  return state_->backend->break_lock(name, owner);
 }
 
 Status LockSession::watch(const std::string& prefix, const See& see, Duration period) {
   const Clock::time_point end = Clock::now() + nanos(period);
   for (States shown; Clock::now() < end;) {
-    Result<States> states = all_of(*state_->door, prefix);
+    Result<States> states = all_of(*state_->backend, prefix);
     RETURN_IF_ERROR(states);
-    if (!show_news(shown, *states, see)) {
+    if (!show_changes(shown, *states, see)) {
       break;
     }
     shown = std::move(*states);
-    std::this_thread::sleep_for(std::min(kBetweenLooks, end - Clock::now()));
+    std::this_thread::sleep_for(std::min(kLockPollInterval, end - Clock::now()));
   }
   return Status::success();
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of the formats of "--at", and of how times are shown.
-#include "programs/quorate/backup/moment.h"
+#include "programs/quorate/backup/restore_point.h"
 #include "programs/quorate/backup/archive.h"
 
 #include <gtest/gtest.h>
@@ -8,7 +8,7 @@
 namespace quorate::cli {
 namespace {
 
-TEST(moment, a_time_or_a_revision) {
+TEST(point, a_time_or_a_revision) {
   struct Row {
     const char* text;
     std::optional<uint64_t> at_ms;
@@ -29,14 +29,14 @@ TEST(moment, a_time_or_a_revision) {
       {"1:204,2:77", std::nullopt, {{1, 204}, {2, 77}}},
   };
   for (const Row& row : rows) {
-    const Result<Moment> moment = parse_moment(row.text);
-    ASSERT_TRUE(moment.ok()) << row.text;
-    EXPECT_EQ(moment->at_ms, row.at_ms) << row.text;
-    EXPECT_EQ(moment->revisions, row.revisions) << row.text;
+    const Result<RestorePoint> point = parse_restore_point(row.text);
+    ASSERT_TRUE(point.ok()) << row.text;
+    EXPECT_EQ(point->at_ms, row.at_ms) << row.text;
+    EXPECT_EQ(point->revisions, row.revisions) << row.text;
   }
 }
 
-TEST(moment, anything_else_is_refused) {
+TEST(point, anything_else_is_refused) {
   for (const char* const text : {"",
                                  "now",
                                  "@",
@@ -61,14 +61,14 @@ TEST(moment, anything_else_is_refused) {
                                  "-5",
                                  "99999999999999999999",
                                  "1969-12-31T00:00:00Z"}) {
-    EXPECT_EQ(parse_moment(text).status().code(), Code::kInvalidArgument) << text;
+    EXPECT_EQ(parse_restore_point(text).status().code(), Code::kInvalidArgument) << text;
   }
 }
 
-TEST(moment, a_time_is_shown_as_it_is_read) {
+TEST(point, a_time_is_shown_as_it_is_read) {
   for (const uint64_t at_ms : {uint64_t{0}, uint64_t{1'769'853'600'250}, uint64_t{951'827'696'789},
                                uint64_t{4'102'444'799'999}}) {
-    EXPECT_EQ(parse_moment(time_text(at_ms))->at_ms, at_ms) << time_text(at_ms);
+    EXPECT_EQ(parse_restore_point(time_text(at_ms))->at_ms, at_ms) << time_text(at_ms);
   }
   EXPECT_EQ(time_text(1'769'853'600'250), "2026-01-31T10:00:00.250Z");
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "clients/cpp/lock_door.h"
+#include "clients/cpp/lock_backend.h"
 
 #include <algorithm>
 #include <thread>
@@ -14,10 +14,10 @@ std::string new_key() { return client::new_idempotency_key(); }
 bool is_forgotten(const Status& status) { return status.reason() == Reason::kForgotten; }
 
 // The session had `item.held` of a lock before the claim, so whatever is more comes from it.
-Result<Door::Fate> Door::fate_of(const Claim& claim, Asker asker) {
+Result<Backend::Fate> Backend::fate_of(const Claim& claim, Asker asker) {
   std::map<std::string, Owner::Hold> held;
   for (bool more = true; more;) {
-    Result<Owner> page = look(held.empty() ? "" : held.rbegin()->first, asker);
+    Result<Owner> page = read_owner(held.empty() ? "" : held.rbegin()->first, asker);
     if (page.status().code() == Code::kNotFound) {
       return Fate();
     }
@@ -39,7 +39,7 @@ Result<Door::Fate> Door::fate_of(const Claim& claim, Asker asker) {
   return fate;
 }
 
-Status Door::give_back(const Return& what) {
+Status Backend::give_back(const Return& what) {
   const Status status = send_back(what);
   if (!is_forgotten(status)) {
     return status;
@@ -47,7 +47,7 @@ Status Door::give_back(const Return& what) {
   uint64_t left = 0;
   std::string after;
   for (bool more = true; more;) {
-    const Result<Owner> page = look(after, Asker::kSettler);
+    const Result<Owner> page = read_owner(after, Asker::kSettler);
     RETURN_IF_ERROR(page);
     const auto found = page->held.find(what.name);
     left = found == page->held.end() ? left : found->second.count;
@@ -58,8 +58,8 @@ Status Door::give_back(const Return& what) {
                            : give_back({.name = what.name, .count = what.count, .kept = what.kept});
 }
 
-Result<uint64_t> Door::resume(Claim& claim, client::LeaseClock::time_point end,
-                              const IsOver& is_over) {
+Result<uint64_t> Backend::resume(Claim& claim, client::LeaseClock::time_point end,
+                                 const IsOver& is_over) {
   constexpr std::chrono::milliseconds kPause(50);
   for (;;) {
     const Duration left = Duration::nanos((end - client::LeaseClock::now()).count());

@@ -18,14 +18,14 @@ namespace quorate::resp {
 
 struct Context;
 
-class Roll final : private Feed::Listener {
+class Subscriptions final : private Feed::Listener {
  public:
   // For each group, the revision after which a batch counts.
   using Revisions = std::map<GroupId, Revision>;
   using OnMessage = UniqueFunction<void(GroupId, const kv::Change&)>;
 
-  Roll(Context& context, kv::KeyspaceId keyspace, OnMessage on_message);
-  ~Roll() override;
+  Subscriptions(Context& context, kv::KeyspaceId keyspace, OnMessage on_message);
+  ~Subscriptions() override;
 
   // `topic` is the letter of a redis::Subscription, and the channel or pattern.
   void set(const std::string& topic, size_t count);
@@ -49,8 +49,7 @@ class Roll final : private Feed::Listener {
     Revisions reached;
   };
 
-  void on_change(GroupId group, kv::KeyspaceId keyspace,
-                 const kv::Change& change) override;
+  void on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) override;
   void on_gap(GroupId) override { is_lost_ = true; }
   void send_batch();
   void send_to(GroupId group);

@@ -73,14 +73,14 @@ struct Owner {
   uint64_t ticket = 0;                    // of its wait; 0: it does not wait
 };
 
-// The keeper thread calls renew(), and look() as kKeeper, while another call may be in progress on
-// the session's thread. give_back() and settle(), which looks as kSettler, may also be called by
-// both threads, but one at a time.
+// The keeper thread calls renew(), and read_owner() as kKeeper, while another call may be in
+// progress on the session's thread. give_back() and resolve_claim(), which looks as kSettler, may
+// also be called by both threads, but one at a time.
 enum class Asker : uint8_t { kSession, kKeeper, kSettler };
 
-class Door {
+class Backend {
  public:
-  virtual ~Door() = default;
+  virtual ~Backend() = default;
   // The lease of an owner who already uses this name; kNotFound if there is none.
   [[nodiscard]] virtual Result<Duration> lease() = 0;
   // Returns false if the owner already existed; its lease is changed to this one.
@@ -88,16 +88,16 @@ class Door {
   // Returns how many of the owner's locks were taken from it by a break so far.
   [[nodiscard]] virtual Result<uint64_t> renew() = 0;
   // The page of locks begins after the name `after`; it is empty after the last one.
-  [[nodiscard]] virtual Result<Owner> look(const std::string& after, Asker asker) = 0;
+  [[nodiscard]] virtual Result<Owner> read_owner(const std::string& after, Asker asker) = 0;
   virtual void close() = 0;
   // Returns the token. kTimeout if the lock does not become free in time, kPreconditionFailed if
   // `wait` was zero. kUnavailable or kUnknownOutcome if no node answered for long, or once
-  // `is_over`, which is called now and then, returns true: then only settle() finds out the
+  // `is_over`, which is called now and then, returns true: then only resolve_claim() finds out the
   // outcome.
   using IsOver = std::function<bool()>;
   [[nodiscard]] virtual Result<uint64_t> acquire(Claim& claim, const IsOver& is_over) = 0;
   // Ends the wait of a claim. Returns the token if the lock was granted before, otherwise 0.
-  [[nodiscard]] virtual Result<uint64_t> settle(const Claim& claim) = 0;
+  [[nodiscard]] virtual Result<uint64_t> resolve_claim(const Claim& claim) = 0;
   [[nodiscard]] virtual Result<uint64_t> downgrade(const std::string& name) = 0;
   // May be repeated for as long as the lease lives: if the cluster has forgotten the key, the owner
   // shows whether it was done.

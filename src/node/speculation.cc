@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/trial.h"
+#include "node/speculation.h"
 
 #include <utility>
 
@@ -12,67 +12,68 @@ uint32_t service_bit(state::ServiceId service) { return 1u << static_cast<uint32
 
 }  // namespace
 
-void Trial::run(state::Breath* breath) {
-  pauses_ = breath;
+void Speculation::run(state::Yielder* yielder) {
+  pauses_ = yielder;
   begun_ = clock_.now();
-  const Extent tried = extent();
+  const Extent speculative = extent();
   state::BatchReader reader(subject_.batch.view());
   state::BatchCommand command;
   bool goes_on = true;
   for (size_t ordinal = 0; goes_on && reader.next(command); ++ordinal) {
-    if (ordinal >= tried.commands || (tried.services & service_bit(command.service)) == 0) {
+    if (ordinal >= speculative.commands ||
+        (speculative.services & service_bit(command.service)) == 0) {
       goes_on = add(command);
       continue;
     }
-    if (machine_.effort_of(command.service, command.body) == state::Effort::kTried) {
-      goes_on = take_tried(command);
+    if (machine_.effort_of(command.service, command.body) == state::Effort::kSpeculative) {
+      goes_on = run_speculative(command);
     } else if (goes_on = add(command); goes_on) {
-      (void)try_out(command);
+      (void)speculate(command);
     }
     // Short commands never breathe, and a batch may have thousands of them.
-    goes_on = goes_on && (ordinal + 1 == tried.commands || breathe());
+    goes_on = goes_on && (ordinal + 1 == speculative.commands || maybe_yield());
   }
-  machine_.end_trial(pauses_);
+  machine_.end_speculation(pauses_);
   entry_commands_ = writer_.count();
-  entry_ = Buffer::take(writer_.take());
+  entry_ = Buffer::build(writer_.build());
   is_over_ = true;
-  ++counters_.trials;
-  counters_.trial_micros += static_cast<uint64_t>((clock_.now() - begun_).micros());
+  ++counters_.speculations;
+  counters_.speculation_micros += static_cast<uint64_t>((clock_.now() - begun_).micros());
 }
 
-Trial::Extent Trial::extent() const {
+Speculation::Extent Speculation::extent() const {
   Extent extent;
   state::BatchReader reader(subject_.batch.view());
   state::BatchCommand command;
   for (size_t count = 1; reader.next(command); ++count) {
-    if (machine_.effort_of(command.service, command.body) == state::Effort::kTried) {
+    if (machine_.effort_of(command.service, command.body) == state::Effort::kSpeculative) {
       extent = {count, extent.services | service_bit(command.service)};
     }
   }
   return extent;
 }
 
-bool Trial::take_tried(state::BatchCommand command) {
+bool Speculation::run_speculative(state::BatchCommand command) {
   const Instant now = clock_.now();
   const bool is_first = answers_.empty() && writer_.empty();
   if (!is_first && (now - begun_ >= kLongEnough ||
                     answer_bytes_ + writer_.bytes() >= limits::kRequestBytesMax / 2)) {
     return false;
   }
-  command_ends_ = now + Duration::millis(limits::kTrialMillisMax);
-  state::Tried tried = try_out(command);
+  command_ends_ = now + Duration::millis(limits::kSpeculationMillisMax);
+  state::SpeculationResult result = speculate(command);
   command_ends_ = Instant::never();
-  counters_.trials_stopped += std::exchange(is_stopped_, false) ? 1 : 0;
-  if (writer_.empty() && !tried.changes) {
-    answer_bytes_ += tried.answer.size();
-    answers_.push_back(std::move(tried.answer));
+  counters_.speculations_stopped += std::exchange(is_stopped_, false) ? 1 : 0;
+  if (writer_.empty() && !result.changes) {
+    answer_bytes_ += result.answer.size();
+    answers_.push_back(std::move(result.answer));
     return true;
   }
-  command.body = tried.command;
+  command.body = result.command;
   return add(command);
 }
 
-bool Trial::add(const state::BatchCommand& command) {
+bool Speculation::add(const state::BatchCommand& command) {
   const size_t bytes = 1 + state::BatchWriter::kHeaderBytesMax + command.body.size();
   const bool fits = writer_.bytes() + bytes <= limits::kEntryBytesMax;
   if (fits) {
@@ -84,22 +85,22 @@ bool Trial::add(const state::BatchCommand& command) {
   return fits;
 }
 
-state::Tried Trial::try_out(const state::BatchCommand& command) {
-  state::Moment moment = subject_.moment;
-  moment.breath = this;
-  state::Tried tried;
-  machine_.try_out(command, moment, tried);
-  return tried;
+state::SpeculationResult Speculation::speculate(const state::BatchCommand& command) {
+  state::ApplyContext apply_context = subject_.apply_context;
+  apply_context.yielder = this;
+  state::SpeculationResult result;
+  machine_.speculate(command, apply_context, result);
+  return result;
 }
 
-bool Trial::stop_command() {
+bool Speculation::stop_command() {
   const bool is_running = command_ends_ != Instant::never() && !is_cancelled_;
   is_stopped_ = is_stopped_ || is_running;
   return is_running;
 }
 
-bool Trial::breathe() {
-  is_cancelled_ = !pauses_->breathe() || is_cancelled_;
+bool Speculation::maybe_yield() {
+  is_cancelled_ = !pauses_->maybe_yield() || is_cancelled_;
   if (command_ends_ != Instant::never() && (is_cancelled_ || clock_.now() >= command_ends_)) {
     is_stopped_ = true;
   }

@@ -17,9 +17,9 @@ namespace quorate::sim {
 
 // Door: what a process has of a service beside its node, as a server has it: the Api, and whatever
 // a timer drives.
-class Door {
+class Frontend {
  public:
-  virtual ~Door() = default;
+  virtual ~Frontend() = default;
   [[nodiscard]] virtual bool needs_polls() const { return true; }
   virtual void poll(Instant now) = 0;
 
@@ -37,7 +37,7 @@ struct SimulatedService {
   // Adds the machine. Null: another service has it.
   void (*add)(const Plan& plan, state::SpillDisk& disk, state::Registry& registry) = nullptr;
   // Null: clients do not reach it through a door. The node outlives the door.
-  std::unique_ptr<Door> (*open)(node::Node& node) = nullptr;
+  std::unique_ptr<Frontend> (*open)(node::Node& node) = nullptr;
   // Null: no node caches its answers.
   void (*cached)(coherence::Rules& rules) = nullptr;
 };

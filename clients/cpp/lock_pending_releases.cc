@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "clients/cpp/lock_debts.h"
+#include "clients/cpp/lock_pending_releases.h"
 
 #include <algorithm>
 #include <utility>
@@ -15,27 +15,27 @@ bool is_answered(const Status& status) {
 
 }  // namespace
 
-void Debts::add(Debt debt) {
+void PendingReleases::add(PendingRelease release) {
   const std::lock_guard guard(mutex_);
-  owed_.push_back(std::move(debt));
+  owed_.push_back(std::move(release));
 }
 
-bool Debts::pay() {
+bool PendingReleases::pay() {
   const std::lock_guard paying(paying_);
   return pay_all();
 }
 
-bool Debts::try_to_pay() {
+bool PendingReleases::try_to_pay() {
   const std::unique_lock paying(paying_, std::try_to_lock);
   return paying.owns_lock() && pay_all();
 }
 
-bool Debts::pay_all() {
+bool PendingReleases::pay_all() {
   std::unique_lock guard(mutex_);
   while (!owed_.empty()) {
-    const Debt debt = owed_.front();
+    const PendingRelease release = owed_.front();
     guard.unlock();
-    const bool is_paid = std::visit([this](const auto& each) { return pay(each); }, debt);
+    const bool is_paid = std::visit([this](const auto& each) { return pay(each); }, release);
     if (!is_paid) {
       return false;
     }
@@ -45,11 +45,13 @@ bool Debts::pay_all() {
   return true;
 }
 
-bool Debts::pay(const locks::Return& lock) { return is_answered(door_.give_back(lock)); }
+bool PendingReleases::pay(const locks::Return& lock) {
+  return is_answered(backend_.give_back(lock));
+}
 
 // An upgrade that was granted unheard stays (docs/decisions/locks.md).
-bool Debts::pay(const locks::Claim& claim) {
-  const Result<uint64_t> token = door_.settle(claim);
+bool PendingReleases::pay(const locks::Claim& claim) {
+  const Result<uint64_t> token = backend_.resolve_claim(claim);
   const bool is_granted = token.ok() && *token != 0;
   if (is_granted && claim.is_upgrade) {
     grants_.set_token(claim.items.front().name, *token);
