@@ -126,7 +126,7 @@ void plain_writes(Bench& bench) {
 class Load {
  public:
   Load(wal::Wal& wal, uint32_t groups, size_t bytes)
-      : wal_(wal), groups_(groups), payload_(Buffer::build(std::string(bytes, 'x'))) {}
+      : wal_(wal), groups_(groups), payload_(Buffer::adopt(std::string(bytes, 'x'))) {}
 
   void round(uint32_t group_base, UniqueFunction<void(Status)> done) {
     ++index_;

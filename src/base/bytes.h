@@ -21,7 +21,7 @@ class Buffer {
  public:
   Buffer() = default;
   [[nodiscard]] static Buffer copy(std::string_view bytes) { return build(std::string(bytes)); }
-  [[nodiscard]] static Buffer build(std::string bytes) {
+  [[nodiscard]] static Buffer adopt(std::string bytes) {
     Buffer buffer;
     if (!bytes.empty()) {
       buffer.block_ = new Block{1, std::move(bytes)};

@@ -30,7 +30,7 @@ void RedisPart::add_unacked_pop(const Run& run, redis::Db db, std::string_view c
     return;
   }
   const Stamp end = Lifetime::lasting(kUnackedPopTimeout).end(log_.at(), {});
-  rows_.unacked({end, run.keyspace, db, run.pop_id, command});
+  rows_.add_unacked_pop({end, run.keyspace, db, run.pop_id, command});
   has_unacked_pop_ = true;
 }
 

@@ -142,7 +142,7 @@ uint64_t Rows::sweep(uint64_t max) {
 
 // ---- holds and listeners ------------------------------------------------------------------------
 
-void Rows::unacked(const UnackedPop& unacked) {
+void Rows::add_unacked_pop(const UnackedPop& unacked) {
   std::string record;
   Writer writer(record);
   writer.stamp(unacked.end);

@@ -85,7 +85,7 @@ class Rows {
   // Erases garbage in at most so many steps, and returns their number.
   [[nodiscard]] uint64_t sweep(uint64_t max);
   // Replaces the hold of the same connection.
-  void unacked(const UnackedPop& unacked);
+  void add_unacked_pop(const UnackedPop& unacked);
   // Erases the hold of a holder; returns false if it has none. `unacked` views `record`.
   [[nodiscard]] bool remove_unacked_pop(std::string_view pop_id, std::string& record,
                                         UnackedPop& unacked);

@@ -43,7 +43,7 @@ void Expiry::make_command(Stamp time, Instant now, uint8_t level) {
   } else if (batch.empty()) {
     again_ = now + pause;
   } else {
-    command_ = Buffer::build(batch.build());
+    command_ = Buffer::adopt(batch.build());
   }
 }
 

@@ -28,7 +28,7 @@ class OnePart : public OneNode {
   }
   raft::Entry next_entry(const GroupState& state, std::string payload) {
     return {state.applied().next(), Term(1), raft::EntryKind::kCommand, state.time_at(context_.now),
-            Buffer::build(std::move(payload))};
+            Buffer::adopt(std::move(payload))};
   }
   Status apply(GroupState& state, const raft::Entry& entry) {
     state.slices().begin(context_.now);

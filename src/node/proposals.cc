@@ -42,7 +42,7 @@ void Proposals::add(const state::Command& command, state::Done&& done, Instant d
 }
 
 Proposals::Batch Proposals::close_batch() {
-  Batch batch{Buffer::build(batch_.build()), std::move(open_),
+  Batch batch{Buffer::adopt(batch_.build()), std::move(open_),
               std::exchange(open_is_speculative_, false)};
   open_.clear();
   return batch;
@@ -69,8 +69,8 @@ Proposals::Batch Proposals::split(Batch& batch, const Leaves& leaves) {
     parts[part].is_speculative = parts[part].is_speculative || pending.is_speculative;
     parts[part].commands.push_back(std::move(pending));
   }
-  parts[0].payload = Buffer::build(writers[0].build());
-  parts[1].payload = Buffer::build(writers[1].build());
+  parts[0].payload = Buffer::adopt(writers[0].build());
+  parts[1].payload = Buffer::adopt(writers[1].build());
   batch = std::move(parts[0]);
   return std::move(parts[1]);
 }

@@ -114,7 +114,7 @@ std::vector<GroupId> accept_losses(std::span<wal::RecoveredGroup> groups, Storag
         if (index == Index(1)) {  // says who the members are
           const raft::ConfigChange founding{{{raft::ChangeKind::kAddVoter, options.id}}};
           empty.kind = static_cast<uint8_t>(raft::EntryKind::kConfig);
-          empty.payload = Buffer::build(raft::encode(founding));
+          empty.payload = Buffer::adopt(raft::encode(founding));
           log.marked.insert(log.marked.begin(), empty);
         }
         wal.append(log.group, nullptr, {&empty, 1});

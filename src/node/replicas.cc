@@ -173,7 +173,7 @@ void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId
     change.changes.push_back({raft::ChangeKind::kAddVoter, voter});
   }
   const raft::Entry first{Index(1), Term(1), raft::EntryKind::kConfig, Stamp(),
-                          Buffer::build(raft::encode(change))};
+                          Buffer::adopt(raft::encode(change))};
   const wal::State state{Term(1), NodeId(), Index(1)};
   const wal::Record record{first.index, first.term, static_cast<uint8_t>(first.kind), first.at,
                            first.payload};

@@ -239,7 +239,7 @@ void SnapshotSender::serve(const raft::SnapshotRead& read, Instant now) {
   const bool last = end >= reader->info().bytes;
   const uint32_t checksum = last ? reader->info().crc : 0;
   log_.raft().on_snapshot_read(
-      read.peer, {*meta, read.offset, Buffer::build(std::move(*piece)), last, checksum}, now);
+      read.peer, {*meta, read.offset, Buffer::adopt(std::move(*piece)), last, checksum}, now);
   if (last) {
     readers_.erase(read.peer);
   }

@@ -35,7 +35,7 @@ void Speculation::run(state::Yielder* yielder) {
   }
   machine_.end_speculation(pauses_);
   entry_commands_ = writer_.count();
-  entry_ = Buffer::build(writer_.build());
+  entry_ = Buffer::adopt(writer_.build());
   is_over_ = true;
   ++counters_.speculations;
   counters_.speculation_micros += static_cast<uint64_t>((clock_.now() - begun_).micros());

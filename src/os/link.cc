@@ -142,7 +142,7 @@ void Link::begin() {
 void Link::greet(const std::string& other) {
   Hello hello = setup_.hello;
   hello.other = other.substr(0, kHelloOtherBytesMax);
-  queue(Outgoing{{}, 0, Buffer::build(encode(hello))});
+  queue(Outgoing{{}, 0, Buffer::adopt(encode(hello))});
   flush();
 }
 
@@ -249,7 +249,7 @@ bool Link::is_certified_as(NodeId node) {
 
 void Link::push(std::string frame, Order order) {
   ASSERT(state_ == State::kUp);
-  const Buffer whole = Buffer::build(std::move(frame));
+  const Buffer whole = Buffer::adopt(std::move(frame));
   if (whole.size() <= kPartBytes || order == Order::kFirst) {
     queue(Outgoing{frame_header(whole.view()), kFrameHeaderBytes, whole, order});
     return;

@@ -270,7 +270,7 @@ TEST(config_change, what_makes_no_sense_is_refused) {
 }
 
 Entry config_entry(uint64_t index, const ConfigChange& change) {
-  return {Index(index), Term(1), EntryKind::kConfig, Stamp(), Buffer::build(encode(change))};
+  return {Index(index), Term(1), EntryKind::kConfig, Stamp(), Buffer::adopt(encode(change))};
 }
 
 TEST(configs, the_newest_is_in_effect_and_goes_with_its_entry) {
@@ -302,7 +302,7 @@ TEST(configs, an_entry_found_again_takes_its_place_in_the_middle) {
 TEST(configs, an_entry_that_states_its_result_needs_no_history) {
   Configs configs(Index(0), Config());
   Entry entry = config_entry(7, {});
-  entry.payload = Buffer::build(encode({{change(kVoter, 4)}}, make({1, 2, 3, 4})));
+  entry.payload = Buffer::adopt(encode({{change(kVoter, 4)}}, make({1, 2, 3, 4})));
   configs.add(entry);
   EXPECT_EQ(configs.newest(), make({1, 2, 3, 4}));
 }

@@ -357,7 +357,7 @@ void Cluster::deliver(Message message) {
   }
   std::string encoded;
   encode(message, encoded);
-  const Buffer bytes = Buffer::build(std::move(encoded));
+  const Buffer bytes = Buffer::adopt(std::move(encoded));
   if (!singly || !deliver_single(message, bytes)) {
     Result<Message> decoded = decode_message(bytes);
     ASSERT(decoded.ok(), decoded.status().message().c_str());

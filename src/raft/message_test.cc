@@ -33,7 +33,7 @@ Entries some_entries(Prng& random) {
     term = term + random.below(2);
     entries.push_back({index, term, static_cast<EntryKind>(random.below(3)),
                        Stamp::from_micros(static_cast<int64_t>(random.next())),
-                       Buffer::build(std::string(random.below(300), 'p'))});
+                       Buffer::adopt(std::string(random.below(300), 'p'))});
     ++index;
   }
   return entries;
@@ -45,7 +45,7 @@ SnapshotPiece any_piece(Prng& random) {
   piece.snapshot.config.voters = some_nodes(random, 1);
   piece.snapshot.config.learners = some_nodes(random, 10);
   piece.offset = any_number(random);
-  piece.data = Buffer::build(std::string(random.below(1000), 'd'));
+  piece.data = Buffer::adopt(std::string(random.below(1000), 'd'));
   piece.last = random.bernoulli(1, 2);
   piece.checksum = static_cast<uint32_t>(random.next());
   return piece;
@@ -103,7 +103,7 @@ TEST(message_codec, what_is_encoded_is_decoded) {
     const Message message = any_message(random);
     std::string bytes;
     encode(message, bytes);
-    const Result<Message> decoded = decode_message(Buffer::build(bytes));
+    const Result<Message> decoded = decode_message(Buffer::adopt(bytes));
     ASSERT_TRUE(decoded.ok()) << decoded.status().to_string();
     EXPECT_EQ(message, *decoded);
   }
@@ -165,7 +165,7 @@ TEST(message_codec, the_usual_messages_have_the_bytes_of_any_other) {
                         Index(maybe()),
                         maybe(),
                         Stamp(),
-                        Buffer::build(std::string(1 + random.below(300), 'p'))};
+                        Buffer::adopt(std::string(1 + random.below(300), 'p'))};
     append.at = Stamp::from_micros(static_cast<int64_t>(random.next()));
     std::string bytes;
     encode(to_message(append), bytes);
@@ -173,7 +173,7 @@ TEST(message_codec, the_usual_messages_have_the_bytes_of_any_other) {
     encode_head(append, head);
     EXPECT_EQ(std::string(head.view()) + std::string(append.payload.view()), bytes);
     SingleAppend decoded;
-    const Buffer frame = Buffer::build(bytes);
+    const Buffer frame = Buffer::adopt(bytes);
     ASSERT_TRUE(decode(frame.view(), frame, decoded));
     EXPECT_EQ(to_message(append), to_message(decoded));
 
@@ -209,7 +209,7 @@ TEST(message_codec, payloads_are_slices_of_the_frame) {
       {Index(1), Term(1), EntryKind::kCommand, Stamp(), Buffer::copy("payload")});
   std::string bytes;
   encode({NodeId(), NodeId(), Term(1), std::move(append)}, bytes);
-  const Buffer frame = Buffer::build(bytes);
+  const Buffer frame = Buffer::adopt(bytes);
   const Result<Message> decoded = decode_message(frame);
   ASSERT_TRUE(decoded.ok());
   const char* at = decoded->as<Append>()->entries.front().payload.view().data();
@@ -244,7 +244,7 @@ TEST(message_codec, any_bytes_neither_crash_nor_allocate_more_than_they_are_wort
       }
     }
     const size_t size = bytes.size();
-    const Buffer frame = Buffer::build(std::move(bytes));
+    const Buffer frame = Buffer::adopt(std::move(bytes));
     const Result<Message> decoded = decode_message(frame);
     SingleAppend append;
     if (decode(frame.view(), frame, append)) {
@@ -264,7 +264,7 @@ TEST(message_codec, any_bytes_neither_crash_nor_allocate_more_than_they_are_wort
       // Decoded bytes are a valid message: it survives a round trip.
       std::string again;
       encode(*decoded, again);
-      const Result<Message> twice = decode_message(Buffer::build(again));
+      const Result<Message> twice = decode_message(Buffer::adopt(again));
       ASSERT_TRUE(twice.ok());
       EXPECT_EQ(*decoded, *twice);
     }
@@ -278,7 +278,7 @@ TEST(message_codec, too_many_entries_are_refused) {
   }
   std::string bytes;
   encode({NodeId(), NodeId(), Term(1), std::move(append)}, bytes);
-  EXPECT_FALSE(decode_message(Buffer::build(bytes)).ok());
+  EXPECT_FALSE(decode_message(Buffer::adopt(bytes)).ok());
 }
 
 TEST(config_codec, changes_and_results_survive_and_garbage_does_not) {

@@ -843,7 +843,7 @@ Result<Index> Node::Core::propose_config(const ConfigChange& change, Stamp at) {
   }
   const Result<Config> next = apply_change(configs.newest(), change);
   RETURN_IF_ERROR(next);
-  append_own(EntryKind::kConfig, at, Buffer::build(encode(change, *next)));
+  append_own(EntryKind::kConfig, at, Buffer::adopt(encode(change, *next)));
   return log.last();
 }
 
@@ -894,7 +894,7 @@ void Node::Core::leave_joint_when_committed() {
       lead().transfer.target.none()) {
     const ConfigChange leave;
     const Result<Config> next = apply_change(configs.newest(), leave);
-    append_own(EntryKind::kConfig, stamp, Buffer::build(encode(leave, *next)));
+    append_own(EntryKind::kConfig, stamp, Buffer::adopt(encode(leave, *next)));
   }
 }
 

@@ -95,7 +95,7 @@ class Trio {
 
 void bench_commits(int per_turn, size_t bytes, double seconds) {
   Trio trio;
-  const Buffer payload = Buffer::build(std::string(bytes, 'x'));
+  const Buffer payload = Buffer::adopt(std::string(bytes, 'x'));
   const Instant begin = now();
   uint64_t entries = 0;
   double elapsed = 0;
@@ -135,7 +135,7 @@ void measure_memory() {
   std::vector<std::unique_ptr<Trio>> groups;
   groups.reserve(kGroups);
   const size_t before = mallinfo2().uordblks;
-  const Buffer payload = Buffer::build(std::string(100, 'x'));
+  const Buffer payload = Buffer::adopt(std::string(100, 'x'));
   for (size_t i = 0; i < kGroups; ++i) {
     groups.push_back(std::make_unique<Trio>(Duration::millis(100)));
     groups.back()->turn(1, payload);

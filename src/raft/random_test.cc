@@ -190,7 +190,7 @@ void History::act() {
   if (dice < 400) {
     const uint32_t target =
         random_.bernoulli(3, 4) && cluster_.leader() != 0 ? cluster_.leader() : id;
-    cluster_.propose(target, Buffer::build("w" + std::to_string(++next_word_)));
+    cluster_.propose(target, Buffer::adopt("w" + std::to_string(++next_word_)));
   } else if (dice < 500) {
     ask_read(id);
   } else if (dice < 530) {

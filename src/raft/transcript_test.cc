@@ -164,7 +164,7 @@ class RaftScript : public quorate::testing::Script {
       std::string word = line.arg(1) + (count > 1 ? std::to_string(i + 1) : "");
       word.resize(std::max<size_t>(word.size(), bytes), '.');
       const Result<Index> index = node(line).propose(EntryKind::kCommand, Stamp(),
-                                                     Buffer::build(std::move(word)), cluster_.now);
+                                                     Buffer::adopt(std::move(word)), cluster_.now);
       last = index.ok() ? "entry " + std::to_string(index->value()) : text_of(index.status());
     }
     cluster_.drain(id(line));

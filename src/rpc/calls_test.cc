@@ -105,7 +105,7 @@ class CallsTest : public ::testing::Test {
   static void deliver(Side& source, Side& target, NodeId from) {
     source.outbox.flush();
     for (auto& [peer, frame] : std::exchange(source.net.sent_, {})) {
-      FrameReader reader(Buffer::build(std::move(frame)));
+      FrameReader reader(Buffer::adopt(std::move(frame)));
       Item item;
       while (reader.next(item)) {
         if (item.kind == ItemKind::kRequest) {
@@ -424,7 +424,7 @@ TEST(Outbox, an_item_that_would_burst_the_frame_gets_its_own) {
   append_to(outbox, NodeId(2), GroupId(1), std::string(limits::kFrameBytesTarget - 100, 'x'));
   append_to(outbox, NodeId(2), GroupId(2), std::string(kItemBytesMax, 'y'));
   ASSERT_EQ(net.sent_.size(), 2u);
-  FrameReader reader(Buffer::build(std::move(net.sent_[1].second)));
+  FrameReader reader(Buffer::adopt(std::move(net.sent_[1].second)));
   Item item;
   ASSERT_TRUE(reader.next(item));
   EXPECT_EQ(item.group, GroupId(2));

@@ -62,7 +62,7 @@ TEST(Frame, what_is_written_is_read) {
         append_item(frame, sample.kind, sample.group, bytes.substr(0, cut), bytes.substr(cut));
       }
     }
-    FrameReader reader(Buffer::build(frame));
+    FrameReader reader(Buffer::adopt(frame));
     Item item;
     for (const Sample& sample : samples) {
       ASSERT_TRUE(reader.next(item));
@@ -81,7 +81,7 @@ TEST(Frame, items_share_the_frame_and_outlive_the_reader) {
   append(frame, {ItemKind::kRaft, GroupId(1), "payload"});
   Item item;
   {
-    FrameReader reader(Buffer::build(std::move(frame)));
+    FrameReader reader(Buffer::adopt(std::move(frame)));
     ASSERT_TRUE(reader.next(item));
   }
   EXPECT_EQ(item.bytes.view(), "payload");
@@ -92,7 +92,7 @@ TEST(Frame, a_short_item_does_not_keep_a_long_frame_alive) {
   begin_frame(frame);
   append(frame, {ItemKind::kRaft, GroupId(1), "short"});
   append(frame, {ItemKind::kRaft, GroupId(2), std::string(4 * limits::kFrameBytesTarget, 'x')});
-  const Buffer whole = Buffer::build(std::move(frame));
+  const Buffer whole = Buffer::adopt(std::move(frame));
   const auto is_slice = [&whole](const Item& item) {
     const char* const begin = item.bytes.view().data();
     return begin >= whole.view().data() && begin < whole.view().data() + whole.size();
@@ -143,7 +143,7 @@ TEST(Frame, any_bytes_are_read_within_their_bounds) {
       bytes.replace(3, 3, 3, '\0');  // sizes that fit are rare otherwise
     }
     const size_t size = bytes.size();
-    FrameReader reader(Buffer::build(std::move(bytes)));
+    FrameReader reader(Buffer::adopt(std::move(bytes)));
     Item item;
     size_t total = 0;
     while (reader.next(item)) {

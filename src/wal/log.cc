@@ -769,7 +769,7 @@ Result<Buffer> Log::load_payloads(const Where& where, uint64_t batch, uint32_t o
     RETURN_IF_ERROR(got);
     out.resize(*got);
   }
-  return Buffer::build(std::move(out));
+  return Buffer::adopt(std::move(out));
 }
 
 // Reads the records of `item` in the half-open `range`, with one read for all payloads. If the disk

@@ -174,14 +174,14 @@ void read_raft_item(const Buffer& bytes) {
   if (message.ok()) {
     std::string again;
     raft::encode(*message, again);
-    const Result<raft::Message> back = raft::decode_message(Buffer::build(std::move(again)));
+    const Result<raft::Message> back = raft::decode_message(Buffer::adopt(std::move(again)));
     ASSERT(back.ok() && *back == *message);
   }
 }
 
 // Every decoder gets every item, whatever its kind says.
 void run_frames(Input& input) {
-  rpc::FrameReader reader(Buffer::build(std::string(input.rest())));
+  rpc::FrameReader reader(Buffer::adopt(std::string(input.rest())));
   for (rpc::Item item; reader.next(item);) {
     std::string_view bytes = item.bytes.view();
     read_raft_item(item.bytes);

@@ -83,7 +83,7 @@ void write_log(Input& input, wal::LogFixture& log) {
       const wal::State state{end.term, NodeId(1), end.compacted};
       std::string payload =
           payload_for(group, ++end.last, end.term) + input.text().substr(0, 20'000);
-      const wal::Record record{end.last, end.term, 0, {}, Buffer::build(std::move(payload))};
+      const wal::Record record{end.last, end.term, 0, {}, Buffer::adopt(std::move(payload))};
       log.wal->append(group, &state, {&record, 1});
     }
     if (input.flag()) {
