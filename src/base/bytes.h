@@ -20,7 +20,7 @@ namespace quorate {
 class Buffer {
  public:
   Buffer() = default;
-  [[nodiscard]] static Buffer copy(std::string_view bytes) { return build(std::string(bytes)); }
+  [[nodiscard]] static Buffer copy(std::string_view bytes) { return adopt(std::string(bytes)); }
   [[nodiscard]] static Buffer adopt(std::string bytes) {
     Buffer buffer;
     if (!bytes.empty()) {

@@ -21,7 +21,7 @@ using client::Answer;
 const std::string& known_services() {
   static const std::string kNames = [] {
     std::string names;
-    for (const std::string_view name : state::kClientServices) {
+    for (const std::string_view name : verb::kClientServices) {
       names.append(names.empty() ? "" : ", ").append(name);
     }
     return names;
@@ -50,7 +50,7 @@ Result<json::array> rights_of(std::string_view role) {
 Result<std::string> service_of(std::string_view role, std::string_view rest) {
   const size_t colon = rest.find(':');
   const std::string name(rest.substr(0, colon == std::string_view::npos ? 0 : colon));
-  if (name.empty() || std::ranges::count(state::kClientServices, name) != 0) {
+  if (name.empty() || std::ranges::count(verb::kClientServices, name) != 0) {
     return name;
   }
   return Status(Code::kInvalidArgument, "--grant: '" + name + "' is none of " + known_services() +

@@ -30,7 +30,7 @@ Result<state::ServiceId> read_service(const std::string& name) {
     return state::ServiceId::kNode;
   }
   std::string known;
-  for (const std::string_view& each : state::kClientServices) {
+  for (const std::string_view& each : verb::kClientServices) {
     if (each == name) {
       // kClientServices is a view of the table of names, in which the position is the ServiceId.
       return static_cast<state::ServiceId>(&each - verb::kNamesOf<state::ServiceId>.data());
@@ -256,7 +256,7 @@ Status who_am_i(AccessAdmin&, const Request& request, const Responder& responder
       json.field("administers", request.caller->administers());
     }
     json.key("services").begin_array();
-    for (const std::string_view name : state::kClientServices) {
+    for (const std::string_view name : verb::kClientServices) {
       json.text(name);
     }
     json.end_array();

@@ -70,7 +70,7 @@ Status check_cluster(const Request& request, const ServerOptions& options) {
 
 }  // namespace
 
-Connection::Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<Stream> stream,
+Connection::Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<listener::Stream> stream,
                        Origin origin)
     : listener::Connection(shared, std::move(stream), origin), shared_(std::move(shared)) {}
 

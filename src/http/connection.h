@@ -25,7 +25,7 @@ class Connection final : public listener::Connection {
  public:
   using Message = boost::beast::http::request<boost::beast::http::string_body>;
 
-  Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<Stream> stream, Origin origin);
+  Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<listener::Stream> stream, Origin origin);
 
   // ---- for LiveExchange and LiveStream ------------------------------------------------------
   void answer(const LiveExchange& exchange, Response response);

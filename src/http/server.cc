@@ -56,7 +56,7 @@ Server::Shared::Shared(boost::asio::io_context& loop, const env::Clock& clock, R
   }
 }
 
-std::shared_ptr<listener::Connection> Server::Shared::make(std::unique_ptr<Stream> stream,
+std::shared_ptr<listener::Connection> Server::Shared::make(std::unique_ptr<listener::Stream> stream,
                                                            listener::Connection::Origin origin) {
   return std::make_shared<Connection>(std::static_pointer_cast<Shared>(shared_from_this()),
                                       std::move(stream), origin);

@@ -22,7 +22,7 @@ struct Server::Shared final : listener::Connections {
          const ServerOptions& limit, Metrics* registry);
 
   [[nodiscard]] std::shared_ptr<listener::Connection> make(
-      std::unique_ptr<Stream> stream, listener::Connection::Origin origin) override;
+      std::unique_ptr<listener::Stream> stream, listener::Connection::Origin origin) override;
   void on_sweep() override;
   // Runs work that may take long: one such task at a time, and other connections are served in
   // between.

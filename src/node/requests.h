@@ -55,7 +55,7 @@ class Notifications final : private state::AppliedListener {
   }
 
   void expect(GroupId group) { expected_.insert(group); }
-  void take(GroupId group) {
+  void on_notification(GroupId group) {
     if (expected_.contains(group)) {
       listeners_.note_applied(group);
     }

@@ -110,7 +110,7 @@ void Blocked::on_answer(const Status& status, const kv::Ran& ran) {
     blockers_.send_release(route_.group, {pop_id_}, true);
     return end(Status(Code::kUnavailable, "the client has left"), {});
   }
-  const std::shared_ptr<listener::Connection> connection = connection_;  // owns the client
+  const std::shared_ptr<Connection> connection = connection_;  // owns the client
   end(status, ran.replies);
   if (ran.has_unacked_pop) {
     blockers_.add_unacked_pop(client_, route_.group, pop_id_);
@@ -187,7 +187,7 @@ void Blocked::end(const Status& status, std::string_view reply) {
     blockers_.groups_.erase(route_.group);
     context.feed.leave(route_.group, blockers_);
   }
-  const std::shared_ptr<listener::Connection> connection = std::move(connection_);
+  const std::shared_ptr<Connection> connection = std::move(connection_);
   client_.end_blocking();
   client_.finish(ticket_, status, true, [&](Reply& out) { out.out().append(reply); });
   for (const std::shared_ptr<Blocked>& heir : heirs) {
@@ -254,7 +254,7 @@ void Blockers::on_gap(GroupId group) {
 // ---- holds --------------------------------------------------------------------------------------
 
 bool Blockers::UnackedPop::has_arrived() const {
-  const std::shared_ptr<listener::Connection> open = connection.lock();
+  const std::shared_ptr<Connection> open = connection.lock();
   return open != nullptr && open->has_delivered(end);
 }
 
@@ -264,7 +264,7 @@ bool Blockers::UnackedPop::goes_back(Instant now) const {
 
 // REQUIRES: the response is in the output.
 void Blockers::add_unacked_pop(Client& client, GroupId group, std::string pop_id) {
-  listener::Connection& connection = client.connection();
+  Connection& connection = client.connection();
   client.last_pop_end = connection.output_end();
   unacked_pops_[{client.id(), client.pop_series, group}] = {
       std::move(pop_id), connection.weak_from_this(), client.last_pop_end,

@@ -54,7 +54,7 @@ class Blockers final : private Feed::Listener {
   };
   struct UnackedPop {
     std::string pop_id;
-    std::weak_ptr<listener::Connection> connection;
+    std::weak_ptr<Connection> connection;
     uint64_t end = 0;  // of the response in the output of the connection
     Instant due;
 
@@ -108,7 +108,7 @@ class Blocked : public std::enable_shared_from_this<Blocked> {
   std::string words_;       // encoded
   std::string pop_id_;      // of the last attempt
   std::vector<std::pair<Blockers::Lines::iterator, Blockers::Line::iterator>> places_;
-  std::shared_ptr<listener::Connection> connection_;  // is kept alive until the end
+  std::shared_ptr<Connection> connection_;  // is kept alive until the end
   std::string at_timeout_;                            // the reply
   std::string error_;
   env::TimerId timer_ = {};

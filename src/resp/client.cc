@@ -67,7 +67,7 @@ const CallerRef& nobody() {
 
 }  // namespace
 
-Client::Client(Context& context, listener::Connection& connection)
+Client::Client(Context& context, Connection& connection)
     : context_(context), connection_(connection), id_(context.random()) {
   set_caller(nullptr);
 }

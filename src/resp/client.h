@@ -37,7 +37,7 @@ class Client final : public Session {
  public:
   using Answered = UniqueFunction<void(const Status&, std::string_view reply)>;
 
-  Client(Context& context, listener::Connection& connection);
+  Client(Context& context, Connection& connection);
 
   [[nodiscard]] Taken take_command(Arguments arguments) override;
   [[nodiscard]] bool send_gathered() override;
@@ -45,7 +45,7 @@ class Client final : public Session {
 
   // ---- for the rows ---------------------------------------------------------------------------
   [[nodiscard]] Context& context() { return context_; }
-  [[nodiscard]] listener::Connection& connection() { return connection_; }
+  [[nodiscard]] Connection& connection() { return connection_; }
 
   [[nodiscard]] Taken once(Arguments arguments);
   [[nodiscard]] Taken fence(Arguments arguments);
@@ -228,7 +228,7 @@ class Client final : public Session {
   void write_exec(const Exec& exec, const kv::Ran& ran);
 
   Context& context_;
-  listener::Connection& connection_;
+  Connection& connection_;
   const uint64_t id_;  // random
   uint64_t pops_ = 0;
   bool is_gone_ = false;                  // so its commands must not wait

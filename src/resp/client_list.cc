@@ -9,15 +9,15 @@
 namespace quorate::resp {
 namespace {
 
-Client& client_of(listener::Connection& connection) {
+Client& client_of(Connection& connection) {
   return static_cast<Client&>(*connection.session());
 }
 
-std::string local_address(listener::Connection& connection) {
+std::string local_address(Connection& connection) {
   return client_of(connection).context().host + ":" + std::to_string(connection.port());
 }
 
-std::string_view user_of(listener::Connection& connection) {
+std::string_view user_of(Connection& connection) {
   const Client& client = client_of(connection);
   return client.caller() == nullptr || client.is_nobody() ? std::string_view("default")
                                                           : client.caller()->name();
@@ -35,7 +35,7 @@ std::string client_flags(Client& client) {
   return flags.empty() ? "N" : flags;
 }
 
-std::string described(listener::Connection& connection, Instant now, uint64_t id_offset = 0) {
+std::string described(Connection& connection, Instant now, uint64_t id_offset = 0) {
   Client& client = client_of(connection);
   const auto field = [](std::string_view name, std::string_view value) {
     return " " + std::string(name) + "=" + std::string(value);
@@ -74,7 +74,7 @@ bool is_known_type(std::string_view type) {
          is_word(type, "slave") || is_word(type, "pubsub");
 }
 
-bool has_type(listener::Connection& connection, std::optional<std::string_view> type) {
+bool has_type(Connection& connection, std::optional<std::string_view> type) {
   return !type || is_word(*type, client_of(connection).subscriptions > 0 ? "pubsub" : "normal");
 }
 
@@ -88,7 +88,7 @@ struct KillFilter {
   std::optional<std::string_view> type;
   bool skip_me = true;
 
-  [[nodiscard]] bool takes(listener::Connection& connection) const {
+  [[nodiscard]] bool takes(Connection& connection) const {
     return has_type(connection, type) && (!id || *id == connection.id()) &&
            (!address || *address == connection.peer()) &&
            (!local || *local == local_address(connection)) &&
@@ -131,7 +131,7 @@ std::string parse_filter(Arguments words, KillFilter& filter) {
 // The caller's own connection ends after its answer; the others are closed at once.
 int64_t kill(Client& client, const KillFilter& filter) {
   int64_t killed = 0;
-  for (const std::shared_ptr<listener::Connection>& each : client.context().server.all()) {
+  for (const std::shared_ptr<Connection>& each : client.context().server.all()) {
     const bool is_me = each.get() == &client.connection();
     if (!filter.takes(*each) || (is_me && filter.skip_me)) {
       continue;
@@ -185,7 +185,7 @@ struct ClientList {
 std::string clients_for_peer(Context& context) {
   const uint64_t offset = kIdsPerNode * context.topology.view().self.value();
   std::string text;
-  for (const std::shared_ptr<listener::Connection>& each : context.server.all()) {
+  for (const std::shared_ptr<Connection>& each : context.server.all()) {
     if (text.size() < limits::kValueBytesMax) {  // it has to fit into a frame
       text += described(*each, context.clock.now(), each->id() < kIdsPerNode ? offset : 0);
     }
@@ -199,7 +199,7 @@ void start_client_list(Client& client, Arguments arguments, Ticket ticket) {
   if (const std::string error = list->parse(arguments); !error.empty()) {
     return place_of(client, ticket).fail(error);
   }
-  for (const std::shared_ptr<listener::Connection>& each : context.server.all()) {
+  for (const std::shared_ptr<Connection>& each : context.server.all()) {
     if (list->ids.empty() || std::ranges::binary_search(list->ids, each->id())) {
       list->add(described(*each, context.clock.now()));
     }
@@ -257,7 +257,7 @@ void run_client_unblock(Client& client, Arguments arguments, Reply& reply) {
   if (!parse_integer(arguments[2], id)) {
     return reply.error(kNotAnInteger);
   }
-  for (const std::shared_ptr<listener::Connection>& each : client.context().server.all()) {
+  for (const std::shared_ptr<Connection>& each : client.context().server.all()) {
     if (each->id() == static_cast<uint64_t>(id) && client_of(*each).is_blocked()) {
       client_of(*each).unblock(is_word(reason, "error"));
       return reply.integer(1);

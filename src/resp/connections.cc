@@ -148,7 +148,7 @@ void write_hello(Client& client, Reply& reply) {
 
 // REQUIRES: the client was admitted, if that is necessary.
 void greet(Client& client, const Hello& hello, Ticket ticket) {
-  listener::Connection& connection = client.connection();
+  Connection& connection = client.connection();
   if (hello.name) {
     client.name = *hello.name;
   }
@@ -240,7 +240,7 @@ void run_client_no_touch(Client& client, Arguments arguments, Reply& reply) {
 
 // ON is answered; OFF and SKIP are not, by their meaning.
 void run_client_reply(Client& client, Arguments arguments, Reply& reply) {
-  listener::Connection& connection = client.connection();
+  Connection& connection = client.connection();
   if (is_word(arguments[2], "on")) {
     connection.mute(false);
     Reply answer = connection.reply();

@@ -59,7 +59,7 @@ void add_clients(const Facts& facts, Page& page) {
   page.line("connected_clients", facts.context.server.connections());
   page.line("maxclients", facts.context.server.connections_max());
   uint64_t blocked = 0;
-  for (const std::shared_ptr<listener::Connection>& each : facts.context.server.all()) {
+  for (const std::shared_ptr<Connection>& each : facts.context.server.all()) {
     blocked += static_cast<Client*>(each->session())->is_blocked() ? 1 : 0;
   }
   page.line("blocked_clients", blocked);

@@ -20,18 +20,18 @@ namespace {
 
 class WatchSink final : public kv::Watches::Sink {
  public:
-  WatchSink(listener::Connection& connection, Ticket ticket)
+  WatchSink(Connection& connection, Ticket ticket)
       : connection_(connection.weak_from_this()), ticket_(ticket) {}
 
   [[nodiscard]] bool is_over() const { return is_over_; }
   [[nodiscard]] bool has_left() const override { return open_connection() == nullptr; }
   [[nodiscard]] bool has_room() const override {
-    const std::shared_ptr<listener::Connection> connection = open_connection();
+    const std::shared_ptr<Connection> connection = open_connection();
     return connection != nullptr && connection->output_bytes() < kRoomBytes &&
            connection->has_room_for(limits::kRequestBytesMax);
   }
   [[nodiscard]] bool notify_on_room(UniqueFunction<void()> wake) override {
-    const std::shared_ptr<listener::Connection> connection = open_connection();
+    const std::shared_ptr<Connection> connection = open_connection();
     if (connection == nullptr || connection->output_bytes() == 0) {
       return false;
     }
@@ -39,7 +39,7 @@ class WatchSink final : public kv::Watches::Sink {
     return true;
   }
   [[nodiscard]] Result<const Caller*> caller(Instant now) override {
-    const std::shared_ptr<listener::Connection> connection = open_connection();
+    const std::shared_ptr<Connection> connection = open_connection();
     if (connection != nullptr) {
       client_of(*connection).admit_again(now);
     }
@@ -51,7 +51,7 @@ class WatchSink final : public kv::Watches::Sink {
 
   void on_start() override {
     is_begun_ = true;
-    if (const std::shared_ptr<listener::Connection> connection = connection_.lock()) {
+    if (const std::shared_ptr<Connection> connection = connection_.lock()) {
       connection->finish(ticket_, [this](Reply& reply) {
         reply.array(2);
         reply.bulk("ready");
@@ -76,7 +76,7 @@ class WatchSink final : public kv::Watches::Sink {
   }
   void on_end(const Status& status) override {
     is_over_ = true;
-    const std::shared_ptr<listener::Connection> connection = connection_.lock();
+    const std::shared_ptr<Connection> connection = connection_.lock();
     if (connection == nullptr) {
       return;
     }
@@ -89,16 +89,16 @@ class WatchSink final : public kv::Watches::Sink {
   }
 
  private:
-  static Client& client_of(listener::Connection& connection) {
+  static Client& client_of(Connection& connection) {
     return *static_cast<Client*>(connection.session());
   }
-  [[nodiscard]] std::shared_ptr<listener::Connection> open_connection() const {
-    const std::shared_ptr<listener::Connection> connection = connection_.lock();
+  [[nodiscard]] std::shared_ptr<Connection> open_connection() const {
+    const std::shared_ptr<Connection> connection = connection_.lock();
     return connection != nullptr && connection->is_open() ? connection : nullptr;
   }
   template <class Write>
   void push(Write&& write) {
-    if (const std::shared_ptr<listener::Connection> connection = connection_.lock()) {
+    if (const std::shared_ptr<Connection> connection = connection_.lock()) {
       connection->push(std::forward<Write>(write));
     }
   }
@@ -130,7 +130,7 @@ class WatchSink final : public kv::Watches::Sink {
     write_refusal(status, reply);
   }
 
-  const std::weak_ptr<listener::Connection> connection_;
+  const std::weak_ptr<Connection> connection_;
   const Ticket ticket_;
   bool is_begun_ = false;
   bool is_over_ = false;

@@ -80,7 +80,7 @@ void Pipeline::start(Batch batch) {
 
 void Pipeline::send() {
   Context& context = client_.context();
-  listener::Connection& connection = client_.connection();
+  Connection& connection = client_.connection();
   if (!sent_.tickets.empty() && !connection.is_closed() &&
       connection.is_congested(sent_.tickets.front())) {
     return connection.notify_on_progress([this] { send_later({}); });

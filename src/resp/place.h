@@ -11,7 +11,7 @@
 namespace quorate::resp {
 
 struct Place {
-  std::shared_ptr<listener::Connection> connection;
+  std::shared_ptr<Connection> connection;
   Ticket ticket;
 
   template <class Write>

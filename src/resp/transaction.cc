@@ -13,7 +13,7 @@ namespace {
 
 // Writes the answer at the first place; the others stay empty.
 template <class Write>
-void reply_once_for_all(listener::Connection& connection, std::span<const Ticket> places,
+void reply_once_for_all(Connection& connection, std::span<const Ticket> places,
                         Write&& write) {
   connection.finish(places.front(), std::forward<Write>(write));
   for (const Ticket place : places.subspan(1)) {

@@ -52,7 +52,7 @@ class Served {
   void begin_link() { begins_ = true; }
 
   // True the first time that it is asked about a number.
-  [[nodiscard]] bool take(uint64_t id) {
+  [[nodiscard]] bool try_mark(uint64_t id) {
     const bool begins = std::exchange(begins_, false);
     const bool ahead = static_cast<int64_t>(id - newest_) > 0;
     const bool remembered = !ahead && newest_ - id < kWindow;

@@ -33,7 +33,7 @@ const verb::ServiceInfo& info_of(state::ServiceId id) {
 }
 
 void add_all(state::Registry& registry, state::SpillDisk* disk) {
-  registry.add(state::ServiceId::kMeta, [] { return host<meta::State>(); });
+  registry.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
   for (const verb::ServiceInfo& service : all_services()) {
     registry.add(service.id, [make = service.make, disk] { return make(disk); });
   }

@@ -26,7 +26,7 @@ TEST(services, each_has_a_number_and_names_of_its_own) {
         << "the catalogue and grants need the name";
     EXPECT_EQ(kNamesOf<state::ServiceId>[number], service.name.one);
   }
-  EXPECT_EQ(ids.size(), state::kClientServices.size());
+  EXPECT_EQ(ids.size(), verb::kClientServices.size());
   EXPECT_FALSE(ids.contains(state::ServiceId::kNode));
   EXPECT_FALSE(ids.contains(state::ServiceId::kMeta)) << "it is no service for clients";
 }

@@ -39,7 +39,7 @@ void read_by_commands(kv::Api& api, GroupId group, const kv::Run& run,
 
 // ---- a page of a collection --------------------------------------------------------------------
 
-void write_element(redis::Type type, const Strings& element, JsonWriter& json) {
+void write_element(redis::Type type, const kv::Strings& element, JsonWriter& json) {
   json.begin_object();
   if (type == redis::Type::kStream) {
     json.field("id", std::string_view(element[0])).key("fields").begin_array();
@@ -66,10 +66,10 @@ struct Browsing {
   kv::KeyspaceId keyspace;
   kv::ReadOptions options;
   kv::Item item;
-  Paging paging;
+  kv::Paging paging;
 
   void ask() const {
-    const Strings words = paging.command();
+    const kv::Strings words = paging.command();
     std::string command;
     redis::append_command(std::vector<std::string_view>(words.begin(), words.end()), command);
     read_by_commands(
@@ -81,8 +81,8 @@ struct Browsing {
   }
 
   void handle_replies(std::string_view bytes, const state::Origin& origin) {
-    ReplyTree reply;
-    const bool is_whole = take_reply(bytes, reply);
+    kv::ReplyTree reply;
+    const bool is_whole = kv::take_reply(bytes, reply);
     if (reply.is_too_large() && paging.limit > 1) {
       paging.limit /= 2;
       return ask();
@@ -91,14 +91,14 @@ struct Browsing {
       return fail_from(responder, Status(Code::kUnavailable, reply.text), origin);
     }
     const bool is_first = paging.cursor.empty();
-    const std::vector<Strings> elements = paging.parse_page(reply);
+    const std::vector<kv::Strings> elements = paging.parse_page(reply);
     const bool is_all = is_first && elements.size() == item.count;
     Response response;
     JsonWriter json(response.body);
     json.begin_object();
     write_fields(kv::ShownItem::of(paging.key, item, false), clock.wall(), json);
     json.key("elements").begin_array();
-    for (const Strings& element : elements) {
+    for (const kv::Strings& element : elements) {
       write_element(item.type, element, json);
     }
     json.end_array();
@@ -289,7 +289,7 @@ Status KvRows::browse(const Asked& asked, const kv::Item& item, const Responder&
   const uint64_t limit = read(parse_number(request.query_value("limit").value_or("100"), "limit"));
   RETURN_IF_ERROR(read.status());
   const uint64_t fitting = 1 + kRepliesBytes / (1 + item.value_bytes / (1 + item.count));
-  const Paging paging{item.type, request.parameter("key"),
+  const kv::Paging paging{item.type, request.parameter("key"),
                       std::string(request.query_value("cursor").value_or("")),
                       std::min({limit, fitting, kElementsMax})};
   if (limit == 0 || !paging.has_valid_cursor()) {

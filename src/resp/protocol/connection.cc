@@ -35,7 +35,7 @@ Parser::Bounds bounds_of(const ServerOptions& options, bool known) {
 
 }  // namespace
 
-Connection::Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<Stream> stream,
+Connection::Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<listener::Stream> stream,
                        Origin origin)
     : listener::Connection(shared, std::move(stream), origin),
       shared_(std::move(shared)),

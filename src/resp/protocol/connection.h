@@ -35,7 +35,7 @@ struct CallStats {
 
 class Connection final : public listener::Connection {
  public:
-  Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<Stream> stream, Origin origin);
+  Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<listener::Stream> stream, Origin origin);
   ~Connection() override;
   // Before the connection is started.
   void begin_session();

@@ -59,7 +59,7 @@ void Server::Shared::note_error(std::string_view text) {
   }
 }
 
-std::shared_ptr<listener::Connection> Server::Shared::make(std::unique_ptr<Stream> stream,
+std::shared_ptr<listener::Connection> Server::Shared::make(std::unique_ptr<listener::Stream> stream,
                                                            listener::Connection::Origin origin) {
   auto connection = std::make_shared<Connection>(
       std::static_pointer_cast<Shared>(shared_from_this()), std::move(stream), origin);
@@ -84,7 +84,7 @@ Result<uint16_t> Server::listen(const listener::ListenOptions& options) {
   return shared_->listen(options);
 }
 
-void Server::adopt(std::unique_ptr<Stream> stream, uint16_t port) {
+void Server::adopt(std::unique_ptr<listener::Stream> stream, uint16_t port) {
   ASSERT(shared_->make_session, "sessions come first");
   shared_->accept(std::move(stream), port);
 }

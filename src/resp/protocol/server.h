@@ -65,7 +65,7 @@ class Server {
   // May be called for several addresses; the port that was bound.
   [[nodiscard]] Result<uint16_t> listen(const listener::ListenOptions& options);
   // A stream that was accepted elsewhere, at that port.
-  void adopt(std::unique_ptr<Stream> stream, uint16_t port);
+  void adopt(std::unique_ptr<listener::Stream> stream, uint16_t port);
   // Stops listening, closes idle connections, lets commands under way finish; `done` runs when no
   // connection is left.
   void drain(UniqueFunction<void()> done);

@@ -17,7 +17,7 @@ struct Server::Shared final : listener::Connections {
          Metrics* metrics);
 
   [[nodiscard]] std::shared_ptr<listener::Connection> make(
-      std::unique_ptr<Stream> stream, listener::Connection::Origin origin) override;
+      std::unique_ptr<listener::Stream> stream, listener::Connection::Origin origin) override;
   // Counts the error of a reply if the cluster is at fault, not the client.
   void note_error(std::string_view text);
 

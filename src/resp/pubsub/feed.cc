@@ -33,7 +33,7 @@ Feed::~Feed() {
   }
 }
 
-void Feed::follow(GroupId group, Revision after, listener::Listener& listener) {
+void Feed::follow(GroupId group, Revision after, Listener& listener) {
   if (!std::exchange(is_listening_, true)) {
     kv_.proposer().add_listener(*this);
   }
@@ -50,13 +50,13 @@ void Feed::follow(GroupId group, Revision after, listener::Listener& listener) {
   read_soon(group);
 }
 
-void Feed::leave(GroupId group, listener::Listener& listener) {
+void Feed::leave(GroupId group, Listener& listener) {
   if (Follower* const follower = find(group, listener)) {
     follower->listener = nullptr;
   }
 }
 
-void Feed::reach(GroupId group, Revision revision, listener::Listener& listener,
+void Feed::reach(GroupId group, Revision revision, Listener& listener,
                  UniqueFunction<void()> done) {
   if (find(group, listener) == nullptr) {
     follow(group, revision, listener);
@@ -65,7 +65,7 @@ void Feed::reach(GroupId group, Revision revision, listener::Listener& listener,
   read_soon(group);
 }
 
-Feed::Follower* Feed::find(GroupId group, const listener::Listener& listener) {
+Feed::Follower* Feed::find(GroupId group, const Listener& listener) {
   for (const std::unique_ptr<Follower>& follower : sources_[group].followers) {
     if (follower->listener == &listener) {
       return follower.get();

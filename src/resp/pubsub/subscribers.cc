@@ -53,7 +53,7 @@ auto all_of_kind(auto& topics, Subscription kind) {
                                topics.lower_bound(std::string(1, static_cast<char>(letter + 1))));
 }
 
-void push_bytes(listener::Connection& connection, std::string_view bytes) {
+void push_bytes(Connection& connection, std::string_view bytes) {
   connection.push([bytes](Reply& reply) { reply.out().append(bytes); });
 }
 
@@ -257,7 +257,7 @@ size_t Subscribers::topics(Kind kind) const {
 
 // The receivers are collected first, because sending may close any connection.
 void Subscribers::deliver(Audience& audience, GroupId group, const kv::Change& message) {
-  std::vector<std::pair<std::shared_ptr<listener::Connection>, std::string>> receivers;
+  std::vector<std::pair<std::shared_ptr<Connection>, std::string>> receivers;
   const auto collect = [&receivers](const auto& entry) {
     for (Client* const client : entry.second.clients) {
       receivers.emplace_back(client->connection().shared_from_this(), entry.first);
@@ -283,7 +283,7 @@ void Subscribers::deliver(Audience& audience, GroupId group, const kv::Change& m
 
 void Subscribers::send(Client& client, const std::string& key, GroupId group,
                        const kv::Change& message) {
-  listener::Connection& connection = client.connection();
+  Connection& connection = client.connection();
   Pending* const pending = members_.at(&client).pending.get();
   const size_t size = sizeof(Held) + key.size() + message.key.size() + message.value.size();
   const size_t wanted = size + (pending == nullptr ? 0 : pending->held_bytes);
@@ -334,7 +334,7 @@ bool Subscribers::announce(std::string_view channel, std::span<const std::string
 // ---- time and end -------------------------------------------------------------------------------
 
 void Subscribers::disconnect(Client& client) {
-  const std::shared_ptr<listener::Connection> connection = client.connection().shared_from_this();
+  const std::shared_ptr<Connection> connection = client.connection().shared_from_this();
   on_closed(client);
   connection->close();
 }
@@ -359,7 +359,7 @@ void Subscribers::beat() {
     }
   }
   std::ranges::for_each(over, [this](kv::KeyspaceId keyspace) { dismiss(keyspace, nullptr); });
-  std::vector<std::shared_ptr<listener::Connection>> expelled;
+  std::vector<std::shared_ptr<Connection>> expelled;
   for (const auto& [client, member] : members_) {
     if (context_.idle_timeout > Duration()) {
       push_bytes(client->connection(), "");  // as in Redis, a subscriber is never idle
@@ -373,7 +373,7 @@ void Subscribers::beat() {
       }
     }
   }
-  for (const std::shared_ptr<listener::Connection>& connection : expelled) {
+  for (const std::shared_ptr<Connection>& connection : expelled) {
     disconnect(*static_cast<Client*>(connection->session()));
   }
   is_beating_ = !audiences_.empty();

@@ -18,7 +18,7 @@ constexpr size_t kInvalidBytesMax = 4 * 1024 * 1024;
 constexpr size_t kUntakenBytesMax = 32 * 1024 * 1024;
 
 // A null stands for all keys.
-void push_invalidation(listener::Connection& target, const std::set<std::string>* keys) {
+void push_invalidation(Connection& target, const std::set<std::string>* keys) {
   target.push([&](Reply& reply) {
     if (reply.protocol() == 3) {
       reply.push(2);
@@ -253,7 +253,7 @@ void Tracking::send_due() {
 
 void Tracking::await_reply(Tracker& tracker) {
   if (!std::exchange(tracker.awaits_reply, true)) {
-    listener::Connection& connection = tracker.client->connection();
+    Connection& connection = tracker.client->connection();
     connection.notify_on_progress(lifetime_.guard([this, id = connection.id()] { resume(id); }));
   }
 }
@@ -267,7 +267,7 @@ void Tracking::resume(uint64_t connection) {
 
 void Tracking::send(Tracker& tracker) {
   const Invalid invalid = std::exchange(tracker.waiting, {});
-  listener::Connection& own = tracker.client->connection();
+  Connection& own = tracker.client->connection();
   const uint64_t redirect = tracker.options.redirect;
   const auto target = redirect == 0 ? own.shared_from_this() : tracker.options.target.lock();
   if (target == nullptr || !target->is_open()) {

@@ -30,7 +30,7 @@ class Tracking final : private Feed::Listener {
   struct Options {
     Mode mode = Mode::kAll;
     uint64_t redirect = 0;  // the id of a connection; 0: none
-    std::weak_ptr<listener::Connection> target = {};
+    std::weak_ptr<Connection> target = {};
     std::set<std::string, std::less<>> prefixes = {};  // none begins with another one
   };
   struct Stats {

@@ -107,7 +107,7 @@ std::string add_prefixes(Arguments added, Tracking::Options& options) {
 // A client may only send invalidations to a connection of its own user.
 std::string find_target(Client& client, int64_t id, Tracking::Options& options) {
   const auto user = [](Client& it) { return it.caller() == nullptr ? "" : it.caller()->name(); };
-  for (const std::shared_ptr<listener::Connection>& each : client.context().server.all()) {
+  for (const std::shared_ptr<Connection>& each : client.context().server.all()) {
     if (each->id() == static_cast<uint64_t>(id) &&
         user(*static_cast<Client*>(each->session())) == user(client)) {
       options.redirect = each->id();
