@@ -22,9 +22,9 @@ TEST(services, each_has_a_number_and_names_of_its_own) {
     EXPECT_FALSE(service.name.about.empty()) << service.name.one;
     EXPECT_EQ(&info_of(service.id), &service);
     const auto number = static_cast<size_t>(service.id);
-    ASSERT_LT(number, kNamesOf<state::ServiceId>.size())
+    ASSERT_LT(number, verb::kNamesOf<state::ServiceId>.size())
         << "the catalogue and grants need the name";
-    EXPECT_EQ(kNamesOf<state::ServiceId>[number], service.name.one);
+    EXPECT_EQ(verb::kNamesOf<state::ServiceId>[number], service.name.one);
   }
   EXPECT_EQ(ids.size(), verb::kClientServices.size());
   EXPECT_FALSE(ids.contains(state::ServiceId::kNode));

@@ -161,7 +161,7 @@ struct Rig {
     if (routes.routes().empty()) {
       http::bind_kv({kv, keyspaces, clock, timer}, routes);
       http::bind_keyspaces(keyspaces, kv, routes);
-      bind_services({services, clock, timer}, routes);
+      server::bind_services({services, clock, timer}, routes);
     }
     return routes;
   }
@@ -181,7 +181,7 @@ struct Rig {
                                                 service::describe_stream().make_api(groups)};
   Metrics metrics;
   Frontend face{
-      {loop, clock, timer, kv, keyspaces, services, groups, all_commands(), &metrics},
+      {loop, clock, timer, kv, keyspaces, services, groups, server::all_commands(), &metrics},
       {.server = {}, .version = "1.2.3", .process = 77, .process_stats = [] {
          return ProcessStats{uint64_t{3} << 19, Duration::millis(1'500), Duration::micros(20)};
        }}};

@@ -10,7 +10,9 @@ namespace state {}
 
 namespace verb {
 using namespace state;
-}
+// The public headers declare another Fence in `quorate`. Only a using-declaration hides that one.
+struct Fence;
+}  // namespace verb
 
 namespace meta {
 using namespace verb;
@@ -18,10 +20,12 @@ using namespace verb;
 
 namespace kv {
 using namespace verb;
-}
+using verb::Fence;
+}  // namespace kv
 
 namespace service {
 using namespace verb;
-}
+using verb::Fence;
+}  // namespace service
 
 }  // namespace quorate

@@ -41,7 +41,7 @@ struct Wire {
   bool closed = false;    // by the server
 };
 
-class TestStream final : public Stream {
+class TestStream final : public listener::Stream {
  public:
   TestStream(boost::asio::io_context& loop, std::shared_ptr<Wire> wire)
       : loop_(loop), wire_(std::move(wire)) {}

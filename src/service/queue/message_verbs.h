@@ -303,7 +303,7 @@ struct Extend {
 // with a larger token of the lock.
 struct Fenced {
   using Op = std::variant<Produce, Consume, Ack, Nack, Extend>;
-  verb::Fence fence = {};
+  Fence fence = {};
   Op op = {};
   static void fields(auto& self, auto& io) {
     io("", self.fence);
