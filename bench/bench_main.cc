@@ -11,7 +11,7 @@
 
 #include "base/text.h"
 #include "bench/common/benches.h"
-#include "os/heap.h"
+#include "os/process.h"
 
 namespace quorate::bench {
 namespace {

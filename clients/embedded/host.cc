@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "clients/embedded/host.h"
 
-#include "os/signals.h"
+#include "os/loop.h"
 
 namespace quorate {
 

@@ -11,7 +11,6 @@
 
 #include "kv/change_log.h"
 #include "kv/keys.h"
-#include "state/journal.h"
 #include "state/machine.h"
 #include "state/table.h"
 

@@ -7,7 +7,6 @@
 #pragma once
 
 #include "base/function.h"
-#include "meta/answers.h"
 #include "meta/commands.h"
 #include "state/proposer.h"
 

@@ -2,6 +2,7 @@
 #include "meta/commands.h"
 
 #include "meta/format.h"
+#include "state/registry.h"
 
 namespace quorate::meta {
 
@@ -17,6 +18,37 @@ Result<Command> decode_command(std::string_view bytes) {
     return Status(Code::kCorrupted, "not a command of the meta group");
   }
   return command;
+}
+
+std::string encode_query(const Query& query) {
+  std::string out;
+  encode(query, out);
+  return out;
+}
+
+Result<Query> decode_query(std::string_view bytes) {
+  Query query;
+  if (!decode(bytes, query)) {
+    return Status(Code::kInvalidArgument, "not a query of the meta group");
+  }
+  return query;
+}
+
+void encode_answer(const Answer& answer, std::string& out) {
+  encode_status(answer.status(), out);
+  if (answer.ok()) {
+    encode(*answer, out);
+  }
+}
+
+Answer decode_answer(std::string_view bytes) {
+  Reader reader(bytes);
+  RETURN_IF_ERROR(decode_status(reader));
+  Success success;
+  if (!decode(reader.rest(), success)) {
+    return Status(Code::kCorrupted, "not an answer of the meta group");
+  }
+  return success;
 }
 
 }  // namespace quorate::meta

@@ -7,7 +7,6 @@
 
 #include "base/limits.h"
 #include "base/prng.h"
-#include "meta/answers.h"
 #include "meta/commands.h"
 #include "meta/format.h"
 #include "meta/state.h"

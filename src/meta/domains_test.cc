@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Placement in zones and on hosts, and the eviction of dead nodes.
-#include "meta/domains.h"
+#include "meta/placement.h"
 
 #include <gtest/gtest.h>
 

@@ -7,15 +7,68 @@
 #include "meta/placement.h"
 
 #include <algorithm>
+#include <cstddef>
+#include <cstdint>
+#include <map>
+#include <string>
 #include <tuple>
 #include <utility>
+#include <vector>
 
 #include "base/assert.h"
 #include "base/prng.h"
-#include "meta/domains.h"
-#include "meta/flow.h"
 
 namespace quorate::meta {
+
+// The two tools of placement.cc: how often two nodes meet, and the shortest way from nodes that
+// have too much to one that has too little. Nodes are positions in a vector.
+
+class PairCounts {
+ public:
+  explicit PairCounts(size_t nodes) : nodes_(nodes), counts_(nodes * nodes) {}
+
+  [[nodiscard]] uint32_t of(size_t a, size_t b) const { return counts_[a * nodes_ + b]; }
+  void add(size_t a, size_t b, bool more) {
+    uint32_t& count = counts_[a * nodes_ + b];
+    ASSERT(more || count > 0);
+    count = more ? count + 1 : count - 1;
+  }
+
+ private:
+  size_t nodes_;
+  std::vector<uint32_t> counts_;
+};
+
+// Breadth first from `sources`, in their order, along edges `joined(a, b)` to the first node with
+// `target(node)`. The nodes on the way, both ends included; empty if there is none.
+template <class Joined, class Target>
+[[nodiscard]] std::vector<size_t> shortest_path(size_t nodes, const std::vector<size_t>& sources,
+                                                const Joined& joined, const Target& target) {
+  constexpr size_t kUnseen = static_cast<size_t>(-1);
+  std::vector<size_t> from(nodes, kUnseen);
+  std::vector<size_t> queue = sources;
+  for (const size_t source : sources) {
+    from[source] = source;
+  }
+  for (size_t next = 0; next < queue.size(); ++next) {
+    const size_t node = queue[next];
+    if (target(node)) {
+      std::vector<size_t> path{node};
+      while (from[path.back()] != path.back()) {
+        path.push_back(from[path.back()]);
+      }
+      return {path.rbegin(), path.rend()};
+    }
+    for (size_t other = 0; other < nodes; ++other) {
+      if (from[other] == kUnseen && joined(node, other)) {
+        from[other] = node;
+        queue.push_back(other);
+      }
+    }
+  }
+  return {};
+}
+
 namespace {
 
 GroupId group_at(size_t position) { return GroupId(static_cast<uint32_t>(position) + 1); }
@@ -552,6 +605,109 @@ std::vector<NodeId> place_meta(const PlacementRules& rules, uint32_t voters_max,
   }
   std::sort(voters.begin(), voters.end());
   return voters;
+}
+
+Domains::Domains(const std::vector<Candidate>& nodes, size_t replicas)
+    : nodes_(nodes), replicas_(replicas) {
+  ASSERT(replicas > 0 && replicas <= nodes.size());
+  std::map<Site, size_t> zones;
+  std::map<Site, size_t> hosts;
+  for (size_t node = 0; node < nodes.size(); ++node) {
+    const Site& site = nodes[node].site;
+    const Site zone = site.zone.empty() ? site : Site{.zone = site.zone};
+    zone_of_.push_back(zone == Site() ? zones_.size()
+                                      : zones.try_emplace(zone, zones_.size()).first->second);
+    zones_.resize(std::max(zones_.size(), zone_of_.back() + 1));
+    Zone& own = zones_[zone_of_.back()];
+    host_of_.push_back(site.host.empty() ? own.size()
+                                         : hosts.try_emplace(site, own.size()).first->second);
+    own.resize(std::max(own.size(), host_of_.back() + 1));
+    own[host_of_.back()].push_back(node);
+  }
+  on_host_max_ = replicas;
+  for (in_zone_max_ = std::max<size_t>((replicas - 1) / 2, 1); room() < replicas;) {
+    ++in_zone_max_;
+  }
+  for (on_host_max_ = 1; room() < replicas;) {
+    ++on_host_max_;
+  }
+  for (const Zone& zone : zones_) {
+    size_t size = 0;
+    for (const Host& host : zone) {
+      size += host.size();
+      restricts_ = restricts_ || std::min(host.size(), replicas) > on_host_max_;
+    }
+    restricts_ = restricts_ || std::min(size, replicas) > in_zone_max_;
+  }
+}
+
+bool Domains::admits(std::span<const size_t> members, size_t node) const {
+  size_t in_zone = 0;
+  size_t on_host = 0;
+  for (const size_t member : members) {
+    if (zone_of_[member] == zone_of_[node]) {
+      ++in_zone;
+      on_host += host_of_[member] == host_of_[node] ? 1 : 0;
+    }
+  }
+  return in_zone < in_zone_max_ && on_host < on_host_max_;
+}
+
+// The zones share all replicas, the hosts of a zone share its part, and the nodes that of their
+// host. No part exceeds what its domain may have, so an assignment with these shares exists.
+std::vector<uint32_t> Domains::shares(uint32_t groups, const std::vector<uint32_t>& held) const {
+  const auto claim_of = [&](const Zone& hosts, size_t room) {
+    Claim claim{.weight = 0, .cap = groups * static_cast<uint32_t>(room), .held = 0};
+    for (const Host& host : hosts) {
+      for (const size_t node : host) {
+        claim.weight += nodes_[node].weight;
+        claim.held += held[node];
+      }
+    }
+    return claim;
+  };
+  const auto divide = [](const auto& parts, uint32_t total, const auto& claim) {
+    std::vector<Claim> claims;
+    for (const auto& part : parts) {
+      claims.push_back(claim(part));
+    }
+    return quotas(claims, total);
+  };
+  std::vector<uint32_t> result(nodes_.size());
+  const auto of_zones = divide(zones_, groups * static_cast<uint32_t>(replicas_),
+                               [&](const Zone& zone) { return claim_of(zone, room_of(zone)); });
+  for (size_t z = 0; z < zones_.size(); ++z) {
+    const auto of_hosts = divide(zones_[z], of_zones[z],
+                                 [&](const Host& host) { return claim_of({host}, room_of(host)); });
+    for (size_t h = 0; h < of_hosts.size(); ++h) {
+      const Host& host = zones_[z][h];
+      const auto of_nodes = divide(host, of_hosts[h], [&](size_t node) {
+        return Claim{nodes_[node].weight, groups, held[node]};
+      });
+      for (size_t n = 0; n < host.size(); ++n) {
+        result[host[n]] = of_nodes[n];
+      }
+    }
+  }
+  return result;
+}
+
+size_t Domains::room_of(const Host& host) const { return std::min(host.size(), on_host_max_); }
+
+size_t Domains::room_of(const Zone& zone) const {
+  size_t sum = 0;
+  for (const Host& host : zone) {
+    sum += room_of(host);
+  }
+  return std::min(sum, in_zone_max_);
+}
+
+size_t Domains::room() const {
+  size_t sum = 0;
+  for (const Zone& zone : zones_) {
+    sum += room_of(zone);
+  }
+  return sum;
 }
 
 }  // namespace quorate::meta

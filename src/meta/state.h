@@ -11,7 +11,6 @@
 #include <string>
 #include <string_view>
 
-#include "meta/answers.h"
 #include "meta/commands.h"
 #include "meta/topology.h"
 #include "state/machine.h"

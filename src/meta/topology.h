@@ -14,7 +14,6 @@
 #include <vector>
 
 #include "base/status.h"
-#include "meta/answers.h"
 #include "meta/commands.h"
 #include "meta/types.h"
 

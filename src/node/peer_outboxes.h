@@ -13,7 +13,7 @@
 #include "node/counters.h"
 #include "raft/message.h"
 #include "raft/node.h"
-#include "rpc/outbox.h"
+#include "rpc/frame.h"
 
 namespace quorate::node {
 

@@ -16,7 +16,6 @@
 #include "node/context.h"
 #include "node/peer_outboxes.h"
 #include "raft/types.h"
-#include "rpc/distances.h"
 #include "rpc/heartbeat.h"
 
 namespace quorate::node {

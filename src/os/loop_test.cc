@@ -15,8 +15,7 @@
 #include <vector>
 
 #include "base/prng.h"
-#include "os/probe.h"
-#include "os/signals.h"
+#include "os/process.h"
 #include "testing/seed.h"
 
 namespace quorate::os {

@@ -13,7 +13,6 @@
 #include "base/limits.h"
 #include "base/prng.h"
 #include "os/link.h"
-#include "os/tls.h"
 
 namespace quorate::os {
 namespace {

@@ -21,7 +21,7 @@
 #include "os/disk.h"
 #include "os/loop.h"
 #include "os/net.h"
-#include "os/probe.h"
+#include "os/process.h"
 
 namespace quorate::os {
 namespace {

@@ -5,7 +5,6 @@
 #include "raft/config_change.h"
 #include "raft/progress.h"
 #include "raft/quorum.h"
-#include "raft/read_index.h"
 
 namespace quorate::raft {
 namespace {

@@ -26,7 +26,6 @@
 #include "raft/node.h"
 #include "raft/progress.h"
 #include "raft/quorum.h"
-#include "raft/read_index.h"
 
 namespace quorate::raft {
 

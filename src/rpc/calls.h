@@ -31,7 +31,7 @@
 #include "base/status.h"
 #include "env/clock.h"
 #include "env/timer.h"
-#include "rpc/outbox.h"
+#include "rpc/frame.h"
 
 namespace quorate::rpc {
 

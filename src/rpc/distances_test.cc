@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Round trips from echoes, and frames that are compressed on their way.
-#include "rpc/distances.h"
+#include "rpc/heartbeat.h"
 
 #include <gtest/gtest.h>
 

@@ -2,6 +2,7 @@
 #include "rpc/heartbeat.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "base/codec.h"
 #include "base/limits.h"
@@ -66,6 +67,92 @@ std::vector<NodeId> Liveness::take_lost(Instant now) {
     }
   }
   return lost;
+}
+
+namespace {
+
+constexpr Duration kPeriod = Duration::seconds(3);
+constexpr Duration kNoise = Duration::millis(5);
+constexpr auto kSpanNanosMax = static_cast<uint64_t>(Duration::seconds(86'400).nanos());
+
+void write_span(Duration span, Writer& writer) {
+  writer.varint(std::min(static_cast<uint64_t>(span.nanos()), kSpanNanosMax));
+}
+
+Duration read_span(Reader& reader) {
+  return Duration::nanos(static_cast<int64_t>(std::min(reader.varint(), kSpanNanosMax)));
+}
+
+}  // namespace
+
+void Distances::write(NodeId peer, const Habits& own, Instant now, std::string& out) const {
+  const auto known = peers_.find(peer);
+  Writer writer(out);
+  writer.u64(static_cast<uint64_t>(now.nanos()));
+  writer.u64(known == peers_.end() ? 0 : known->second.sent);
+  write_span(known == peers_.end() ? Duration() : now - known->second.heard, writer);
+  write_span(own.pause, writer);
+  write_span(own.loyalty, writer);
+}
+
+Distances::Change Distances::on_item(NodeId from, std::string_view bytes, Instant now) {
+  Reader reader(bytes);
+  const uint64_t sent = reader.u64();
+  const uint64_t echoed = reader.u64();
+  const Duration held = read_span(reader);
+  const Habits habits{read_span(reader), read_span(reader)};
+  if (!reader.ok() || (peers_.size() >= limits::kPeersMax && !peers_.contains(from))) {
+    return Change::kMalformed;
+  }
+  Peer& peer = peers_[from];
+  bool has_changed = peer.habits.pause != habits.pause || peer.habits.loyalty != habits.loyalty;
+  peer.sent = sent;
+  peer.heard = now;
+  peer.habits = habits;
+  // After a reboot of this machine, an echo may be of its former clock. One that was held for long
+  // shows the drift of the clocks rather than the distance.
+  const uint64_t since = static_cast<uint64_t>(now.nanos()) - echoed;
+  if (echoed != 0 && since < kSpanNanosMax && held < kPeriod &&
+      add_sample(peer, Duration::nanos(static_cast<int64_t>(since)) - held, now)) {
+    has_changed = true;
+    farthest_ = Duration();
+    for (const auto& [id, each] : peers_) {
+      farthest_ = std::max(farthest_, each.followed);
+    }
+  }
+  return has_changed ? Change::kChanged : Change::kNone;
+}
+
+bool Distances::add_sample(Peer& peer, Duration sample, Instant now) {
+  if (now - peer.period_began >= kPeriod) {
+    peer.period_began = now;
+    peer.least_before = std::exchange(peer.least, kNoSample);
+  }
+  peer.least = std::min(peer.least, std::max(sample, Duration()));
+  const Duration least = std::min({peer.least, peer.least_before, kFollowedMax});
+  const Duration wanted = least < kNoise ? Duration() : least;
+  if (std::max(wanted, peer.followed) - std::min(wanted, peer.followed) <= peer.followed / 8) {
+    return false;
+  }
+  peer.followed = wanted;
+  return true;
+}
+
+std::optional<Duration> Distances::measured(NodeId peer) const {
+  const auto known = peers_.find(peer);
+  const Duration least =
+      known == peers_.end() ? kNoSample : std::min(known->second.least, known->second.least_before);
+  return least == kNoSample ? std::nullopt : std::optional(least);
+}
+
+Duration Distances::followed(NodeId peer) const {
+  const auto known = peers_.find(peer);
+  return known == peers_.end() ? Duration() : known->second.followed;
+}
+
+std::optional<Distances::Habits> Distances::habits(NodeId peer) const {
+  const auto known = peers_.find(peer);
+  return known == peers_.end() ? std::nullopt : std::optional(known->second.habits);
 }
 
 }  // namespace quorate::rpc

@@ -7,7 +7,6 @@
 #include "base/metrics.h"
 #include "env/clock.h"
 #include "http/admin.h"
-#include "meta/answers.h"
 #include "meta/commands.h"
 #include "node/node.h"
 #include "node/placement.h"

@@ -5,7 +5,7 @@
 #include <set>
 #include <utility>
 
-#include "os/probe.h"
+#include "os/process.h"
 #include "server/access/certificates.h"
 #include "server/admin.h"
 #include "server/cache_metrics.h"

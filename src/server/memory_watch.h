@@ -11,7 +11,7 @@
 
 #include "base/metrics.h"
 #include "node/node.h"
-#include "os/heap.h"
+#include "os/process.h"
 #include "server/log.h"
 
 namespace quorate::server {

@@ -12,8 +12,8 @@
 
 #include "cli/files.h"
 #include "cli/wrap.h"
-#include "os/heap.h"
-#include "os/signals.h"
+#include "os/loop.h"
+#include "os/process.h"
 #include "server/access/certificates.h"
 #include "server/access/start_files.h"
 #include "server/assembly.h"

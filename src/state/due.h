@@ -14,8 +14,8 @@
 #include <string_view>
 
 #include "base/time.h"
-#include "state/entries.h"
 #include "state/ordered_index.h"
+#include "state/slab.h"
 
 namespace quorate::state {
 

@@ -20,7 +20,7 @@
 #include <vector>
 
 #include "base/hash.h"
-#include "state/entries.h"
+#include "state/slab.h"
 
 namespace quorate::state {
 

@@ -24,7 +24,7 @@
 #include <optional>
 #include <string_view>
 
-#include "state/entries.h"
+#include "state/slab.h"
 
 namespace quorate::state {
 

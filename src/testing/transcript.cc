@@ -4,18 +4,187 @@
 #include <gtest/gtest.h>
 
 #include <algorithm>
+#include <cctype>
+#include <charconv>
 #include <cstdlib>
 #include <filesystem>
 #include <fstream>
+#include <limits>
+#include <optional>
 #include <sstream>
 #include <string_view>
 #include <system_error>
+#include <utility>
 #include <vector>
 
-#include "testing/transcript_text.h"
 #include "testing/tree.h"
 
 namespace quorate::testing {
+namespace {
+
+[[noreturn]] void fail(const std::string& what) { throw ScriptError(what); }
+
+std::string quoted(std::string_view word) { return "\"" + std::string(word) + "\""; }
+
+bool is_blank(char c) { return c == ' ' || c == '\t'; }
+
+bool is_key_char(char c) {
+  return std::isalnum(static_cast<unsigned char>(c)) != 0 || c == '_' || c == '-' || c == '.';
+}
+
+int hex_digit(char c) {
+  if (c >= '0' && c <= '9') return c - '0';
+  if (c >= 'a' && c <= 'f') return c - 'a' + 10;
+  if (c >= 'A' && c <= 'F') return c - 'A' + 10;
+  fail("\\x needs two hexadecimal digits");
+}
+
+class Words {
+ public:
+  explicit Words(std::string_view text) : text_(text) {}
+
+  struct Word {
+    std::optional<std::string> key;
+    std::string value;
+  };
+
+  [[nodiscard]] bool next(Word& word) {
+    while (position_ < text_.size() && is_blank(text_[position_])) ++position_;
+    if (position_ == text_.size()) return false;
+    word = Word{};
+    take_key(word);
+    word.value = take_value();
+    return true;
+  }
+
+ private:
+  void take_key(Word& word) {
+    size_t end = position_;
+    while (end < text_.size() && is_key_char(text_[end])) ++end;
+    if (end == position_ || end == text_.size() || text_[end] != '=') return;
+    word.key = text_.substr(position_, end - position_);
+    position_ = end + 1;
+  }
+
+  std::string take_value() {
+    std::string value;
+    bool in_quotes = false;
+    for (; position_ < text_.size(); ++position_) {
+      const char c = text_[position_];
+      if (c == '"') {
+        in_quotes = !in_quotes;
+      } else if (in_quotes && c == '\\') {
+        value += take_escape();
+      } else if (!in_quotes && is_blank(c)) {
+        break;
+      } else {
+        value += c;
+      }
+    }
+    if (in_quotes) fail("a quote does not end");
+    return value;
+  }
+
+  // Called on the backslash; leaves the position on the last character of the escape.
+  char take_escape() {
+    if (++position_ == text_.size()) fail("a quote does not end");
+    switch (text_[position_]) {
+      case 'n': return '\n';
+      case 'r': return '\r';
+      case 't': return '\t';
+      case '0': return '\0';
+      case '"': return '"';
+      case '\\': return '\\';
+      case 'x': break;
+      default: fail(std::string("no such escape: \\") + text_[position_]);
+    }
+    if (position_ + 2 >= text_.size()) fail("\\x needs two hexadecimal digits");
+    const int value = hex_digit(text_[position_ + 1]) * 16 + hex_digit(text_[position_ + 2]);
+    position_ += 2;
+    return static_cast<char>(value);
+  }
+
+  std::string_view text_;
+  size_t position_ = 0;
+};
+
+int64_t unit_micros(std::string_view unit) {
+  if (unit == "us") return 1;
+  if (unit == "ms") return 1'000;
+  if (unit == "s") return 1'000'000;
+  if (unit == "m") return 60'000'000;
+  if (unit == "h") return 3'600'000'000;
+  fail("no such unit of time: " + quoted(unit));
+}
+
+}  // namespace
+
+bool Line::has(std::string_view option) const { return options.contains(std::string(option)); }
+
+const std::string& Line::arg(size_t position) const {
+  if (!has_arg(position)) {
+    fail(verb + ": argument " + std::to_string(position + 1) + " is missing");
+  }
+  return args[position];
+}
+
+uint64_t Line::arg_number(size_t position) const { return parse_number(arg(position)); }
+
+const std::string& Line::option(std::string_view name) const {
+  const auto found = options.find(std::string(name));
+  if (found == options.end()) fail(verb + ": option " + std::string(name) + "= is missing");
+  return found->second;
+}
+
+std::string Line::option(std::string_view name, std::string_view fallback) const {
+  return has(name) ? option(name) : std::string(fallback);
+}
+
+uint64_t Line::option_number(std::string_view name) const { return parse_number(option(name)); }
+
+uint64_t Line::option_number(std::string_view name, uint64_t fallback) const {
+  return has(name) ? option_number(name) : fallback;
+}
+
+Line parse_line(std::string_view raw, int number) {
+  Line line;
+  line.raw = raw;
+  line.number = number;
+  Words words(raw);
+  Words::Word word;
+  if (!words.next(word)) fail("the line is empty");
+  if (word.key.has_value()) fail("the line starts with an option");
+  line.verb = word.value;
+  while (words.next(word)) {
+    if (!word.key.has_value()) {
+      line.args.push_back(std::move(word.value));
+    } else if (!line.options.emplace(*word.key, std::move(word.value)).second) {
+      fail("option " + *word.key + "= is given twice");
+    }
+  }
+  return line;
+}
+
+uint64_t parse_number(std::string_view word) {
+  uint64_t value = 0;
+  const auto [end, error] = std::from_chars(word.data(), word.data() + word.size(), value);
+  if (error != std::errc{} || end != word.data() + word.size()) {
+    fail("not a number: " + quoted(word));
+  }
+  return value;
+}
+
+int64_t parse_duration_micros(std::string_view word) {
+  size_t digits = 0;
+  while (digits < word.size() && word[digits] >= '0' && word[digits] <= '9') ++digits;
+  const uint64_t count = parse_number(word.substr(0, digits));
+  const int64_t unit = unit_micros(word.substr(digits));
+  if (count > static_cast<uint64_t>(std::numeric_limits<int64_t>::max() / unit)) {
+    fail("too long a time: " + quoted(word));
+  }
+  return static_cast<int64_t>(count) * unit;
+}
+
 namespace {
 
 namespace fs = std::filesystem;
@@ -94,6 +263,157 @@ void check_transcripts(const std::string& directory, const ScriptFactory& factor
   const std::vector<fs::path> paths = transcripts_of(directory);
   if (paths.empty()) ADD_FAILURE() << "no transcript (*.txt) in " << directory;
   for (const fs::path& path : paths) check_transcript(path, *factory());
+}
+
+namespace {
+
+constexpr std::string_view kSeparator = "----";
+
+std::vector<std::string> split_lines(std::string_view text) {
+  std::vector<std::string> lines;
+  while (!text.empty()) {
+    const size_t end = text.find('\n');
+    std::string_view line = text.substr(0, end);
+    const size_t last = line.find_last_not_of(" \t\r");
+    lines.emplace_back(line.substr(0, last == std::string_view::npos ? 0 : last + 1));
+    text.remove_prefix(end == std::string_view::npos ? text.size() : end + 1);
+  }
+  return lines;
+}
+
+bool is_comment(const std::string& line) { return line.starts_with('#'); }
+
+// Walks over the lines once; each take_ step leaves next_ on the first line it did not want.
+class Parser {
+ public:
+  explicit Parser(std::vector<std::string> lines) : lines_(std::move(lines)) {}
+
+  Transcript parse() {
+    Transcript out;
+    while (out.error.empty()) {
+      Block block;
+      take_prelude(block);
+      if (at_end()) {
+        out.epilogue = std::move(block.prelude);
+        break;
+      }
+      out.error = take_input(block);
+      take_expected(block);
+      out.blocks.push_back(std::move(block));
+    }
+    if (out.error.empty() && out.blocks.empty()) out.error = "line 1: there is no block";
+    return out;
+  }
+
+ private:
+  [[nodiscard]] bool at_end() const { return next_ == lines_.size(); }
+
+  void take_prelude(Block& block) {
+    while (!at_end() && (lines_[next_].empty() || is_comment(lines_[next_]))) {
+      block.prelude.push_back(lines_[next_++]);
+    }
+  }
+
+  std::string take_input(Block& block) {
+    block.input_line = static_cast<int>(next_) + 1;
+    while (!at_end() && !lines_[next_].empty() && lines_[next_] != kSeparator) {
+      block.input.push_back(lines_[next_++]);
+    }
+    if (block.input.empty()) return where(block) + "a block has no input";
+    if (at_end() || lines_[next_] != kSeparator) {
+      return where(block) + "the input is not followed by ----";
+    }
+    ++next_;
+    return {};
+  }
+
+  void take_expected(Block& block) {
+    while (!at_end() && !lines_[next_].empty()) block.expected.push_back(lines_[next_++]);
+  }
+
+  static std::string where(const Block& block) {
+    return "line " + std::to_string(block.input_line) + ": ";
+  }
+
+  std::vector<std::string> lines_;
+  size_t next_ = 0;
+};
+
+std::string run_line(const std::string& raw, int number, Script& script) {
+  try {
+    return script.run(parse_line(raw, number));
+  } catch (const ScriptError& error) {
+    return std::string("error: ") + error.what();
+  }
+}
+
+void append_lines(const std::vector<std::string>& lines, std::string& out) {
+  for (const std::string& line : lines) out += line + '\n';
+}
+
+// Lengths of the longest common subsequences of the two tails that start at (i, j).
+using Table = std::vector<std::vector<size_t>>;
+
+Table common_lengths(const std::vector<std::string>& left, const std::vector<std::string>& right) {
+  Table table(left.size() + 1, std::vector<size_t>(right.size() + 1, 0));
+  for (size_t i = left.size(); i-- > 0;) {
+    for (size_t j = right.size(); j-- > 0;) {
+      table[i][j] = left[i] == right[j] ? table[i + 1][j + 1] + 1
+                                        : std::max(table[i + 1][j], table[i][j + 1]);
+    }
+  }
+  return table;
+}
+
+}  // namespace
+
+Transcript parse_transcript(std::string_view text) { return Parser(split_lines(text)).parse(); }
+
+std::string render_transcript(const Transcript& transcript) {
+  std::string out;
+  for (const Block& block : transcript.blocks) {
+    append_lines(block.prelude, out);
+    append_lines(block.input, out);
+    out += std::string(kSeparator) + '\n';
+    append_lines(block.expected, out);
+  }
+  append_lines(transcript.epilogue, out);
+  return out;
+}
+
+std::vector<std::string> run_block(const Block& block, Script& script) {
+  std::vector<std::string> output;
+  int number = block.input_line;
+  for (const std::string& raw : block.input) {
+    if (!is_comment(raw)) {
+      for (std::string& line : split_lines(run_line(raw, number, script))) {
+        output.push_back(line.empty() ? "." : std::move(line));
+      }
+    }
+    ++number;
+  }
+  return output;
+}
+
+std::string describe_difference(const std::vector<std::string>& expected,
+                                const std::vector<std::string>& actual) {
+  if (expected == actual) return {};
+  const Table common = common_lengths(expected, actual);
+  std::string out;
+  size_t i = 0;
+  size_t j = 0;
+  while (i < expected.size() || j < actual.size()) {
+    const bool both = i < expected.size() && j < actual.size();
+    if (both && expected[i] == actual[j]) {
+      out += "    " + expected[i++] + '\n';
+      ++j;
+    } else if (j == actual.size() || (both && common[i + 1][j] >= common[i][j + 1])) {
+      out += "  - " + expected[i++] + '\n';
+    } else {
+      out += "  + " + actual[j++] + '\n';
+    }
+  }
+  return out;
 }
 
 }  // namespace quorate::testing

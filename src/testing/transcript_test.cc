@@ -12,8 +12,6 @@
 #include <fstream>
 #include <sstream>
 
-#include "testing/transcript_text.h"
-
 namespace quorate::testing {
 namespace {
 

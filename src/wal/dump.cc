@@ -6,7 +6,7 @@
 #include <fstream>
 
 #include "wal/segments.h"
-#include "wal/snapshot_file.h"
+#include "wal/snapshot_store.h"
 
 namespace quorate::wal {
 namespace {

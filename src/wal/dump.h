@@ -11,7 +11,7 @@
 
 #include "base/ids.h"
 #include "base/status.h"
-#include "wal/scan.h"
+#include "wal/format.h"
 
 namespace quorate::wal {
 

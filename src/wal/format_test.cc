@@ -13,9 +13,8 @@
 #include "testing/seed.h"
 #include "testing/tree.h"
 #include "wal/log_fixture_test.h"
-#include "wal/scan.h"
 #include "wal/segments.h"
-#include "wal/snapshot_file.h"
+#include "wal/snapshot_store.h"
 
 namespace quorate::wal {
 namespace {

@@ -9,8 +9,8 @@
 
 #include "base/prng.h"
 #include "wal/faulty_disk_test.h"
+#include "wal/format.h"
 #include "wal/manual_loop_test.h"
-#include "wal/scan.h"
 #include "wal/wal.h"
 
 namespace quorate::wal {

@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "base/mutant.h"
-#include "wal/scan.h"
+#include "wal/format.h"
 
 namespace quorate::wal {
 namespace {

@@ -17,8 +17,8 @@
 #include <vector>
 
 #include "env/disk.h"
+#include "wal/format.h"
 #include "wal/group_log.h"
-#include "wal/scan.h"
 #include "wal/segments.h"
 #include "wal/wal.h"
 

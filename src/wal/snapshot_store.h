@@ -11,6 +11,7 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "base/bytes.h"
@@ -76,6 +77,108 @@ class SnapshotStore {
   // reader uses them.
   virtual void prune(GroupId group) = 0;
   virtual void remove_group(GroupId group) = 0;
+};
+
+// The bytes of a snapshot file. docs/formats/snapshot.md is the page.
+//
+//   | head 40 + owner's header | block | block | ... | last, shorter block | foot 32 |
+//
+// A block is a checksum and up to 64 KiB of the body, so that a piece at any offset can be found
+// without an index and verified alone. The checksum of a block is bound to the snapshot and to the
+// block's place.
+
+inline constexpr size_t kBlockBytes = 64 * 1024;
+inline constexpr size_t kBlockHeadBytes = 4;
+inline constexpr size_t kSnapshotHeadBytes = 40;
+inline constexpr size_t kSnapshotFootBytes = 32;
+
+// The offsets of the parts, given the length of the owner's header.
+struct SnapshotLayout {
+  uint64_t header_bytes = 0;
+  [[nodiscard]] uint64_t block_at(uint64_t block) const {
+    return kSnapshotHeadBytes + header_bytes + block * (kBlockHeadBytes + kBlockBytes);
+  }
+  [[nodiscard]] static uint64_t blocks_of(uint64_t body_bytes) {
+    return (body_bytes + kBlockBytes - 1) / kBlockBytes;
+  }
+  [[nodiscard]] uint64_t foot_at(uint64_t body_bytes) const {
+    return kSnapshotHeadBytes + header_bytes + body_bytes + blocks_of(body_bytes) * kBlockHeadBytes;
+  }
+};
+
+// The initial value of the checksums of this snapshot's blocks and foot.
+[[nodiscard]] uint32_t seed_of(const SnapshotInfo& info);
+[[nodiscard]] std::string encode_snapshot_head(const SnapshotInfo& info);
+void encode_block(std::string_view body, uint64_t block, uint32_t seed, std::string& out);
+[[nodiscard]] bool block_good(std::string_view framed, uint64_t block, uint32_t seed);
+// `body_crc` is the checksum of the whole body.
+[[nodiscard]] std::string encode_snapshot_foot(const SnapshotInfo& info, uint32_t body_crc);
+
+// Reads the head of a file. `bytes` of the result is 0, because only the foot has it.
+[[nodiscard]] Result<SnapshotInfo> read_snapshot_head(env::File& file);
+// The length of the valid part of the body, in full blocks from its start, and its checksum.
+struct GoodPart {
+  uint64_t bytes = 0;
+  uint32_t crc = 0;
+};
+[[nodiscard]] Result<GoodPart> read_good_part(env::File& file, const SnapshotInfo& info);
+// Reads and verifies all of a finished file.
+[[nodiscard]] Result<SnapshotInfo> verify_snapshot(env::File& file);
+// Returns verified bytes of the body from `offset` on.
+[[nodiscard]] Result<std::string> read_body(env::File& file, const SnapshotInfo& info,
+                                            uint64_t offset, size_t bytes_max);
+
+// The file of a snapshot that is being taken or received. Bytes of the body become framed blocks.
+// Full blocks of the disk are written by the side thread as they fill, from the file's start, and
+// are synced now and then. So neither the loop nor the syncs of the log, for which clients wait,
+// are delayed much.
+class GrowingSnapshot {
+ public:
+  using Done = UniqueFunction<void(Status)>;
+  // The rest of the body that does not fill a block of the disk yet is kept in memory. With kInFile
+  // it is also written to the file, so that a transfer can resume after a crash as far on as
+  // possible.
+  enum class Rest : uint8_t { kInMemory, kInFile };
+
+  GrowingSnapshot(SnapshotInfo info, std::unique_ptr<env::File> file, Rest rest)
+      : info_(std::move(info)),
+        file_(std::move(file)),
+        seed_(seed_of(info_)),
+        rest_(rest),
+        pending_(encode_snapshot_head(info_)) {}
+  GrowingSnapshot(const GrowingSnapshot&) = delete;
+  GrowingSnapshot& operator=(const GrowingSnapshot&) = delete;
+
+  // Continues after the valid part of a file that was left by a crash.
+  [[nodiscard]] Status resume(const GoodPart& good);
+
+  // Adds one piece at a time: the next only after `done`, which may destroy this object. After a
+  // failure all further calls fail, because a file with a gap must not be finished.
+  void add(std::string_view body, Done done);
+  // Writes the rest and syncs the whole file.
+  void finish(Done done);
+
+  [[nodiscard]] const SnapshotInfo& info() const { return info_; }  // whole once it is finished
+  [[nodiscard]] uint64_t bytes() const { return bytes_; }           // of the body
+  [[nodiscard]] uint32_t crc() const { return crc_; }               // likewise
+
+ private:
+  void frame(std::string_view body);
+  void end_block();
+  void write_aside(std::string blocks, env::Sync sync, Done done);
+
+  SnapshotInfo info_;
+  std::unique_ptr<env::File> file_;
+  const uint32_t seed_;
+  const Rest rest_;
+  uint64_t bytes_ = 0;
+  uint32_t crc_ = 0;
+  uint64_t block_ = 0;
+  std::string filling_;  // the block at hand
+  std::string pending_;  // framed, and not written yet
+  uint64_t at_ = 0;      // where that goes
+  uint64_t unsynced_ = 0;
+  Status failed_;
 };
 
 }  // namespace quorate::wal

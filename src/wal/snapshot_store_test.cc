@@ -7,7 +7,6 @@
 #include "base/prng.h"
 #include "wal/faulty_disk_test.h"
 #include "wal/manual_loop_test.h"
-#include "wal/snapshot_file.h"
 
 namespace quorate::wal {
 namespace {

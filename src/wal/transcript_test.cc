@@ -13,8 +13,8 @@
 #include <gtest/gtest.h>
 
 #include "testing/transcript.h"
+#include "wal/format.h"
 #include "wal/log_fixture_test.h"
-#include "wal/scan.h"
 #include "wal/segments.h"
 
 namespace quorate::wal {

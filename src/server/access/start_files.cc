@@ -6,7 +6,7 @@
 #include <filesystem>
 
 #include "listener/tls.h"
-#include "os/tls.h"
+#include "os/link.h"
 #include "server/access/certificates.h"
 #include "server/access/root_token.h"
 

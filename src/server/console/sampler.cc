@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "os/probe.h"
+#include "os/process.h"
 #include "server/console/services.h"
 
 namespace quorate::server {
