@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Elections: when to stand, whom to vote for.
+// Elections: when a replica campaigns, and how it votes.
 //
-// Loyalty is what makes a lease safe: a replica that heard from a leader within
-// election_timeout_min refuses every vote except one that this leader itself requested (transfer).
-// So no other leader can be elected while a quorum is loyal. A replica does not even vote for
-// itself.
+// Loyalty (also known as leader stickiness) makes a lease safe. A replica that has heard from a
+// leader within election_timeout_min does not campaign and rejects every vote request, unless the
+// leader itself asked for the election to transfer leadership. So no other leader can be elected
+// while a quorum is loyal.
 #include <algorithm>
 
 #include "raft/core.h"
@@ -17,9 +17,9 @@ constexpr Duration kLateVotesCount = Duration::seconds(2);
 
 }  // namespace
 
-// The wait is random, so that two replicas rarely stand at once. Each step below the highest
-// priority lengthens it, so that the preferred replica usually stands first. The number of steps is
-// limited: priority is a preference, not a veto.
+// The timeout is random, so that two replicas rarely campaign at once. Each step below the highest
+// priority lengthens it, so that the preferred replica usually campaigns first. The number of steps
+// is limited, because priority is only a preference.
 void Node::Core::arm_election() {
   const Duration spread = timeout_max - timeout_min;
   const int64_t jitter = spread.nanos() > 0 ? prng.between(0, spread.nanos() - 1) : 0;
@@ -45,8 +45,8 @@ int Node::Core::timeout_factor() const {
   return now - late_vote_at < kLateVotesCount ? 1 << late_votes : 1;
 }
 
-// A replica that a change removes is needed until the change is committed: it may be the only one
-// with the entry. It then stands for election without voting for itself.
+// A replica that is being removed may campaign until the change is committed, because it may be the
+// only one that has the entry. Its own vote does not count in that election.
 bool Node::Core::may_stand() const {
   const bool voter = is_voter(configs.newest(), options.id) ||
                      (configs.newest_index() > commit && is_voter(configs.at(commit), options.id));
@@ -61,7 +61,7 @@ bool Node::Core::trusted() const { return (!suspect && !log.has_holes()) || MUTA
 // docs/decisions/damaged-replicas.md.
 bool Node::Core::may_vote() const { return (!suspect && !log.end_lost()) || MUTANT(hole_votes); }
 
-// A change of members may only rely on replicas that would still vote after a restart.
+// A membership change may only rely on replicas that would still vote after a restart.
 bool Node::Core::doubted() const { return kept_suspect || !may_vote(); }
 
 bool Node::Core::heard_leader() const {
@@ -73,8 +73,8 @@ bool Node::Core::up_to_date(Index last, Term last_term) const {
   return last_term == log.last_term() ? last >= log.last() : last_term > log.last_term();
 }
 
-// Nobody else can lead, so there is nobody to wait for. This does not hold before the change that
-// made it the only voter is committed: the leader that proposed the change may still have a lease.
+// The only voter can elect itself without waiting. This does not hold until the change that made it
+// the only voter is committed: the leader that proposed the change may still have a lease.
 bool Node::Core::only_voter() const {
   const Config& config = configs.newest();
   return !config.joint() && config.voters.size() == 1 && config.voters.front() == options.id &&
@@ -112,6 +112,7 @@ void Node::Core::start_election(bool forced) {
   leave_role();
   set_term(term.next());
   vote = options.id;
+  // The candidate's own vote is counted in on_persisted(), once it is durable.
   Candidate& candidate = role.emplace<Candidate>();
   candidate.real = true;
   candidate.forced = forced;
@@ -155,7 +156,11 @@ void Node::Core::record_vote(NodeId from, bool granted) {
   if (result == Tally::kLost) {
     become_follower(term, NodeId());
   } else if (result == Tally::kWon) {
-    candidate.real ? become_leader() : start_election(false);
+    if (candidate.real) {
+      become_leader();
+    } else {
+      start_election(false);
+    }
   }
 }
 
@@ -169,8 +174,8 @@ void Node::Core::on_pre_vote(const Message& message, const PreVoteRequest& quest
   send(std::move(answer));
 }
 
-// Another member has lost contact with the leader of a quiet group. If the leader lives, it now
-// answers with a heartbeat; a follower gives it the time to do so.
+// Another member has lost contact with the leader of a quiet group, so the group wakes up. A live
+// leader then sends a heartbeat. Resetting `contact` makes a follower wait for that heartbeat.
 void Node::Core::note_doubt(NodeId from) {
   if (is_quiet() && is_member(configs.newest(), from)) {
     contact = now;

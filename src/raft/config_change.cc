@@ -122,8 +122,8 @@ Status check_result(const Config& next) {
   return Status::success();
 }
 
-// The old voters keep their say until the joint configuration is left, and those that become
-// learners stay voters of the old half until then.
+// The old voters keep voting until the joint configuration is left, including those that are being
+// demoted to learners.
 void make_joint(const Config& old, Config& next) {
   next.outgoing = old.voters;
   next.learners_next = intersection(next.learners, old.voters);

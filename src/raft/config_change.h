@@ -5,8 +5,8 @@
 //   voters {1 2 3} --add 4--> {1 2 3 4}                            one voter: at once
 //   voters {1 2 3} --add 4, remove 1--> {2 3 4} & {1 2 3} --leave--> {2 3 4}     through joint
 //
-// A configuration is in effect from the moment its entry is appended, so a truncated entry takes
-// its configuration with it: Configs keeps one per entry that can still be undone.
+// A configuration takes effect as soon as its entry is appended, and is undone if the entry is
+// truncated. Configs therefore keeps one configuration per config entry in the log.
 #pragma once
 
 #include <optional>
@@ -20,15 +20,16 @@
 
 namespace quorate::raft {
 
-// Refuses what makes no sense: kInvalidArgument, kAlreadyExists, kNotFound, kPreconditionFailed
-// (a change while joint, leaving while not), kTooLarge.
+// Returns the configuration after `change`. An invalid change fails with kInvalidArgument,
+// kAlreadyExists, kNotFound, kTooLarge or kPreconditionFailed (changing a joint configuration, or
+// leaving one that is not joint).
 [[nodiscard]] Result<Config> apply_change(const Config& config, const ConfigChange& change);
 
 [[nodiscard]] bool contains(const std::vector<NodeId>& sorted, NodeId node);
 // These look at both halves of a joint configuration.
 [[nodiscard]] bool is_voter(const Config& config, NodeId node);
 [[nodiscard]] bool is_member(const Config& config, NodeId node);
-// Everybody who receives the log, sorted.
+// Returns all voters and learners, sorted.
 [[nodiscard]] std::vector<NodeId> members(const Config& config);
 // True if the lists are sorted, distinct, within limits, and subsets where they must be.
 // Configurations from a disk or a socket are checked by it before they are used.
@@ -36,29 +37,29 @@ namespace quorate::raft {
 
 void encode(const Config& config, Writer& out);
 [[nodiscard]] Config decode_config(Reader& in);
-// The payload of a config entry: the change, and after it what it makes of the configuration, so
-// that a replica that joins needs none of the history. (A founding entry is the change alone.)
+// The payload of a config entry is the change followed by the resulting configuration, so that a
+// new replica does not need the earlier changes. A founding entry holds only the change.
 [[nodiscard]] std::string encode(const ConfigChange& change);
 [[nodiscard]] std::string encode(const ConfigChange& change, const Config& result);
 [[nodiscard]] Result<ConfigChange> decode_config_change(std::string_view bytes);
-// The second part, if it is there.
+// Returns the resulting configuration, if the payload contains it.
 [[nodiscard]] std::optional<Config> decode_config_result(std::string_view bytes);
 
-// The configurations of the log, oldest first. Never empty: the first is the snapshot's.
+// The configurations in the log, oldest first. The first is that of the snapshot and always exists.
 class Configs {
  public:
   Configs(Index base, Config config);
 
-  // Called when an entry of kind kConfig is appended, or when a lost one is recovered: then it
-  // belongs in the middle. An invalid payload changes nothing, on any replica.
+  // Records an entry of kind kConfig that was appended, or recovered in the middle of the log.
+  // Every replica ignores an invalid payload.
   void add(const Entry& entry);
-  // Entries after `last` are gone. True if the newest configuration changed.
+  // Undoes the entries after `last`. Returns true if the newest configuration changed.
   bool truncate(Index last);
-  // Everything through `base` is in a snapshot.
+  // Drops the configurations that a snapshot through `base` supersedes.
   void compact(Index base);
-  // A snapshot from elsewhere covers `base`; later entries stay.
+  // Applies a received snapshot through `base`, and keeps the later entries.
   void rebase(Index base, Config config);
-  // The log restarts after a snapshot.
+  // Applies a received snapshot that replaces the whole log.
   void reset(Index base, Config config);
 
   [[nodiscard]] const Config& newest() const { return all_.back().config; }
@@ -70,7 +71,7 @@ class Configs {
     Index index;
     ConfigChange change;
     Config config;
-    bool stated = false;  // the entry says what the configuration is; else the change is applied
+    bool stated = false;  // `config` was read from the entry, not computed from `change`
   };
   // Computes the configurations from step `first` on.
   void replay(size_t first);

@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-// Core: the state of one replica, and one small function per message and role. Private to the
-// folder; Node is its public face.
+// Core: the state of one replica, with one small function per message and role. It is private to
+// this folder; Node is the public interface.
 //
-//   node.cc       public face, terms, dispatch, outputs, membership, snapshots, invariants
+//   node.cc       public interface, terms, dispatch, outputs, membership, snapshots, invariants
 //   candidate.cc  elections and votes
-//   follower.cc   the leader's log, repair
+//   follower.cc   accepting the leader's entries, repair
 //   leader.cc     rounds, reads, commit, appends and their flow control
 //
-// The role is a variant: a leader's field cannot be read by a follower, and what belonged to a
-// role ends with it.
+// The role is a variant, so a follower cannot read a leader's fields, and the state of a role is
+// destroyed when the role ends.
 //
-// A replica answers for its term and vote only once they are durable: send() holds a message back
-// (Ready::after_persist) while they are not.
+// No message may leave before the term and vote are durable. Until then send() puts messages into
+// Ready::after_persist.
 #pragma once
 
 #include <memory>
@@ -29,8 +29,8 @@
 
 namespace quorate::raft {
 
-// A read that a follower passed on to the leader, under a number of its own: a caller that asks
-// again under the same context must not get the first answer to the second question.
+// A read that a follower has forwarded to the leader. The request has its own number, so that a
+// retry with the same context cannot receive the response to the first attempt.
 struct AskedRead {
   uint64_t number = 0;
   uint64_t context = 0;
@@ -39,60 +39,60 @@ struct AskedRead {
 
 struct Follower {
   NodeId leader;        // zero: not known
-  Index matched;        // our log is the leader's log through here
-  Index leader_commit;  // the newest commit index that the leader told, cut to nothing
+  Index matched;        // the log matches the leader's through this index
+  Index leader_commit;  // the leader's newest commit index; may be beyond `matched`
   bool quiet = false;
-  bool open_quorum = false;    // the kind of ...
-  uint64_t open_question = 0;  // ... the question in this turn's outbox; zero: none
-  uint64_t first_round = 0;    // of the leader that this process heard of; zero: none yet
-  bool vouched = false;        // a quorum of others has answered a later one: it leads for certain
+  bool open_quorum = false;    // whether the open ReadIndexRequest demands a quorum
+  uint64_t open_question = 0;  // number of the unsent ReadIndexRequest; zero: none
+  uint64_t first_round = 0;    // the leader's first round seen by this process; zero: none
+  bool vouched = false;        // a quorum has confirmed the leader in a later round
   std::vector<AskedRead> reads;
 };
 
 struct Candidate {
-  bool real = false;    // false: asks whether it would win (pre-vote)
-  bool forced = false;  // on behalf of a leader that hands over
+  bool real = false;    // false during the pre-vote
+  bool forced = false;  // the election is part of a leadership transfer
   std::vector<std::pair<NodeId, bool>> votes;
 };
 
 struct Transfer {
   NodeId target;
   Instant expires;
-  bool sent = false;  // TimeoutNow is out
+  bool sent = false;  // TimeoutNow has been sent
 };
 
 struct Leader {
-  bool plain = false;  // this node votes, and one majority decides
+  bool plain = false;  // the leader is a voter and the configuration is not joint
   bool quiet = false;
   bool lease_given_up = false;  // for the rest of the term
   Rounds rounds;
   Instant heartbeat_at;
   Instant lease_until;
-  Instant notify_at = Instant::never();  // when to tell a new commit index that no append carried
+  Instant notify_at = Instant::never();  // when to send a commit index that no append carried
   // The cost of the entries after `settled`: those that are not committed, or not durable here.
   // Until they are both, they stay in memory.
   size_t uncommitted_bytes = 0;
   Index settled;
-  Few<Progress, 2> peers;  // sorted by node; without this one
+  Few<Progress, 2> peers;  // sorted by node; excludes the leader
   ReadQueue reads;
-  Instant busy_at;             // of the last proposal or unrest: quiet comes later
-  Instant beat_at;             // of the last round of heartbeats
-  Instant check_at;            // a quorum was heard too lately to step down before this
-  Index first;                 // its first entry, of its own term
-  uint64_t settled_round = 0;  // the newest that a quorum has answered
-  uint64_t waking_round = 0;   // the one with which it last woke from quiet
+  Instant busy_at;             // last activity; the group goes quiet some time after it
+  Instant beat_at;             // start of the last round of heartbeats
+  Instant check_at;            // time of the next CheckQuorum
+  Index first;                 // the first entry of this leader's term
+  uint64_t settled_round = 0;  // the newest round that a quorum has answered
+  uint64_t waking_round = 0;   // the round that ended the last quiet period
   Transfer transfer;           // target zero: none
 };
 
-// A snapshot on its way in.
+// A snapshot that is being received.
 struct Receiving {
   SnapshotMeta snapshot;
-  uint64_t offset = 0;   // wanted next
-  bool writing = false;  // the owner stores a piece
-  bool last = false;     // ... which is the last one: the machine is being replaced
+  uint64_t offset = 0;   // the next expected byte
+  bool writing = false;  // the owner is storing a chunk
+  bool last = false;     // that chunk is the last: the state machine is being replaced
 };
 
-// A peer's question for lost entries that waits for the owner to read them.
+// A peer's RepairRequest that waits for the owner to read the entries from disk.
 struct Serving {
   NodeId peer;
   Index first;
@@ -271,52 +271,52 @@ struct Node::Core {
   void check() const;
   [[nodiscard]] std::string describe_self() const;
 
-  // ---- state: first what most messages look at, so that it lies together ------------------------
+  // ---- state: the most used fields come first, so that they share cache lines -------------------
   Term term;
   Index commit;
   Index applied;
-  Index commit_told;   // of the last Ready
-  Index commit_saved;  // of the last hard state
-  Instant now;         // the newest that any call brought
-  Stamp stamp;         // of the newest entry seen
+  Index commit_told;   // the commit index in the last Ready
+  Index commit_saved;  // the commit index in the last hard state
+  Instant now;         // the latest time passed to any call
+  Stamp stamp;         // timestamp of the newest entry seen
   uint64_t ready_number = 0;
-  uint64_t state_number = 0;  // of the Ready that carried the newest term and vote
+  uint64_t state_number = 0;  // number of the Ready with the newest term and vote
   uint64_t persisted_number = 0;
-  uint64_t changes = 0;  // calls that may have changed any of this
+  uint64_t changes = 0;  // see Node::changes()
   std::unique_ptr<Receiving> receiving;
-  std::unique_ptr<Ready> outbox;  // made when there is something to say
+  std::unique_ptr<Ready> outbox;  // allocated on first use
   NodeId vote;
-  bool spoken = false;       // there may be something in the outbox
+  bool spoken = false;       // the outbox may be non-empty
   bool state_dirty = false;  // term or vote is not yet in a Ready
   bool pump_due = false;     // the leader may have something to send
-  NodeId doubted_leader;     // it lacks what is committed here, as an append has shown ...
-  Term doubted_in;           // ... in this term
+  NodeId doubted_leader;     // a leader whose log lacks an entry that is committed here
+  Term doubted_in;           // the term in which an append revealed that
   bool suspect = false;
   bool diverged = false;
-  bool retired = false;       // the owner cannot apply the log: it must not lead
-  bool kept_suspect = false;  // the owner's disk still says so, which a restart would believe
-  uint8_t late_votes = 0;     // elections in a row whose votes came too late, as far as it counts
-  Instant late_vote_at;       // the last one
+  bool retired = false;       // the owner cannot apply the log, so the replica must not lead
+  bool kept_suspect = false;  // still marked suspect on disk, so a restart would be suspect
+  uint8_t late_votes = 0;     // consecutive late votes; each doubles the timeouts
+  Instant late_vote_at;       // arrival of the last late vote
   Log log;
-  Instant contact;  // of a leader's last word; votes are refused for a while
+  Instant contact;  // last message from a leader; starts the loyalty period
   Instant election_deadline;
   Instant repair_at = Instant::never();
   Prng prng;
-  int greatest_priority = 0;  // among those who could win instead of us
+  int greatest_priority = 0;  // the highest priority among the voters
   std::variant<Follower, Candidate, Leader> role;
   Options options;
   Timing timing;
-  // The election time-outs of `options`, or longer ones if the members are far apart. Loyalty
-  // does not use them.
+  // The election timeouts of `options`, lengthened if the round trip between members is long. The
+  // loyalty period does not use them.
   Duration timeout_min;
   Duration timeout_max;
-  // Few messages need the members from here on (Node::prefetch).
+  // The fields from here on are rarely used, so Node::prefetch() skips them.
   Configs configs;
-  size_t near_window_bytes;  // options.inflight_bytes_max without a distance
+  size_t near_window_bytes;  // the configured inflight_bytes_max, before scaling
   uint64_t asked_number = 0;
-  uint64_t context_max = 0;  // of reads asked here: a greater one cannot be a retry
+  uint64_t context_max = 0;  // the largest read context so far; a larger one is not a retry
   std::vector<Serving> serving;
-  Few<NodeId, 1> cut;  // nodes that the owner has no link to
+  Few<NodeId, 1> cut;  // nodes whose link is down
 };
 
 }  // namespace quorate::raft

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Few: a vector that keeps its first N elements in itself. For lists that nearly always hold one or
-// two elements, and of which so many are made that the heap would be most of their cost.
+// Few: a small vector that stores up to N elements inline. It suits lists that nearly always hold
+// one or two elements and are created so often that heap allocation would dominate their cost.
 //
-// A move of one that has not left its inside moves the elements.
+// Moving a Few with inline storage moves the individual elements.
 #pragma once
 
 #include <algorithm>
@@ -67,7 +67,7 @@ class Few {
   T& back() { return data()[size_ - 1]; }
   const T& back() const { return data()[size_ - 1]; }
 
-  // A reference into this list is no good argument: making room ends it.
+  // REQUIRES: no argument refers to an element, because growing invalidates references.
   template <class... Arguments>
   T& emplace_back(Arguments&&... arguments) {
     if (size_ == capacity_) {
@@ -105,7 +105,7 @@ class Few {
     outside_ = room;
     capacity_ = static_cast<uint32_t>(count);
   }
-  // Keeps the first `count`, and the room.
+  // Truncates to `count` elements and keeps the capacity.
   void cut(size_t count) {
     if (count < size_) {
       std::destroy(begin() + count, end());
@@ -122,7 +122,7 @@ class Few {
       cut(size_ - count);
     }
   }
-  // Frees the memory outside if the elements fit inside.
+  // Frees the heap storage if the elements fit inline.
   void shrink_to_fit() {
     if (!is_inside() && size_ <= N) {
       Few few;
@@ -148,12 +148,12 @@ class Few {
       capacity_ = N;
     }
   }
-  // After: empty, and inside.
+  // Leaves the vector empty, with inline storage.
   void release() {
     clear();
     give_back();
   }
-  // REQUIRES: empty, and inside.
+  // REQUIRES: this vector is empty and uses inline storage.
   void move_from(Few& other) {
     if (other.is_inside()) {
       std::uninitialized_move(other.begin(), other.end(), inside());

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Followers: take the leader's log, acknowledge what is durable, learn what is committed, and get
-// back what their disk lost.
+// Followers: accept the leader's entries, acknowledge them once durable, follow the commit index,
+// and recover lost entries from peers.
 #include <algorithm>
 
 #include "raft/core.h"
@@ -25,7 +25,7 @@ bool well_ordered(const Append& append, Term leaders) {
 
 }  // namespace
 
-// False if the sender cannot be the leader of this term as far as we know.
+// Records a message from the leader. Returns false if the sender cannot be this term's leader.
 bool Node::Core::hear_leader(NodeId from) {
   if (std::holds_alternative<Leader>(role)) {
     return false;
@@ -72,11 +72,11 @@ void Node::Core::on_append(NodeId from, Append& append) {
   accept(append);
 }
 
-// A disk was restored from an old copy, so there are now two histories of the group. The right one
-// is the one that a majority follows. Its leader has committed an entry of its own term and says so
-// in its heartbeats. Until then this replica neither follows that leader nor votes for it.
-// Otherwise a majority could drop its history in favour of a single node's, and no replica would be
-// left that may vote.
+// A disk was restored from an old copy, so the group now has two histories. The valid one is the
+// one that a majority follows: its leader commits an entry of its own term and reports that in its
+// heartbeats. Until this happens, the replica neither follows `leader` nor votes for it. Otherwise
+// a majority could drop its history in favour of a single node's, and no replica would be left that
+// may vote.
 void Node::Core::doubt_leader(NodeId leader) {
   doubted_leader = leader;
   doubted_in = term;
@@ -96,7 +96,7 @@ bool Node::Core::lacks_committed(const Append& append) const {
 // decrease along a log, so this also works for compacted entries. The term of a lost entry may be a
 // guess.
 bool Node::Core::contradicts(Index index, Term at) const {
-  const bool is_known = at != Term() || index == Index();  // not once the leader has compacted it
+  const bool is_known = at != Term() || index == Index();  // the term is zero if compacted
   if (!is_known || index > std::min(commit, log.last()) || log.has_holes()) {
     return false;
   }
@@ -109,7 +109,7 @@ bool Node::Core::agrees(const Append& append) const {
     return false;
   }
   if (!log.holes().empty() && previous >= log.holes().front().first) {
-    return false;  // the leader must begin where the loss began
+    return false;  // the leader must resend from the first hole
   }
   return previous < log.base() || log.term_at(previous) == append.previous_term ||
          MUTANT(appends_without_agreeing);
@@ -130,7 +130,7 @@ void Node::Core::accept(Append& append) {
         continue;
       }
       if (entry.index <= commit) {
-        return;  // not from an honest leader
+        return;  // a correct leader never overwrites a committed entry
       }
       truncate(entry.index.previous());
     }
@@ -190,6 +190,7 @@ void Node::Core::follow_commit(Index leader_commit) {
 
 void Node::Core::on_heartbeat(NodeId from, const Heartbeat& beat) {
   if (from == doubted_leader) {
+    // The leader has committed in its own term, so a majority follows the other history.
     diverged = diverged || (doubted_in == term && beat.commit_term == term);
     return;
   }
@@ -210,7 +211,7 @@ void Node::Core::on_heartbeat(NodeId from, const Heartbeat& beat) {
     return rest();
   }
   if (beat.round == 0) {
-    return;  // only told of a commit index
+    return;  // the heartbeat only carried a commit index
   }
   send(make(from, HeartbeatAnswer{.durable = log.durable(),
                                   .applied = applied,
@@ -247,8 +248,8 @@ Status Node::Core::ask_leader(uint64_t context, ReadKind kind) {
     return {Code::kResourceExhausted, "too many reads wait"};
   }
   const bool quorum = kind == ReadKind::kQuorum;
-  // All reads of one turn share one question. It has not been sent yet, so it is later than all of
-  // them.
+  // All reads of one loop turn share one request. This is linearizable because the request is sent
+  // after all of them have arrived.
   if (follower->open_question == 0 || follower->open_quorum != quorum) {
     follower->open_question = ++asked_number;
     follower->open_quorum = quorum;
@@ -275,7 +276,7 @@ void Node::Core::on_read_index_answer(NodeId from, const ReadIndexAnswer& answer
   }
 }
 
-// A read expires when its question or the answer was lost.
+// A forwarded read expires if the request or the response was lost.
 void Node::Core::expire_reads() {
   auto* follower = std::get_if<Follower>(&role);
   if (follower == nullptr) {
@@ -351,7 +352,7 @@ void Node::Core::on_repair_answer(const RepairAnswer& answer) {
     found |= fill(entry);
   }
   if (found && !log.holes().empty()) {
-    repair_at = now;  // the rest, without waiting
+    repair_at = now;  // request the remaining entries at once
   }
 }
 
@@ -360,16 +361,16 @@ void Node::Core::on_hole(const Hole& hole) {
     return known.first <= hole.first && hole.last <= known.last;
   };
   if (std::any_of(log.holes().begin(), log.holes().end(), holds)) {
-    return;  // the owner tried again; the peers have been asked
+    return;  // already known, and already requested from the peers
   }
   log.lose(hole);
   for (Index i = std::max(hole.first, log.cached_from()); i <= std::min(hole.last, log.last());
        ++i) {
     const Entry copy = *log.find(i);
-    (void)fill(copy);  // the disk lost it, the memory did not
+    (void)fill(copy);  // the entry is still cached in memory
   }
   if (std::holds_alternative<Candidate>(role) && !trusted()) {
-    become_follower(term, NodeId());  // it may win no more
+    become_follower(term, NodeId());  // a replica with holes must not win
   }
   if (log.holes().empty()) {
     return;
@@ -387,8 +388,7 @@ void Node::Core::retire() {
   }
 }
 
-// An answer to a heartbeat: nothing is durable here, nothing is applied, and this replica is
-// suspect.
+// Builds a heartbeat response that reports an empty, suspect replica.
 std::optional<Message> Node::Core::farewell() const {
   const NodeId leader = known_leader();
   if (leader.none() || leader == options.id) {

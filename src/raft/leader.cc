@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Leaders: rounds of heartbeats, what they prove (leadership, lease, reads), and what is committed.
+// Leaders: heartbeat rounds, leases, reads, replication and the commit index.
 #include <algorithm>
 #include <array>
 #include <span>
@@ -9,7 +9,7 @@
 namespace quorate::raft {
 namespace {
 
-// Heartbeats are sent at least once in so many intervals, even if appends make them unnecessary.
+// Heartbeats are sent at least once in this many intervals, even if appends could replace them.
 constexpr int kBeatsSpared = 4;
 
 }  // namespace
@@ -17,7 +17,7 @@ constexpr int kBeatsSpared = 4;
 void Node::Core::become_leader() {
   ASSERT(may_stand());
   leave_role();
-  receiving.reset();  // it has all that a snapshot could bring
+  receiving.reset();  // an elected leader has all committed entries
   Leader& leader = role.emplace<Leader>();
   leader.first = log.last().next();
   leader.busy_at = now;
@@ -30,6 +30,7 @@ void Node::Core::become_leader() {
     leader.uncommitted_bytes += cost_of(*log.find(i));
   }
   out().role_changed = true;
+  // The no-op commits the entries of earlier terms (section 8 of the Raft paper).
   append_own(EntryKind::kNoop, stamp, Buffer());
   leader.busy_at = briefly_busy_at();
   settle_rounds();
@@ -45,14 +46,19 @@ void Node::Core::tick_leader() {
     return;
   }
   if (now >= leader.check_at) {
-    // The deadline is computed only here: newer answers of followers can only postpone it.
+    // CheckQuorum. The deadline is only computed here, because responses can only postpone it.
     leader.check_at = quorum_heard() + timeout_max * timeout_factor();
     if (now >= leader.check_at) {
       return become_follower(term, NodeId());
     }
   }
   if (now >= leader.heartbeat_at) {
-    return may_go_quiet() ? go_quiet() : begin_round();
+    if (may_go_quiet()) {
+      go_quiet();
+    } else {
+      begin_round();
+    }
+    return;
   }
   if (now >= leader.notify_at) {
     tell_commit();
@@ -87,12 +93,12 @@ void Node::Core::begin_round() {
   settle_rounds();
 }
 
-// Appends that are about to go to all followers prove as much as heartbeats once they are answered.
-// So they form a round of their own, and the next heartbeats are postponed. There are two
-// exceptions. Heartbeats also report the state of the followers, so they are needed now and then,
-// and always while a follower is in doubt, because a change of members may wait for it. And a
-// follower that was silent for an interval gets a heartbeat, because it answers an append only
-// after its disk has written it.
+// If every follower is about to receive an append, the responses confirm leadership just as
+// heartbeats would. The appends then count as a round, and the next heartbeats are postponed. There
+// are two exceptions. Heartbeat responses also report the followers' state, so they are needed
+// periodically, and always while a follower is doubted, because a membership change may be waiting
+// for it. And a follower that was silent for an interval gets a heartbeat, because it responds to
+// an append only after writing it to disk.
 bool Node::Core::appends_make_round() const {
   const Leader& leader = lead();
   if (leader.peers.empty() || now - leader.beat_at >= options.heartbeat_interval * kBeatsSpared) {
@@ -112,7 +118,7 @@ void Node::Core::begin_append_round() {
   leader.notify_at = Instant::never();
 }
 
-// A round of zero asks for no answer.
+// A heartbeat with round zero only carries the commit index and gets no response.
 void Node::Core::heartbeat(Progress& peer, uint64_t round, bool quiet) {
   int greatest = INT32_MIN;
   for (const Progress& other : lead().peers) {
@@ -122,8 +128,9 @@ void Node::Core::heartbeat(Progress& peer, uint64_t round, bool quiet) {
   }
   Heartbeat beat;
   beat.commit = commit;
-  // A follower that doubts this leader answers nothing, so it lacks what is committed. It may have
-  // agreed with earlier entries before, and then its appends are still in full flow.
+  // A follower that doubts this leader needs commit_term to detect that it has diverged. Such a
+  // follower does not respond, so its match index lags. It may still be in kReplicate if it
+  // accepted earlier entries.
   if (peer.match < commit || peer.flow != Flow::kReplicate) {
     beat.commit_term = log.term_at(commit);
   }
@@ -142,9 +149,8 @@ void Node::Core::note_round(Progress& peer, uint64_t round) {
   }
 }
 
-// The value that a quorum has reached. `of` returns it for one peer and is not called for suspects.
-// Nearly always a single majority decides and `peers` says who votes, so that the configuration is
-// not needed.
+// Returns the value that a quorum has reached. `of` returns the value of one peer; suspects count
+// as zero. In the common case (Leader::plain) the configuration does not have to be read.
 template <class ValueOf>
 uint64_t Node::Core::quorum_of(uint64_t own, ValueOf&& of) const {
   if (!lead().plain) {
@@ -164,7 +170,7 @@ uint64_t Node::Core::quorum_of(uint64_t own, ValueOf&& of) const {
   return majority_reached(std::span(values.data(), count));
 }
 
-// Evaluates the answers so far: they extend the lease and confirm reads.
+// Finds the newest round that a quorum has answered, extends the lease and confirms reads.
 void Node::Core::settle_rounds() {
   Leader& leader = lead();
   const uint64_t reached =
@@ -177,6 +183,7 @@ void Node::Core::settle_rounds() {
           : std::min({options.lease, options.election_timeout_min, timing.loyalty});
   const Duration lease =
       agreed * (1000 - (MUTANT(lease_ignores_drift) ? 0 : options.lease_margin_per_mille)) / 1000;
+  // The lease starts when the round was sent: no follower's loyalty can have started earlier.
   leader.lease_until = (MUTANT(lease_from_the_answer) ? now : leader.rounds.sent_at(round)) + lease;
   answer_reads(leader.reads.confirmed(round), true);
 }
@@ -198,17 +205,17 @@ void Node::Core::on_heartbeat_answer(Progress& peer, const HeartbeatAnswer& answ
   peer.doubted = answer.doubted;
   note_round(peer, answer.round);
   if (answer.durable < peer.match) {
-    peer.lose_after(answer.durable);  // what it lost must not count
+    peer.lose_after(answer.durable);  // lost entries must not count towards a commit
     leader.busy_at = now;
   } else if (answer.matched < peer.match && peer.flow == Flow::kReplicate) {
-    peer.become_probe();  // it restarted, and cannot know how far our logs agree
+    peer.become_probe();  // the follower restarted and forgot its match index
     leader.busy_at = now;
   } else if (peer.flow == Flow::kProbe) {
     repeat_probe(peer);
   } else if (peer.flow == Flow::kSnapshot) {
     repeat_chunk(peer);
   } else if (peer.match == peer.heartbeat_match && peer.match < peer.next.previous()) {
-    send_append(peer, {});  // nothing moved for a round: if appends were lost, this is refused
+    send_append(peer, {});  // no progress for a round: detects lost appends
   }
   peer.heartbeat_match = peer.match;
   pump_due = pump_due || wants_pump(peer);
@@ -227,11 +234,13 @@ bool Node::Core::may_go_quiet() const {
       !leader.transfer.target.none() || !leader.reads.empty()) {
     return false;
   }
-  // Waking counts all peers as heard. Without this, a leader could sleep on without a majority.
+  // wake() marks all peers as heard. Without this check, a leader could alternate between quiet and
+  // awake without ever reaching a majority.
   if (leader.settled_round < leader.waking_round) {
     return false;
   }
-  // A node that has failed may stay away for long. Its return wakes the group (on_link).
+  // Disconnected nodes are ignored, since they may be down for long. on_link() wakes the group when
+  // they return.
   const Duration recently = timeout_min * timeout_factor();
   return now - quorum_heard() < recently &&
          std::all_of(leader.peers.begin(), leader.peers.end(), [&](const Progress& peer) {
@@ -340,7 +349,7 @@ void Node::Core::answer_read(const PendingRead& read, bool ok) {
 
 // ---- commit ------------------------------------------------------------------------------------
 
-// An answer of a follower.
+// Handles a follower's response.
 void Node::Core::step_leader(const Message& message) {
   Progress* peer = std::holds_alternative<Leader>(role) ? find_peer(message.from) : nullptr;
   if (peer == nullptr) {
@@ -358,7 +367,7 @@ void Node::Core::step_leader(const Message& message) {
     peer->suspect = snapshot->suspect;
     on_snapshot_answer(*peer, *snapshot);
   }
-  if (was_suspect && std::holds_alternative<Leader>(role)) {  // what it said before may count now
+  if (was_suspect && std::holds_alternative<Leader>(role)) {  // its responses may count now
     settle_rounds();
     count_commit();
   }
@@ -381,7 +390,7 @@ void Node::Core::count_commit() {
   Leader& leader = lead();
   commit_to(index);
   settle_entries(std::min(commit, log.persisted()));
-  // The next append tells the followers; if none comes soon, a notice does.
+  // The next append carries the commit index. If none is sent soon, tell_commit() sends it.
   leader.notify_at = std::min(leader.notify_at, now + options.heartbeat_interval / 8);
   if (!leader.plain) {
     leave_joint_when_committed();
@@ -401,10 +410,11 @@ void Node::Core::settle_entries(Index last) {
 
 // ---- replication --------------------------------------------------------------------------------
 
-// Replication: proposals, and the pipeline of appends to each follower.
+// Proposals, and the pipeline of appends to each follower.
 //
-//   propose -> log -> take_ready: one append per follower with all that is new, within its window
-//   answer  -> match, window    -> commit counted          refused -> probe where the logs part
+//   propose  -> log -> take_ready: each follower gets the new entries, within its window
+//   accepted -> advance match, free the window -> count_commit
+//   rejected -> probe for the index where the logs diverge
 
 Progress* Node::Core::find_peer(NodeId node) {
   for (Progress& peer : lead().peers) {
@@ -500,10 +510,10 @@ void Node::Core::pump(Progress& peer) {
   }
 }
 
-// A heartbeat was answered, but not yet the probe. The probe may be lost, or its entries may still
-// be on their way to the follower or to its disk: heartbeats overtake them. So only the question is
-// repeated. If the entries were sent again with each heartbeat, the copies would fill a slow link,
-// and delay all groups that use it.
+// The follower has responded to a heartbeat but not to the probe. The probe may be lost, or it may
+// still be in transit or being written, since heartbeats overtake appends. So it is repeated
+// without entries. Resending the entries after each heartbeat would saturate a slow link and delay
+// all groups that use it.
 void Node::Core::repeat_probe(Progress& peer) {
   if (peer.waiting && peer.next > log.base()) {
     return send_append(peer, {});
@@ -530,6 +540,7 @@ void Node::Core::on_append_answer(Progress& peer, const AppendAnswer& answer) {
   if (answer.refused) {
     pump_due = true;
     lead().busy_at = now;
+    // Skip whole terms in which the logs cannot match. A hint below the base leads to a snapshot.
     Index hint = answer.hint;
     if (hint >= log.base()) {
       const Index agreed = log.last_with_term_at_most(hint, answer.hint_term);
@@ -543,14 +554,14 @@ void Node::Core::on_append_answer(Progress& peer, const AppendAnswer& answer) {
 
 void Node::Core::on_acknowledgement(Progress& peer, Index index) {
   if (MUTANT(partial_batch_counted_whole)) {
-    index = log.last();  // what the follower has of the batch is not asked
+    index = log.last();  // ignores how much of the batch the follower has
   }
   if (index > log.last()) {
     return;
   }
   const bool has_advanced = peer.acknowledge(index);
   if (peer.flow == Flow::kSnapshot && peer.match >= log.base()) {
-    peer.become_probe();  // it caught up another way
+    peer.become_probe();  // it has caught up without the snapshot
   }
   pump_due = pump_due || wants_pump(peer);
   if (has_advanced) {
@@ -559,12 +570,12 @@ void Node::Core::on_acknowledgement(Progress& peer, Index index) {
   }
 }
 
-// ---- the usual round ---------------------------------------------------------------------------
+// ---- the fast path -----------------------------------------------------------------------------
 //
-// These handle one command whose followers have all entries before it, while the group does nothing
-// else. The actions and messages of the replicas are then known in advance, and need no lists. Each
-// function does what step() or propose() and take_ready() would do, by the same functions, or does
-// nothing and returns false. random_test.cc runs its histories both ways.
+// These functions handle a single command while the followers are up to date and the group is
+// otherwise idle. The resulting messages are then known in advance, so no Ready is built. Each
+// function either has the same effect as step() or propose() plus take_ready(), or changes nothing
+// and returns false. random_test.cc runs its histories both ways.
 
 bool Node::Core::propose_single(SingleAppend& append, Receivers& followers, Duties& duties) {
   auto* const leader = std::get_if<Leader>(&role);
@@ -627,7 +638,7 @@ bool Node::Core::acknowledged(const Acknowledgement& answer, NodeId from) {
 }
 
 void Node::Core::on_log_read(NodeId node, Index first, Entries entries) {
-  entries.cut(limits::kAppendEntriesMax);  // the owner only counts bytes
+  entries.cut(limits::kAppendEntriesMax);  // the owner only limits the bytes
   const auto asked = std::find_if(serving.begin(), serving.end(), [&](const Serving& one) {
     return one.peer == node && one.first == first;
   });
@@ -646,7 +657,7 @@ void Node::Core::on_log_read(NodeId node, Index first, Entries entries) {
   peer->reading = false;
   pump_due = true;
   if (peer->next != first || !peer->may_append(options)) {
-    return;  // it moved on meanwhile
+    return;  // the follower's state changed during the read
   }
   if (entries.empty()) {
     peer->become_snapshot();
@@ -663,7 +674,7 @@ void Node::Core::on_link(NodeId node, bool up) {
   if (up && known != cut.end()) {
     *known = cut.back();
     cut.pop_back();
-  } else if (!up && known == cut.end()) {  // it may become a member
+  } else if (!up && known == cut.end()) {  // non-members too: they may join later
     cut.push_back(node);
   }
   if (!std::holds_alternative<Leader>(role)) {

@@ -11,9 +11,9 @@
 namespace quorate::raft {
 namespace {
 
-// An entry's own fields, in memory and on the wire.
+// Estimated size of an entry without its payload.
 constexpr size_t kEntryOverheadBytes = 64;
-// Points on their way; beyond it neighbours are merged, which only delays an acknowledgement.
+// Limit of pending persist points. Further ones are merged, which only delays an acknowledgement.
 constexpr size_t kPointsMax = 1024;
 
 bool overlaps(const Hole& hole, Index first, Index last) {
@@ -201,7 +201,7 @@ void Log::drop_front(size_t count) {
     entries_[head_ + i] = Entry();
   }
   head_ += count;
-  // Moving the rest to the front is paid for by as many entries dropped.
+  // Shifting only when half of the slots are dead keeps the amortized cost constant.
   if (head_ * 2 >= entries_.size()) {
     entries_.drop_front(head_);
     head_ = 0;
@@ -326,7 +326,7 @@ void Log::lose(Hole hole) {
   if (hole.first > hole.last) {
     return;
   }
-  // Joined with every hole that it touches, so that they stay apart and sorted.
+  // Merge with all overlapping or adjacent holes, so that the holes stay disjoint.
   std::erase_if(holes_, [&](const Hole& other) {
     if (!overlaps(other, hole.first.previous(), hole.last.next())) {
       return false;

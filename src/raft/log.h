@@ -1,22 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
-// Log: the part of its log that a replica holds in memory: every term, the newest entries, how much
-// is durable, and which entries were lost.
+// Log: the in-memory part of a replica's log. It knows the term of every entry, caches the newest
+// entries, and tracks which entries are durable and which were lost.
 //
 //        base                 cached from                taken           last
 //   ------|----------------------|-----------------------|----------------|
 //   snap-   terms known by runs;   entries in memory        not yet handed
 //   shot    entries in the WAL     (and in the WAL)         to the owner
 //
-// Durability runs behind by persist points: each Ready has a number, the owner reports numbers as
-// they become durable, in order. A truncation clamps every point that is still on its way, so the
-// late completion of a replaced entry acknowledges nothing (entry 7 of term 2, replaced by entry 7
-// of term 3: the completion of the first is not that of the second).
+// Each Ready has a number, and the owner reports these numbers in order as the writes become
+// durable. A truncation clamps all pending persist points. So if entry 7 of term 2 is replaced by
+// entry 7 of term 3, the late completion of the first write does not acknowledge the second.
 //
 // Holes are entries that were durable once and cannot be read any more. Their terms are known, so
 // an entry of another replica with the same index and term is the very same entry.
 //
-// Invariants: base <= persisted, taken <= last; cached entries are contiguous and end at last;
-// terms never fall along the log; holes lie in (base, last], sorted and apart.
+// Invariants: base <= persisted <= taken <= last; cached entries are contiguous and end at last;
+// terms never decrease along the log; holes lie in (base, last], sorted and disjoint.
 #pragma once
 
 #include <cstdint>
@@ -27,7 +26,7 @@
 
 namespace quorate::raft {
 
-// The size that an entry counts for in memory and in a message, for every limit in bytes.
+// The size of an entry as counted by all byte limits, in memory and in messages.
 [[nodiscard]] size_t cost_of(const Entry& entry);
 
 // Makes the result of recovery consistent. There are two cases. Entries after the snapshot with a
@@ -39,7 +38,7 @@ namespace quorate::raft {
 
 class Log {
  public:
-  // `restored` must come from mended().
+  // REQUIRES: `restored` comes from mended().
   explicit Log(const Restored& restored);
 
   [[nodiscard]] Index base() const { return base_; }
@@ -54,7 +53,7 @@ class Log {
   [[nodiscard]] const Entry* find(Index index) const;
   [[nodiscard]] Index cached_from() const;
   [[nodiscard]] size_t cached_bytes() const { return cached_bytes_; }
-  // Cached entries from `first` on: at least one, as many as `bytes_max` allows.
+  // Returns cached entries from `first` on, up to `bytes_max`, but at least one.
   [[nodiscard]] Entries copy(Index first, size_t bytes_max) const;
 
   // REQUIRES: entry.index == last + 1, entry.term >= last_term.
@@ -75,7 +74,7 @@ class Log {
   // Hands entries over as part of the Ready with this number: either the recovered entries of one
   // hole, or everything new.
   void hand_over(uint64_t number, Entries& entries);
-  // The same for the case that the newest entry is the only one, and the owner already has it.
+  // Like hand_over(), if only the newest entry is pending and the owner already has it.
   void take_newest(uint64_t number);
   void on_persisted(uint64_t number);
   [[nodiscard]] Index persisted() const { return persisted_; }
@@ -84,17 +83,17 @@ class Log {
   [[nodiscard]] Index durable() const;
 
   // ---- holes --------------------------------------------------------------------------------
-  // Counts entries that were lost, and those that were recovered but are not yet durable.
+  // True if entries are lost, or recovered but not yet durable.
   [[nodiscard]] bool has_holes() const { return !holes_.empty() || !filling_.empty(); }
   [[nodiscard]] const std::vector<Hole>& holes() const { return holes_; }
   // The last index before the first entry after `applied` that the owner cannot read.
   [[nodiscard]] Index readable_after(Index applied) const;
-  // The last entry is in a hole, or found again and not yet durable.
+  // True if the last entry is lost, or recovered but not yet durable.
   [[nodiscard]] bool end_lost() const;
-  // The last index before the first hole, found again or not.
+  // The last index before the first entry that is lost, or recovered but not yet durable.
   [[nodiscard]] Index whole() const;
   void lose(Hole hole);
-  // True if the entry lay in a hole and is the one that was lost.
+  // Recovers a lost entry. Returns false if `entry` is not in a hole or has the wrong term.
   bool fill(const Entry& entry);
 
   void check_invariants() const;
@@ -106,7 +105,7 @@ class Log {
   };
   struct Filling {
     Index index;
-    uint64_t number;  // of the Ready that took it; zero: none yet
+    uint64_t number;  // the Ready that persists the entry; zero: none yet
   };
 
   [[nodiscard]] size_t cached() const { return entries_.size() - head_; }
@@ -121,7 +120,7 @@ class Log {
   Index last_;
   Index taken_;
   Index persisted_;
-  size_t head_ = 0;  // entries_ before it are gone: a queue in a vector
+  size_t head_ = 0;  // first live element of entries_, which is used as a queue
   size_t cached_bytes_ = 0;
   // There are few points in a busy group whose followers keep up. They are stored inline, so that a
   // loop over many groups does not follow a pointer for each.
@@ -129,7 +128,7 @@ class Log {
   Few<TermRun, 2> runs_;  // the first starts at base
   std::vector<Hole> holes_;
   std::vector<Filling> filling_;
-  std::vector<Entry> fills_;  // not yet taken; sorted
+  std::vector<Entry> fills_;  // recovered entries not yet handed to the owner; sorted
   Few<Entry, 2> entries_;
 };
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The bytes of messages and configurations; docs/formats/raft.md shows them.
+// The encoding of messages; see docs/formats/raft.md.
 //
 // A message is its kind, a varint mask of the fields that are not zero, and those fields in the
 // order of the mask's bits. All kinds share the bits; fields() says what a kind uses them for.
@@ -36,10 +36,10 @@ enum Field : uint32_t {
   kAllFields = (1 << 13) - 1,
 };
 
-// Far above any real term or index, and far below where adding to one overflows.
+// Larger than any real term or index, but small enough that arithmetic cannot overflow.
 constexpr uint64_t kPositionMax = uint64_t{1} << 62;
 constexpr uint8_t kSameTerm = 0x80;
-// kind, stamp, length.
+// One byte each for kind, timestamp and length.
 constexpr size_t kEntryBytesMin = 3;
 
 constexpr uint32_t bit(bool present, Field field) { return present ? uint32_t{field} : 0; }
@@ -53,14 +53,15 @@ Position read_position(Reader& in) {
   return value;
 }
 
+// ZigZag encoding: small negative numbers become small varints.
 uint64_t fold_sign(uint64_t difference) {
   return (difference << 1) ^ (static_cast<int64_t>(difference) < 0 ? ~uint64_t{0} : 0);
 }
 
 uint64_t unfold_sign(uint64_t value) { return (value >> 1) ^ (~(value & 1) + 1); }
 
-// Before any payload: kind, mask, six positions, context, offset; the number and index of entries,
-// and the first entry's kind, term, stamp and length.
+// Large enough for everything before the first payload: kind, mask, six positions, context, offset,
+// the count and first index of the entries, and the first entry's kind, term, timestamp and length.
 using Fields = ShortWriter<1 + 13 * 10 + 1 + 3 * 10>;
 
 void encode_entries(const Entries& entries, Fields& out, std::string& bytes) {
@@ -140,8 +141,8 @@ Entries decode_entries(Reader& in, const Buffer& frame) {
 
 // ---- the fields of each kind -------------------------------------------------------------------
 //
-// fields(io, message) calls io(bit, field) for each field, in the order of the bits. Bits without
-// bytes may come earlier.
+// fields(io, message) calls io(bit, field) for each field, in the order of the bits. Flags that are
+// stored only in the mask may come earlier.
 
 template <class T, class Kind>
 concept Is = std::same_as<std::remove_const_t<T>, Kind>;
@@ -254,7 +255,7 @@ class FieldWriter {
       write(value);
     }
   }
-  // The bit is the value. Only where other kinds have a number, a 1 stands there.
+  // A flag is stored in the mask. If other kinds use its bit for a number, a 1 is written too.
   void operator()(Field field, bool value) {
     if (value && field < kReject) {
       out_.u8(1);
@@ -387,7 +388,7 @@ Result<Message> decode_message(const Buffer& frame) {
   return message;
 }
 
-// ---- the two usual ones ------------------------------------------------------------------------
+// ---- the fast path -----------------------------------------------------------------------------
 
 namespace {
 

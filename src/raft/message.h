@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Message: everything that the replicas of one group say to each other. Each kind is a struct of
-// its own, so that every field has one meaning; a Message adds what all kinds have in common.
+// Message: the messages between the replicas of one group. Each kind has its own struct, so that
+// every field has one meaning. Message adds the fields that all kinds share.
 #pragma once
 
 #include <cstdint>
@@ -53,7 +53,7 @@ struct Append {
   static constexpr uint8_t kKind = 5;
   Index previous;  // the entry before the first one
   Term previous_term;
-  Index commit;  // the leader's
+  Index commit;  // the leader's commit index
   uint64_t round = 0;
   Entries entries;
   bool operator==(const Append&) const = default;
@@ -62,10 +62,10 @@ struct Append {
 struct AppendAnswer {
   static constexpr uint8_t kKind = 6;
   bool refused = false;
-  Index matched = {};    // if accepted: through here the follower has the leader's log on its disk
+  Index matched = {};    // if accepted: the follower's durable log matches through here
   Index previous = {};   // if refused: as in the Append
-  Index hint = {};       // if refused: the last entry at which the logs may agree, ...
-  Term hint_term = {};   // ... and its term at the follower
+  Index hint = {};       // if refused: the last entry at which the logs may match
+  Term hint_term = {};   // if refused: the follower's term at `hint`
   uint64_t round = 0;    // as in the Append
   bool suspect = false;  // see Node::suspect()
   bool operator==(const AppendAnswer&) const = default;
@@ -73,9 +73,9 @@ struct AppendAnswer {
 
 struct Heartbeat {
   static constexpr uint8_t kKind = 7;
-  Index commit;                // the leader's
-  Term commit_term;            // of that entry, if the leader does not know the follower's log
-  uint64_t round = 0;          // zero: no answer is wanted
+  Index commit;                // the leader's commit index
+  Term commit_term;            // term at `commit`; only sent to a follower that lags
+  uint64_t round = 0;          // zero: do not respond
   uint64_t settled_round = 0;  // for a suspect: the newest round that a quorum has answered
   int greatest_priority = 0;   // among the other voters
   bool quiet = false;          // the group goes quiet
@@ -97,7 +97,7 @@ struct HeartbeatAnswer {
 // A follower asks its leader at which index it may read.
 struct ReadIndexRequest {
   static constexpr uint8_t kKind = 9;
-  uint64_t number = 0;  // the follower's, for the answer
+  uint64_t number = 0;  // chosen by the follower and echoed in the response
   bool quorum = false;  // a lease is not enough
   bool operator==(const ReadIndexRequest&) const = default;
 };
@@ -106,18 +106,18 @@ struct ReadIndexAnswer {
   static constexpr uint8_t kKind = 10;
   uint64_t number = 0;
   Index index = {};   // must be applied before the read
-  Index commit = {};  // the leader's
+  Index commit = {};  // the leader's commit index
   bool refused = false;
   bool operator==(const ReadIndexAnswer&) const = default;
 };
 
-// The leader hands over: the receiver starts an election at once.
+// Leadership transfer: the receiver starts an election at once.
 struct TimeoutNow {
   static constexpr uint8_t kKind = 11;
   bool operator==(const TimeoutNow&) const = default;
 };
 
-// A value on the heap, which keeps the messages small that do not carry it.
+// A copyable value on the heap. It keeps a large, rare alternative from enlarging every Message.
 template <class T>
 class Boxed {
  public:
@@ -151,9 +151,9 @@ struct Snapshot {
 struct SnapshotAnswer {
   static constexpr uint8_t kKind = 13;
   Index index = {};        // the last entry that the snapshot covers
-  uint64_t offset = 0;     // wanted next
+  uint64_t offset = 0;     // the next byte that the follower expects
   bool installed = false;  // the follower has all that the snapshot covers
-  bool failed = false;     // the leader must look again where the logs agree
+  bool failed = false;     // the leader must probe the follower's log again
   bool suspect = false;    // see Node::suspect()
   bool operator==(const SnapshotAnswer&) const = default;
 };
@@ -181,7 +181,7 @@ struct Message {
                    Snapshot, SnapshotAnswer, RepairRequest, RepairAnswer>;
   NodeId from;
   NodeId to;
-  // The sender's. Only a PreVoteRequest, and the answer that grants it, name the term after it.
+  // The sender's term. A PreVoteRequest, and a response that grants it, carry the next term.
   Term term;
   Body body;
 
@@ -202,8 +202,8 @@ void encode(const Message& message, std::string& out);
 // Payloads are slices of `frame`, not copies.
 [[nodiscard]] Result<Message> decode_message(const Buffer& frame);
 
-// Nearly all messages between busy replicas are of two kinds, and have structs of their own, which
-// need no lists. Their bytes are those of the Message that says the same.
+// Fast path: nearly all messages between busy replicas are one of the following two. They are
+// encoded exactly like the equivalent Message, but are cheaper to build.
 
 // An Append with one command. The command's entry comes after `previous` and is of the sender's
 // term.
@@ -216,7 +216,7 @@ struct SingleAppend {
   Stamp at;
   Buffer payload;
 };
-// An AppendAnswer that accepts.
+// An AppendAnswer that is not a refusal.
 struct Acknowledgement {
   Term term;
   Index matched;
@@ -225,11 +225,11 @@ struct Acknowledgement {
 [[nodiscard]] Message to_message(const SingleAppend& append);
 [[nodiscard]] Message to_message(const Acknowledgement& answer);
 
-// All but the payload, which ends the message.
+// Holds an encoded message without its payload, which comes last.
 using ShortMessage = ShortWriter<96>;
 void encode_head(const SingleAppend& append, ShortMessage& out);
 void encode(const Acknowledgement& answer, ShortMessage& out);
-// False if the bytes say anything else, or more: then decode_message() knows.
+// These return false if the bytes are any other message. Use decode_message() then.
 [[nodiscard]] bool decode(std::string_view bytes, const Buffer& frame, SingleAppend& append);
 [[nodiscard]] bool decode(std::string_view bytes, Acknowledgement& answer);
 

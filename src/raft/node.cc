@@ -11,7 +11,7 @@
 namespace quorate::raft {
 namespace {
 
-// Calls the function that takes the type which a variant holds.
+// Combines lambdas into one visitor for std::visit.
 template <class... Functions>
 struct Overloaded : Functions... {
   using Functions::operator()...;
@@ -111,11 +111,12 @@ Node::Core::Core(const Options& options_in, Restored restored, Instant start)
       stamp = std::max(stamp, entry.at);
     }
   }
-  // A term on disk means that this replica may have answered a leader whose lease still runs: it
-  // stays loyal for one timeout. Numbers of questions from before the restart must not come again.
+  // If a term is on disk, this replica may have confirmed a leader whose lease is still valid, so
+  // it stays loyal for one timeout after the restart. Otherwise it may vote at once.
   if (term.none() || restored.newborn || MUTANT(restart_forgets_loyalty)) {
     contact = start - options.election_timeout_max;
   }
+  // Start at a random number, so that responses to reads from before a restart match no new read.
   asked_number = mix64(options.seed ^ static_cast<uint64_t>(start.nanos())) >> 16;
   if (log.has_holes()) {
     repair_at = start;
@@ -126,8 +127,9 @@ Node::Core::Core(const Options& options_in, Restored restored, Instant start)
   }
 }
 
-// A lost packet delays those behind it by two round trips, and an election takes two more. The
-// range of the random wait grows alike, so that two replicas still rarely stand at once.
+// Scales the timeouts and the append window with the round trip. A lost packet delays the following
+// ones by two round trips, and an election takes two more. The random part of the timeout grows
+// too, so that two replicas still rarely campaign at once.
 void Node::Core::set_timing(const Timing& told) {
   constexpr Duration kWindowLasts = Duration::millis(20);
   timing = told;
@@ -152,7 +154,7 @@ void Node::Core::step(Message& message) {
   if (message.from == options.id || message.from.none()) {
     return;
   }
-  // Repair speaks of entries by index and term; the sender's own term does not matter.
+  // Repair messages identify entries by index and term, so the sender's own term does not matter.
   const bool is_repair =
       message.as<RepairRequest>() != nullptr || message.as<RepairAnswer>() != nullptr;
   if (is_repair || settle_term(message)) {
@@ -160,7 +162,7 @@ void Node::Core::step(Message& message) {
   }
 }
 
-// True if the message is of the current term, after a newer one was taken over.
+// Adopts the message's term if it is newer. Returns true if the message should be processed.
 bool Node::Core::settle_term(const Message& message) {
   if (message.term == term) {
     return true;
@@ -171,7 +173,7 @@ bool Node::Core::settle_term(const Message& message) {
   }
   const auto* const answer = message.as<PreVoteAnswer>();
   if (message.as<PreVoteRequest>() != nullptr || (answer != nullptr && !answer->refused)) {
-    return true;  // it speaks of a term that has not begun
+    return true;  // a pre-vote carries a term that has not begun
   }
   if (const auto* const question = message.as<VoteRequest>()) {
     // A replica that hears from a leader ignores this vote, including its term, so that the
@@ -185,7 +187,7 @@ bool Node::Core::settle_term(const Message& message) {
   }
   const bool leads = message.as<Append>() != nullptr || message.as<Heartbeat>() != nullptr ||
                      message.as<Snapshot>() != nullptr;
-  // A message from a node that is no member, such as a removed one, must not end a term.
+  // A message from a non-member, such as a removed node, must not end a term.
   if (!leads && !is_member(configs.newest(), message.from)) {
     return false;
   }
@@ -193,9 +195,9 @@ bool Node::Core::settle_term(const Message& message) {
   return answer == nullptr;
 }
 
-// The sender may be a deposed leader or a candidate that was cut off; it learns of the newer term.
-// It may also be a leader whose term is behind this replica's; without this it could never be
-// followed.
+// Responds to a message of an older term, so that the sender learns the current one. The sender may
+// be a deposed leader, a partitioned candidate, or a leader that this replica could otherwise never
+// follow.
 void Node::Core::answer_stale(const Message& message) {
   const NodeId to = message.from;
   std::visit(Overloaded{
@@ -216,29 +218,36 @@ void Node::Core::answer_stale(const Message& message) {
 
 void Node::Core::step_role(Message& message) {
   const NodeId from = message.from;
-  std::visit(
-      Overloaded{
-          [&](const PreVoteRequest& question) { on_pre_vote(message, question); },
-          [&](const PreVoteAnswer& answer) { on_pre_vote_answer(message, answer); },
-          [&](const VoteRequest& question) { on_vote(from, question); },
-          [&](const VoteAnswer& answer) { on_vote_answer(from, answer); },
-          [&](const TimeoutNow&) { on_timeout_now(from); },
-          [&](const ReadIndexRequest& question) { on_read_index(from, question); },
-          [&](const ReadIndexAnswer& answer) { on_read_index_answer(from, answer); },
-          [&](Append& append) { return hear_leader(from) ? on_append(from, append) : void(); },
-          [&](const Heartbeat& beat) {
-            return hear_leader(from) ? on_heartbeat(from, beat) : void();
-          },
-          [&](Snapshot& snapshot) {
-            return hear_leader(from) ? on_snapshot(from, *snapshot.piece) : void();
-          },
-          [&](const AppendAnswer&) { step_leader(message); },
-          [&](const HeartbeatAnswer&) { step_leader(message); },
-          [&](const SnapshotAnswer&) { step_leader(message); },
-          [&](const RepairRequest& question) { on_repair(from, question); },
-          [&](const RepairAnswer& answer) { on_repair_answer(answer); },
-      },
-      message.body);
+  std::visit(Overloaded{
+                 [&](const PreVoteRequest& question) { on_pre_vote(message, question); },
+                 [&](const PreVoteAnswer& answer) { on_pre_vote_answer(message, answer); },
+                 [&](const VoteRequest& question) { on_vote(from, question); },
+                 [&](const VoteAnswer& answer) { on_vote_answer(from, answer); },
+                 [&](const TimeoutNow&) { on_timeout_now(from); },
+                 [&](const ReadIndexRequest& question) { on_read_index(from, question); },
+                 [&](const ReadIndexAnswer& answer) { on_read_index_answer(from, answer); },
+                 [&](Append& append) {
+                   if (hear_leader(from)) {
+                     on_append(from, append);
+                   }
+                 },
+                 [&](const Heartbeat& beat) {
+                   if (hear_leader(from)) {
+                     on_heartbeat(from, beat);
+                   }
+                 },
+                 [&](Snapshot& snapshot) {
+                   if (hear_leader(from)) {
+                     on_snapshot(from, *snapshot.piece);
+                   }
+                 },
+                 [&](const AppendAnswer&) { step_leader(message); },
+                 [&](const HeartbeatAnswer&) { step_leader(message); },
+                 [&](const SnapshotAnswer&) { step_leader(message); },
+                 [&](const RepairRequest& question) { on_repair(from, question); },
+                 [&](const RepairAnswer& answer) { on_repair_answer(answer); },
+             },
+             message.body);
 }
 
 void Node::Core::set_term(Term newer) {
@@ -259,7 +268,7 @@ void Node::Core::become_follower(Term at, NodeId new_leader) {
   arm_election();
 }
 
-// Reads that wait for this role's proof fail: the caller asks again, and finds the new leader.
+// Fails the pending reads. The caller retries them and so finds the new leader.
 void Node::Core::leave_role() {
   if (auto* leader = std::get_if<Leader>(&role)) {
     answer_reads(leader->reads.take_all(), false);
@@ -303,9 +312,9 @@ Instant Node::Core::deadline() const {
   return is_quiet() ? next : std::min(next, election_deadline);
 }
 
-// A new leader, or a peer that came back, keeps a quiet group awake only for as long as it takes to
-// see that all replicas have everything. If thousands of groups share a node, their heartbeats
-// would otherwise delay one another.
+// Returns a value for busy_at that lets the group go quiet after two heartbeat intervals. That is
+// enough to see that all replicas are up to date after an election or a reconnect. If thousands of
+// groups on a node stayed awake longer, their heartbeats would delay one another.
 Instant Node::Core::briefly_busy_at() const {
   return now - std::max(options.quiet_after - options.heartbeat_interval * 2, Duration());
 }
@@ -396,7 +405,7 @@ bool Node::Core::is_quiet() const {
   return follower != nullptr && follower->quiet;
 }
 
-// ---- the public face ---------------------------------------------------------------------------
+// ---- the public interface ----------------------------------------------------------------------
 
 Node::Node(const Options& options, Restored restored, Instant now)
     : core_(std::make_unique<Core>(options, mended(std::move(restored)), now)) {}
@@ -558,7 +567,7 @@ void Node::retire(Instant now) {
 }
 
 void Node::on_trusted() {
-  ASSERT(!core_->suspect, "who is still suspect must be so after a restart");
+  ASSERT(!core_->suspect, "a suspect replica must stay marked as suspect on disk");
   ++core_->changes;
   core_->kept_suspect = false;
 }
@@ -631,8 +640,7 @@ std::vector<PeerView> Node::peers() const {
 
 // ---- outputs ------------------------------------------------------------------------------------
 
-// The output of a replica: collected while it is stepped, handed over as a Ready, and continued
-// once that is durable.
+// Output is collected in the outbox while the replica is stepped, and handed over as a Ready.
 
 Ready& Node::Core::out() {
   if (outbox == nullptr) {
@@ -708,14 +716,14 @@ void Node::Core::take_ready(Ready& ready) {
     ready.config_changed = std::exchange(outbox->config_changed, false);
   }
   if (is_quiet()) {
-    outbox.reset();  // nothing is left in it
+    outbox.reset();  // a quiet replica frees its empty outbox
   }
   ++ready_number;
   take_durable(ready);
   take_duties(ready);
 }
 
-// Takes the last part of a Ready. If there are no lists, this part is all.
+// Fills in the part of a Ready that the fast path needs too.
 void Node::Core::take_duties(Duties& duties) {
   commit_told = std::max(commit_told, appliable());
   duties.commit = commit_told;
@@ -723,7 +731,7 @@ void Node::Core::take_duties(Duties& duties) {
   evict();
 }
 
-// The newest entry, which the owner has in hand, is the only one that it has yet to log.
+// Fast path: only the newest entry must be logged, and the owner already has it.
 void Node::Core::take_newest(Duties& duties) {
   ++ready_number;
   log.take_newest(ready_number);
@@ -746,9 +754,9 @@ bool Node::Core::at_ease() const {
   return !spoken && !log.untaken() && vote_durable() && receiving == nullptr;
 }
 
-// Entries that every follower has are hardly ever requested again, nor are those of a replica that
-// does not lead. Only a few of them stay, so that the next ones reuse memory that is still in the
-// cache.
+// Shrinks the entry cache. Entries are rarely needed again if every follower has them, or if this
+// replica is not the leader. Keeping only a few of those lets new entries reuse memory that is
+// still in the CPU cache.
 void Node::Core::evict() {
   constexpr size_t kFew = 16;
   const size_t max = is_quiet() ? 0 : options.cached_bytes_max;
@@ -765,8 +773,8 @@ void Node::Core::evict() {
   log.evict(applied, max);
 }
 
-// An entry that cannot be read here cannot be applied here. A machine that is about to be replaced
-// by a snapshot applies nothing either.
+// Returns the highest index that may be applied. Applying stops before an unreadable entry, and
+// pauses while a snapshot replaces the state machine.
 Index Node::Core::appliable() const {
   if (receiving != nullptr && receiving->last) {
     return commit_told;
@@ -792,8 +800,8 @@ void Node::Core::take_durable(Ready& ready) {
   }
 }
 
-// The commit index is never ahead of the durable log. If recovery finds it ahead, entries were
-// lost.
+// The saved commit index is never ahead of the durable log. If recovery finds it ahead, entries
+// were lost.
 void Node::Core::save_state(Duties& duties) {
   if (state_dirty || commit != commit_saved) {
     duties.hard_state = HardState{term, vote, std::min(commit, log.persisted())};
@@ -809,7 +817,8 @@ void Node::Core::on_persisted(const PersistPoint& point) {
   persisted_number = point.number;
   log.on_persisted(point.number);
   if (spoken) {
-    // Acknowledgements leave before heartbeat answers, which could otherwise seem to revoke them.
+    // The acknowledgements for this write are sent before the queued heartbeat responses. An
+    // outdated `durable` in those would make the leader think that entries were lost.
     for (Message& message : outbox->messages) {
       if (auto* const answer = message.as<HeartbeatAnswer>()) {
         answer->durable = log.durable();
@@ -831,11 +840,13 @@ void Node::Core::on_persisted(const PersistPoint& point) {
 
 // ---- membership ---------------------------------------------------------------------------------
 
-// Membership and hand-over, on the leader: one change at a time, in effect when appended; joint
-// configurations are left by the leader itself; a leader that is no longer a voter goes.
+// Membership changes and leadership transfer. The leader makes one change at a time, which takes
+// effect when it is appended. It leaves a joint configuration by itself, and steps down if it is no
+// longer a voter.
 
-// Two changes at once, or one before the leader has committed anything of its own, could give two
-// majorities that do not meet: an earlier leader's uncommitted change may still be out there.
+// Two concurrent changes could produce two disjoint majorities. So could a change before the leader
+// has committed an entry of its own term, because an uncommitted change of an earlier leader may
+// still exist on another node.
 Result<Index> Node::Core::propose_config(const ConfigChange& change, Stamp at) {
   RETURN_IF_ERROR(may_propose(0));
   if (!committed_own_term() || configs.newest_index() > commit) {
@@ -861,7 +872,7 @@ void Node::Core::config_changed() {
   }
 }
 
-// One Progress per member, keeping what is known of those who stay.
+// Rebuilds the list of peers from the configuration, and keeps the progress of remaining members.
 void Node::Core::sync_peers() {
   Leader& leader = lead();
   Few<Progress, 2> peers;
@@ -883,7 +894,7 @@ void Node::Core::sync_peers() {
   for (Progress& peer : leader.peers) {
     peer.votes = is_voter(configs.newest(), peer.node);
   }
-  leader.check_at = now;  // other voters, another quorum
+  leader.check_at = now;  // the quorum has changed, so check it again
   if (!leader.transfer.target.none() && !is_voter(configs.newest(), leader.transfer.target)) {
     leader.transfer = Transfer();
   }
@@ -898,8 +909,8 @@ void Node::Core::leave_joint_when_committed() {
   }
 }
 
-// The members learn that the change is committed, and the best of them need not wait for a
-// timeout to take over.
+// Before stepping down, the leader tells the members that the change is committed, and sends
+// TimeoutNow to the most up-to-date voter so that the group need not wait for an election timeout.
 void Node::Core::step_down_if_removed() {
   if (is_voter(configs.newest(), options.id) || configs.newest_index() > commit ||
       MUTANT(removed_leader_stays)) {
@@ -940,7 +951,7 @@ Status Node::Core::transfer_leadership(NodeId target) {
   return Status::success();
 }
 
-// Proposals are refused meanwhile, so the target catches up in the end.
+// Sends TimeoutNow once the target has caught up. It will, because proposals are refused meanwhile.
 void Node::Core::push_transfer() {
   Transfer& transfer = lead().transfer;
   if (transfer.target.none() || transfer.sent) {
@@ -953,8 +964,8 @@ void Node::Core::push_transfer() {
   }
 }
 
-// After this message another leader may be elected in spite of all loyalty, whenever it arrives. So
-// the lease is void for the rest of the term, even if the transfer fails.
+// TimeoutNow overrides loyalty and may arrive at any later time. So the leader gives up its lease
+// for the rest of the term, even if the transfer fails.
 void Node::Core::send_timeout_now(NodeId target) {
   lead().lease_given_up = true;
   send(make(target, TimeoutNow()));
@@ -1001,9 +1012,9 @@ void Node::Core::note_chunk_time(Progress& peer, Duration took) const {
   }
 }
 
-// A chunk may be under way for long, because the link is slow or the follower restores its machine.
-// To repeat it would only make that longer. So the patience is twice what the last chunk took, and
-// doubles with each repetition.
+// A chunk may take long because the link is slow or the follower is restoring its state machine,
+// and resending would only add to that. So the timeout is twice the time of the last chunk, and
+// doubles with each retry.
 void Node::Core::repeat_chunk(Progress& peer) {
   peer.chunk_timeout = std::max(peer.chunk_timeout, timeout_max);
   const Duration waited = now - peer.chunk_at;
@@ -1023,7 +1034,7 @@ void Node::Core::on_snapshot_read(NodeId node, SnapshotPiece piece) {
     return;
   }
   if (piece.snapshot.index < log.base()) {
-    return on_snapshot_read_failed(node);  // the log does not go on from there
+    return on_snapshot_read_failed(node);  // the log no longer continues this snapshot
   }
   if (peer->snapshot_index.none()) {
     peer->snapshot_index = piece.snapshot.index;
@@ -1036,7 +1047,7 @@ void Node::Core::on_snapshot_read(NodeId node, SnapshotPiece piece) {
   send_piece(*peer, std::move(piece));
 }
 
-// Tried again at the pace of heartbeats.
+// The snapshot is retried after the next heartbeat response.
 void Node::Core::on_snapshot_read_failed(NodeId node) {
   Progress* peer = std::holds_alternative<Leader>(role) ? find_peer(node) : nullptr;
   if (peer != nullptr && peer->flow == Flow::kSnapshot) {
@@ -1064,7 +1075,7 @@ void Node::Core::on_snapshot_answer(Progress& peer, const SnapshotAnswer& answer
     push_transfer();
     return count_commit();
   }
-  // An answer to a repeated chunk says again what is known.
+  // Ignore duplicate responses, which a resent chunk causes.
   if (answer.index == peer.snapshot_index && answer.offset != peer.snapshot_offset) {
     if (peer.chunk_at <= now) {
       note_chunk_time(peer, now - peer.chunk_at);
@@ -1094,8 +1105,8 @@ void Node::Core::on_snapshot(NodeId from, SnapshotPiece& piece) {
     return answer_snapshot(meta, 0, true);
   }
   if (meta.index <= commit_told && !hole_ahead(meta.index)) {
-    // The machine is past it, or will be; it is the log that lost entries, which a snapshot of our
-    // own mends.
+    // The state machine is already past this snapshot, or soon will be. Only the log has lost
+    // entries, and a local snapshot repairs that.
     return on_snapshot_failed(meta);
   }
   if (receiving == nullptr || receiving->snapshot != meta) {
@@ -1146,7 +1157,7 @@ void Node::Core::on_snapshot_installed(const SnapshotMeta& meta) {
   ASSERT(meta.index > applied, "the machine would have gone back");
   receiving.reset();
   if (log.term_at(meta.index) == meta.term) {
-    log.compact(meta.index);  // what follows is still our log
+    log.compact(meta.index);  // the later entries are still valid
     configs.rebase(meta.index, meta.config);
   } else {
     log.reset(meta.index, meta.term);
@@ -1174,8 +1185,8 @@ void Node::Core::on_snapshot_failed(const SnapshotMeta& meta) {
             SnapshotAnswer{.index = meta.index, .failed = true, .suspect = suspect}));
 }
 
-// The leader that began to send the snapshot is gone, and the next one has sent all entries by the
-// log: the rest of the snapshot will never come.
+// Abandons a partial snapshot if the log has caught up with it. This happens when a new leader
+// sends entries instead; the remaining chunks will never arrive.
 void Node::Core::give_up_snapshot() {
   if (receiving != nullptr && !receiving->last &&
       receiving->snapshot.index <= std::min(commit, log.durable())) {
@@ -1197,10 +1208,8 @@ void Node::Core::on_compacted(const SnapshotMeta& meta) {
 
 // ---- descriptions and invariants ----------------------------------------------------------------
 
-// Renders a replica for transcripts, logs and the dashboard: one line for the replica, one for each
-// of a leader's peers. And what must hold of one, checked after each step in tests and simulation:
-// what compares two moments (terms, votes, committed entries) is asserted where it changes, and
-// what compares replicas (one leader a term, log matching) is the simulator's.
+// Renders a replica for transcripts, logs and the dashboard: one line for the replica, and one for
+// each peer of a leader.
 
 std::string Node::Core::describe_self() const {
   std::string text = number(options.id) + ": " + name_of(role) + " term " + number(term);
@@ -1238,6 +1247,10 @@ std::string Node::describe() const {
 }
 
 // ---- invariants ---------------------------------------------------------------------------------
+
+// These invariants are checked after each step in tests and in the simulator. Properties over time
+// (terms, votes, committed entries) are asserted where the state changes. Properties across
+// replicas (one leader per term, log matching) are checked by the simulator.
 
 namespace {
 

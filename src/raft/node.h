@@ -1,18 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// Node: one replica of one group, as a pure machine: messages, proposals and time go in, Readys
-// come out. It has no clock, thread, file or socket. All of it runs on the caller's shard.
+// Node: one replica of one Raft group, as a pure state machine. Messages, proposals and time go in,
+// and Readys come out. It has no clock, thread, file or socket. The caller that performs its I/O is
+// called the owner.
 //
 // Time is data: every call that may act on time takes `now` (monotonic). deadline() says when
 // tick() has something to do, so that thousands of groups cost nothing while nothing is due.
 //
 // Invariants (check_invariants() checks them after each step in tests and simulation):
-//   1. term never goes back; one vote a term.
+//   1. the term never decreases, and a replica votes once per term.
 //   2. applied <= commit <= last; persisted <= last.
 //   3. a leader never changes or drops an entry of its own log.
 //   4. only an entry of the leader's own term is committed by counting (Raft, figure 8).
-//   5. a leader's read is served only under a lease or after a round of a quorum that began later.
-//   6. a replica with holes or a suspect tail does not stand, and votes only while the last entry
-//      of its log is there.
+//   5. a leader serves a read only under a lease, or after a quorum has answered a later round.
+//   6. a replica with holes or a suspect tail does not campaign. It votes only if it is not
+//      suspect and still has the last entry of its log.
 #pragma once
 
 #include <memory>
@@ -37,7 +38,7 @@ struct PeerView {
   bool active = false;  // answered within the last election timeout
   bool snapshotting = false;
   bool learner = false;
-  bool doubted = false;  // as far as it has told, see Node::doubted()
+  bool doubted = false;  // as last reported; see Node::doubted()
 };
 
 class Node {
@@ -57,22 +58,21 @@ class Node {
   [[nodiscard]] Status transfer_leadership(NodeId target, Instant now);
   // Proposals are refused until the transfer has succeeded or its time is up.
   [[nodiscard]] bool transferring() const;
-  // Stand for election without waiting for the timeout (an only voter does so by itself).
+  // Starts an election without waiting for the timeout. A sole voter does so automatically.
   void campaign(Instant now);
-  // Asks for a read point; the answer is a ReadReady with the same context. On a follower it asks
-  // the leader. kUnavailable when no leader is known.
+  // Requests a read index, which arrives as a ReadReady with the same context. A follower forwards
+  // the request to the leader. Returns kUnavailable if no leader is known.
   [[nodiscard]] Status read(uint64_t context, ReadKind kind, Instant now);
   // The index at which a linearizable read may be served right now under the leader's lease.
   [[nodiscard]] std::optional<Index> lease_read(Instant now) const;
-  // A client at a follower waits for an entry that was just committed, so the followers are
-  // notified at once and not with the next append. Does nothing if this replica does not lead, or
-  // if all know it.
+  // Sends the commit index to the followers now instead of with the next append, for a client that
+  // waits at a follower. Does nothing if this replica is not the leader or all followers know it.
   void tell_commit(Instant now);
   void set_timing(const Timing& timing);
-  // Leaves the quiet state: the owner has a reason to expect work, or lost the leader's process.
+  // Leaves the quiet state, because the owner expects work or has lost contact with the leader.
   void wake(Instant now);
-  // True until woken. The replica has no deadline and relies on the owner to watch the leader's
-  // process.
+  // True while the group is quiet (quiesced): it is idle and sends no heartbeats. The replica then
+  // has no deadline and relies on the owner to monitor the leader's process.
   [[nodiscard]] bool quiet() const;
 
   // ---- outputs and their completions ----------------------------------------------------------
@@ -83,14 +83,14 @@ class Node {
   [[nodiscard]] Instant deadline() const;
   void on_persisted(const PersistPoint& point, Instant now);
   void on_applied(Index index);
-  // `entries` may be fewer than asked for; none means that they are gone (send a snapshot).
+  // `entries` may be fewer than requested. If it is empty, the peer is sent a snapshot.
   void on_log_read(NodeId peer, Index first, Entries entries, Instant now);
   void on_snapshot_read(NodeId peer, SnapshotPiece piece, Instant now);
   void on_snapshot_read_failed(NodeId peer, Instant now);
   void on_snapshot_written(const SnapshotMeta& meta, uint64_t offset_next, Instant now);
   void on_snapshot_installed(const SnapshotMeta& meta, Instant now);
   void on_snapshot_failed(const SnapshotMeta& meta, Instant now);
-  // The link to a peer broke or came back: forget what was in flight, probe at once.
+  // Reports that the link to a peer broke or came back. Messages in flight are considered lost.
   void on_link(NodeId peer, bool up, Instant now);
   // Entries that were durable turned out to be unreadable (at run time; those that recovery found
   // are in Restored). A leader steps down; the replica asks its peers for the entries. If holes at
@@ -100,15 +100,15 @@ class Node {
   // leader steps down, and the replica does not stand for election again until its process
   // restarts.
   void retire(Instant now);
-  // The owner has recorded durably that this replica is no longer suspect. suspect() must be false.
+  // The owner has recorded durably that this replica is no longer suspect.
+  // REQUIRES: !suspect().
   void on_trusted();
   // A durable snapshot of this replica covers `index`: the log before it may be dropped.
   void on_compacted(const SnapshotMeta& meta);
 
-  // ---- the usual round, without a Ready ---------------------------------------------------------
-  // These handle one command whose followers have all entries before it, while the group does
-  // nothing else. Each does the same as the functions above, or returns false and has changed
-  // nothing.
+  // ---- the fast path, without a Ready -----------------------------------------------------------
+  // These handle a single command while the followers are up to date and the group is otherwise
+  // idle. Each has the same effect as the functions above, or changes nothing and returns false.
   //
   // Replaces propose() and take_ready(). `append` comes with stamp and payload; the other fields
   // are set here. It must be sent to each of `followers` at once, and its entry must be logged.
@@ -124,8 +124,8 @@ class Node {
   [[nodiscard]] bool take_commit(Index& commit);
 
   // ---- views ------------------------------------------------------------------------------------
-  // Grows with every input and with every Ready that is taken. While it stays the same, the replica
-  // has not changed.
+  // A counter that grows with every input and every Ready taken. If it is unchanged, so is the
+  // replica.
   [[nodiscard]] uint64_t changes() const;
   [[nodiscard]] Duration round_trip() const;  // as of set_timing()
   [[nodiscard]] Role role() const;
@@ -135,7 +135,7 @@ class Node {
   [[nodiscard]] Index commit() const;
   [[nodiscard]] Index applied() const;
   [[nodiscard]] Index last_index() const;
-  [[nodiscard]] Index first_index() const;  // first that is not compacted away
+  [[nodiscard]] Index first_index() const;  // the first entry after the snapshot
   [[nodiscard]] Term term_at(Index index) const;
   // Returns the entry if it is still in memory; otherwise the owner reads it from the WAL.
   [[nodiscard]] const Entry* entry_at(Index index) const;
@@ -146,18 +146,19 @@ class Node {
   [[nodiscard]] const Config& config_at(Index index) const;
   [[nodiscard]] std::vector<PeerView> peers() const;
   [[nodiscard]] bool has_holes() const;
-  [[nodiscard]] Index first_hole() const;  // first lost entry, found again or not; zero: none
+  [[nodiscard]] Index first_hole() const;  // first lost entry not yet durable again; zero: none
   // The end of the log may still lack entries that were acknowledged (Restored::tail_suspect).
   [[nodiscard]] bool suspect() const;
   // The leader's log lacks an entry that is committed here. This only happens if a disk was
   // restored from an old copy, and it cannot be repaired: the owner must replace the replica by an
   // empty one. Until then this replica ignores the leader's messages.
   [[nodiscard]] bool diverged() const;
-  // The last message of a replica that its owner replaces by an empty one; none without a leader.
-  // An empty replica knows no peers, and the leader of a quiet group would not look for it.
+  // Returns the last message to send before the owner replaces this replica with an empty one, or
+  // nothing if no leader is known. It is needed because an empty replica knows no peers, and the
+  // leader of a quiet group would never contact it.
   [[nodiscard]] std::optional<Message> farewell() const;
-  // True if it does not vote, or would not vote after a restart. A change of members must not rely
-  // on it.
+  // True if the replica cannot vote now, or could not after a restart. A membership change must not
+  // rely on such a replica.
   [[nodiscard]] bool doubted() const;
   // Bytes of entries held in memory.
   [[nodiscard]] size_t cached_bytes() const;

@@ -48,8 +48,8 @@ bool Progress::acknowledge(Index index) {
 }
 
 bool Progress::refuse(Index previous, Index hint) {
-  // An append after an index that it had acknowledged is refused only by a follower that lost
-  // entries. (Or the answer is an old one: then sending them again costs little.)
+  // A follower refuses an append after an acknowledged index only if it has lost entries. The
+  // response may also be stale, but then resending the entries costs little.
   if (previous <= match || hint < match) {
     lose_after(std::min(hint, previous.none() ? previous : previous.previous()));
     return true;

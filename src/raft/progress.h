@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// Progress: what the leader knows of one follower, and what it may send next.
+// Progress: the leader's view of one follower, and the reads that wait for the followers.
 //
 //            answer                    refused, link down
 //   probe ----------> replicate  --------------------------> probe
 //     |                   |
 //     +---- entries are compacted away ----> snapshot ---- installed, failed ----> probe
 //
-//   probe      one append at a time, until the follower agrees where the logs part; repeated
-//              without its entries
+//   probe      one append at a time, until the leader finds where the logs match; a repeated
+//              probe carries no entries
 //   replicate  a pipeline: `next` runs ahead of what is acknowledged, within a window
 //   snapshot   one chunk at a time; no appends
 //
@@ -26,8 +26,8 @@ namespace quorate::raft {
 
 enum class Flow : uint8_t { kProbe, kReplicate, kSnapshot };
 
-// The appends on their way to one follower, by their last index and bytes, oldest first. An answer
-// for an index frees everything up to it: answers may be lost or merged.
+// The unacknowledged appends to one follower, oldest first. An acknowledgement frees all appends up
+// to its index, because responses may be lost or merged.
 class Inflight {
  public:
   void add(Index last, size_t bytes);
@@ -42,7 +42,7 @@ class Inflight {
     Index last;
     size_t bytes;
   };
-  Few<Sent, 2> sent_;  // from head_ on: a queue in a vector
+  Few<Sent, 2> sent_;  // a queue that starts at head_
   size_t head_ = 0;
   size_t bytes_ = 0;
 };
@@ -50,32 +50,32 @@ class Inflight {
 struct Progress {
   NodeId node;
   bool doubted = true;   // its vote cannot be counted on, see Node::doubted()
-  bool suspect = false;  // as its last answer said: it counts in no quorum
+  bool suspect = false;  // as last reported; a suspect counts in no quorum
   Flow flow = Flow::kProbe;
-  bool waiting = false;  // a probe or a chunk is on its way, or the owner reads for us
-  bool reading = false;  // the owner reads entries from the log
-  bool votes = false;    // in the newest configuration
-  Index match;           // durable there, as far as we know
+  bool waiting = false;  // a probe or chunk is in flight, or the chunk is being read
+  bool reading = false;  // the owner is reading entries from disk
+  bool votes = false;    // a voter in the newest configuration
+  Index match;           // the last entry known to be durable on the follower
   Index next;            // the next entry to send
-  Index commit_sent;     // the newest commit index that it was told
-  Instant heard;         // of its last word in this term
+  Index commit_sent;     // the newest commit index sent
+  Instant heard;         // time of the last response in this term
   uint64_t round = 0;    // the newest round that it answered
   Inflight inflight;
-  Index applied;          // as the follower last said
-  Index heartbeat_match;  // match at the last heartbeat answer: standing still means trouble
+  Index applied;          // as last reported
+  Index heartbeat_match;  // `match` at the last heartbeat response, to detect stalls
   int priority = 0;
   Index snapshot_index;  // zero: not yet chosen by the owner
   uint64_t snapshot_offset = 0;
   Instant chunk_at = Instant::never();  // when the chunk on its way was first sent
-  Duration chunk_timeout;               // after it, the chunk is sent again
-  uint8_t chunk_doublings = 0;          // of Options::snapshot_chunk_bytes
+  Duration chunk_timeout;               // the chunk is resent after this time
+  uint8_t chunk_doublings = 0;          // chunk size is snapshot_chunk_bytes << this
 
-  // The follower has everything through `index`. True if that is news.
+  // Records that the follower has all entries through `index`. Returns true if `match` advanced.
   bool acknowledge(Index index);
-  // The follower refused an append after `previous`; `hint` is where our logs may still agree.
-  // False if that answers something that no longer matters.
+  // Records that the follower refused an append after `previous`. `hint` is the last index where
+  // the logs may match. Returns false if the refusal is stale.
   bool refuse(Index previous, Index hint);
-  // The follower says that it holds less than it acknowledged: it no longer counts.
+  // Records that the follower has lost acknowledged entries after `index`.
   void lose_after(Index index);
   void become_probe();
   void become_replicate();
@@ -85,20 +85,18 @@ struct Progress {
   [[nodiscard]] bool may_append(const Options& options) const;
 };
 
-// Reads that wait for a proof that the leader still leads (ReadIndex), and the rounds that give it.
+// ReadIndex: a read waits until a heartbeat round confirms that this node is still the leader.
 //
-// A round is a heartbeat to everybody. A read that arrived before the round began may be served at
-// the commit index of its arrival as soon as a quorum has answered that round or a later one: had
-// another leader been elected before the read arrived, a quorum would have refused.
+// A read that arrived before a round began may be served, at the commit index of its arrival, once
+// a quorum has answered that round or a later one. If another leader had been elected before the
+// read arrived, a quorum would have refused.
 //
-// A round's number is the instant at which it began, in nanoseconds, pushed forward when two begin
-// in the same instant. So an answer says by itself when its round was sent, on this node's clock,
-// which is where the lease begins; `ahead` is the furthest that a number was ever pushed, and the
-// lease is shortened by it.
+// A round's number is its start time in nanoseconds, incremented if two rounds start at the same
+// instant. A response therefore identifies the send time on the leader's clock, which is where the
+// lease starts. `ahead_` is the largest such increment so far, and the lease is shortened by it.
 //
-// A read is never joined with an earlier one: asked again under the same context it is a new read
-// with a new index, and the earlier one is dropped, so that a retry cannot be given what was
-// current before it.
+// A retry with the same context is a new read with a new index. The earlier read is dropped, so
+// that the retry cannot return stale data.
 
 class Rounds {
  public:
@@ -115,21 +113,21 @@ class Rounds {
 
 struct PendingRead {
   uint64_t context = 0;
-  NodeId from;  // zero: asked here
+  NodeId from;  // zero: a local read
   Index index;
   uint64_t round = 0;  // zero: waits for the next round to begin
 };
 
-// In order of arrival, which is the order of indexes and rounds.
+// The pending reads in order of arrival, which is also the order of their indexes and rounds.
 class ReadQueue {
  public:
-  // False if there are too many.
+  // Returns false if the queue is full.
   [[nodiscard]] bool add(uint64_t context, NodeId from, Index index);
-  // A read asked here is asked again: the earlier asking is void.
+  // Drops the local read with this context, because it is being retried.
   void forget(uint64_t context);
-  // Reads that wait for a round wait for this one.
+  // Assigns `round` to all reads that have none yet.
   void assign(uint64_t round);
-  // Takes out those whose round, or a later one, a quorum has answered.
+  // Removes and returns the reads that are confirmed now that a quorum has answered `round`.
   [[nodiscard]] std::vector<PendingRead> confirmed(uint64_t round);
   [[nodiscard]] std::vector<PendingRead> take_all();
   [[nodiscard]] bool wants_round() const { return unassigned_ > 0; }

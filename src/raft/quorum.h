@@ -42,7 +42,7 @@ namespace quorate::raft {
 enum class Vote : uint8_t { kMissing, kYes, kNo };
 enum class Tally : uint8_t { kPending, kWon, kLost };
 
-// The result of one majority, from how many have said what.
+// The result of an election among one set of voters.
 [[nodiscard]] constexpr Tally tally_of(size_t voters, size_t yes, size_t no) {
   ASSERT(yes + no <= voters);
   const size_t needed = voters / 2 + 1;
@@ -51,7 +51,7 @@ enum class Tally : uint8_t { kPending, kWon, kLost };
   }
   return voters - no < needed ? Tally::kLost : Tally::kPending;
 }
-// Both must be won; one lost is lost.
+// The result of a joint election, which needs a majority in both halves.
 [[nodiscard]] constexpr Tally both(Tally incoming, Tally outgoing) {
   if (incoming == Tally::kLost || outgoing == Tally::kLost) {
     return Tally::kLost;

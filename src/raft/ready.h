@@ -2,7 +2,7 @@
 // Ready: the tasks of the owner after a replica was stepped. Raft never calls its owner; the owner
 // takes a Ready, works through it, and reports back through the on_... functions.
 //
-// Order the owner must keep:
+// The owner must keep this order:
 //   1. send `messages` at once (a leader's appends go out while its own disk still writes);
 //   2. make `hard_state` and `entries` durable, in the order in which Readys were taken;
 //   3. then send `after_persist` and call on_persisted with the Ready's `persist_through`;
@@ -39,7 +39,7 @@ struct LogRead {
 // one.
 struct SnapshotRead {
   NodeId peer;
-  Index index;  // zero at the first chunk: any
+  Index index;  // zero for the first chunk: the owner chooses
   uint64_t offset = 0;
   size_t bytes_max = 0;
 };
@@ -50,7 +50,7 @@ struct SnapshotRead {
 using SnapshotWrite = SnapshotPiece;
 
 struct PersistPoint {
-  uint64_t number = 0;  // of the Ready, growing
+  uint64_t number = 0;  // the Ready's sequence number
   Index last;           // last entry that is durable once this point is reached
   Term term;            // the term of the replica when the Ready was taken
 };
@@ -76,12 +76,12 @@ struct Ready : Duties {
   std::vector<LogRead> log_reads;
   std::vector<SnapshotRead> snapshot_reads;
   std::vector<SnapshotWrite> snapshot_writes;
-  bool role_changed = false;  // role, leader or term is new: see Node::role(), leader()
+  bool role_changed = false;  // the role, leader or term has changed
   bool config_changed = false;
 
   // Clears the contents but keeps the memory of the lists.
   void clear();
-  // True if there is something to make durable (or messages that wait for what is on its way).
+  // True if there is something to persist, or a message that waits for an earlier write.
   [[nodiscard]] bool must_persist() const {
     return hard_state.has_value() || !entries.empty() || !after_persist.empty();
   }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The small values of the protocol: the durable state of a replica, and the members of a group.
+// The basic types of Raft: entries, configurations, the durable state and the options.
 #pragma once
 
 #include <cstdint>
@@ -18,12 +18,12 @@ enum class Role : uint8_t { kFollower, kPreCandidate, kCandidate, kLeader };
 
 // The numbers are on disk and on the wire.
 enum class EntryKind : uint8_t {
-  kNoop = 0,  // a new leader's first entry; its commitment commits what came before
+  kNoop = 0,  // a new leader's first entry, which commits the earlier ones
   kCommand = 1,
-  kConfig = 2,  // payload: an encoded ConfigChange, and usually what it results in
+  kConfig = 2,  // an encoded ConfigChange, usually followed by the resulting Config
 };
 
-// One place in the log. The payload is opaque here: the node packs a batch of commands in it.
+// A log entry. The payload is opaque to Raft; the node packs a batch of commands into it.
 struct Entry {
   Index index;
   Term term;
@@ -33,12 +33,11 @@ struct Entry {
   bool operator==(const Entry&) const = default;
 };
 
-// Contiguous entries. One is the usual case: it holds all commands that the group received in a
-// turn.
+// Contiguous entries. Usually there is one, which holds all commands of one loop turn.
 using Entries = Few<Entry, 1>;
 
-// Durable before any message that depends on it. `commit` is a hint that speeds recovery and
-// bounds which entries may need repair; losing it is safe.
+// Must be durable before any message that depends on it is sent. `commit` is a hint that speeds up
+// recovery and bounds which entries may need repair; losing it is safe.
 struct HardState {
   Term term;
   NodeId vote;
@@ -70,9 +69,9 @@ struct Change {
   bool operator==(const Change&) const = default;
 };
 
-// One step of membership. No changes means "leave the joint configuration".
-// Several voters at once, or `joint`, go through a joint configuration, which the leader leaves by
-// itself as soon as it is committed.
+// A membership change. An empty one leaves the joint configuration. If several voters change, or
+// `joint` is set, the group enters a joint configuration, which the leader leaves automatically
+// once it is committed.
 struct ConfigChange {
   std::vector<Change> changes;
   bool joint = false;
@@ -92,12 +91,12 @@ struct SnapshotPiece {
   uint64_t offset = 0;
   Buffer data;
   bool last = false;
-  uint32_t checksum = 0;  // of the whole, with its last piece; 0: not told
+  uint32_t checksum = 0;  // of the whole snapshot, in the last piece; 0: unknown
   bool operator==(const SnapshotPiece&) const = default;
 };
 
-// From index `first` on, until the next run begins, entries are of `term`. A log's terms are a
-// handful of runs, so term(i) is known for every entry without holding any.
+// The entries from `first` until the next run have this term. A log has few runs, so the term of
+// every entry is known without keeping the entries in memory.
 struct TermRun {
   Index first;
   Term term;
@@ -133,16 +132,17 @@ struct Options {
   size_t inflight_bytes_max = limits::kInflightBytesMax;
   size_t inflight_messages_max = limits::kInflightMessagesMax;
   size_t uncommitted_bytes_max = limits::kUncommittedBytesMax;
-  size_t snapshot_chunk_bytes = limits::kSnapshotChunkBytes;  // at first; see node.cc
+  size_t snapshot_chunk_bytes = limits::kSnapshotChunkBytes;  // initial size; grows adaptively
   // Entries kept in memory after they are durable and applied, for followers that lag a little.
   // Entries that every follower has may use a sixteenth of it.
   size_t cached_bytes_max = 4 * 1024 * 1024;
   uint64_t seed = 1;
 };
 
-// Facts about the other members, which the owner has learnt.
+// Timing information about the other members, provided by the owner.
 struct Timing {
-  // To the farthest one. The time-outs and windows of Options grow with it; promises do not.
+  // The round trip to the farthest member. Timeouts and windows grow with it; the lease and the
+  // loyalty period do not.
   Duration round_trip;
   // The smallest election_timeout_min of a voter. The lease is no longer than that.
   Duration loyalty = Duration::nanos(INT64_MAX);
@@ -153,7 +153,7 @@ struct Restored {
   HardState hard_state;
   SnapshotMeta snapshot;              // index 0 for none; then config is the initial one
   Index last;                         // last entry of the log; snapshot.index if the log is empty
-  std::vector<TermRun> terms;         // of snapshot.index and on
+  std::vector<TermRun> terms;         // from snapshot.index on
   std::vector<struct Entry> configs;  // the config entries after the snapshot, in order
   std::vector<Hole> holes;
   // The end of the log may lack entries that were once durable, because a record is damaged and its
