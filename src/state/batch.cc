@@ -13,14 +13,14 @@
 namespace quorate::state {
 namespace {
 
-constexpr uint8_t kFirstLevel = 1;  // a zeroed page is no payload
+constexpr uint8_t kFirstLevel = 1;  // so that zeroed bytes are not a valid payload
 constexpr uint8_t kServiceMask = 0x0f;
 constexpr uint8_t kHasSession = 0x10;
 constexpr uint8_t kHasKey = 0x20;
 constexpr uint8_t kKnownBits = kServiceMask | kHasSession | kHasKey;
 static_assert(kServicesMax == kServiceMask + 1);
 
-// No verb has this tag, as with the mark of a routing.
+// Like the routing mark, this is not the tag of any verb.
 constexpr char kStandInMark = '\xfd';
 constexpr size_t kStandInBytes = 1 + sizeof(uint64_t);
 
@@ -33,6 +33,7 @@ bool is_stand_in(std::string_view body) {
 CommandKey CommandKey::of(std::string_view text) {
   constexpr uint64_t kFirstSeed = 0x71756f7261746531;
   constexpr uint64_t kSecondSeed = 0x71756f7261746532;
+  // Setting one bit ensures that the key is never all zeros.
   const uint64_t words[2] = {hash64(text, kFirstSeed), hash64(text, kSecondSeed) | 1};
   CommandKey key;
   std::memcpy(key.bytes_.data(), words, kBytes);

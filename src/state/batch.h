@@ -6,8 +6,8 @@
 //   tag      = service (low four bits) | 0x10 session present | 0x20 key present
 //   level    = 1 + the highest format level that one of the commands needs (kFormatLevel)
 //
-// There is no count in front, so that the leader can append until it closes the batch. Only a
-// damaged payload, or one of another version, does not decode; the reader reports that.
+// There is no count in front, so that the leader can keep appending until it closes the batch.
+// Decoding fails only if the payload is damaged or comes from another version.
 #pragma once
 
 #include <array>
@@ -22,8 +22,8 @@
 
 namespace quorate::state {
 
-// Identifies one request for all time, so that its retry is recognised without a session. It is
-// made from the client's own text (HTTP's Idempotency-Key) and its scope: user, method, path.
+// An idempotency key: identifies one request, so that its retry is recognised without a session. It
+// is a hash of the client's text (HTTP's Idempotency-Key) and its scope: user, method, path.
 class CommandKey {
  public:
   static constexpr size_t kBytes = 16;
@@ -34,13 +34,13 @@ class CommandKey {
   // REQUIRES: bytes.size() == kBytes.
   [[nodiscard]] static CommandKey from_bytes(std::string_view bytes);
 
-  // Another key of the same age, for a command that is encoded differently in each epoch.
+  // Derives a key of the same age for a command whose encoding depends on the routing epoch.
   [[nodiscard]] CommandKey in_epoch(uint64_t epoch) const;
 
   // All zeros mean that there is no key; of() never returns that.
   [[nodiscard]] bool none() const { return bytes_ == std::array<char, kBytes>{}; }
   [[nodiscard]] std::string_view view() const { return {bytes_.data(), bytes_.size()}; }
-  // Identifies the request, however late it is repeated.
+  // The part that identifies the request. It is the same in every retry.
   [[nodiscard]] std::string_view name() const { return view().substr(0, kBytes - kAgeBytes); }
   // The time since the request was first sent, or zeros; see repeated() in sessions.h.
   [[nodiscard]] std::string_view age() const { return view().substr(kBytes - kAgeBytes); }
@@ -56,7 +56,7 @@ struct BatchCommand {
   uint64_t sequence = 0;
   CommandKey key = {};  // none: not deduplicated by key
   std::string_view body = {};
-  uint8_t level = 0;  // read back, it is that of the whole batch
+  uint8_t level = 0;  // when decoded: the format level of the whole batch
 };
 
 class BatchWriter {
@@ -93,20 +93,21 @@ class BatchReader {
   uint8_t level_ = 0;
 };
 
-// Stand-in: the form in which the log has a tried command (machine.h), if the dedup gate needs to
-// recognise the original. Two trials of one request may have different replacements.
+// Stand-in: the form in which a speculative command (machine.h) is logged if deduplication must
+// recognise the original request. The replacement alone cannot identify the request, because two
+// speculative executions may produce different replacements.
 //
 //   stand-in = 0xfd, fingerprint of the original u64, the replacement
 //
-// It follows the routing; no body below has one. Without a replacement it stands for a command that
-// was not tried, because the gate would not have run it. If the gate lets it pass after all, it
-// answers kUnavailable.
+// The stand-in follows the routing prefix; the bodies passed to the functions below must not have
+// that prefix. An empty replacement marks a command that was not executed, because deduplication
+// would have stopped it. If it passes deduplication after all, it fails with kUnavailable.
 
-// Tells one request from another. That of a stand-in is the original's.
+// Returns a hash that tells requests apart. A stand-in has the fingerprint of its original.
 [[nodiscard]] uint64_t fingerprint_of(const BatchCommand& command);
 // Returns the bytes before the replacement.
 [[nodiscard]] std::string begin_stand_in(const BatchCommand& original);
-// Returns the replacement, or the body itself if it is no stand-in.
+// Returns the replacement, or the body itself if it is not a stand-in.
 [[nodiscard]] std::string_view without_stand_in(std::string_view body);
 
 }  // namespace quorate::state

@@ -50,7 +50,7 @@ bool read_digits(std::string_view& text, Digits& digits) {
   return digits.count > 0;
 }
 
-// `letter` is the one with which the exponent begins, in lower case.
+// `letter` introduces the exponent, and must be lower case.
 bool read_exponent(std::string_view text, char letter, int& exponent) {
   if (text.empty()) {
     return true;
@@ -180,6 +180,7 @@ bool parse_whole(std::string_view text, int64_t& value) {
   if (error != std::errc() || end != text.data() + text.size()) {
     return false;
   }
+  // Reject "-0" and leading zeros, as Redis does.
   const bool is_negative = text.front() == '-';
   const std::string_view digits = text.substr(is_negative ? 1 : 0);
   return digits == "0" ? !is_negative : digits.front() != '0';

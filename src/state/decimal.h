@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Decimal: numbers with a fraction, exactly, in integers: what floating point would round
-// differently on another machine has no place in replicated state.
+// Decimal: an exact fixed-point number. Replicated state must not use floating point, which may
+// round differently on another machine.
 //
-// A value is so many 10^-17, in 128 bits: 17 digits behind the point and 21 before it. That is what
-// Redis prints of its own numbers; a sum that is exact in decimal is exact here.
+// A value is a 128-bit count of 10^-17, with 21 digits before the decimal point and 17 after it.
+// That is the precision that Redis prints.
 #pragma once
 
 #include <cstdint>
@@ -19,12 +19,12 @@ class Decimal {
  public:
   constexpr Decimal() = default;
 
-  // "12", "-0.5", "1.5e3", "+7", "0x1F", "0x1.8p3"; digits behind the seventeenth are cut off.
-  // False for anything else, and for what is out of range.
+  // Parses "12", "-0.5", "1.5e3", "+7", "0x1F" or "0x1.8p3", truncated to 17 decimal places.
+  // Returns false if the text is invalid or out of range.
   [[nodiscard]] static bool parse(std::string_view text, Decimal& value);
-  // Without an exponent and without zeros at the end; parse() gives the same value again.
+  // Formats without an exponent or trailing zeros. The result round-trips through parse().
   [[nodiscard]] std::string text() const;
-  // False if the sum is out of range; then it is not changed.
+  // Returns false, and leaves the value unchanged, if the sum is out of range.
   [[nodiscard]] bool add(Decimal other);
 
   bool operator==(const Decimal&) const = default;
@@ -34,12 +34,12 @@ class Decimal {
   Units units_ = 0;
 };
 
-// A whole number as it is written by itself: without a plus sign, blanks or leading zeros. False
-// for anything else, and for what is out of range.
+// Parses an integer in canonical form: no plus sign, spaces or leading zeros. Returns false if the
+// text is invalid or out of range.
 [[nodiscard]] bool parse_whole(std::string_view text, int64_t& value);
-// Adds to the number in `text`. Fails with kPreconditionFailed and the words of Redis, if the sum
-// is too large or if the text is no such number; `error` is the message for that.
 inline constexpr std::string_view kNotWhole = "value is not an integer or out of range";
+// Adds `delta` to the integer in `text`. Fails with kPreconditionFailed: with Redis's message if
+// the sum overflows, and with `error` if the text is not an integer.
 [[nodiscard]] Result<int64_t> add_whole(std::string_view text, int64_t delta,
                                         std::string_view error = kNotWhole);
 

@@ -12,7 +12,7 @@ constexpr uint64_t kSign = uint64_t{1} << 63;
 
 }  // namespace
 
-// Big-endian with the sign turned over, so that bytes sort as stamps do.
+// The timestamp is big-endian with the sign bit flipped, so that keys sort by time.
 void Due::set_key(Stamp at, std::string_view item, std::string& key) {
   const uint64_t word = __builtin_bswap64(static_cast<uint64_t>(at.micros()) ^ kSign);
   key.assign(reinterpret_cast<const char*>(&word), sizeof(word));

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Due: which items are due when; for millions of them, without a scan.
+// Due: a queue of deadlines, such as TTLs, that scales to millions of items.
 //
-// An ordered index of (stamp, item). A timing wheel is cheaper per item, but it moves whole slots
-// at once (a million keys that were set together stop the loop), and its order within a slot is
-// that of insertion, which a replica restored from a snapshot does not know. This order is a
-// function of the content alone, so a command "expire up to T, at most n" does the same everywhere.
+// It is an ordered index of (timestamp, item). A timing wheel would be cheaper per item, but it
+// moves whole slots at once, so a million keys with the same TTL would stall the loop. Its order
+// within a slot is also the insertion order, which a replica restored from a snapshot does not
+// know. The order here depends only on the content, so the command "expire at most n items up to T"
+// has the same effect on every replica.
 //
 // Derived state: a machine rebuilds it from its table on restore.
 #pragma once
@@ -25,19 +26,19 @@ class Due {
 
   Due() : order_(entries_) {}
 
-  // REQUIRES: (at, item) is not there; at < Stamp::never().
+  // REQUIRES: !contains(at, item) and at < Stamp::never().
   void add(Stamp at, std::string_view item);
-  // REQUIRES: it is there.
+  // REQUIRES: contains(at, item).
   void remove(Stamp at, std::string_view item);
   void clear();
 
-  // Stamp::never() if nothing is there.
+  // Returns the earliest deadline, or Stamp::never() if the queue is empty.
   [[nodiscard]] Stamp next() const;
-  // The item of next(); good until the next change. REQUIRES: not empty().
+  // Returns the item of next(), valid until the next change. REQUIRES: !empty().
   [[nodiscard]] std::string_view first_item() const;
   void remove_first();
-  // Calls visit(stamp, item) for those due by `through`, in order, until it says false. The stamp
-  // of the one after the last that it agreed to, or never().
+  // Calls visit(stamp, item) in order for the items due by `through`, until it returns false.
+  // Returns the deadline of the first item that was not accepted, or Stamp::never().
   template <class Visit>
   Stamp walk(Stamp through, Visit&& visit) const {
     for (OrderedIndex::Cursor cursor = order_.first(); cursor.valid(); cursor.next()) {
@@ -67,8 +68,8 @@ class Due {
 
   Entries entries_;
   OrderedIndex order_;
-  std::string key_;              // in the making; kept for its capacity
-  Stamp next_ = Stamp::never();  // asked for at every turn of the loop
+  std::string key_;              // scratch buffer
+  Stamp next_ = Stamp::never();  // cached, because every loop turn reads it
 };
 
 }  // namespace quorate::state

@@ -46,7 +46,7 @@ class GroupSource final : public SnapshotSource {
       Writer(out).u8(level_);
       begun_ = true;
     }
-    // A source that has more has done as much as it may at a time, even if it wrote nothing.
+    // Stop after an incomplete part: its source has used up its time, even if it wrote nothing.
     bool is_whole = true;
     while (is_whole && out.size() < end && at_ < parts_.size()) {
       is_whole = frame(parts_[at_], end - out.size(), out);
@@ -66,6 +66,7 @@ class GroupSource final : public SnapshotSource {
     const size_t header = out.size();
     Writer writer(out);
     writer.u8(part.number);
+    // The length is filled in below.
     writer.u32(0);
     const bool more = part.source->next(bytes_target, out);
     const auto length = static_cast<uint32_t>(out.size() - header - kFrameHeaderBytes);
@@ -108,8 +109,8 @@ Hosted* GroupMachine::own(ServiceId service) {
   return number < kServicesMax ? machines_[number].get() : nullptr;
 }
 
-// Parses the payload ahead of the current command, and prefetches the memory of the next commands.
-// So a batch waits for memory once and not once per command.
+// Parses the payload ahead of the current command and prefetches the memory of the next commands,
+// so that their cache misses overlap.
 class GroupMachine::Ahead {
  public:
   Ahead(const GroupMachine& group, std::string_view payload) : group_(group), reader_(payload) {}
@@ -138,7 +139,7 @@ class GroupMachine::Ahead {
   };
   const GroupMachine& group_;
   BatchReader reader_;
-  std::array<Hint, kFar> hints_;  // of commands [done_, begun_)
+  std::array<Hint, kFar> hints_;  // for the commands [done_, begun_)
   size_t begun_ = 0;
   size_t done_ = 0;
 };
@@ -195,6 +196,7 @@ Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& st
     }
     const Status status = apply_one(command, context, sink != nullptr, pace);
     if (is_paused_) {
+      // A paused command is not finished, so the next call resumes at the same one.
       done = static_cast<uint32_t>(ordinal);
     }
     if (!is_known_ || is_paused_) {
@@ -222,7 +224,7 @@ Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& contex
   // A retry may carry another epoch than the first attempt, and is still the same command.
   const Routing routing = take_routing(command.body);
   if (command.session == kOwnSession) {
-    command.session = SessionId();  // its proposer is no node, and so repeats nothing
+    command.session = SessionId();  // no node assigned a slot, so no node retries it
   }
   const bool gated = !command.session.none() || !command.key.none();
   if (!is_paused_) {
@@ -524,7 +526,7 @@ Status GroupMachine::restore_header(std::string_view& piece) {
   }
   if ((restore_.parts_seen & 1u << tag) == 0) {
     restore_.parts_seen |= 1u << tag;
-    machine->restore_begin();  // it may be new
+    machine->restore_begin();  // the machine may have just been created
   }
   return Status::success();
 }

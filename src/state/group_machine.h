@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 // GroupMachine: the whole replicated state of one group: its sessions and one machine per service.
 //
-// The node applies the payload of an entry (batch.h) here and has no other state. A command first
-// passes the dedup gate (sessions.h): a retry gets the answer of the first attempt, whichever
-// replica leads by then, because the gate is part of the state, of the snapshot and of the digest.
+// The node applies the payload of each entry (batch.h) here, and has no other replicated state. A
+// command first passes deduplication, called the gate (sessions.h). A retry gets the answer of the
+// first attempt, even from a new leader, because the gate's records are replicated.
 //
-//   1. Equal payloads and moments in equal order give equal digests and equal snapshot bytes.
+//   1. The same payloads and contexts in the same order give the same digest and snapshot bytes.
 //   2. A command is applied at most once per (session, sequence) and per key while those are kept.
-//   3. A refusal by the gate applies nothing.
-//   4. A request with an outdated epoch (routing.h) is refused, and its refusal is not kept.
+//   3. A command that the gate refuses has no effect.
+//   4. A request with an outdated epoch (routing.h) is refused, and that refusal is not stored.
 //   5. No command needs more than kCommandWorkMax (check_invariants).
 //
-// Image: magic "QGM1", the format level of the newest command in it u8, then frames (service u8,
-// length u32, bytes), parts in the order of their service numbers, then 0xff and the digest u64.
+// Snapshot image: the magic "QGM1"; the highest format level applied, u8; frames (service u8,
+// length u32, bytes) in the order of the service numbers; 0xff; the digest, u64.
 #pragma once
 
 #include <array>
@@ -79,12 +79,12 @@ class GroupMachine {
   // machine. If the pace ends it early, the machine is unusable until restore_begin().
   [[nodiscard]] bool is_paused() const { return is_paused_; }
   [[nodiscard]] Effort effort_of(ServiceId service, std::string_view command) const;
-  // Runs a command in a trial (Hosted), which it begins if necessary. `context` is that of the next
-  // entry. For a tried command, `tried.command` is the whole body for the log, and `tried.changes`
-  // is also true if the dedup gate has to see it.
+  // Executes a command speculatively (see Hosted), and begins the speculation if necessary.
+  // `context` is that of the next entry. For an Effort::kSpeculative command, `result.command` is
+  // the complete body to log, and `result.changes` is also set if deduplication must see it.
   void speculate(BatchCommand command, const ApplyContext& context, SpeculationResult& result);
   void end_speculation(Yielder* yielder);
-  // Called for the first entry of a new leader. Stamps may leap from here to the next apply().
+  // Called for the first entry of a new leader. Timestamps may jump before the next apply().
   void on_new_leader(const ApplyContext& context) { sessions_.on_new_leader(context); }
   // Prefetches the memory that apply() will use, in steps 0 to 4 with other work between them. Each
   // step uses the data that the previous one has fetched; step 3 reads the payload. Returns the
@@ -97,15 +97,15 @@ class GroupMachine {
   // True if the group has the epoch that a request carries.
   [[nodiscard]] bool is_current(const Routing& routing) const;
 
-  // The machine of a service for reads in place, valid until the next command. It may be one that
-  // is always empty. Null if the group has no such service.
+  // Returns the machine of a service for direct reads, valid until the next command. An unused
+  // service returns a shared empty machine. Returns null if the group has no such service.
   [[nodiscard]] const Hosted* service(ServiceId service) const;
   [[nodiscard]] const Sessions& sessions() const { return sessions_; }
 
-  // When something is due (a lease, a TTL), the leader proposes the commands of add_due_commands().
-  // That adds nothing if nothing is due, or if a heartbeat has renewed every lease that is over. It
-  // may leave commands for the next call. If it adds nothing, the result is the time until the next
-  // call, unless the machine changes before.
+  // When something is due (a lease, a TTL), the leader proposes the commands that
+  // add_due_commands() appends. It may leave some for the next call. It appends nothing if nothing
+  // is due, or if heartbeats have renewed all expired leases; it then returns how long the caller
+  // may wait, unless the machine changes first.
   [[nodiscard]] Stamp next_due() const;
   Duration add_due_commands(Stamp now, const Heard& heard, BatchWriter& batch) const;
   // The same for a leader that has received no heartbeats.
@@ -132,16 +132,16 @@ class GroupMachine {
  private:
   // The position of the restore in the image.
   struct Restore {
-    std::string pending;      // a header that is not whole yet
+    std::string pending;      // an incomplete header
     uint32_t frame_left = 0;  // bytes of the frame that are still to come
     uint8_t part = 0;
     uint32_t parts_seen = 0;  // a bit for each
     bool magic_seen = false;
     bool ended = false;
-    uint64_t digest = 0;  // as the end of the image states it
+    uint64_t digest = 0;  // the digest stored in the image
   };
 
-  // The command at hand.
+  // The command that is being applied.
   struct Running final : LongWork {
     void run(Yielder* yielder) override;
 
@@ -157,7 +157,7 @@ class GroupMachine {
   [[nodiscard]] bool serves(ServiceId service) const;
   // Creates the machine if it does not exist; returns null if the group has no such service.
   [[nodiscard]] Hosted* own(ServiceId service);
-  // The existing machines. This runs in every turn of the loop, so it ends at the last one.
+  // The machines up to the last one that exists; some may be null. Called in every loop turn.
   [[nodiscard]] std::span<const std::unique_ptr<Hosted>> hosted() const {
     return {machines_.data(), machines_end_};
   }
@@ -175,15 +175,15 @@ class GroupMachine {
   const bool is_meta_group_;
   Sessions sessions_;
   std::array<std::unique_ptr<Hosted>, kServicesMax> machines_;
-  size_t machines_end_ = 0;            // behind the last that is there
-  ServiceId last_ = ServiceId::kNode;  // of the newest command: likely that of the next; no state
+  size_t machines_end_ = 0;            // one past the last machine that exists
+  ServiceId last_ = ServiceId::kNode;  // service of the last command; a prefetch hint
   uint64_t work_max_ = 0;
   Running running_;
-  uint32_t in_speculation_ = 0;  // a bit for each service
+  uint32_t in_speculation_ = 0;  // a bit for each speculating service
   bool is_paused_ = false;
   bool is_known_ = true;
-  uint8_t level_ = 0;   // the highest of all payloads so far (machine.h)
-  std::string answer_;  // of the command at hand; reused, so that no command allocates
+  uint8_t level_ = 0;   // the highest format level applied so far (machine.h)
+  std::string answer_;  // answer of the current command; reused to avoid allocations
   Restore restore_;
 };
 

@@ -11,15 +11,15 @@ namespace {
 constexpr uint64_t kLows = 0x0101010101010101;
 constexpr uint64_t kSevens = 0x7f7f7f7f7f7f7f7f;
 
-// The high bit of each byte of `word` that equals `tag`, and nothing else: a free slot, whose tag
-// is 0, still holds the reference of an entry that is gone. (The shorter test for a zero byte also
-// marks a byte of 1 above a match: with a tag of 1 that would be a free slot.)
+// Returns the high bit of each byte of `word` that equals `tag`. The result must be exact, because
+// a free slot (tag 0) still holds a dangling reference. The usual shorter zero-byte trick has false
+// positives, and would match a free slot when `tag` is 1.
 uint64_t matches(uint64_t word, uint8_t tag) {
   const uint64_t differing = word ^ (kLows * tag);
   return ~(((differing & kSevens) + kSevens) | differing | kSevens);
 }
 
-// The high bits of the bytes, side by side.
+// Packs the high bits of the eight bytes into the lowest eight bits.
 uint32_t gathered(uint64_t high_bits) {
   return static_cast<uint32_t>((high_bits >> 7) * 0x0102040810204080 >> 56);
 }
@@ -49,7 +49,7 @@ size_t HashIndex::address(uint64_t hash) const {
   return number < bucket_count_ ? number : number & (mask >> 1);
 }
 
-// The slots with this tag, a bit for each; of the tag 0, the free ones.
+// Returns a bit mask of the slots with this tag. Tag 0 selects the free slots.
 uint32_t HashIndex::slots_of(const Bucket& bucket, uint8_t tag) {
   constexpr size_t kLowSlots = 8;
   uint64_t low = 0;
@@ -101,7 +101,7 @@ void HashIndex::insert(uint64_t hash, Ref ref) {
   ++size_;
 }
 
-// After: all buckets of a chain but the last are full.
+// Keeps the invariant that all buckets of a chain except the last are full.
 void HashIndex::append(size_t number, uint8_t tag, Ref ref) {
   Bucket* bucket = &buckets_.at(number);
   while (bucket->overflow != 0) {
@@ -147,6 +147,7 @@ HashIndex::Slot HashIndex::slot_of_ref(uint64_t hash, Ref ref) {
 
 void HashIndex::erase(uint64_t hash, Ref ref) {
   const Slot hole = slot_of_ref(hash, ref);
+  // Fill the hole with the last entry of the chain, so that the used slots stay contiguous.
   Bucket* last = hole.bucket;
   Bucket* before_last = nullptr;
   if (last != &buckets_.at(address(hash)) || last->overflow != 0) {
@@ -175,7 +176,7 @@ void HashIndex::replace(uint64_t hash, Ref from, Ref to) {
   slot.bucket->refs[slot.at] = to;
 }
 
-// Moves what the chain holds to `refs`; the chain is empty afterwards.
+// Moves all references of the chain to `refs`, and leaves the chain empty.
 void HashIndex::drain(size_t number, std::vector<Ref>& refs) {
   Bucket* bucket = &buckets_.at(number);
   while (true) {
@@ -210,6 +211,7 @@ void HashIndex::grow() {
     return;
   }
   moving_.clear();
+  // Split the bucket whose number differs from the new one only in the highest bit.
   drain(added ^ std::bit_floor(added), moving_);
   ++bucket_count_;
   spread(moving_);

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// HashIndex: from the hash of a key to its entry, by linear hashing.
+// HashIndex: maps the hash of a key to its entry, using linear hashing.
 //
-// A table that doubles stops the loop for as long as it takes to move everything. Linear hashing
-// grows by one bucket at a time: the bucket that is due is split in two, and no insert ever costs
-// more than one such step. Shrinking runs the same way back.
+// A table that doubles would stall the loop while it rehashes everything. Linear hashing grows by
+// splitting one bucket at a time, and an insert causes at most one split. Shrinking merges buckets
+// in the same way.
 //
-// A bucket is one cache line: twelve references, one byte of each hash to tell most strangers apart
-// without looking at their keys, and the number of an overflow bucket. Buckets live in segments
-// that never move.
+// A bucket is one cache line: twelve references, a one-byte tag of each hash that rules out most
+// mismatches without reading the key, and the number of an overflow bucket. Buckets are allocated
+// in segments that never move.
 //
-// The hash is not kept; a split asks for it again, after fetching all entries of the bucket ahead.
+// Full hashes are not stored. A split recomputes them, after prefetching the bucket's entries.
 #pragma once
 
 #include <array>
@@ -26,17 +26,17 @@ namespace quorate::state {
 
 class HashIndex {
  public:
-  // `entries` must outlive the index. `seed` guards against keys chosen to collide; it is no part
-  // of the replicated state.
+  // `entries` must outlive the index. `seed` protects against hash flooding, and is not part of the
+  // replicated state.
   HashIndex(const Entries& entries, uint64_t seed) : entries_(entries), seed_(seed) {}
 
   [[nodiscard]] uint64_t hash(std::string_view key) const { return hash64(key, seed_); }
-  // hash64(key) without a seed, where hash(key) is known.
+  // Returns the unseeded hash64(key), reusing `hash` if the index has no seed.
   [[nodiscard]] uint64_t unseeded(std::string_view key, uint64_t hash) const {
     return seed_ == 0 ? hash : hash64(key);
   }
   [[nodiscard]] Ref find(uint64_t hash, std::string_view key) const;
-  // For what will be looked up soon.
+  // Prefetches the bucket for an upcoming lookup.
   void prefetch(uint64_t hash) const {
     if (bucket_count_ != 0) {
       fetch_ahead(&buckets_.at(address(hash)));
@@ -47,9 +47,9 @@ class HashIndex {
   // Prefetches the entries that may match, once their bucket is in the cache.
   void prefetch_entry(uint64_t hash) const;
 
-  // REQUIRES: no entry of this key is there.
+  // REQUIRES: the key is not in the index.
   void insert(uint64_t hash, Ref ref);
-  // REQUIRES: it is there.
+  // REQUIRES: `ref` is in the index.
   void erase(uint64_t hash, Ref ref);
   void replace(uint64_t hash, Ref from, Ref to);
   void clear();
@@ -78,9 +78,9 @@ class HashIndex {
       return segments_[number / kPerSegment][number % kPerSegment];
     }
     void prefetch() const { fetch_ahead(segments_.data()); }
-    // Makes the bucket exist, and empty.
+    // Allocates the bucket if necessary, and clears it.
     Bucket& open(size_t number);
-    // Frees segments that hold nothing below `count`.
+    // Frees the segments beyond the first `count` buckets, except for a spare one.
     void shrink(size_t count);
     [[nodiscard]] size_t memory_bytes() const { return segments_.size() * kPerSegment * 64; }
 
@@ -114,7 +114,7 @@ class HashIndex {
   Buckets buckets_;
   Buckets overflow_;
   std::vector<uint32_t> overflow_free_;
-  std::vector<Ref> moving_;  // of the split at hand; kept for its capacity
+  std::vector<Ref> moving_;  // scratch buffer for splits and merges
   size_t bucket_count_ = 0;
   size_t overflow_count_ = 0;
   size_t size_ = 0;

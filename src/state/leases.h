@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Leases: the heartbeats that the leader of a group has received for the leases in its machines.
 //
-// Heartbeats are in no log: they are only kept here, and are lost with the leadership. So a new
-// leader cannot know which owners are alive. It counts their silence from the beginning of its
-// leadership, which grants each lease once more, in full. The same holds for a leader that was
-// suspended for a while, because no heartbeat could reach it.
+// Heartbeats are not logged. They are kept only here, and are lost when the leader changes, so a
+// new leader cannot know which owners are alive. It counts their silence from the start of its
+// leadership, which renews every lease in full. A leader that was suspended does the same, because
+// no heartbeat could reach it meanwhile.
 //
 // This is a pure machine: time enters as data. It runs on the shard's loop, like its group.
 #pragma once
@@ -25,13 +25,13 @@ class Leases {
  public:
   using IsThere = std::function<bool(ServiceId, std::string_view)>;
 
-  // begin(): this replica leads from now on; end(): it does not lead any more.
+  // Called when this replica gains and loses leadership.
   void begin(Instant now);
   void end();
   // Must be called several times a second, even if no heartbeats come: a gap shows that the process
   // was suspended.
   void listen(Instant now);
-  // Forgets those that are not there any more, once they may be as many as those that are.
+  // Records a heartbeat. Whenever the map has doubled, subjects that no longer exist are dropped.
   void hear(ServiceId service, std::string_view subject, Instant now, const IsThere& is_there);
 
   [[nodiscard]] Duration silence_of(ServiceId service, std::string_view subject, Instant now) const;
@@ -53,7 +53,7 @@ class Leases {
 
   std::map<Key, Instant, Order> heard_;
   size_t forget_at_ = kForgetFrom;
-  Instant since_;  // silence is counted from here, at most
+  Instant since_;  // silence is counted from this time at the earliest
   Instant listened_at_;
 };
 

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Machine: the interface of replicated state. Every service is one: a pure function of its
-// commands.
+// Machine: the interface of a replicated state machine. Every service has one, and its state is a
+// pure function of its commands.
 //
 // Rules, which tidy and the simulator enforce:
 //   1. apply() and the state depend on nothing but the commands, their stamps and their order.
 //   2. No clock, thread, file, socket, random, global, floating point, or order of a hash table.
-//   3. apply() refuses or asserts; it never fails for another reason.
+//   3. apply() may reject a command or assert, but it has no environment errors.
 //   4. Equal state gives equal digest() and equal snapshot bytes on every replica.
 //
 // There are two interfaces: a service writes a class that meets the concept Machine; the node uses
@@ -26,7 +26,7 @@
 
 namespace quorate::state {
 
-// The numbers are in the log.
+// The numbers are stored in the log and must not change.
 enum class ServiceId : uint8_t {
   kNode = 0,  // the group's own command: the expiry of sessions and idempotency keys
   kKv = 1,
@@ -38,7 +38,7 @@ enum class ServiceId : uint8_t {
   kMeta = 7,  // members, groups, placement, catalogue; in group 0 only
 };
 inline constexpr size_t kServicesMax = 16;
-// The service that hands out the tokens of fences. To write under a fence needs a right there.
+// The service that issues fencing tokens. A fenced write needs a permission in that service.
 inline constexpr ServiceId kFenceIssuer = ServiceId::kLock;
 
 // The format level of this release: the set of commands that it understands, as one number. A
@@ -58,13 +58,13 @@ inline constexpr uint8_t kFormatLevel = 0;
 // simulator and the fuzzer of the machines fail if a command has needed more.
 inline constexpr uint64_t kCommandWorkMax = 500'000;
 
-// Lets the loop continue in the middle of a long command. The command calls maybe_yield() after
-// each small amount of work. The call may return turns later; nothing changes the machine
-// meanwhile, and no client reads it.
+// Lets the loop run in the middle of a long command. The command calls maybe_yield() after each
+// small amount of work. The call may return several loop turns later; meanwhile nothing changes or
+// reads the machine.
 class Yielder {
  public:
   virtual ~Yielder() = default;
-  // Returns false if the command must end at once: its trial has taken too long or was stopped, or
+  // Returns false if the command must abort: its speculative execution timed out or was stopped, or
   // the machine is about to be replaced.
   [[nodiscard]] virtual bool maybe_yield() = 0;
 };
@@ -72,51 +72,50 @@ class Yielder {
 enum class Effort : uint8_t {
   kShort,  // within kCommandWorkMax
   kLong,   // calls ApplyContext::yielder
-  // Its result may differ between replicas, so only the leader runs it, in a trial. The log gets a
-  // command that repeats its changes.
+  // The result may differ between replicas, so only the leader executes the command, speculatively.
+  // A replacement command that reproduces its effects is logged.
   kSpeculative,
 };
 
-// The result of a command in a trial.
+// The result of a speculative execution.
 struct SpeculationResult {
-  std::string command = {};  // goes into the log in its place
-  std::string answer = {};   // that `command` will have
-  bool changes = false;      // if not, the answer may be given as that of a linearizable read
+  std::string command = {};  // the replacement to log
+  std::string answer = {};   // the answer that the replacement will return
+  bool changes = false;      // if false, the answer can be served as a linearizable read
 };
 
 // The position of a command in the history.
 //
-// Stamps come from the clock of the present leader, so they may leap when the leader changes, and
-// such a leap looks like time that has really passed. So a deadline that must never come early,
-// whatever the clocks do, uses measured(): that only advances while one leader measures the time
-// with its monotonic clock. It lags behind real time, and is never ahead of it.
+// Timestamps come from the current leader's clock, so they may jump when the leader changes, and a
+// jump looks like elapsed time. A deadline that must never expire early therefore uses measured(),
+// which advances only while one leader measures time with its monotonic clock. It may lag behind
+// real time, but is never ahead of it.
 struct ApplyContext {
   Stamp at;
   Index index;
-  Duration leapt = {};         // the sum of what the stamps moved between two leaders, so far
+  Duration leapt = {};         // total of the timestamp jumps at leader changes
   Yielder* yielder = nullptr;  // null: a long command does not pause
 
   [[nodiscard]] Stamp measured() const { return at - leapt; }
 };
 
-// The heartbeats that a leader has received from the owners of a machine's leases. They are in no
-// log.
+// The heartbeats that a leader has received from the owners of leases. They are not logged.
 class Heard {
  public:
   virtual ~Heard() = default;
-  // The time since the last heartbeat of the subject. It is never more than the leader has led: a
-  // new leader cannot know which owners have died, and so grants every lease once more.
+  // Returns the time since the subject's last heartbeat, but at most the time since the election. A
+  // new leader cannot know which owners have died, so it renews every lease.
   [[nodiscard]] virtual Duration silence_of(ServiceId service, std::string_view subject) const = 0;
 };
 
-// The query that every leader understands: it stops the command that the group is trying. The
-// answer is a status: ok, or not_found if there is none.
+// A query that every leader understands: it stops the group's running speculative execution. The
+// answer is a status: ok, or not_found if nothing is running.
 inline constexpr std::string_view kStopSpeculationQuery = "\xfe";
 
 // The next step for records that are due.
 struct DueStep {
-  std::string command = {};  // to be proposed; empty: nothing yet ...
-  Duration pause = {};       // ... nor for this long, but for changes of the machine
+  std::string command = {};  // the command to propose; empty if there is none yet
+  Duration pause = {};       // if there is none: how long to wait, unless the state changes
   uint8_t level = 0;         // the format level of the command
 };
 
@@ -126,8 +125,8 @@ struct DueStep {
 class SnapshotSource {
  public:
   virtual ~SnapshotSource() = default;
-  // Appends about `bytes_target` bytes to `out`, or fewer if they take long to find, even none;
-  // false when the image is complete.
+  // Appends about `bytes_target` bytes to `out`. It may append fewer, or none, to bound the time of
+  // one call. Returns false when the image is complete.
   virtual bool next(size_t bytes_target, std::string& out) = 0;
 };
 
@@ -142,11 +141,11 @@ class Hosted {
   virtual bool apply(std::string_view command, const ApplyContext& context,
                      std::string* answer) = 0;
   [[nodiscard]] virtual Effort effort_of(std::string_view) const { return Effort::kShort; }
-  // A trial runs the commands of a batch before it is proposed, and undoes them. Between its begin
-  // and its end, nothing else may change, freeze or read the machine. speculate() takes each
-  // command of the service in order, and fills `result` for those of Effort::kSpeculative. Their
-  // replacements do nothing, and answer kUnavailable, unless they meet the same state and stamp as
-  // in the trial.
+  // Speculative execution runs the commands of a batch before it is proposed, and then undoes them.
+  // Between begin_speculation() and end_speculation(), nothing else may change, freeze or read the
+  // machine. speculate() is called for each command of the service in order, and fills `result` for
+  // those of Effort::kSpeculative. A replacement fails with kUnavailable and has no effect, unless
+  // it is applied to the same state and with the same timestamp as in the speculation.
   virtual void begin_speculation() {}
   virtual void speculate(std::string_view, const ApplyContext&, SpeculationResult&) {}
   virtual void end_speculation(Yielder*) {}
@@ -164,16 +163,16 @@ class Hosted {
   // leader's wall time passes it, the node proposes due_command().
   [[nodiscard]] virtual Stamp next_due() const = 0;
   [[nodiscard]] virtual std::string due_command(Stamp now) const = 0;
-  // ---- leases that heartbeats keep alive; of machines that keep such ----------------------------
+  // ---- for machines with leases that heartbeats renew -------------------------------------------
   // The same as due_command(), but keeps the leases that heartbeats have renewed.
   [[nodiscard]] virtual DueStep due_step(Stamp now, const Heard&) const {
     return {.command = due_command(now)};
   }
-  // Appends the subjects that a heartbeat query renews, as far as this machine has them.
+  // Appends the existing subjects whose leases a heartbeat query renews.
   virtual void subjects(std::string_view, std::vector<std::string>&) const {}
   [[nodiscard]] virtual bool has_subject(std::string_view) const { return false; }
-  // Grows when a wait of a client has ended, at whichever replica the client is. It is not part of
-  // the state.
+  // A counter that grows whenever a command ends the wait of a client on any replica. It is not
+  // part of the replicated state.
   [[nodiscard]] virtual uint64_t wake_count() const { return 0; }
   // The number of clients waiting for this subject (a queue, say) that may continue now.
   [[nodiscard]] virtual uint64_t ready(std::string_view) const { return 0; }

@@ -35,7 +35,7 @@ size_t common_prefix(std::string_view a, std::string_view b) {
 
 }  // namespace
 
-// Short keys are padded with zeros: equal heads say nothing, unequal heads decide.
+// Short keys are padded with zeros. Unequal heads decide a comparison; equal heads do not.
 uint32_t OrderedIndex::head_of(std::string_view key, size_t prefix) {
   uint32_t word = 0;
   if (key.size() >= prefix + sizeof(word)) {
@@ -51,7 +51,7 @@ bool OrderedIndex::is_open(const Fences& fences) {
   return !fences.low.has_value() || !fences.high.has_value();
 }
 
-// Keys ascend, so what the first and the last have in common all have.
+// The keys are sorted, so the common prefix of the first and the last is shared by all.
 size_t OrderedIndex::common_prefix_of(const Node& node) const {
   return node.count == 0
              ? 0
@@ -101,7 +101,8 @@ size_t OrderedIndex::lower_bound(const Node& node, std::string_view key) const {
     low = less ? low + half + 1 : low;
     left = less ? left - half - 1 : half;
   }
-  // Equal heads are one or two, or nearly all: of keys that differ late.
+  // Usually one or two heads are equal, so scan first. If the keys differ only in later bytes,
+  // nearly all heads are equal, and a binary search is faster.
   constexpr size_t kFew = 4;
   const size_t few = std::min<size_t>(low + kFew, node.count);
   size_t high = low;
@@ -246,7 +247,8 @@ Ref OrderedIndex::make_separator(std::string_view left, std::string_view right) 
   return entries_.make(shortest, {});
 }
 
-// Keys that come in ascending order leave full leaves behind: the last leaf is cut at its end.
+// An insert at the end of the last leaf splits off only the new key, so that sequential inserts
+// leave full leaves behind.
 OrderedIndex::Split OrderedIndex::split_leaf(Leaf& left, bool at_end, const Fences& fences) {
   const size_t middle = at_end ? kSlots - 1 : kSlots / 2;
   auto* const right = new Leaf;

@@ -1,19 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
 // OrderedIndex: entries in the order of their keys; a B+-tree that takes eight bytes per entry.
 //
-// Keys stay in their entries. A node keeps of each key its reference and its `head`: the four bytes
-// that follow what all keys of the node have in common. A search thus runs inside the node, and
-// looks at an entry only where heads are equal. What is common follows from the fences, the
-// separators left and right of the node: every key between two strings shares their common prefix,
-// so that it need not be compared, and changes only when the node is split or merged. A node at an
-// end of the tree lacks a fence: there it is what the keys that stand in it have in common, a key
-// that is searched is held against that first, and a new key may shorten it.
+// Keys stay in their entries. For each key, a node stores a reference and a `head`: the four bytes
+// that follow the node's common prefix. A search compares heads, and reads an entry only if they
+// are equal.
 //
-//   inner   [ sep 1 | sep 2 | ... ]         separators are entries of their own, without a record,
-//          /        |        \              as short as will tell the two sides apart
+// The common prefix is derived from the node's fences, the separators on its left and right. Every
+// key between two strings shares their common prefix, so the prefix need not be compared, and it
+// changes only in a split or merge. A node at either edge of the tree lacks a fence and uses the
+// common prefix of its own keys instead. A search must check that prefix first, and an insert may
+// shorten it.
+//
+//   inner   [ sep 1 | sep 2 | ... ]         separators are entries without a record, as short
+//          /        |        \              as possible
 //   leaf [k k k]<->[k k k]<->[k k k]
 //
-//   1. In a node heads and keys ascend strictly; child i holds keys k with sep(i) <= k < sep(i+1).
+//   1. The keys of a node ascend strictly; child i holds keys k with sep(i) <= k < sep(i+1).
 //   2. node.prefix is the length of the common prefix of its fences; where one is missing, at most
 //      that of the node's own keys.
 //   3. A node has room for one more whenever an insert begins.
@@ -47,7 +49,7 @@ class OrderedIndex {
   OrderedIndex& operator=(const OrderedIndex&) = delete;
   ~OrderedIndex() { clear(); }
 
-  // A position between changes: any insert, erase or clear ends it.
+  // A position in the index. Any insert, erase or clear invalidates it.
   class Cursor {
    public:
     Cursor() = default;
@@ -64,11 +66,11 @@ class OrderedIndex {
     size_t at_ = 0;
   };
 
-  // REQUIRES: no entry of this key is there.
+  // REQUIRES: the key is not in the index.
   void insert(Ref ref);
-  // REQUIRES: there is an entry of this key, and it can still be read. Gives it.
+  // Removes the key and returns its entry. REQUIRES: the entry exists and has not been freed.
   Ref erase(std::string_view key);
-  // The root, and some time later what a search in it, if it is a leaf, looks at.
+  // Prefetch in stages: first the root, and later its heads and references if it is a leaf.
   void prefetch() const { fetch_ahead(root_); }
   void prefetch_leaf() const {
     if (root_ != nullptr && root_->is_leaf) {
@@ -82,9 +84,9 @@ class OrderedIndex {
       entries_.prefetch(root_->refs[0]);
     }
   }
-  // The same key in another block. REQUIRES: both blocks are readable.
+  // Points the index at a new block with the same key. REQUIRES: neither block has been freed.
   void replace(Ref from, Ref to);
-  // Frees no entries but the separators.
+  // Frees the nodes and separators, but not the indexed entries.
   void clear();
 
   [[nodiscard]] Cursor first() const;
@@ -96,7 +98,7 @@ class OrderedIndex {
 
   // The number of entries whose key is less than `key`.
   [[nodiscard]] size_t rank(std::string_view key) const;
-  // The entry that has so many before it; invalid if there are too few.
+  // The entry with this zero-based rank; invalid if rank >= size().
   [[nodiscard]] Cursor at_rank(size_t rank) const;
 
   [[nodiscard]] size_t size() const { return size_; }
@@ -104,7 +106,8 @@ class OrderedIndex {
   void check_invariants() const;
 
  private:
-  // Below this a node looks for a neighbour to merge with; the sum must stay below the other.
+  // A node with fewer than kMergeBelow keys merges with a neighbour if the sum is at most
+  // kMergedMax.
   static constexpr size_t kMergeBelow = kSlots / 4;
   static constexpr size_t kMergedMax = kSlots * 3 / 4;
 
@@ -142,9 +145,9 @@ class OrderedIndex {
   void set_prefix(Node& node, size_t prefix);
   [[nodiscard]] size_t common_prefix_of(const Node& node) const;
   [[nodiscard]] size_t prefix_of(const Node& node, const Fences& fences) const;
-  // The fences of the node are new; its heads are right for the prefix that it says it has.
+  // Updates the prefix for new fences. REQUIRES: the heads match the node's current prefix.
   void fence(Node& node, const Fences& fences);
-  // The key is about to come in.
+  // Shortens the prefix of an edge node, if necessary, before `key` is inserted.
   void fit_prefix(Node& node, std::string_view key);
 
   void add_separator(Inner& node, size_t at, Ref separator);

@@ -22,7 +22,7 @@ struct Origin {
   GroupId group;
   Index index;         // applied when the answer was made
   Duration staleness;  // zero for linearizable answers
-  NodeId node;         // who answered
+  NodeId node;         // the node that answered
 };
 
 // `answer` is the machine's own encoding, valid during the call only; it is empty if `status` is
@@ -32,19 +32,19 @@ using Done = UniqueFunction<void(const Status& status, std::string_view answer, 
 struct Command {
   GroupId group;
   ServiceId service = {};
-  SessionId session;      // zero or kOwnSession; any other one is set by a node (slots.h)
-  uint64_t sequence = 0;  // the use of a slot in the session of a node
+  SessionId session;      // zero or kOwnSession; only a node sets other values (slots.h)
+  uint64_t sequence = 0;  // an encoded SlotUse
   std::string_view body;  // copied before propose() returns
   Duration timeout = Duration::seconds(10);
   CommandKey key = {};  // none: not deduplicated by key
-  uint8_t level = 0;    // that every member must know; see kFormatLevel
+  uint8_t level = 0;    // the format level that all members must support; see kFormatLevel
 };
 
 enum class Consistency : uint8_t {
-  kLinearizable,  // leader's lease, else a round of a quorum
+  kLinearizable,  // uses the leader's lease, or else a quorum round
   kFollower,      // linearizable, served by this replica after asking the leader for the index
   kBounded,       // this replica, if provably no staler than `bound`; else as kLinearizable
-  kEventual,      // this replica as it is
+  kEventual,      // this replica, however stale
 };
 
 struct ReadMode {
@@ -61,7 +61,7 @@ struct Query {
   GroupId group;
   ServiceId service = {};
   ReadMode mode;
-  std::string_view body;  // copied if it has to wait or travel
+  std::string_view body;  // copied if the query is queued or forwarded
   Duration timeout = Duration::seconds(10);
 };
 
@@ -72,8 +72,8 @@ struct LocalRead {
   Origin origin;
 };
 
-// Is notified when a replica of this node has applied an entry, was replaced by a snapshot, or was
-// removed. For other groups, see ReadMode::wants_notification.
+// A listener is notified when a replica on this node has applied an entry, was replaced by a
+// snapshot, or was removed. For groups without a local replica, see ReadMode::wants_notification.
 class AppliedListener {
  public:
   virtual ~AppliedListener() = default;
@@ -94,16 +94,16 @@ class Proposer {
   // whose listener is never called must poll.
   virtual void add_listener(AppliedListener&) {}
   virtual void remove_listener(AppliedListener&) {}
-  // Work in the background has failed, and will be tried again. `work` is a literal of one word,
-  // which names it in the log and in a metric.
+  // Reports that background work has failed and will be retried. `work` must be a one-word string
+  // literal; it names the work in the log and in a metric.
   virtual void note_retry(std::string_view /*work*/, const Status&) {}
-  // To the farthest node, for time-outs; zero within a data center.
+  // The round trip to the farthest node, for scaling timeouts. Zero within one data center.
   [[nodiscard]] virtual Duration round_trip() const { return {}; }
   // True while commands that may make the state of this service larger must be refused.
   [[nodiscard]] virtual bool is_short_of_memory(ServiceId) const { return false; }
   // The fast way to read, without a copy or a callback.
   [[nodiscard]] virtual LocalRead read_here(GroupId group, ServiceId service, ReadMode mode) = 0;
-  // For work that one node should do. Leaders need no lease for it, so the machine may be old.
+  // For work that only one node should do. No lease is required, so the state may be stale.
   [[nodiscard]] virtual LocalRead read_if_leader(GroupId group, ServiceId service) {
     return read_here(group, service, {});
   }

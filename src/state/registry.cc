@@ -6,9 +6,9 @@
 
 namespace quorate::state {
 
-// In the place of code ok: the words of refusals that stand in the answer come first.
+// Replaces Code::kOk if the messages of nested errors follow.
 static constexpr uint8_t kOkWithWords = 0x40;
-// Added to the code of a refusal: its reason follows.
+// Set in the code of an error if a reason follows.
 static constexpr uint8_t kWithReason = 0x80;
 
 void encode_status(const Status& status, std::string& out) {
@@ -23,7 +23,7 @@ void encode_status(const Status& status, std::string& out) {
   }
 }
 
-// A refusal that was kept for a retry has no words any more.
+// An error that was stored for retries has no message, so it gets the default text.
 Status decode_status(Reader& reader) {
   const uint8_t first = reader.u8();
   if (first == kOkWithWords) {
@@ -79,7 +79,7 @@ std::string_view without_words(std::string_view answer, std::string& room) {
   return room;
 }
 
-// No service has a verb of this number (verb/bytes.h).
+// No verb has this tag (verb/bytes.h).
 static constexpr uint8_t kReadyTag = 0xff;
 
 std::string encode_ready_query(const std::vector<std::string>& subjects) {

@@ -80,7 +80,7 @@ concept Quick = requires(M machine, std::string_view command, const ApplyContext
   { machine.apply_quickly(command, context, answer) } -> std::same_as<bool>;
 };
 
-// A machine with long or tried commands; see Hosted.
+// A machine with long or speculative commands; see Hosted.
 template <class M>
 concept Speculating = requires(M machine, std::string_view command, const ApplyContext& context,
                                SpeculationResult& result) {
@@ -100,21 +100,22 @@ concept Prefetching = requires(const M& seen, std::string_view command, uint64_t
 
 // Writes the status that begins every encoded answer.
 void encode_status(const Status& status, std::string& out);
-// Reads the status; kCorrupted if the bytes are not an answer. After: the reader is positioned
-// behind it.
+// Reads the status and advances the reader past it. Returns kCorrupted if the bytes are not an
+// answer.
 [[nodiscard]] Status decode_status(Reader& reader);
 
-// Opens an encoded answer of code ok with the words of refusals that stand in it.
+// Begins a successful answer. `words` holds the messages of any errors nested in it.
 void encode_ok(std::string_view words, std::string& out);
-// Empty if the answer has none, or has lost them.
+// Returns the messages written by encode_ok(); empty if there are none or they were stripped.
 [[nodiscard]] std::string_view words_of(std::string_view answer);
-// Returns the part of an encoded answer that is kept: a view of it, or new bytes in `room`.
+// Strips the error messages from an answer before it is stored. The result is a view of `answer` or
+// of `room`.
 [[nodiscard]] std::string_view without_words(std::string_view answer, std::string& room);
-// The code that opens an encoded answer.
+// Returns the status code of an encoded answer.
 [[nodiscard]] Code code_of(std::string_view answer);
 
-// The query that every service understands: for each of these subjects, how many of the clients
-// that wait for it may go on now (Hosted::ready()).
+// A query that every service understands. For each subject, it returns how many waiting clients may
+// continue now (Hosted::ready()).
 //
 //   query  = 0xff, subjects: count varint, bytes each
 //   answer = status, count varint each, in the same order

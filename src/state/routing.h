@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Routing: the epoch of the settings by which a node has chosen where a request goes.
+// Routing: the epoch of the settings that a node used to route a request.
 //
-// Each node has its own copy of the catalogue, and that copy may lag. So a request that depends on
-// settings carries their epoch, and the group refuses it unless it has the same one. The group's
-// epoch changes by an entry of its log, which gives every request one place before or after it.
+// Each node has its own copy of the catalogue, which may be stale. So a request that depends on
+// settings carries their epoch, and the group rejects it unless its own epoch is the same. The
+// group's epoch changes through a log entry, so every request is ordered before or after the
+// change.
 //
 //   routed = 0xfe, owner u8, subject varint, epoch varint, the command or query
 #pragma once
@@ -18,7 +19,7 @@
 namespace quorate::state {
 
 struct Routing {
-  ServiceId owner = ServiceId::kNode;  // whose machine has the epoch; kNode: nothing is checked
+  ServiceId owner = ServiceId::kNode;  // the service that holds the epoch; kNode: no check
   uint64_t subject = 0;                // what the settings are about, such as a keyspace
   uint64_t epoch = 0;
 
@@ -26,22 +27,22 @@ struct Routing {
   bool operator==(const Routing&) const = default;
 };
 
-// Appends the bytes that come before a request; none if there is nothing to check.
+// Appends the routing prefix of a request, or nothing if routing.none().
 void begin_routed(const Routing& routing, std::string& out);
 
-// Removes these bytes from the front of `body`, if it has them.
+// Removes the routing prefix from `body`, if it has one, and returns it.
 [[nodiscard]] Routing take_routing(std::string_view& body);
 [[nodiscard]] inline std::string_view without_routing(std::string_view body) {
   (void)take_routing(body);
   return body;
 }
 
-// True for the refusal of a request with another epoch, and of a batch with such a part. Nothing
-// was done, and it may be sent again.
+// True if the request, or a part of a batch, was rejected because of its epoch. It had no effect
+// and may be sent again.
 [[nodiscard]] inline bool is_misrouted(const Status& status) {
   return status.reason() == Reason::kSettingsChanged;
 }
-// The failure with another code. It stays misrouted if it was; other reasons belong to their code.
+// Returns the failure with another code. Only the reason for is_misrouted() is preserved.
 [[nodiscard]] Status recoded(const Status& failure, Code code, std::string_view prefix = {});
 
 }  // namespace quorate::state

@@ -40,7 +40,7 @@ class RecordKey {
     size_ += bytes.size();
     return *this;
   }
-  operator std::string_view() const { return {bytes_, size_}; }  // NOLINT: that is what it is
+  operator std::string_view() const { return {bytes_, size_}; }  // NOLINT: implicit by design
 
  private:
   size_t size_ = 1;
@@ -202,7 +202,7 @@ bool Sessions::may_have_forgotten(Stamp sent, Stamp now) const {
 
 void Sessions::keep(const BatchCommand& command, const ApplyContext& context,
                     std::string_view answer) {
-  // A node has only one outcome for each use of a slot, so a late copy must not get another one.
+  // Store temporary errors too: a delayed duplicate must not get a different outcome.
   if (!command.session.none()) {
     keep_in_slot(command, context, answer);
   }
@@ -360,7 +360,7 @@ Status Sessions::restore_piece(std::string_view piece) { return table_.restore_p
 
 Status Sessions::restore_end() { return table_.restore_end(); }
 
-// The bytes are not verified yet, so they may have any contents.
+// The snapshot's digest has not been verified yet, so the record may contain anything.
 bool Sessions::on_restored(std::string_view key, std::string_view record) {
   constexpr size_t kIdBytes = sizeof(uint64_t);
   Reader reader(record);

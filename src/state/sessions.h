@@ -11,15 +11,15 @@
 //
 // Sessions and keys are removed by an expiry command that the leader proposes when they are due.
 //
-// A key is chosen by the client, so an unknown key does not show whether the request is new. Its
-// answer is kept for ten minutes; if there are more than limits::kKeyedAnswersMax, for half a
-// minute, which is longer than clients repeat a request; if those need more than kSessionBytesMax,
-// for less. A repeated request may contain the time since its first attempt, by repeated(). Then it
-// is refused if its answer may have been forgotten; record "f" shows that. Without this time it is
-// run again.
+// The client chooses the key, so an unknown key does not prove that the request is new. An answer
+// is normally kept for ten minutes. If there are more than limits::kKeyedAnswersMax, it is kept for
+// half a minute, which is longer than clients retry. If the answers exceed kSessionBytesMax, it is
+// dropped even sooner. A retry may state the time since its first attempt (repeated()). It is then
+// refused if its answer may have been dropped, which record "f" shows. A retry without that time is
+// executed again.
 //
-// The texts of refusals are not kept: they are for people, and would differ between replicas of
-// different releases. A retry gets the same code, with the text of base/status.h.
+// Error messages are not stored, because they may differ between replicas of different releases. A
+// retry gets the same code, with the default text from base/status.h.
 //
 // All records are in one Table, so that snapshot and digest cover them:
 //   "s" id                   -> lease end stamp
@@ -27,8 +27,8 @@
 //   "k" key                  -> due stamp, fingerprint of the command u64, kept u8,
 //                               answer without messages
 //   "f"                      -> stamp of the newest keyed command that was forgotten early
-//   "t"                      -> micros that the stamps have leapt u64, stamp of a new leader's
-//                               first entry u64 until the first command after it, then 0
+//   "t"                      -> total timestamp jump in microseconds u64; timestamp of a new
+//                               leader's first entry u64, or 0 once a command has followed
 // (ids and slots big-endian; kept 0: the answer was too long to be kept)
 //
 // All stamps in these records are in measured time (machine.h), so that a leader whose clock is an
@@ -53,15 +53,14 @@
 
 namespace quorate::state {
 
-// The key of a request that its client has named. Users choose names independently of each other,
-// often from what they work on, such as an order number. So a name only counts within its scope:
-// the user and the kind of request. All nodes must make the same key, because a retry may go to
-// another one.
+// Returns the key for a client's idempotency key `name`. Users choose names independently, such as
+// order numbers, so a name is only unique within its scope: the user and the kind of request. All
+// nodes must compute the same key, because a retry may go to another node.
 [[nodiscard]] CommandKey scoped_key(std::initializer_list<std::string_view> scope,
                                     std::string_view name);
-// Marks the key of a repeated request, which was first sent at most `since` ago when this one is
-// applied. The time is in the last three bytes, which are zero in CommandKey::of(). A key that has
-// a longer time already keeps it.
+// Marks the key of a retry with its age. `since` is an upper bound on the time from the first
+// attempt until the retry is applied. The age is stored in the last three bytes, which are zero in
+// CommandKey::of(). An age that is already larger is kept.
 [[nodiscard]] CommandKey repeated(const CommandKey& key, Duration since);
 
 // The last answer in each slot. Every replica that applies a command has its answer, but they are
@@ -78,15 +77,15 @@ class SlotAnswers {
  private:
   struct Kept {
     uint64_t generation = 0;
-    uint64_t position = 0;  // written_, when it was kept
+    uint64_t position = 0;  // the value of written_ when the answer was stored
     std::string answer;     // empty: there is none
   };
 
   void drop_older_half();
 
   std::map<SessionId, std::vector<Kept>> sessions_;  // by slot
-  size_t bytes_ = 0;                                 // of the answers that are here
-  uint64_t written_ = 0;                             // of all answers so far
+  size_t bytes_ = 0;                                 // total size of the stored answers
+  uint64_t written_ = 0;                             // total size of all answers ever stored
 };
 
 // The only command of ServiceId::kNode: removes the sessions and keyed answers that are due.
@@ -101,19 +100,19 @@ class Sessions : private Table::RestoreObserver {
   static constexpr int64_t kKeyedAnswerMillisMin = 30 * 1'000;
 
   enum class Gate : uint8_t {
-    kRun,     // not seen before: run it, then keep() its answer
-    kRepeat,  // done before: `answer` is that of the first time
-    kRefuse,  // nothing may be run: see the status
+    kRun,     // a new command: run it, then keep() its answer
+    kRepeat,  // a duplicate: `answer` holds the original answer
+    kRefuse,  // do not run it; `refusal` says why
   };
   struct Verdict {
     Gate gate = Gate::kRun;
     Status refusal;
   };
 
-  // No clock measures the time between a new leader's first entry and the first commands after it.
+  // Starts a period that does not count as measured time. It ends with the next command.
   void on_new_leader(const ApplyContext& context);
-  // Returns the moment of an entry with commands, with `leapt` filled in. All functions below need
-  // it.
+  // Returns the context of a command entry with `leapt` filled in. The functions below require such
+  // a context.
   [[nodiscard]] ApplyContext attended(const ApplyContext& context) {
     if (leader_since_ != Stamp()) {
       count_leap(context.at);
@@ -180,10 +179,10 @@ class Sessions : private Table::RestoreObserver {
   // Derived from table_; the items are its keys.
   Due leases_;                // every session
   Due keyed_;                 // every keyed answer, by its age
-  SlotAnswers slot_answers_;  // no state
+  SlotAnswers slot_answers_;  // not part of the replicated state
   // Copies of record "t", which each command needs.
   Duration leapt_;
-  Stamp leader_since_;  // Stamp(): it has had commands since
+  Stamp leader_since_;  // Stamp() once the leader has applied a command
 };
 
 }  // namespace quorate::state

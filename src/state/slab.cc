@@ -106,7 +106,8 @@ void Slab::free(Ref ref, size_t bytes) {
   if (was_full) {
     link(number);
   }
-  // The last chunk with room stays, or a class that comes and goes would thrash the heap.
+  // Keep the last chunk with free space, so that alternating allocate and free does not thrash the
+  // heap.
   const bool is_only_one = chunk.next == kNoChunk && chunk.previous == kNoChunk;
   if (chunk.live == 0 && !is_only_one) {
     release(number);
@@ -170,7 +171,7 @@ void Slab::release(uint32_t number) {
   --chunk_count_;
 }
 
-// A slot of a large chunk is in use unless the chain of freed slots names it.
+// A slot holds a heap block unless it is on the chunk's free list.
 void Slab::free_large_blocks(const Chunk& chunk) {
   std::vector<bool> is_free(chunk.fresh, false);
   for (uint16_t offset = chunk.free_head; offset != kNoOffset;) {

@@ -32,7 +32,7 @@ inline void fetch_ahead(const void* at) {
 
 inline constexpr size_t kLineBytes = 64;
 
-// Prefetches all cache lines of so many bytes.
+// Prefetches all cache lines of the range.
 inline void fetch_ahead(const void* begin, size_t bytes) {
   const auto* const at = static_cast<const char*>(begin);
   for (size_t skip = 0; skip < bytes; skip += kLineBytes) {
@@ -40,8 +40,7 @@ inline void fetch_ahead(const void* begin, size_t bytes) {
   }
 }
 
-// Prefetches all cache lines of an object. Many objects are prefetched at a time, so this has no
-// loop.
+// Prefetches all cache lines of an object. The loop is unrolled, because this is on a hot path.
 template <class T>
 void fetch_whole(const T& object) {
   const auto* const at = reinterpret_cast<const char*>(&object);
@@ -96,7 +95,7 @@ class Slab {
     }
   }
 
-  // The real size of a block of so many bytes: it can grow to this size without a new block.
+  // Returns the rounded size of a block of `bytes`. The content can grow to this size in place.
   [[nodiscard]] static size_t capacity(size_t bytes);
   // The memory that was allocated from the heap.
   [[nodiscard]] size_t memory_bytes() const;
@@ -144,7 +143,7 @@ class Slab {
   size_t chunk_count_ = 0;
 };
 
-// Entries: a key and a record in one block of a Slab; what the indexes of a Table point to.
+// Entries: stores a key and its record in one Slab block. The indexes of a Table point to these.
 //
 //   entry = key length u24, record length u24, key, record
 
@@ -170,8 +169,8 @@ class Entries {
     return ref;
   }
 
-  // Replaces the record in its block if it fits there; false if it needs another block. REQUIRES:
-  // the parts do not lie in this entry.
+  // Replaces the record in place. Returns false if it needs a block of another size.
+  // REQUIRES: the parts do not point into this entry.
   [[nodiscard]] bool assign(Ref ref, const RecordParts& record) {
     char* const at = slab_.at(ref);
     const Sizes sizes = sizes_at(at);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Slots: how a node repeats the commands of its clients exactly once, without opening a session.
+// Slots: let a node retry its clients' commands with exactly-once semantics, and without a
+// handshake to open a session.
 //
 // Each run of a node has a random session id of its own. A command takes a free slot of the node
 // until it has an outcome, and each use of a slot has a higher generation. So a group only needs
@@ -16,8 +17,8 @@
 
 namespace quorate::state {
 
-// This session asks the node to repeat the command until it is applied exactly once.
-// Such commands keep no order among each other. It is in no log.
+// A caller passes this session to make the node retry the command until it is applied exactly once.
+// Such commands are not ordered among each other. The node replaces it with its own session.
 inline constexpr SessionId kOwnSession{UINT64_MAX};
 
 // Returns the id for a random number; it is neither zero nor kOwnSession.
@@ -31,7 +32,7 @@ struct SlotUse {
 
   uint32_t slot = 0;
   uint64_t generation = 0;
-  // An earlier copy may still arrive. So the log must get this one, even if it changes nothing.
+  // An earlier copy may still arrive, so this one must be logged even if it changes nothing.
   bool is_repeat = false;
 
   [[nodiscard]] static constexpr SlotUse of(uint64_t sequence) {

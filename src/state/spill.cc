@@ -10,20 +10,20 @@
 namespace quorate::state {
 namespace {
 
-// The bytes that may be on their way into files at once, for all machines of a node. Beyond it the
-// loop waits for the disk, so that memory stays within its limit however fast messages come.
+// The limit of asynchronous writes in flight, for all machines of a node. Beyond it writes block
+// the loop. This backpressure bounds memory however fast messages arrive.
 constexpr uint64_t kWritingBytesMax = 8 * 1024 * 1024;
 // After a write has failed, the next one is tried when this much more is in memory.
 constexpr uint64_t kRetryBytes = 1024 * 1024;
-// A block in a file frees single pages once no more than this part of its items is left. Otherwise
-// one message in a hundred that stays for long would occupy all of the disk's space.
+// A block in a file frees individual pages once at most 1/kSparse of its items are left. Otherwise
+// a few long-lived messages would pin all of the disk space.
 constexpr uint32_t kSparse = 8;
 
 constexpr uint64_t rounded_up(uint64_t value, uint64_t unit) {
   return (value + unit - 1) / unit * unit;
 }
 
-// A short string has its bytes in itself.
+// A short string is stored inline and uses no heap.
 size_t heap_bytes(const std::string& bytes) {
   return bytes.capacity() > std::string().capacity() ? bytes.capacity() : 0;
 }
@@ -138,10 +138,10 @@ void Spill::recall(uint64_t number, Block& block) {
   block.where = Where::kMemory;
   in_memory_.insert(number);
   charge_file(block.living, 0);
-  (void)leave_file(number);  // its old room may be written again, so it is not given back
+  (void)leave_file(number);  // the range may be written again, so do not discard it
 }
 
-// True if nothing is left in one of its pages.
+// Adjusts the item counts of the item's pages. Returns true if one of them is now unused.
 bool Spill::count_pages(Block& block, const Spilled& item, int change) const {
   if (item.bytes > block_bytes_) {
     return false;
@@ -186,7 +186,7 @@ void Spill::release() {
 void Spill::remove_now(const Spilled& item) {
   const auto found = blocks_.find(number_of(item));
   if (found == blocks_.end()) {
-    return;  // the block went with another of its items
+    return;  // the block was already dropped
   }
   if (found->second.items == 0 && found->second.where != Where::kWriting) {
     drop(found);
@@ -211,7 +211,7 @@ void Spill::drop(Blocks::iterator found) {
   blocks_.erase(found);
 }
 
-// True if the file has gone with its last block.
+// Removes a block from its file. Returns true if it was the last, and the file was deleted.
 bool Spill::leave_file(uint64_t number) {
   const auto file = files_.find(file_of(number));
   if (--file->second != 0) {
@@ -258,8 +258,8 @@ void Spill::clear() {
 
 // ---- into files ---------------------------------------------------------------------------------
 
-// The oldest blocks go first: those of a queue that is used are gone before it is their turn, and
-// those that are hardly used make room.
+// Writes the oldest blocks first. The blocks of a busy queue are consumed before they become the
+// oldest, so mostly cold data goes to disk.
 void Spill::make_room(uint64_t newest, When when) {
   while (budget_ != nullptr && budget_->bytes - budget_->writing > budget_->bytes_max &&
          budget_->bytes >= retry_at_ && !in_memory_.empty()) {
@@ -278,7 +278,7 @@ void Spill::write(uint64_t number, Block& block, When when) {
   charge(before, heap_bytes(block.bytes));
   in_memory_.erase(number);
   block.where = Where::kWriting;
-  ++files_[file_of(number)];  // the file must stay until this has ended
+  ++files_[file_of(number)];  // keeps the file alive during the write
   budget_->writing += block.bytes.size();
   if (when == When::kRestoring || budget_->writing > kWritingBytesMax) {
     return written(number, area_->write_now(address_of(number), block.bytes));

@@ -54,20 +54,20 @@ class Spill {
   // it.
   void use(SpillDisk& disk);
 
-  // The place of the next item. `end` is the end of the last one, and is advanced. REQUIRES:
-  // !empty().
+  // Assigns the address of the next item. `end` is the end of the previous item, and is advanced.
+  // REQUIRES: !bytes.empty().
   [[nodiscard]] Spilled place(std::string_view bytes, uint64_t& end) const;
 
-  // True if place() can have returned this item and then `end`.
+  // True if place() could have assigned this item before reaching `end`.
   [[nodiscard]] bool is_place(const Spilled& item, uint64_t end) const;
 
-  // REQUIRES: the place is free. While a machine is restored, items come in any order and the loop
-  // does not run, so writes are made at once.
+  // REQUIRES: the address is unused. During a restore, items arrive in any order and the loop does
+  // not run, so writes are synchronous.
   enum class When : uint8_t { kNow, kRestoring };
   void put(const Spilled& item, std::string_view bytes, When when = When::kNow);
-  // Must follow the last put() of a restore. `end` is that of the last item that place() returned.
-  // The block there comes back into memory, because a file must not be written where it was
-  // discarded.
+  // Must follow the last put() of a restore. `end` is the position that place() had reached. The
+  // block at that position is read back into memory, because new items will be added to it, and a
+  // discarded range of a file must not be written again.
   void end_restore(uint64_t end);
   void remove(const Spilled& item);
   void clear();
@@ -82,7 +82,7 @@ class Spill {
   // Frees the copies that read() has made.
   void end_reads() const { read_.clear(); }
 
-  // See 3. A held spill must not be cleared.
+  // Keeps removed items readable until release() (invariant 3). A held spill must not be cleared.
   void hold() { is_held_ = true; }
   void release();
 
@@ -95,14 +95,14 @@ class Spill {
   static constexpr size_t kPages = kBlockBytes / SpillArea::kPageBytes;
   enum class Where : uint8_t { kMemory, kWriting, kFile };
   struct Block {
-    std::string bytes = {};  // from `begin` on; empty if they are in the file alone
-    uint64_t begin = 0;      // in the block
-    uint64_t end = 0;        // behind the last item, also of those that were removed
+    std::string bytes = {};  // the content from `begin` on; empty if only in the file
+    uint64_t begin = 0;      // offset in the block
+    uint64_t end = 0;        // end of the last item, including removed ones
     uint32_t items = 0;
     uint32_t items_max = 0;
-    uint64_t living = 0;  // bytes of the items
+    uint64_t living = 0;  // total size of the live items
     Where where = Where::kMemory;
-    std::array<uint16_t, kPages> pages = {};  // items that touch each page; of a large item: none
+    std::array<uint16_t, kPages> pages = {};  // live items per page; unused for a large item
   };
   using Blocks = std::map<uint64_t, Block>;
 
@@ -138,18 +138,18 @@ class Spill {
   std::unique_ptr<SpillArea> area_;
   SpillBudget* budget_ = nullptr;  // null: without a disk
   Blocks blocks_;
-  std::set<uint64_t> in_memory_;        // and not on their way into a file
-  std::map<uint64_t, uint32_t> files_;  // blocks in each
+  std::set<uint64_t> in_memory_;        // excludes blocks that are being written
+  std::map<uint64_t, uint32_t> files_;  // the number of blocks in each file
   uint64_t memory_bytes_ = 0;
   uint64_t file_bytes_ = 0;
-  uint64_t retry_at_ = 0;  // after a failure: of the budget's bytes
+  uint64_t retry_at_ = 0;  // after a failed write: the budget's size at which to retry
   bool is_held_ = false;
-  std::vector<Spilled> removed_;  // while it is held
+  std::vector<Spilled> removed_;  // removals deferred until release()
   // The block that was read last, since items are mostly read in order.
   mutable uint64_t window_number_ = UINT64_MAX;
   mutable std::string window_;
   mutable bool is_damaged_ = false;
-  mutable std::deque<std::string> read_;  // what views are of
+  mutable std::deque<std::string> read_;  // backs the views returned by read()
 };
 
 }  // namespace quorate::state

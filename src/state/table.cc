@@ -15,7 +15,7 @@ namespace {
 
 constexpr char kAbsent = 0;
 constexpr char kPresent = 1;
-// Keys per piece: those that are new since freeze() are passed over and give no bytes.
+// Bounds the keys visited per piece. Keys added since freeze() cost time but produce no bytes.
 constexpr size_t kStepsMax = 2'000;
 // The longest header of an entry of an image: two varints.
 constexpr size_t kImageHeaderBytesMax = 20;
@@ -24,7 +24,7 @@ constexpr uint64_t kRecordBytesMax = limits::kValueBytesMax + 64 * 1024;
 
 }  // namespace
 
-// Walks the live entries and the set-aside together, in the order of keys.
+// Merges the live entries with the side table, in key order.
 class Table::Source final : public SnapshotSource {
  public:
   Source(Table& table, std::string header) : table_(table), header_(std::move(header)) {}
@@ -58,7 +58,7 @@ class Table::Source final : public SnapshotSource {
     return live.valid() && live.key() <= table_.freeze_->last_key;
   }
 
-  // One key. What was set aside stands for the entry that lives under the same key by now.
+  // Writes one key. A record in the side table overrides the live entry with the same key.
   void step(Cursor& live, Cursor& aside, std::string& out) {
     Freeze& freeze = *table_.freeze_;
     const bool from_aside = aside.valid() && (!is_old(live) || aside.key() <= live.key());
@@ -217,8 +217,8 @@ bool Table::erase(std::string_view key) {
   return place.found();
 }
 
-// The first change since freeze() of a key that the image has not reached. REQUIRES: freeze_ is
-// set.
+// Saves the old record when a key that the snapshot has not reached is first changed.
+// REQUIRES: freeze_ is set.
 void Table::keep_old(const Place& place) {
   if ((freeze_->has_cursor && place.key_ <= freeze_->cursor) || place.key_ > freeze_->last_key ||
       MUTANT(snapshot_misses_changed_entry)) {
@@ -359,7 +359,11 @@ Status Table::restore_end() {
 }
 
 Status Table::restore_fail(std::string message) {
-  restore_.observer != nullptr ? restore_.observer->restore_begin() : restore_begin();
+  if (restore_.observer != nullptr) {
+    restore_.observer->restore_begin();
+  } else {
+    restore_begin();
+  }
   return Status(Code::kCorrupted, std::move(message));
 }
 

@@ -5,16 +5,15 @@
 // Every service keeps its state in Tables, so that none needs its own snapshot, digest or metrics:
 //   - lookups use a hash index, ranges an ordered index; both have 4-byte references;
 //   - no step takes longer as the table grows: indexes grow by a bucket or a node at a time;
-//   - a snapshot is written in chunks while the table changes: before an entry changes that the
-//     image has not reached yet, its old record is saved, so that the image shows the moment of
-//     freeze();
+//   - a snapshot is written in chunks while the table changes (copy-on-write): before an entry
+//     that the snapshot has not reached is changed, its old record is saved in a side table;
 //   - the digest is updated with each change and does not depend on their order.
 //
 //   1. digest() is the sum over all entries of a hash of key and record; 0 for an empty table.
 //   2. The image holds the entries in ascending order of keys: equal tables give equal images.
-//   3. While a freeze runs, every key from its cursor to the last one of then is either untouched
-//      since freeze() or stands in the set-aside with what it was then (or that it was absent).
-//      Keys behind those are new, so a queue that grows at its end sets nothing aside.
+//   3. During a freeze, each key between the cursor and the last key at freeze() is unchanged, or
+//      the side table has its old record or marks it as absent. Larger keys are new, so appending
+//      to a queue saves nothing in the side table.
 //
 // Image: the header that the machine gives, if it has any; per entry (key length + 1) varint,
 // record length varint, key, record; at the end 0 varint, the count varint, the digest u64.
@@ -38,8 +37,7 @@
 
 namespace quorate::state {
 
-// Journal: the old records of a Table's entries in the order of their changes, so that the changes
-// can be undone, the newest first.
+// Journal: an undo log. It holds the old records of a Table in the order of the changes.
 
 class Journal {
  public:
@@ -50,7 +48,7 @@ class Journal {
 
   void add(std::string_view key, std::optional<std::string_view> record) {
     const size_t bytes = key.size() + record.value_or("").size();
-    // No block grows, because moving hundreds of megabytes would stop the loop.
+    // Blocks are never reallocated, because copying hundreds of megabytes would stall the loop.
     if (blocks_.empty() || blocks_.back().capacity() - blocks_.back().size() < bytes) {
       blocks_.emplace_back().reserve(bytes < kBlockBytes ? kBlockBytes : bytes);
     }
@@ -136,7 +134,7 @@ class Table {
     hash_.prefetch(hash);
     return hash;
   }
-  // For any change, in two steps.
+  // Prefetches the memory that any change uses: first the roots, and later the ends.
   void prefetch_roots() const {
     entries_.prefetch_room();
     hash_.prefetch_root();
@@ -197,7 +195,7 @@ class Table {
     ++work_;
     return order_.rank(key);
   }
-  // The entry that has so many before it.
+  // The entry with this zero-based rank.
   [[nodiscard]] Cursor at_rank(size_t rank) const { return {*this, order_.at_rank(rank)}; }
   // A random entry with begin <= key < end, each with the same probability; invalid if there is
   // none. Equal tables find the same entry for the same `random`, which is any number.
@@ -212,17 +210,17 @@ class Table {
   [[nodiscard]] uint64_t bytes() const { return bytes_; }
   [[nodiscard]] size_t memory_bytes() const;
   [[nodiscard]] uint64_t digest() const { return digest_; }
-  // The lookups and steps of cursors so far (kCommandWorkMax). It is no part of the state.
+  // Counts lookups and cursor steps (see kCommandWorkMax). It is not part of the replicated state.
   [[nodiscard]] uint64_t work() const { return work_; }
 
-  // Returns a source for the image of this moment, which is written while the table changes. There
-  // may be one at a time; it must not outlive the table, nor a clear() or restore_begin().
-  // `header`: what the machine keeps besides the table.
+  // Returns a source for a snapshot of the current state, which can be read while the table
+  // changes. There may be one source at a time, and it must not outlive the table, a clear() or a
+  // restore_begin(). `header` holds the machine's state outside the table.
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze(std::string header = {});
 
-  // The machine whose table is restored. It rebuilds its derived data along with the pieces and not
-  // in one long step at the end. The bytes are not verified yet. Returning false refuses what the
-  // machine would not have written, and with it the image.
+  // Implemented by the machine whose table is restored, so that it can rebuild its derived data
+  // incrementally. The bytes have not been verified yet. Returning false rejects an invalid record,
+  // and with it the whole image.
   class RestoreObserver {
    public:
     virtual ~RestoreObserver() = default;
@@ -243,8 +241,8 @@ class Table {
 
  private:
   class Source;
-  // The entries after the cursor that have changed since freeze(): a 1 and the old record, or 0 if
-  // there was none.
+  // The state of a running snapshot. `aside` is the side table: for each key after the cursor that
+  // has changed since freeze(), it holds 1 and the old record, or 0 if the key was absent.
   struct Freeze {
     std::string cursor;  // last key that was written
     bool has_cursor = false;
@@ -254,7 +252,7 @@ class Table {
     uint64_t digest = 0;
   };
   struct Restore {
-    size_t header_bytes = 0;  // that have not come yet
+    size_t header_bytes = 0;  // header bytes still expected
     std::string pending = {};
     std::string last_key = {};
     uint64_t count = 0;
