@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// ASSERT stays on in release: a broken invariant stops the process before it can spread.
-// It is for what our own code guarantees, never for input from a socket or a disk.
+// ASSERT is enabled in release builds, so that a broken invariant stops the process before the
+// damage spreads. Use it for what our own code guarantees, never for input from a socket or a disk.
 #pragma once
 
 namespace quorate {

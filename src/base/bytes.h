@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Buffer: immutable bytes with a shared owner, cut into slices without a copy.
+// Buffer: immutable, reference-counted bytes that can be sliced without a copy.
 //
-// A payload is read from a socket once, then stands in the log, in appends to several followers, in
-// the write-ahead log's batch and in the machine's hand; a Buffer lets all of them hold it.
-// The count is plain, not atomic: a Buffer never leaves the shard that made it. To cross shards,
-// move a std::string.
+// A payload is read from a socket once, and is then shared by the Raft log, the appends to several
+// followers, the write-ahead log's batch and the state machine. The reference count is not atomic,
+// so a Buffer must stay on the shard that created it. To cross shards, move a std::string.
 #pragma once
 
 #include <cstddef>

@@ -16,8 +16,8 @@ bool covers(const Caller::Grant& grant, Caller::Place place) {
          (grant.every_scope || grant.scope == (is_database ? Caller::kDefaultScope : place.scope));
 }
 
-// Every name of the range begins with the prefix if the range ends before the prefix's own end,
-// which is the smallest string larger than all that begin with the prefix.
+// Returns true if every name in [begin, end) has the prefix. The range must not extend beyond
+// `after`, the smallest string that is larger than all strings with the prefix.
 bool within(std::string_view begin, std::string_view end, std::string_view prefix) {
   if (prefix.empty()) {
     return true;

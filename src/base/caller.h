@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Caller: the sender of a request and its rights over names that begin with a prefix, per service.
+// Caller: the authenticated sender of a request, with its permissions per service and name prefix.
 //
-// An edge creates one from credentials (listener/gate.h) and passes it on with each command; the
-// typed Apis of the services (service/*/api.h) check it for every name that a command uses. Without
-// a Caller, everything is allowed: the process itself makes the call, or access is not controlled.
+// A protocol frontend creates a Caller from credentials (listener/gate.h) and passes it with each
+// command. The typed Apis of the services (service/*/api.h) check it for every name that a command
+// uses. A null Caller allows everything: the call is internal, or access control is off.
 #pragma once
 
 #include <cstdint>
@@ -24,7 +24,7 @@ inline constexpr uint8_t kAll = kRead | kWrite | kAdmin;
 
 class Caller {
  public:
-  // Services go by their number, scopes (a keyspace, say) by their id.
+  // A service is identified by its number, and a scope (such as a keyspace) by its id.
   static constexpr uint8_t kEveryService = 0;
   static constexpr uint64_t kDefaultScope = 0;
   // The name of the default scope for users. It is in no catalogue, because it always exists.
@@ -49,7 +49,7 @@ class Caller {
   [[nodiscard]] const std::string& name() const { return name_; }
   // True if the caller has all of the `wanted` rights, each by some grant.
   [[nodiscard]] bool may(uint8_t wanted, Place place, std::string_view name) const;
-  // The same for every name n with begin <= n < end; an empty end is the end of all names.
+  // The same for every name n with begin <= n < end. An empty `end` means no upper bound.
   [[nodiscard]] bool may_range(uint8_t wanted, Place place, std::string_view begin,
                                std::string_view end) const;
   // The grants that apply to a place.

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// Writer and Reader: the bytes of every record, message and command.
+// Writer and Reader: the binary encoding of all records, messages and commands.
 //
-// Fixed integers are little-endian. A varint is LEB128, at most ten bytes. A byte string is a
-// varint length and the bytes. A Reader never reads past its input: the first failure makes it
-// fail for good (sticky), every later read gives zero or empty, and the caller asks ok() once at
-// the end. Lengths are checked against what is left, so no input can make a caller allocate more
-// than it sent.
+// Fixed-width integers are little-endian. A varint is LEB128, at most ten bytes. A byte string is a
+// varint length followed by the bytes.
+//
+// A Reader never reads past its input. Its errors are sticky: after the first one, every read
+// returns zero or empty, so the caller checks ok() once at the end. Lengths are checked against the
+// remaining input, so a short input cannot cause a large allocation.
 #pragma once
 
 #include <algorithm>
@@ -68,8 +69,8 @@ class Writer {
   std::string& out_;
 };
 
-// The same for the few fields in front of something long: they are gathered here and go to their
-// output at once, because each append to a string costs more than the field.
+// A Writer with a fixed buffer, for the few fields of a header. They are appended to the output in
+// one step, because each append to a string costs more than encoding the field.
 template <size_t kBytesMax>
 class ShortWriter {
  public:
@@ -160,7 +161,7 @@ class Reader {
   }
   std::string_view rest() { return raw(in_.size()); }
 
-  // A count of items that each take at least `bytes_each_min` bytes of what is left.
+  // Reads an item count, and fails if that many items of `bytes_each_min` bytes cannot follow.
   uint64_t count(size_t bytes_each_min) {
     const uint64_t n = varint();
     if (n > in_.size() / (bytes_each_min == 0 ? 1 : bytes_each_min)) {
@@ -175,7 +176,7 @@ class Reader {
     return 0;
   }
   [[nodiscard]] bool ok() const { return !failed_; }
-  // Everything was read, and nothing failed.
+  // True if the whole input was read without an error.
   [[nodiscard]] bool done() const { return !failed_ && in_.empty(); }
   [[nodiscard]] size_t left() const { return in_.size(); }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// CRC32C (Castagnoli), by the processor's own instruction where it has one.
+// CRC32C (Castagnoli), hardware-accelerated where the processor supports it.
 #pragma once
 
 #include <cstdint>
@@ -7,10 +7,10 @@
 
 namespace quorate {
 
-// The checksum of `bytes` appended to what `seed` is the checksum of; 0 is that of nothing.
+// Returns the checksum of `bytes`. To extend a checksum, pass the previous result as `seed`.
 [[nodiscard]] uint32_t crc32c(std::string_view bytes, uint32_t seed = 0);
 
-// The same by table, for machines without the instruction; tested against the other.
+// The portable, table-based implementation. It is public so that tests can compare the two.
 [[nodiscard]] uint32_t crc32c_by_table(std::string_view bytes, uint32_t seed = 0);
 
 }  // namespace quorate

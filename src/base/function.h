@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// UniqueFunction: a callable that is moved, never copied, and stores captures of up to 48 bytes in
-// place. Completions capture move-only things, and the hot path makes one per command.
+// UniqueFunction: a move-only std::function that stores captures of up to 48 bytes inline.
+// Callbacks capture move-only values, and the hot path creates one per command.
 #pragma once
 
 #include <cstddef>

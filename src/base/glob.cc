@@ -9,7 +9,7 @@
 namespace quorate {
 namespace {
 
-// A pattern with more elements matches no key. Those for the fields of a hash are shorter.
+// A pattern with more elements is longer than any key, and matches nothing.
 constexpr size_t kElementsMax = limits::kKeyBytesMax;
 
 // The bytes that one element of a pattern accepts.
@@ -17,7 +17,7 @@ using Accepted = std::bitset<256>;
 
 uint8_t byte_at(std::string_view pattern, size_t at) { return static_cast<uint8_t>(pattern[at]); }
 
-// `at` moves behind the class. One that is not closed ends with the pattern.
+// Parses a character class and advances `at` past it. An unclosed class ends with the pattern.
 Accepted read_class(std::string_view pattern, size_t& at) {
   ++at;
   const bool is_negated = at < pattern.size() && pattern[at] == '^';

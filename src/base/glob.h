@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The patterns of KEYS, SCAN and HSCAN MATCH and CONFIG GET: ? * [a-z] [^a], each of which a
-// backslash escapes.
+// Glob patterns, as in KEYS, SCAN MATCH and CONFIG GET: ? * [a-z] [^a]. A backslash escapes the
+// next character.
 #pragma once
 
 #include <cstddef>
@@ -11,24 +11,25 @@
 
 namespace quorate {
 
-// A pattern that many texts are compared with.
+// A compiled pattern.
 //
-// The text may have got to several places of the pattern, because a star takes any part of it. All
-// of them advance together, a bit for each. To try them one after the other would take seconds for
-// a pattern such as *aaab and a long text of the same letter.
+// Matching simulates an NFA with one bit per pattern position (the Shift-And algorithm), so it is
+// linear in the length of the text. Backtracking would take seconds for a pattern such as *aaab and
+// a long text of the same letter.
 class Glob {
  public:
   explicit Glob(std::string_view pattern);
   [[nodiscard]] bool matches(std::string_view text) const;
 
  private:
-  // Bit n is the place behind the first n elements. A star is no element, but a mark on its place.
+  // Bit n is the position after the first n elements. A star is a flag on its position, and does
+  // not count as an element.
   using Places = std::vector<uint64_t>;
 
-  size_t end_ = 0;    // the last place
-  size_t words_ = 0;  // of all places
+  size_t end_ = 0;    // the accepting position
+  size_t words_ = 0;  // 64-bit words per set of positions
   Places stars_;
-  Places accepts_;  // for each byte: the places whose next element accepts it
+  Places accepts_;  // for each byte value: the positions whose next element accepts it
 };
 
 [[nodiscard]] inline bool matches(std::string_view pattern, std::string_view text) {

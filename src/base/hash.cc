@@ -25,7 +25,7 @@ constexpr Table make_crc16_table() {
 
 constexpr auto kCrc16Table = make_crc16_table();
 
-// The same for a byte that zeros follow.
+// Derives the table for a byte that is followed by one more zero byte (slicing-by-4).
 constexpr Table behind(const Table& table) {
   Table next{};
   for (size_t n = 0; n < next.size(); ++n) {
@@ -45,8 +45,8 @@ uint64_t load(const char* at) {
   return word;
 }
 
-// At most eight bytes as one number, the first of them lowest: from two loads that may overlap,
-// because a copy of so many bytes as there are costs more than the rest of a short hash.
+// Loads up to eight bytes as a little-endian number. It uses overlapping fixed-size loads, because
+// a variable-size memcpy would cost more than the rest of a short hash.
 uint64_t word_at(const char* at, size_t size) {
   if (size >= 4) {
     return load<uint32_t>(at) | load<uint32_t>(at + size - 4) << 8 * (size - 4);
@@ -59,7 +59,7 @@ uint64_t word_at(const char* at, size_t size) {
          load<uint8_t>(at + size - 1) << 8 * (size - 1);
 }
 
-// Folds a 128-bit product: the whole of both factors reaches every bit of the result.
+// Multiplies to 128 bits and XORs the halves, which mixes all bits of both factors.
 uint64_t fold(uint64_t a, uint64_t b) {
   const auto product = static_cast<unsigned __int128>(a) * b;
   return static_cast<uint64_t>(product) ^ static_cast<uint64_t>(product >> 64);

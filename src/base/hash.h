@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Hashes with fixed values: they decide placement and digests, so they may never change.
+// Stable hash functions. Placement and digests depend on their values, so they must never change.
 #pragma once
 
 #include <cstdint>
@@ -7,14 +7,14 @@
 
 namespace quorate {
 
-// CRC16 (XMODEM), as Redis Cluster routes by it.
+// CRC16 (XMODEM), which Redis Cluster uses for hash slots.
 [[nodiscard]] uint16_t crc16(std::string_view bytes);
 
 inline constexpr uint32_t kSlots = 16384;
 
-// Divides the slots in order and as evenly as possible: the share that contains a slot, and the
-// first slot of a share (kSlots after the last one). REQUIRES: slot < kSlots, and no more shares
-// than slots.
+// These divide the slots into contiguous, nearly equal shares. They return the share that contains
+// a slot, and the first slot of a share (kSlots after the last share). REQUIRES: slot < kSlots and
+// shares <= kSlots.
 [[nodiscard]] constexpr uint32_t share_of_slot(uint32_t slot, uint32_t shares) {
   return static_cast<uint32_t>(uint64_t{slot} * shares / kSlots);
 }
@@ -22,11 +22,12 @@ inline constexpr uint32_t kSlots = 16384;
   return static_cast<uint32_t>((uint64_t{share} * kSlots + shares - 1) / shares);
 }
 
-// The slot of a key: of the text between the first '{' and the next '}' if there is any there.
+// Returns the hash slot of a key. As in Redis Cluster, only a non-empty {hash tag} is hashed if the
+// key has one.
 [[nodiscard]] uint16_t slot_of(std::string_view key);
 
-// A fast 64-bit hash of bytes for tables and digests (not for secrets, not against an attacker who
-// knows the seed; tables that hold keys of strangers pass a random seed).
+// A fast, non-cryptographic 64-bit hash for tables and digests. It does not resist an attacker who
+// knows the seed, so tables with untrusted keys pass a random seed.
 [[nodiscard]] uint64_t hash64(std::string_view bytes, uint64_t seed = 0);
 
 }  // namespace quorate

@@ -22,7 +22,7 @@ class Strong {
   [[nodiscard]] constexpr bool none() const { return value_ == 0; }
   constexpr auto operator<=>(const Strong&) const = default;
 
-  // Positions and counters advance; only the distance between two of a kind has a meaning.
+  // An offset can be added or subtracted, and two values of one type have a difference.
   constexpr Strong& operator++() {
     ++value_;
     return *this;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Every limit of the system, each with its unit in its name and its reason above it. A queue, map,
-// message or retry that is not limited by a line of this file is a defect.
+// All limits of the system, each with its unit in the name and its reason above it. A queue, map,
+// message or retry that no constant in this file bounds is a defect.
 #pragma once
 
 #include <cstddef>
@@ -12,20 +12,20 @@ namespace quorate::limits {
 inline constexpr size_t kKeyBytesMax = 4 * 1024;
 // Above this, store the value as a blob and keep its name here; one value must not stall a group.
 inline constexpr size_t kValueBytesMax = 8 * 1024 * 1024;
-// Twice the size of the largest value with its key, headers and encoding.
+// Twice the largest value, which leaves room for its key, headers and encoding.
 inline constexpr size_t kRequestBytesMax = 16 * 1024 * 1024;
-// A batch is applied in one step; more than this would delay the neighbours by milliseconds.
+// A batch is applied in one step; more items would delay other groups by milliseconds.
 inline constexpr size_t kBatchItemsMax = 10'000;
 // Sockets per node; beyond it new connections are refused with an error, not left hanging.
 inline constexpr size_t kConnectionsMax = 20'000;
-// The number of them that one sweep checks for timeouts: a twentieth of a millisecond.
+// Connections that one sweep checks for timeouts, which takes about 50 microseconds.
 inline constexpr size_t kConnectionsSweptAtOnce = 64;
 
 // The largest entry payload: a request and the node's own header.
 inline constexpr size_t kEntryBytesMax = kRequestBytesMax + 64 * 1024;
 // The leader closes an open batch at this size, so that one round stays near one sync's cost.
 inline constexpr size_t kBatchBytesTarget = 1024 * 1024;
-// One append message; larger runs are cut so that a slow follower gets acknowledgements in between.
+// One append message. Longer runs are split, so that a slow follower can acknowledge in between.
 inline constexpr size_t kAppendBytesMax = 1024 * 1024;
 // Entries of one message between replicas: bounds what a small frame can make a decoder allocate.
 inline constexpr size_t kAppendEntriesMax = 16'384;
@@ -34,9 +34,9 @@ inline constexpr size_t kInflightBytesMax = 8 * 1024 * 1024;
 inline constexpr size_t kInflightMessagesMax = 256;
 // Proposed and not yet committed in one group; beyond it proposals are refused.
 inline constexpr size_t kUncommittedBytesMax = 64 * 1024 * 1024;
-// Entries that are durable and applied and stay in memory for followers that lag a little, of all
-// groups of a node together; older ones are read back from the log. Some tenths of a second of
-// writes: memory that is used again soon stays in the processor's caches.
+// The cache of applied entries for followers that lag a little, for all groups of a node. Older
+// entries are read from the log. It holds a few tenths of a second of writes, so that reused memory
+// is still in the CPU cache.
 inline constexpr size_t kEntryCacheBytesMax = 16 * 1024 * 1024;
 // One frame between nodes: the largest entry and its headers.
 inline constexpr size_t kFrameBytesMax = kEntryBytesMax + 64 * 1024;
@@ -75,13 +75,13 @@ inline constexpr size_t kNameBytesMax = 255;
 inline constexpr size_t kAddressBytesMax = 262;
 // Options of a named object, in its service's own encoding.
 inline constexpr size_t kObjectOptionsBytesMax = 64 * 1024;
-// Partitions of one named object; more than groups would not spread it further.
+// Partitions of one named object. More partitions than groups would not spread it further.
 inline constexpr size_t kPartitionsMax = 4'096;
 // Groups of one cluster; the per-group state must stay below a kilobyte for this.
 inline constexpr uint32_t kGroupsMax = 65'536;
 // Sessions of one group that the dedup table remembers; the oldest idle one goes first.
 inline constexpr size_t kSessionsMax = 100'000;
-// An answer longer than this is not kept for a retry, which is then told so.
+// A larger response is not stored for retries. A retry then fails with unknown_outcome.
 inline constexpr size_t kSessionAnswerBytesMax = 64 * 1024;
 // All data that one group keeps for retries; beyond it the records that expire first are dropped.
 inline constexpr size_t kSessionBytesMax = 64 * 1024 * 1024;
@@ -89,19 +89,19 @@ inline constexpr size_t kSessionBytesMax = 64 * 1024 * 1024;
 // a node has the longest one.
 inline constexpr int64_t kSessionTtlMillisMin = 1'000;
 inline constexpr int64_t kSessionTtlMillisMax = 24 * 3'600 * 1'000;
-// Answers kept by idempotency key in one group, and for how long: a client's patience.
+// Responses stored by idempotency key in one group, and for how long: longer than clients retry.
 inline constexpr size_t kKeyedAnswersMax = 100'000;
 inline constexpr int64_t kKeyedAnswerMillis = 10 * 60 * 1'000;
 // Entries that one expiry command removes: well under a millisecond of apply time.
 inline constexpr size_t kExpireItemsMax = 1'000;
-// Longer than anyone's data lives; keeps the arithmetic of stamps far from its ends.
+// The longest TTL, 100 years. It keeps timestamp arithmetic far from overflow.
 inline constexpr int64_t kTtlMillisMax = int64_t{100} * 366 * 86'400 * 1'000;
 // Keyspaces of a cluster; the number is part of each key's encoding.
 inline constexpr uint32_t kKeyspacesMax = 1'000'000;
 // Keys, values and headers of one group's key-value machine: it must fit memory and a snapshot.
 inline constexpr uint64_t kKvBytesMax = uint64_t{8} * 1024 * 1024 * 1024;
-// A value from this size on is kept compressed, unless its keyspace says otherwise: a smaller one
-// shrinks by less than the work is worth.
+// Values of this size or more are compressed, unless the keyspace overrides it. Smaller values do
+// not shrink enough to be worth the work.
 inline constexpr uint64_t kKvCompressAboveDefault = 1024;
 // A larger value is not compressed, because that would block the loop for a millisecond.
 inline constexpr size_t kKvCompressBytesMax = 256 * 1024;
@@ -113,38 +113,38 @@ inline constexpr uint64_t kKvWorkBytesMax = 64 * 1024 * 1024;
 inline constexpr uint64_t kKvEntryWorkBytesMax = 2 * kKvWorkBytesMax;
 // A member of a set or sorted set, a field's name, a channel: each is the key of a row.
 inline constexpr size_t kRedisMemberBytesMax = 1024 * 1024;
-// The values in the response to a command, a transaction or a script; it has to fit into a frame.
+// The values in the response to a command, transaction or script, which must fit into a frame.
 inline constexpr size_t kRedisReplyBytesMax = 15 * 1024 * 1024;
 // A pattern of MATCH or PSUBSCRIBE: each byte of a name is compared with all its positions.
 inline constexpr size_t kRedisPatternBytesMax = 4 * 1024;
 // The steps that a read may take in one iteration of the event loop, about 3 ms. A longer read is
 // executed speculatively instead, so that it can yield.
 inline constexpr uint64_t kRedisReadStepsMax = 80'000;
-// The time of one tried command, during which its group serves nobody else.
+// The time limit of one speculative command. Its group serves no other request meanwhile.
 inline constexpr int64_t kSpeculationMillisMax = 5'000;
 // Indexes of a keyspace: each write updates all of them.
 inline constexpr size_t kKvIndexesMax = 16;
 // The size of a field's path, and of its value in an index; a longer value is not indexed.
 inline constexpr size_t kKvIndexPathBytesMax = 256;
 inline constexpr size_t kKvIndexedBytesMax = 512;
-// One page of a scan: what one answer may hold, and what one loop turn may spend on it.
+// One page of a scan. This bounds both the response and the time spent in one loop turn.
 inline constexpr size_t kScanItemsMax = 10'000;
 inline constexpr size_t kScanBytesMax = 8 * 1024 * 1024;
-// Changes of one group that a watcher may still resume from; memory, not state.
+// The change history of one group, from which a watch can resume. It is not replicated.
 inline constexpr size_t kKvHistoryBytesMax = 4 * 1024 * 1024;
 // Watches of one node's clients; each costs a few comparisons when one of its groups has changed.
 inline constexpr size_t kWatchesMax = 10'000;
-// The memory in which all watches of locks at one node keep the names that they know: a million
-// short ones. A watch that needs more is ended; one with a longer prefix needs less.
+// Memory for the lock names tracked by all lock watches on one node: about a million short names. A
+// watch that needs more is terminated; a longer prefix needs less.
 inline constexpr size_t kLockWatchBytesMax = 128 * 1024 * 1024;
 // The name of a lock: a path, and short enough that a cycle of several is still a readable message.
 inline constexpr size_t kLockNameBytesMax = 1'024;
-// Locks of one acquire; each is looked at again whenever one of them becomes free.
+// Locks in one acquire. All are checked again whenever one of them is released.
 inline constexpr size_t kLockItemsMax = 64;
 // Owners, and locks held, of one group: all of them live in the memory of each replica.
 inline constexpr size_t kLockOwnersMax = 1'000'000;
 inline constexpr size_t kLockHoldsMax = 1'000'000;
-// Locks of one owner: its end releases all of them in one step.
+// Locks of one owner. When the owner ends, all of them are released in one step.
 inline constexpr size_t kLockOwnerHoldsMax = 10'000;
 // Waiters of one lock: one release may grant all of them, and the deadlock search visits them.
 inline constexpr size_t kLockWaitersMax = 4'096;
@@ -158,12 +158,12 @@ inline constexpr size_t kLockGraphEdgesMax = 65'536;
 inline constexpr size_t kLockCycleBytesMax = 4'096;
 // Permits of one semaphore.
 inline constexpr uint64_t kLockPermitsMax = 1'000'000'000;
-// Holders and waiters that one answer shows; the counts beside them are whole.
+// Holders and waiters listed in one response. The counts in the response are not truncated.
 inline constexpr size_t kLockShownMax = 1'000;
 // Queues of one group, and all that they hold: it must fit memory and a snapshot.
 inline constexpr size_t kQueuesMax = 100'000;
 inline constexpr uint64_t kQueueBytesMax = uint64_t{4} * 1024 * 1024 * 1024;
-// Headers of one message, and their bytes: what belongs to the message goes into its body.
+// Headers of one message, and their total size. Larger data belongs in the body.
 inline constexpr size_t kQueueHeadersMax = 64;
 inline constexpr size_t kQueueHeaderBytesMax = 16 * 1024;
 // There are ten priorities; use several queues if you need more.
@@ -171,31 +171,31 @@ inline constexpr uint64_t kQueuePriorityMax = 9;
 // How long the id of a message may be remembered: each costs memory, and no producer retries
 // longer.
 inline constexpr int64_t kQueueDedupMillisMax = 24 * 3'600 * 1'000;
-// Consumers of one node that wait for a message; each is looked at when something comes.
+// Consumers of one node that wait for a message. Each is checked when a message arrives.
 inline constexpr size_t kQueueWaitersMax = 100'000;
 // Requests that wait at one node for a leader or a read permit.
 inline constexpr size_t kPendingRequestsMax = 262'144;
 
-// Request line and headers of one HTTP request; cookies and tokens fit, an attack does not.
+// Request line and headers of one HTTP request. This is enough for cookies and tokens.
 inline constexpr size_t kHttpHeaderBytesMax = 16 * 1024;
-// Answers that wait for a slow reader of one connection before it gets no further ones made.
+// Unsent responses of one connection. Beyond it no further requests are processed (backpressure).
 inline constexpr size_t kHttpOutputBytesMax = 1024 * 1024;
 // Events queued for one slow reader of a stream; beyond it the stream ends and can be resumed.
 inline constexpr size_t kHttpStreamBytesMax = 4 * 1024 * 1024;
-// A command of the Redis protocol as a line of text, or a number with its sign: the limit of Redis.
+// An inline command, or a length line, of the Redis protocol. Redis has the same limit.
 inline constexpr size_t kRespInlineBytesMax = 64 * 1024;
 // Arguments of one command of the Redis protocol: the limit of Redis.
 inline constexpr int64_t kRespArgumentsMax = 1024 * 1024;
-// Answers that wait for a slow reader of one connection before no further commands are taken.
+// Unsent responses of one connection. Beyond it no further commands are read (backpressure).
 inline constexpr size_t kRespOutputBytesMax = 1024 * 1024;
-// Commands of one connection that are under way at once; the next wait in its input.
+// Commands of one connection in flight at once. Further ones wait in its input buffer.
 inline constexpr size_t kRespInFlightMax = 4'096;
-// Commands that one MULTI may gather, and their bytes; one entry of the log has to hold them.
+// Commands queued by one MULTI, and their size. They must fit into one log entry.
 inline constexpr size_t kRespQueuedMax = 10'000;
 inline constexpr size_t kRespQueuedBytesMax = 8 * 1024 * 1024;
-// Places of SCANs that a node remembers for all its clients; each holds a key.
+// SCAN cursors that a node remembers for all its clients. Each stores a key.
 inline constexpr size_t kRespCursorsMax = 4'096;
-// The answer to one KEYS; larger keyspaces need SCAN.
+// The response to one KEYS. Larger keyspaces need SCAN.
 inline constexpr size_t kRespKeysBytesMax = 64 * 1024 * 1024;
 // Names that a client gives to its connection and to its library: each is a part of a line of
 // CLIENT LIST, and stays as long as the connection.
@@ -203,20 +203,20 @@ inline constexpr size_t kRespNameBytesMax = 256;
 // Keys that one connection may WATCH at once.
 inline constexpr size_t kRespWatchedMax = 1'024;
 
-// Bodies of responses that are compressed for clients that accept it. A shorter one fits a packet
-// anyway. The loop waits meanwhile, mostly for the bytes that come out: at too many of them,
-// compression gives up, after some milliseconds.
+// HTTP response compression. A body below the minimum fits into one packet anyway. Compression
+// blocks the loop for a time that depends mostly on the output size, so it is abandoned once the
+// output exceeds kHttpCompressedBytesMax, after a few milliseconds.
 inline constexpr size_t kHttpCompressBytesMin = 1024;
 inline constexpr size_t kHttpCompressBytesMax = 1024 * 1024;
 inline constexpr size_t kHttpCompressedBytesMax = 128 * 1024;
 
-// Nesting of a JSON request; ours need three.
+// Nesting depth of a JSON request. Our own requests need three levels.
 inline constexpr size_t kJsonDepthMax = 32;
 
 // One file of the write-ahead log; recovery holds one of them in memory, and offsets are 32 bits.
 inline constexpr uint64_t kWalSegmentBytesMax = 1024ull * 1024 * 1024;
-// One batch of the log: it moves at the disk's full speed, and a longer one would only delay the
-// first of its callbacks.
+// One batch of the log. This size reaches the disk's full throughput; a larger batch would only
+// delay its first callback.
 inline constexpr uint64_t kWalBatchBytesMax = 16 * 1024 * 1024;
 // The data that the log adds to one flush in order to free old segments, so that no flush takes
 // long.

@@ -76,7 +76,7 @@ void write_line(std::string_view name, std::string_view labels, std::string_view
   out += '\n';
 }
 
-// The series' place among `pool`, made if it is new.
+// Returns the series with these labels, and creates it in `pool` if it is new.
 template <class Pool>
 auto& find_or_add(std::map<std::string, size_t, std::less<>>& series, std::string labels,
                   Pool& pool) {

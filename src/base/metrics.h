@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Metrics: the counters and other metrics of a process, and their text in the Prometheus format.
+// Metrics: the counters, gauges and histograms of a process, and their Prometheus text format.
 //
-// One Metrics per shard, used on that shard only, so that an increment is an increment. A place
-// that counts looks its Counter up once, by name and labels, and keeps the reference, which stays
-// valid as long as the Metrics. Names follow quorate_<service>_<thing>_<unit>; a counter's name
-// ends in _total. Sums of several shards are made by merge().
+// Each shard has its own Metrics, so updates need no atomics or locks. Code looks up its Counter
+// once, by name and labels, and keeps the reference, which is valid as long as the Metrics. Names
+// follow quorate_<service>_<thing>_<unit>, and a counter's name ends in _total. merge() adds up
+// several shards.
 //
 // Invariants: one name has one kind and one help text; a series exists once per set of labels.
 #pragma once
@@ -62,10 +62,10 @@ class Metrics {
   // The text exposition format, version 0.0.4: families by name, series by labels.
   void write(std::string& out) const;
 
-  // One series, in the order of write(): exactly one of the three is there.
+  // One series, visited in the order of write(). Exactly one of the three pointers is set.
   struct Series {
     std::string_view name;
-    std::string_view labels;  // as between the braces of the text
+    std::string_view labels;  // the rendered labels, without braces
     Unit unit = Unit::kPlain;
     const Counter* counter = nullptr;
     const Gauge* gauge = nullptr;
@@ -81,7 +81,7 @@ class Metrics {
     Kind kind;
     Unit unit = Unit::kPlain;
     std::string help;
-    std::map<std::string, size_t, std::less<>> series;  // rendered labels -> place in its deque
+    std::map<std::string, size_t, std::less<>> series;  // rendered labels -> index in the deque
   };
 
   Family& family(std::string_view name, std::string_view help, Kind kind, Unit unit);

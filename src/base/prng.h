@@ -48,7 +48,7 @@ class Prng {
     ASSERT(low <= high);
     return low + static_cast<int64_t>(below(static_cast<uint64_t>(high - low) + 1));
   }
-  // True `parts` times in `whole`.
+  // Returns true with probability parts / whole.
   constexpr bool bernoulli(uint64_t parts, uint64_t whole) { return below(whole) < parts; }
   // An independent stream, so that one consumer's draws do not shift another's.
   constexpr Prng fork() { return Prng(next()); }

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Status and Result: the result of every function that may fail. No exception crosses a folder.
 //
-// Three kinds of failure, never mixed: an error of a command (deterministic, and replicated), an
-// error of the environment (disk, network, time: retried or reported by node), a broken invariant
-// (ASSERT). Status carries the first two. One table says for each code whether a retry is safe;
-// HTTP, the Redis protocol and the docs take their columns from it.
+// There are three kinds of failure: a command error (deterministic and replicated), an environment
+// error (disk, network or time; the node retries or reports it), and a broken invariant (ASSERT).
+// Status carries the first two. One table defines for each code whether a retry is safe, and how
+// HTTP, the Redis protocol and the docs present it.
 #pragma once
 
 #include <cstdint>
@@ -40,8 +40,9 @@ enum class Code : uint8_t {
   kQuotaExceeded = 17,
 };
 
-// A cause that programs must tell from others with the same code. No program reads a message: its
-// words may change, and an answer that is kept for a retry has none. Append only, as above.
+// A specific cause that programs must distinguish within one code. Programs must not parse
+// messages: the text may change, and is not stored for retries. The numbers are on the wire; append
+// only.
 enum class Reason : uint8_t {
   kNone = 0,
   kNoSuchKey = 1,
@@ -67,7 +68,7 @@ enum class Retry : uint8_t {
 
 struct CodeRow {
   Code code;
-  std::string_view name;  // as it stands in JSON and in the docs
+  std::string_view name;  // as it appears in JSON and in the docs
   Retry retry;
   int http;                  // HTTP status
   std::string_view resp;     // first word of a RESP error
@@ -77,8 +78,8 @@ struct CodeRow {
 struct ReasonRow {
   Reason reason;
   std::string_view name;     // as clients see it
-  Code code;                 // of Status(reason)
-  std::string_view message;  // likewise
+  Code code;                 // the code of Status(reason)
+  std::string_view message;  // the message of Status(reason)
 };
 
 // One row per code or reason, in the order of the numbers.
@@ -96,7 +97,7 @@ class [[nodiscard]] Status {
   Status() = default;
   Status(Code code, std::string message, Reason reason = Reason::kNone)
       : code_(code), reason_(reason), message_(std::move(message)) {}
-  // Not inline: thousands of places would each get the code that builds a string.
+  // Not inline, because thousands of call sites would each construct a string.
   Status(Code code, const char* message);
   explicit Status(Reason reason);
   [[nodiscard]] static Status success() { return {}; }

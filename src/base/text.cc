@@ -22,8 +22,8 @@ constexpr std::array<int8_t, 256> make_base64_values() {
 }
 constexpr std::array<int8_t, 256> kBase64Values = make_base64_values();
 
-// The number of bytes at the start that need no special handling. Values have megabytes, nearly all
-// of which are plain, and checking eight bytes at a time takes a tenth of the time.
+// Skips the leading eight-byte words that need no special handling, and returns their size. Values
+// can be megabytes of mostly plain bytes, and checking word by word is ten times faster.
 template <class IsSpecial>
 size_t plain_run(std::string_view text, IsSpecial is_special) {
   size_t at = 0;
@@ -109,6 +109,7 @@ bool is_utf8(std::string_view bytes) {
 
 bool is_plain_text(std::string_view bytes) {
   constexpr size_t kFew = 64;
+  // Count the bytes that JSON escapes would add: one for \n and the like, five for \u00XX.
   size_t longer = 0;
   for (size_t at = 0; at < bytes.size();) {
     at += plain_run(bytes.substr(at), has_escaped);
@@ -215,6 +216,7 @@ std::string_view closest(std::string_view word, const std::vector<std::string_vi
   std::string_view best;
   size_t best_distance = word.size() / 3 + 2;
   for (const std::string_view candidate : known) {
+    // Levenshtein distance, computed one row at a time.
     std::vector<size_t> row(candidate.size() + 1);
     std::iota(row.begin(), row.end(), size_t{0});
     for (size_t i = 0; i < word.size(); ++i) {

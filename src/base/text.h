@@ -18,8 +18,8 @@ namespace quorate {
 [[nodiscard]] bool is_plain_text(std::string_view bytes);
 // The number of bytes at the front that JSON does not escape.
 [[nodiscard]] size_t unescaped_run(std::string_view bytes);
-// Appends to a text that continues behind it. After a long part, the next byte would make the
-// string grow and copy all of it, so this leaves some room.
+// Appends `part` to a text that will continue. After a long part it reserves extra capacity, so
+// that the next append does not reallocate and copy everything.
 inline void append_part(std::string_view part, std::string& out) {
   constexpr size_t kLongBytes = 64 * 1024;
   constexpr size_t kRoomBytes = 1024;
@@ -46,7 +46,7 @@ template <std::integral Number>
   return error == std::errc() && end == text.data() + text.size();
 }
 
-// These four know only ASCII.
+// The following four functions handle ASCII only.
 [[nodiscard]] constexpr char lower_case_of(char c) {
   return c >= 'A' && c <= 'Z' ? static_cast<char>(c + ('a' - 'A')) : c;
 }

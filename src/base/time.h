@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Two kinds of time, which never mix.
+// Two kinds of time, with separate types so that they cannot be mixed.
 //   Instant  a point on this process's monotonic clock; drives timeouts and leases.
 //   Stamp    the replicated wall time that a leader writes into an entry; drives expiry.
-// Pure code receives both as arguments and never asks a clock.
+// Pure code receives both as arguments and never reads a clock.
 #pragma once
 
 #include <compare>
@@ -61,7 +61,7 @@ class Instant {
   int64_t nanos_ = 0;
 };
 
-// Microseconds since 1970. The node makes the stamps of a group's entries never go back.
+// Microseconds since 1970. The timestamps of a group's entries never decrease.
 class Stamp {
  public:
   constexpr Stamp() = default;
