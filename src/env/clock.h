@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Clock: the only source of time. Real in os, virtual in sim (where it drifts and jumps).
+// Clock: the only source of time. The simulator's implementation drifts and jumps.
 #pragma once
 
 #include "base/time.h"

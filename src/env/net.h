@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Net: frames between the nodes of one cluster. Best effort: a frame may be lost, and in the
-// simulator also delayed, reordered or doubled; it is never altered unnoticed (the transport
-// checks it) and its sender is who the transport says (mutual TLS where that is on).
+// Net: best-effort delivery of frames between the nodes of one cluster. A frame may be lost, and in
+// the simulator also delayed, reordered or duplicated. The transport detects corruption and
+// identifies the sender (by mutual TLS, if enabled).
 #pragma once
 
 #include <cstddef>

@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// SteadyClock: a node's clock, of which no jump of the machine's wall clock is felt.
+// SteadyClock: a wall clock that slews instead of jumping with the system clock.
 //
-// If a machine's clock is set an hour forward, every TTL and every lease that this node manages
-// would expire at once, and keys that should live for another 59 minutes would be lost. So wall()
-// starts with the machine's wall clock, continues by the monotonic clock, and approaches the wall
-// clock again by at most an eighth of the time that passes. TTLs are never more than an eighth too
-// short or too long, whatever happens to the clock, and after a jump of an hour the two agree again
-// within eight hours. Corrections of ordinary time services, some hundred parts in a million, are
-// followed at once. wall() never goes back. See docs/decisions/time.md.
+// If the system clock were set an hour forward, every TTL and lease that this node manages would
+// expire at once. So wall() starts at the system time, advances with the monotonic clock, and slews
+// towards the system time by at most an eighth of the elapsed time. A TTL is therefore never off by
+// more than an eighth, and a jump of one hour is absorbed within eight hours. Ordinary NTP
+// corrections, a few hundred parts per million, are followed at once. wall() never goes back. See
+// docs/decisions/time.md.
 //
-// One loop; asking for wall() moves what is kept.
+// Not thread-safe: wall() updates internal state.
 #pragma once
 
 #include <algorithm>
@@ -22,7 +21,7 @@ namespace quorate::env {
 class SteadyClock final : public Clock {
  public:
   static constexpr int64_t kSlewShare = 8;
-  // How often it looks at the machine's wall clock; a look costs as much as a read of a key.
+  // How often the system clock is read. One read costs as much as looking up a key.
   static constexpr Duration kWallReadInterval = Duration::micros(100);
 
   explicit SteadyClock(const Clock& real)
@@ -33,7 +32,7 @@ class SteadyClock final : public Clock {
 
   [[nodiscard]] Instant now() const override { return real_.now(); }
   [[nodiscard]] Stamp wall() const override { return wall_at(real_.now()); }
-  // For who has just asked for now().
+  // Like wall(), for a caller that has just called now().
   [[nodiscard]] Stamp wall_at(Instant now) const {
     now = std::max(now, asked_);
     asked_ = now;
@@ -45,7 +44,7 @@ class SteadyClock final : public Clock {
     }
     return Stamp::from_micros(Duration::nanos((now + offset_).nanos()).micros());
   }
-  // It draws near to the machine's wall clock plus this, because that one is known to be wrong.
+  // Slews towards the system time plus `correction`, when the system clock is known to be wrong.
   void follow(Duration correction) { correction_ = correction; }
   // Jumps at once, in any direction. This is only allowed before the time is used.
   void leap(Duration by) { offset_ = offset_ + by; }
@@ -55,8 +54,8 @@ class SteadyClock final : public Clock {
   [[nodiscard]] Duration behind() const { return offset_of(real_.wall(), real_.now()) - offset_; }
 
  private:
-  // The machine's wall clock tells whole microseconds. Between two looks this one must not be
-  // behind it, or a key would be there for a moment after its end.
+  // The system clock is truncated to microseconds. Rounding up keeps this clock from falling behind
+  // it between two reads, which would let a key outlive its TTL briefly.
   static constexpr Duration kRoundedOff = Duration::nanos(999);
 
   static Duration offset_of(Stamp wall, Instant now) {

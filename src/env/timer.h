@@ -20,12 +20,12 @@ class Timer {
   virtual TimerId start(Instant when, Callback callback) = 0;
   // Does nothing if the timer has fired or was cancelled.
   virtual void cancel(TimerId id) = 0;
-  // Runs the callback once, after all present input (sockets, disk, posts, timers) was read and
-  // before the loop blocks: in this "turn" a shard steps its groups with everything that has
-  // arrived. A callback that defers again runs in the next turn, after new input was read.
+  // Runs the callback once, after all pending input (sockets, disk, posts, timers) has been handled
+  // and before the loop blocks. One such loop iteration is called a turn; a shard uses it to step
+  // its groups with everything that has arrived. A callback that defers again runs in the next
+  // turn, after new input has been read.
   virtual void defer(Callback callback) = 0;
-  // The next work of this loop is not urgent, so other threads may use its processor when this turn
-  // is over.
+  // Hints that the next work is not urgent, so the loop may yield the CPU after this turn.
   virtual void give_way() {}
   // Runs once on this loop; the only member that another thread may call.
   virtual void post(Callback callback) = 0;
