@@ -113,8 +113,8 @@ void Calls::on_request(NodeId from, std::string_view bytes) {
   handler_(from, in.rest(), Answer(this, from, id));
 }
 
-// There are never links to so many nodes at once, so most of these numbers are invalid. Dropping
-// the valid ones too only does harm if the network duplicates one of their frames at that moment.
+// A node never has links to this many peers at once, so most entries of a full map are stale.
+// Clearing the live ones too is only harmful if the network duplicates a frame at that instant.
 Served& Calls::served_of(NodeId peer) {
   if (served_.size() >= limits::kPeersMax && !served_.contains(peer)) {
     served_.clear();
@@ -172,6 +172,7 @@ void Calls::on_link_down(NodeId peer) {
         Status(MUTANT(lost_call_is_called_failed) ? Code::kUnavailable : Code::kUnknownOutcome,
                "the link broke before an answer came"),
         {});
+    // The callback may have destroyed this object.
     if (alive.expired()) {
       return;
     }
@@ -184,7 +185,7 @@ void Calls::on_drop(NodeId peer, uint64_t frame) {
   end_unsent(peer, frame);
 }
 
-// The newest frame's calls are the last ones of its peer.
+// Fails the calls in a dropped frame. It is the newest frame, so they are the peer's last calls.
 void Calls::end_unsent(NodeId peer, uint64_t frame) {
   std::vector<Done> unsent;
   auto last = pending_.upper_bound(Key{peer, UINT64_MAX});
@@ -202,7 +203,7 @@ void Calls::end_unsent(NodeId peer, uint64_t frame) {
   }
 }
 
-// Drops are noticed inside flush() and call(), where the caller does not expect its own callbacks.
+// Defers the callback. Drops are detected inside flush() and call(), which must not be reentered.
 void Calls::end_later(Done done, Status status) {
   timer_.defer([alive = std::weak_ptr<bool>(alive_), done = std::move(done),
                 status = std::move(status)]() mutable {

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Calls: requests that another node must serve, and their answers.
+// Calls: request-response RPC between nodes.
 //
 //   kRequest item = id u64, body
-//   kAnswer item  = id u64, code u8, body (of a failure: its message)
+//   kAnswer item  = id u64, code u8, body (the message, if the call failed)
 //
-// Every call ends exactly once, unless the Calls is destroyed before:
+// Every call completes exactly once, unless the Calls object is destroyed first:
 //   the answer            success, or the code that the other side returned
 //   kUnavailable          certainly not served: no link, or the queue was full
 //   kUnknownOutcome       sent, then the link broke or the time ran out: it may have been served
@@ -13,8 +13,8 @@
 //
 // A request that the network delivers twice is served once (Served).
 //
-// The ids of a process begin at a number taken from its clocks, so that an answer to a call of the
-// previous process with the same node id is ignored.
+// Each process starts its ids at a number derived from its clocks, so that it ignores responses
+// meant for an earlier process of the same node.
 #pragma once
 
 #include <bitset>
@@ -35,23 +35,21 @@
 
 namespace quorate::rpc {
 
-// Served: remembers the requests of one peer, so that a frame that the network delivers twice
-// serves its requests once. Raft tolerates a duplicated message; a command without a session does
-// not.
+// Served: deduplicates the requests of one peer, in case the network delivers a frame twice. Raft
+// tolerates a duplicated message, but a command without a session does not.
 //
-// A peer numbers its calls upwards from a random number, a new one for each of its processes. The
-// last kWindow numbers are remembered; an older one is not served. A new process has a new link,
-// and frames of an earlier one are lost by then. So the first number on a link shows where its
-// process is, and only that one may be far behind the numbers that came before.
+// Each process of a peer numbers its calls upwards from a random id. The last kWindow ids are
+// remembered, and older ones are rejected. A restarted peer connects over a new link, on which no
+// frames of the old process arrive. So only the first id on a link may move the window backwards.
 class Served {
  public:
-  // How far a doubled frame may lag behind the newest one.
+  // How far a duplicate may lag behind the newest request.
   static constexpr uint64_t kWindow = 65'536;
 
   // The next number comes over a new link.
   void begin_link() { begins_ = true; }
 
-  // True the first time that it is asked about a number.
+  // Marks the id as served. Returns false if it is a duplicate or too old.
   [[nodiscard]] bool try_mark(uint64_t id) {
     const bool begins = std::exchange(begins_, false);
     const bool ahead = static_cast<int64_t>(id - newest_) > 0;
@@ -91,8 +89,8 @@ class Calls {
   // The bytes are valid during the callback.
   using Done = UniqueFunction<void(const Status&, std::string_view answer)>;
 
-  // The duty to answer one request. Answer once, now or later; an Answer that is destroyed before
-  // tells the caller kUnknownOutcome. Harmless after the Calls is gone.
+  // A handle for responding to one request, exactly once. If it is destroyed unused, the caller
+  // gets kUnknownOutcome. It may safely outlive the Calls.
   class Answer {
    public:
     Answer() = default;
@@ -119,10 +117,10 @@ class Calls {
     uint64_t calls = 0;
     uint64_t answered = 0;
     uint64_t unknown = 0;
-    uint64_t refused = 0;  // by the bounds, here or for others
+    uint64_t refused = 0;  // outgoing or incoming calls rejected by a limit
     uint64_t served = 0;
-    uint64_t doubled = 0;  // requests that came again, and were served the first time only
-    uint64_t orphans = 0;  // answers that nobody waits for
+    uint64_t doubled = 0;  // duplicate requests, which were ignored
+    uint64_t orphans = 0;  // responses without a pending call
     uint64_t malformed = 0;
   };
 
@@ -136,16 +134,16 @@ class Calls {
   // `done` never runs inside call().
   void call(NodeId peer, std::string_view request, Duration timeout, Done done);
 
-  // The owner passes what it finds in frames, and what the network says.
+  // The owner passes in the received items and the link events.
   void on_request(NodeId from, std::string_view bytes);
   void on_answer(NodeId from, std::string_view bytes);
   void on_link_up(NodeId peer);
   void on_link_down(NodeId peer);
-  // It was removed: none of its requests is on the way any more.
+  // Drops the deduplication state of a peer that was removed from the cluster.
   void forget(NodeId peer) { served_.erase(peer); }
 
   [[nodiscard]] size_t pending() const { return pending_.size(); }
-  // Nodes of which it is known what was served.
+  // The number of peers with deduplication state.
   [[nodiscard]] size_t callers() const { return served_.size(); }
   [[nodiscard]] const Counters& counters() const { return counters_; }
 
@@ -157,7 +155,7 @@ class Calls {
     auto operator<=>(const Key&) const = default;
   };
   struct Pending {
-    uint64_t frame;  // that the request travels in
+    uint64_t frame;  // the number of the frame that carries the request
     env::TimerId timer;
     Done done;
   };
@@ -179,7 +177,7 @@ class Calls {
   std::map<Key, Pending> pending_;
   NodeId dropped_peer_;  // the last frame that the outbox could not send
   uint64_t dropped_frame_ = 0;
-  std::map<NodeId, size_t> serving_;                  // Answers that exist per peer
+  std::map<NodeId, size_t> serving_;                  // unanswered requests per peer
   std::map<NodeId, std::unique_ptr<Served>> served_;  // at most limits::kPeersMax
   Counters counters_;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);

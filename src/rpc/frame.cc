@@ -12,8 +12,8 @@
 namespace quorate::rpc {
 namespace {
 
-// A group's log may keep an entry in memory for minutes, and as a slice it would keep all of the
-// frame: that of a few bytes the megabytes that came with it.
+// Returns true if an item should be copied instead of sliced. A group's log may keep an entry in
+// memory for minutes, and a slice of a few bytes would pin a frame of megabytes.
 bool is_lost_in_frame(size_t item_bytes, size_t frame_bytes) {
   constexpr size_t kTimes = 16;
   return frame_bytes > limits::kFrameBytesTarget + kTimes * item_bytes;
@@ -85,8 +85,8 @@ bool FrameReader::next(Item& item) {
 
 namespace {
 
-// A string that grows from nothing each turn copies its bytes several times; one that keeps the
-// largest size ever seen wastes memory per queued frame.
+// Bounds the reservation for a new frame. Growing from empty in each turn would copy the bytes
+// several times, but reserving the largest size ever seen would waste memory in each queued frame.
 constexpr size_t kReserveBytesMax = limits::kFrameBytesTarget + 4 * 1024;
 
 }  // namespace
@@ -118,6 +118,7 @@ uint64_t Outbox::added(Open& open, size_t start) {
     return 0;
   }
   if (open.frame.size() > limits::kFrameBytesMax) {
+    // The item fits only into a frame of its own, so send the earlier items first.
     const std::string item = open.frame.substr(start);
     open.frame.resize(start);
     --open.items;

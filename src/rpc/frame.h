@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// Frames: what two nodes say to each other in one turn, all groups together.
+// Frames: the messages of all groups from one node to another, batched per loop turn.
 //
 //   frame = version u8 (1), item*
 //   item  = kind u8, group varint, size u32, bytes[size]
 //
-// The transport below checks the bytes (CRC32C) and keeps frames whole, so a frame that does not
-// parse comes from a defect or from another version: the reader gives what stands before the
-// damage, then says so. A kind that is not known is given to the caller, who skips it: a newer node
-// may speak to an older one.
+// The transport verifies a CRC32C and delivers whole frames, so a frame that does not parse comes
+// from a bug or another version. The reader returns the items before the error, and then reports
+// it. Items of an unknown kind are returned too, and the caller skips them, so that a newer node
+// can talk to an older one.
 #pragma once
 
 #include <algorithm>
@@ -29,12 +29,12 @@ namespace quorate::rpc {
 // The numbers are on the wire; append only.
 enum class ItemKind : uint8_t {
   kRaft = 1,       // raft::Message of the group
-  kRequest = 2,    // a request that the receiver shall answer (calls.h); group 0
-  kAnswer = 3,     // its answer; group 0
-  kHeartbeat = 4,  // the sender lives (heartbeat.h); group 0
-  kFounding = 5,   // whether the sender has seen its cluster live: boolean u8; group 0
-  kRemoved = 6,    // the receiver was removed from the cluster, for good; empty; group 0
-  kState = 7,      // what the leader's machine is, for its followers (node/group.h)
+  kRequest = 2,    // an RPC request (calls.h); group 0
+  kAnswer = 3,     // an RPC response; group 0
+  kHeartbeat = 4,  // the sender is alive (heartbeat.h); group 0
+  kFounding = 5,   // whether the sender has seen the cluster run: boolean u8; group 0
+  kRemoved = 6,    // the receiver was permanently removed; empty; group 0
+  kState = 7,      // describes the leader's state machine to followers (node/group.h)
   kCache = 8,      // leases and invalidations of cached answers (coherence/messages.h); group 0
   kTiming = 9,     // measures the round trip, and follows a heartbeat (heartbeat.h); group 0
 };
@@ -63,9 +63,9 @@ class FrameReader {
  public:
   explicit FrameReader(Buffer frame);
 
-  // False at the end of the frame and at the first damage.
+  // Returns false at the end of the frame or at the first error.
   [[nodiscard]] bool next(Item& item);
-  // After next() was false: the whole frame was read.
+  // After next() has returned false: true if the whole frame was valid.
   [[nodiscard]] bool ok() const { return !damaged_; }
 
  private:
@@ -147,10 +147,10 @@ class Outbox {
  private:
   struct Open {
     NodeId peer;
-    std::string frame;  // empty or begun
+    std::string frame;  // empty, or starts with the frame header
     uint64_t number = 1;
     uint64_t items = 0;
-    size_t usual_bytes = 0;  // of recent frames: what to reserve
+    size_t usual_bytes = 0;  // size of recent frames, used to reserve memory
   };
 
   // Returns an open frame that has been begun. The reference is valid until the next call for
@@ -163,7 +163,7 @@ class Outbox {
   env::Net& net_;
   const Order order_;
   std::vector<Open> peers_;  // sorted by peer
-  size_t last_ = 0;          // where the last search ended
+  size_t last_ = 0;          // index of the last peer looked up
   DropHandler on_drop_;
   Counters counters_;
 };

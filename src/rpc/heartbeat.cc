@@ -109,8 +109,8 @@ Distances::Change Distances::on_item(NodeId from, std::string_view bytes, Instan
   peer.sent = sent;
   peer.heard = now;
   peer.habits = habits;
-  // After a reboot of this machine, an echo may be of its former clock. One that was held for long
-  // shows the drift of the clocks rather than the distance.
+  // Ignore implausible samples. After a reboot, an echo may refer to this machine's former clock.
+  // An echo that was held for long measures clock drift rather than distance.
   const uint64_t since = static_cast<uint64_t>(now.nanos()) - echoed;
   if (echoed != 0 && since < kSpanNanosMax && held < kPeriod &&
       add_sample(peer, Duration::nanos(static_cast<int64_t>(since)) - held, now)) {
@@ -131,6 +131,7 @@ bool Distances::add_sample(Peer& peer, Duration sample, Instant now) {
   peer.least = std::min(peer.least, std::max(sample, Duration()));
   const Duration least = std::min({peer.least, peer.least_before, kFollowedMax});
   const Duration wanted = least < kNoise ? Duration() : least;
+  // Hysteresis: ignore changes of up to an eighth.
   if (std::max(wanted, peer.followed) - std::min(wanted, peer.followed) <= peer.followed / 8) {
     return false;
   }

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// Heartbeats between nodes, one per pair and interval whatever the number of groups. Quiet groups
-// send no heartbeats of their own and rely on these: a follower of a quiet group starts an election
-// when the leader's node is lost or has restarted.
+// Node-level heartbeats and round-trip measurement. Each pair of nodes exchanges one heartbeat per
+// interval, however many groups they share. Quiet groups send no heartbeats of their own and rely
+// on these: a follower of a quiet group starts an election when the leader's node is lost or
+// restarts.
 //
 //   kHeartbeat item = incarnation u64, level u8, then what the node adds (docs/formats/rpc.md)
 //
-// An incarnation is a number that a node has once per process start. If it changes, the peer has
-// lost the contents of its memory, even if no heartbeat was missed in between. The level shows
-// which commands the peer's release understands (state/machine.h).
+// The incarnation changes with every process start. So a restart is detected even if no heartbeat
+// was missed. The level is the format level of the peer's release (state/machine.h).
 //
 // Pure: time enters as data.
 #pragma once
@@ -26,7 +26,7 @@ namespace quorate::rpc {
 
 enum class Heard : uint8_t {
   kSame,       // alive as before
-  kReturned,   // first word ever, or after it was lost
+  kReturned,   // the first heartbeat, or the first after the peer was lost
   kRestarted,  // another incarnation
   kMalformed,  // ignored
 };
@@ -41,7 +41,7 @@ class Liveness {
 
   void write_beat(std::string& out) const;
   [[nodiscard]] Heard on_beat(NodeId from, std::string_view bytes, Instant now);
-  // A peer that is far away, or sends its heartbeats rarely, may be silent for longer.
+  // Extends the timeout for a peer that is far away or sends its heartbeats rarely.
   void allow(NodeId peer, Duration silence);
   void forget(NodeId peer) { peers_.erase(peer); }
 
@@ -70,30 +70,30 @@ class Liveness {
 //
 //   kTiming item = sent u64, echoed u64, held varint, pause varint, loyalty varint
 //
-// Each item returns the newest `sent` that came from its receiver, and says how long that was held
-// here. So a round trip needs no message of its own, and no clocks that agree. The smallest one of
-// the last few seconds counts: a busy or suspended process is not a distant one.
+// Each item echoes the newest `sent` timestamp of its receiver, and states how long that timestamp
+// was held here. So measuring a round trip needs no extra message and no synchronized clocks. The
+// minimum of the last few seconds is used, so that a busy or suspended peer does not look distant.
 //
 // Pure: time enters as data.
 
 class Distances {
  public:
-  // Time-outs follow the round trip up to here.
+  // The largest round trip that timeouts adapt to.
   static constexpr Duration kFollowedMax = Duration::millis(500);
 
   // Settings that a node reports to its peers.
   struct Habits {
-    Duration pause;    // between its heartbeats to this peer
+    Duration pause;    // its heartbeat interval for this peer
     Duration loyalty;  // raft's election_timeout_min
   };
   enum class Change : uint8_t { kNone, kChanged, kMalformed };
 
   void write(NodeId peer, const Habits& own, Instant now, std::string& out) const;
-  // kChanged: followed() or habits() of the peer are different now.
+  // Returns kChanged if followed() or habits() of the peer has changed.
   [[nodiscard]] Change on_item(NodeId peer, std::string_view bytes, Instant now);
   void forget(NodeId peer) { peers_.erase(peer); }
 
-  // Nothing before the first echo.
+  // Returns nothing until the first echo has arrived.
   [[nodiscard]] std::optional<Duration> measured(NodeId peer) const;
   // The value for time-outs. It ignores small changes, and is zero within a data center.
   [[nodiscard]] Duration followed(NodeId peer) const;
@@ -104,7 +104,7 @@ class Distances {
   static constexpr Duration kNoSample = Duration::nanos(INT64_MAX);
 
   struct Peer {
-    uint64_t sent = 0;  // by its clock
+    uint64_t sent = 0;  // the peer's newest timestamp, on its own clock
     Instant heard;
     Habits habits;
     Duration least = kNoSample;  // since `period_began`

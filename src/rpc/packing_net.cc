@@ -32,7 +32,7 @@ void PackingNet::set_handler(env::NetHandler* handler) {
 
 bool PackingNet::send(NodeId peer, std::string frame) {
   if (frame.size() >= kPackedBytesMin && packs_(peer)) {
-    std::string packed(frame.size(), '\0');  // more would be no gain, and is an error
+    std::string packed(frame.size(), '\0');  // zstd fails if the output would be larger
     const size_t size = ZSTD_compressCCtx(contexts().packing.get(), packed.data(), packed.size(),
                                           frame.data(), frame.size(), kFastestLevel);
     if (ZSTD_isError(size) == 0) {
@@ -44,7 +44,7 @@ bool PackingNet::send(NodeId peer, std::string frame) {
 }
 
 void PackingNet::on_frame(NodeId from, std::string_view frame) {
-  // The values for errors are larger than any frame.
+  // zstd's error values are larger than any valid frame size.
   const uint64_t size = frame.starts_with(kZstdMagic)
                             ? ZSTD_getFrameContentSize(frame.data(), frame.size())
                             : ZSTD_CONTENTSIZE_ERROR;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // PackingNet: a Net that compresses large frames to some peers, to save traffic between zones.
 //
-// A packed frame is one frame of zstd, whose first byte is not that of an ordinary frame. Every
-// node reads both kinds, so the sender decides alone.
+// A compressed frame is one zstd frame, whose first byte differs from that of an ordinary frame.
+// Every node reads both kinds, so no negotiation is needed.
 #pragma once
 
 #include <cstdint>
@@ -17,7 +17,7 @@ namespace quorate::rpc {
 
 class PackingNet final : public env::Net, private env::NetHandler {
  public:
-  // Smaller frames gain too little, and a client waits for most of them.
+  // Smaller frames gain too little, and are usually on a client's critical path.
   static constexpr size_t kPackedBytesMin = 4096;
 
   // `net` must outlive this. `packs` is asked for each frame that is large enough.
@@ -38,7 +38,7 @@ class PackingNet final : public env::Net, private env::NetHandler {
  private:
   struct Contexts;
 
-  // A frame that cannot be unpacked is passed on as it is, and the handler finds it damaged.
+  // A frame that fails to decompress is passed on unchanged, and the handler rejects it as damaged.
   void on_frame(NodeId from, std::string_view frame) override;
   void on_link(NodeId peer, bool up) override { handler_->on_link(peer, up); }
   [[nodiscard]] Contexts& contexts();
