@@ -7,8 +7,8 @@
 
 namespace quorate::testing {
 
-// Returns `fixed`, so that each run of the gate draws the same input. The soak sets QUORATE_SEED to
-// move all seeds by that number, and so searches where nobody has looked.
+// Returns `fixed`, so that ordinary test runs are reproducible. Soak tests set QUORATE_SEED, which
+// is added to all seeds, to explore new inputs.
 inline uint64_t seed(uint64_t fixed) {
   const char* const fresh = std::getenv("QUORATE_SEED");
   return fixed + (fresh == nullptr ? 0 : std::strtoull(fresh, nullptr, 10));

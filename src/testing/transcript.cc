@@ -211,7 +211,8 @@ std::string read_all(const fs::path& path) {
   return text.str();
 }
 
-// Through a second name, so that a rewrite that is interrupted leaves the old story whole.
+// Writes a temporary file and renames it, so that an interrupted rewrite leaves the old file
+// intact.
 bool write_all(const fs::path& path, const std::string& text) {
   const fs::path fresh = path.string() + ".new";
   std::ofstream out(fresh, std::ios::binary);
@@ -222,7 +223,7 @@ bool write_all(const fs::path& path, const std::string& text) {
   return out && !error;
 }
 
-// Runs all blocks, puts what they said into the transcript, and returns the differences.
+// Runs all blocks, stores their actual output in the transcript, and returns the differences.
 std::string run_all(const fs::path& path, Transcript& transcript, Script& script) {
   std::string differences;
   for (Block& block : transcript.blocks) {
@@ -283,7 +284,7 @@ std::vector<std::string> split_lines(std::string_view text) {
 
 bool is_comment(const std::string& line) { return line.starts_with('#'); }
 
-// Walks over the lines once; each take_ step leaves next_ on the first line it did not want.
+// A single-pass parser. Each take_ function leaves next_ at the first line that it did not consume.
 class Parser {
  public:
   explicit Parser(std::vector<std::string> lines) : lines_(std::move(lines)) {}

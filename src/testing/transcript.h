@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// Transcripts: tests that are told as a story, in testdata/*.txt beside the code.
+// Transcripts: data-driven tests in testdata/*.txt, beside the code.
 //
-//   # What the story shows, in one sentence.
+//   # What the test shows, in one sentence.
 //   acquire a /leader          input: one line, one step
 //   acquire b /leader wait
 //   ----
 //   a holds /leader token=1    expected output of all the lines above, up to an empty line
 //   b waits for /leader
 //
-// A folder derives Script, understands its own verbs, and checks a directory with one TEST:
+// A folder derives a class from Script that implements its verbs, and runs a directory in one TEST:
 //
 //   TEST(lock, transcripts) {
 //     quorate::testing::check_transcripts(QUORATE_TESTDATA, [] {
@@ -16,10 +16,10 @@
 //     });
 //   }
 //
-// With QUORATE_REWRITE=1 in the environment (./dev test --rewrite) the expected parts are replaced
-// in place by what the code says; the diff is then reviewed as code. Comments ('#' at the start of
-// a line, at the top, between blocks and between input lines) stay as they are. An empty line of
-// output is shown as "." because an empty line ends the block; blanks at a line's end are cut.
+// With QUORATE_REWRITE=1 in the environment (./dev test --rewrite), the expected output is replaced
+// in place by the actual output; review the diff like code. Comments (lines that start with '#')
+// are preserved. An empty output line is shown as "." because an empty line ends the block.
+// Trailing whitespace is removed.
 #pragma once
 
 #include <cstdint>
@@ -33,7 +33,7 @@
 
 namespace quorate::testing {
 
-// Line: one input line of a transcript, taken apart.
+// Line: one parsed input line of a transcript.
 //
 //   put "a key" x=1 ttl=10s fast
 //   verb ^   ^ args[0]      ^ args[1]; options: x -> "1", ttl -> "10s"
@@ -42,15 +42,15 @@ namespace quorate::testing {
 // and \xHH; a word that starts with a quote is never an option. An option is key=value with a key
 // of letters, digits, '_', '-' and '.'; its value may be quoted: key="two words".
 
-// A script that cannot be understood. The runner prints it as the output of the line
-// ("error: ..."), so that it shows in the diff. Test-only code may throw; it never leaves here.
+// An error in the transcript itself. The runner catches it and prints it as the output of the line
+// ("error: ..."), so that it shows in the diff.
 class ScriptError : public std::runtime_error {
  public:
   using std::runtime_error::runtime_error;
 };
 
 struct Line {
-  std::string raw;                             // the whole line as it stands in the file
+  std::string raw;                             // the unparsed line
   int number = 0;                              // in the file, from 1
   std::string verb;                            // the first word
   std::vector<std::string> args;               // the other words, in order
@@ -68,7 +68,7 @@ struct Line {
   [[nodiscard]] uint64_t option_number(std::string_view name, uint64_t fallback) const;
 };
 
-// Throws ScriptError on a quote that does not end, a bad escape, or an option given twice.
+// Throws ScriptError on an unterminated quote, a bad escape, or a duplicate option.
 [[nodiscard]] Line parse_line(std::string_view raw, int number);
 
 // The whole word as a decimal number; throws ScriptError otherwise.
@@ -77,7 +77,7 @@ struct Line {
 // A count with unit (us, ms, s, m, h) in microseconds: "10s" is 10'000'000. Throws ScriptError.
 [[nodiscard]] int64_t parse_duration_micros(std::string_view word);
 
-// One per file: what a file builds up does not leak into the next.
+// Interprets the lines of a transcript. Each file gets a new instance, so no state leaks.
 class Script {
  public:
   Script() = default;
@@ -85,25 +85,25 @@ class Script {
   Script& operator=(const Script&) = delete;
   virtual ~Script() = default;
 
-  // Does one step and says what happened, in whole lines; a last newline is added if it lacks.
+  // Executes one line and returns its output. A missing final newline is added.
   // An unknown verb or a bad argument is a ScriptError, which becomes "error: ..." in the output.
   virtual std::string run(const Line& line) = 0;
 };
 
 using ScriptFactory = std::function<std::unique_ptr<Script>()>;
 
-// Runs every *.txt of the directory in order of name, one gtest failure per file that differs,
-// with a diff that names file and line. A directory without any transcript is a failure too. Its
-// path may count from the root of the tree, as that of QUORATE_TESTDATA does.
+// Runs every *.txt file of the directory in name order. Each file that differs causes one gtest
+// failure with a diff. A directory without transcripts is a failure too. The path may be relative
+// to the repository root, as QUORATE_TESTDATA is.
 void check_transcripts(const std::string& directory, const ScriptFactory& factory);
 
-// The text of a transcript as values: parse, run, render. Nothing here touches a file or gtest, so
-// the runner's own tests can watch it fail. Invariant: render(parse(text)) is text, up to blanks
-// at line ends and doubled empty lines between blocks.
+// The parser, runner and renderer below use neither files nor gtest, so that their own tests can
+// observe failures. render(parse(text)) equals text, except for trailing whitespace and repeated
+// empty lines between blocks.
 
 struct Block {
   std::vector<std::string> prelude;  // comments and empty lines before the input
-  std::vector<std::string> input;    // as it stands, comments between the lines included
+  std::vector<std::string> input;    // verbatim, including comments
   std::vector<std::string> expected;
   int input_line = 0;  // number in the file of the first input line
 };
@@ -111,7 +111,7 @@ struct Block {
 struct Transcript {
   std::vector<Block> blocks;
   std::vector<std::string> epilogue;  // comments after the last block
-  std::string error;                  // not empty: the text is no transcript; says where
+  std::string error;                  // a parse error with its line number, or empty
 };
 
 [[nodiscard]] Transcript parse_transcript(std::string_view text);
@@ -120,7 +120,7 @@ struct Transcript {
 // The output of a block, line by line, as a transcript shows it.
 [[nodiscard]] std::vector<std::string> run_block(const Block& block, Script& script);
 
-// "- expected" and "+ actual" around the lines that both have; empty if they are equal.
+// Returns a diff with "- expected" and "+ actual" lines, or an empty string if they are equal.
 [[nodiscard]] std::string describe_difference(const std::vector<std::string>& expected,
                                               const std::vector<std::string>& actual);
 

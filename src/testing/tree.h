@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Finds the files of this repository, for tests that read some of them.
 //
-// One source alone knows the absolute path. All others are compiled with the same words in every
-// clone, so that ccache builds the second clone from what the first one left.
+// Only one source file contains the absolute path. All others compile identically in every clone,
+// so ccache can share them between clones.
 #pragma once
 
 #include <string>
@@ -10,7 +10,7 @@
 
 namespace quorate::testing {
 
-// `path` counts from the root of the tree; an absolute one stays as it is.
+// Resolves `path` relative to the repository root. An absolute path is returned unchanged.
 std::string in_tree(std::string_view path);
 
 }  // namespace quorate::testing
