@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // Clock: the machine's clocks.
 //
-// now() is CLOCK_BOOTTIME, not CLOCK_MONOTONIC: the latter stands still while the machine sleeps,
-// so a leader that was suspended for a minute would wake up in the belief that its lease still
-// runs, and serve a stale read. BOOTTIME counts the sleep. See docs/decisions/time.md.
+// now() uses CLOCK_BOOTTIME, which counts suspended time. CLOCK_MONOTONIC stops while the machine
+// is suspended, so a leader would wake up believing that its lease is still valid, and serve a
+// stale read. See docs/decisions/time.md.
 //
-// Any thread may call it.
+// Thread-safe.
 #pragma once
 
 #include <ctime>

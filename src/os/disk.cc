@@ -18,10 +18,11 @@ namespace {
 
 // A smaller file is freed in a fifth of a millisecond.
 constexpr uint64_t kLargeBytes = 512 * 1024;
-// If the file system tells the device which blocks are free (the mount option discard), the device
-// does nothing else meanwhile: 30 ms for a snapshot of 150 MB at once, 0.25 ms for a piece.
+// With the mount option `discard`, freeing blocks stalls the device: for 30 ms if a snapshot of 150
+// MB is freed at once, and for 0.25 ms per piece of this size.
 constexpr uint64_t kLeavingPieceBytes = 512 * 1024;
-// The pause leaves the disk to others for most of the time, and still frees more than is written.
+// The pause leaves the disk to other I/O most of the time, yet frees space faster than it is
+// written.
 constexpr Duration kLeavingPause = Duration::millis(2);
 
 constexpr char kLockName[] = "lock";
@@ -88,8 +89,8 @@ int open_large(int root, const std::string& path) {
   return ::openat(root, path.c_str(), O_WRONLY | O_CLOEXEC | O_NOFOLLOW);
 }
 
-// The length of a file that has no name any more and that is not open elsewhere, here or in another
-// process (only then does the kernel grant a lease): it may be truncated. Returns 0 for all others.
+// Returns the size of an unlinked file that may be truncated, or 0. Truncating is only safe if no
+// other descriptor in any process refers to the file. The kernel grants a write lease only then.
 uint64_t size_to_cut(int descriptor) {
   struct stat info {};
   if (::fstat(descriptor, &info) != 0 || info.st_nlink != 0 ||
@@ -263,7 +264,7 @@ void Disk::give_back() {
       },
       [this, cuts = file.size > 0](const Status& status) {
         if (cuts && !status.ok()) {
-          leaving_.front().size = 0;  // then all at once
+          leaving_.front().size = 0;  // free the rest at once
         }
         gives_back_ = !leaving_.empty();
         if (gives_back_) {

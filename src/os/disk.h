@@ -21,9 +21,9 @@ namespace quorate::os {
 class Disk final : public env::Disk {
  public:
   enum class EngineKind : uint8_t {
-    kPlain,     // the loop stands still for every sync
-    kUring,     // beside the loop by io_uring, but for syncs that are expected to be short
-    kUringAll,  // every sync beside the loop
+    kPlain,     // every sync blocks the loop
+    kUring,     // syncs use io_uring, unless they are expected to be short
+    kUringAll,  // every sync uses io_uring
   };
 
   struct Options {
@@ -55,7 +55,7 @@ class Disk final : public env::Disk {
   [[nodiscard]] const Engine::Counters& counters() const { return engine_->counters(); }
 
  private:
-  // A large file that has no name any more and is being freed.
+  // A large unlinked file whose space is being freed gradually.
   struct Leaving {
     int descriptor;
     uint64_t size;
@@ -72,7 +72,7 @@ class Disk final : public env::Disk {
   std::shared_ptr<Engine> engine_;
   std::shared_ptr<Side> side_;
   std::deque<Leaving> leaving_;
-  bool gives_back_ = false;  // a job or a pause is under way for it
+  bool gives_back_ = false;  // give_back() is running or scheduled
   env::TimerId pause_ = env::TimerId::kNone;
 };
 

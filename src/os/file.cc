@@ -35,9 +35,9 @@ Code code_of(int error) {
     case EINVAL:
     case ENAMETOOLONG:
     case ENOTDIR:
-    case EISDIR: return Code::kInvalidArgument;
-    // Readers repeat on this code. After a failed write or sync the file stays broken, whatever the
-    // code is.
+    case EISDIR:
+      return Code::kInvalidArgument;
+      // Readers retry on kUnavailable. A failed sync breaks the file, whatever the code is.
     case EIO:
     case ETIMEDOUT: return Code::kUnavailable;
     default: return Code::kInternal;
@@ -50,17 +50,18 @@ constexpr uint64_t kCapacityFirst = 64 * 1024;
 // file has to wait for them.
 constexpr size_t kAsideBytes = 128 * 1024;
 
-// Files are filled with these zeros in advance. Nothing writes to them, so they take no memory.
+// The source for preallocation. These pages are never written, so they use no physical memory.
 alignas(env::File::kBlockBytes) char zeros[env::File::kZeroBytesMax];
 
 Status sync_of(const FileState& file) {
   return ::fdatasync(file.descriptor) == 0 ? Status() : failure_of("sync " + file.path, errno);
 }
 
-// Writes whole blocks from aligned memory. A write through the page cache costs the processor five
-// times as much, and its sync delays the syncs of others.
+// Writes whole blocks from aligned memory with direct I/O. A buffered write costs five times as
+// much CPU, and its sync delays other syncs.
 Status write_past_cache(FileState& file, uint64_t offset, std::string_view blocks) {
   if (file.direct == FileState::kNotAsked) {
+    // Reopen the same file with O_DIRECT. Going through /proc works even after a rename.
     const std::string self = "/proc/self/fd/" + std::to_string(file.descriptor);
     const int direct = ::open(self.c_str(), O_WRONLY | O_DIRECT | O_CLOEXEC);
     file.direct = direct >= 0 ? direct : FileState::kNone;
@@ -70,7 +71,7 @@ Status write_past_cache(FileState& file, uint64_t offset, std::string_view block
     if (status.code() != Code::kInvalidArgument) {
       return status;
     }
-    ::close(file.direct);  // the device wants other blocks than ours
+    ::close(file.direct);  // the device needs another block size
     file.direct = FileState::kNone;
   }
   RETURN_IF_ERROR(write_all(file.descriptor, offset, {blocks}));
@@ -251,7 +252,11 @@ Status FileState::finish_laid(int result) {
   if (::fdatasync(descriptor) != 0) {
     return failure_of("sync " + path, errno);
   }
-  result == -EINVAL || result == -EOPNOTSUPP ? past.forbid() : past.forget();
+  if (result == -EINVAL || result == -EOPNOTSUPP) {
+    past.forbid();
+  } else {
+    past.forget();
+  }
   return {};
 }
 
@@ -269,7 +274,7 @@ void FileState::finish_sync(const Status& status) {
 }
 
 size_t FileState::run_callbacks() {
-  ASSERT(!syncing, "an answer before the sync would be a lie");
+  ASSERT(!syncing, "callbacks must not run before the sync has completed");
   std::vector<Write> finished;
   finished.swap(running);
   size_t failures = 0;
@@ -281,7 +286,7 @@ size_t FileState::run_callbacks() {
   }
   finished.clear();
   if (running.empty()) {
-    running.swap(finished);  // its memory serves a later batch
+    running.swap(finished);  // reuse the vector's capacity
   }
   return failures;
 }
@@ -290,7 +295,7 @@ std::shared_ptr<Engine> make_plain_engine(Loop& loop) {
   return std::make_shared<PlainEngine>(loop);
 }
 
-// ---- past the page cache ------------------------------------------------------------------------
+// ---- direct I/O --------------------------------------------------------------------------------
 
 Direct::~Direct() { release(); }
 
@@ -378,7 +383,7 @@ size_t Direct::show(uint64_t offset, std::span<char> out, size_t filled) const {
   return std::max<size_t>(filled, end - offset);
 }
 
-// ---- the thread beside the loop ---------------------------------------------------------------
+// ---- the background thread ---------------------------------------------------------------------
 
 Side::~Side() {
   {
@@ -515,7 +520,7 @@ void File::write_aside(uint64_t offset, std::string bytes, env::Sync sync, Write
       },
       [state = state_, sync, done = std::move(done)](Status status) mutable {
         if (sync == env::Sync::kData && state->broken.ok()) {
-          state->broken = status;  // it may have been the sync
+          state->broken = status;  // a failure may have come from the sync
         }
         if (state->open) {
           done(std::move(status));

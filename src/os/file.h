@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The parts of os::Disk: one open file with its queue of writes, the engine that runs queues, and a
-// thread beside the loop.
+// The parts of os::Disk: an open file with its write queue, the engine that executes the queues,
+// and a background thread.
 //
 // write() only queues. In the disk phase of the turn the engine takes all queued writes of a file
 // as one batch: every piece is written, then one fdatasync covers the batch if any write of it asks
@@ -10,10 +10,10 @@
 // Invariants:
 //   1. One batch of a file is under way at a time; its callbacks run before the next one starts.
 //   2. A callback runs only from the loop, never inside write(), and never after close().
-//   3. A write past the page cache (Direct) syncs nothing but itself, so it is a batch alone, and
-//      only while no other write of the file waits for a sync.
-//   4. After a failed fdatasync the kernel has forgotten which pages were dirty: a later success
-//      would say nothing about them. The file is broken for good, and every later write says so.
+//   3. A direct write (O_DIRECT) syncs only itself. So it is the only write of its batch, and is
+//      used only if all earlier writes of the file are synced.
+//   4. After a failed fdatasync the kernel has forgotten which pages were dirty, so a later success
+//      would prove nothing. The file is permanently broken, and every later write fails.
 #pragma once
 
 #include <condition_variable>
@@ -42,12 +42,12 @@ namespace quorate::os {
 [[nodiscard]] Status write_all(int descriptor, uint64_t offset,
                                const std::vector<std::string_view>& pieces);
 
-// Direct: writes one file's synced data past the page cache.
+// Direct: writes one file's synced data with direct I/O, bypassing the page cache.
 //
-// A write into the page cache with a sync makes the kernel look for the file's dirty pages, and
-// occupies a worker that waits for the data and then for the flush of the device. A write past the
-// cache that is its own sync (O_DIRECT, RWF_DSYNC) is on its way to the device when the system call
-// returns. It must consist of whole blocks in aligned memory, so the bytes are copied:
+// A buffered write with a sync makes the kernel search for the file's dirty pages, and occupies a
+// worker that waits for the data and then for the device flush. A direct, self-syncing write
+// (O_DIRECT, RWF_DSYNC) is already on its way to the device when the system call returns. It must
+// consist of whole blocks in aligned memory, so the bytes are copied ("laid out") into a buffer:
 //
 //   file      | block        | block        | block        |
 //   was       | ........ end |
@@ -78,11 +78,11 @@ class Direct {
   // Copies the laid out bytes over those that were read from the file at `offset`. Returns how many
   // bytes are valid then.
   [[nodiscard]] size_t show(uint64_t offset, std::span<char> out, size_t filled) const;
-  // The file was written in another way, so the contents of its last block are not known any more.
+  // Invalidates the cached last block, because the file was written in another way.
   void forget() { knows_end_ = false; }
   // Frees its memory and descriptor; it may be used again.
   void release();
-  // The file system or the device refuses such writes: never try again.
+  // Disables direct I/O for good, because the file system or the device rejects it.
   void forbid();
 
  private:
@@ -101,8 +101,8 @@ class Direct {
   Memory buffer_;
   uint64_t capacity_ = 0;
   uint64_t offset_ = 0;
-  size_t size_ = 0;         // of what is laid out, or was last; whole blocks
-  bool knows_end_ = false;  // the last of them is as it is in the file
+  size_t size_ = 0;         // size of the last write laid out; whole blocks
+  bool knows_end_ = false;  // the buffer's last block matches the file
 };
 
 // The state that a file and the engine share. It outlives the File while the engine holds it.
@@ -136,8 +136,8 @@ struct FileState {
 
   const int descriptor;
   const std::string path;
-  // The descriptor past the page cache for zero() and write_aside(), and memory for them. Only the
-  // side thread uses them.
+  // The O_DIRECT descriptor and aligned buffer for zero() and write_aside(). Only the side thread
+  // uses them.
   int direct = kNotAsked;
   std::unique_ptr<char, void (*)(void*)> aligned{nullptr, std::free};
   static constexpr int kNotAsked = -1;
@@ -145,13 +145,13 @@ struct FileState {
   std::vector<Write> queued;
   std::vector<Write> running;
   Direct past;
-  bool laid = false;     // `running` is in `past`, and there alone until it has ended
-  bool unsynced = true;  // no sync covers what was written before, by whomever
+  bool laid = false;     // `running` is a direct write, held in `past` until it ends
+  bool unsynced = true;  // earlier writes, even of another process, may be unsynced
   Status broken;
   bool open = true;        // the File exists
   bool scheduled = false;  // in the engine's list for the coming disk phase
-  bool syncing = false;    // a sync of `running` is with the kernel
-  bool small = false;      // ... and tells how fast the disk is (SyncPace)
+  bool syncing = false;    // a sync of `running` is in flight
+  bool small = false;      // that batch is small, so SyncPace measures it
   Instant sync_began;
 };
 
@@ -161,10 +161,10 @@ class Engine {
     uint64_t writes = 0;
     uint64_t bytes = 0;
     uint64_t syncs = 0;
-    uint64_t syncs_in_loop = 0;  // of these, the ones that the loop stood still for
-    uint64_t past_cache = 0;     // ... and the ones that were writes past the page cache
+    uint64_t syncs_in_loop = 0;  // syncs that blocked the loop
+    uint64_t past_cache = 0;     // syncs that were direct writes
     uint64_t failures = 0;
-    Histogram syncs_took;  // until the loop knew that they had ended
+    Histogram syncs_took;  // sync latency as seen by the loop
   };
 
   virtual ~Engine() = default;
@@ -184,15 +184,15 @@ class Engine {
 
 // Uses pwritev and fdatasync in the disk phase; the sync blocks the loop.
 [[nodiscard]] std::shared_ptr<Engine> make_plain_engine(Loop& loop);
-// Writes past the page cache by io_uring if possible, otherwise with pwritev in the disk phase and
-// fdatasync by io_uring. The loop continues meanwhile. With `in_loop`, a sync that SyncPace expects
-// to be short runs in the loop.
+// Submits direct writes through io_uring if possible, and otherwise uses pwritev with an fdatasync
+// through io_uring. The loop continues meanwhile. With `in_loop`, a sync that SyncPace expects to
+// be short blocks the loop instead.
 [[nodiscard]] Result<std::shared_ptr<Engine>> make_uring_engine(Loop& loop, bool in_loop);
 
-// A thread for work of a disk that would block the loop and that no client waits for: filling files
-// in advance, snapshots and their names, freeing large files. Jobs run one after the other, in
-// order. The first job starts the thread. The destructor waits for the jobs, but their `done`
-// callbacks then never run.
+// A background thread for disk work that would block the loop and that no client waits for:
+// preallocating files, writing and renaming snapshots, and freeing large files. Jobs run one at a
+// time, in order. The first job starts the thread. The destructor waits for the jobs, but their
+// `done` callbacks then never run.
 class Side {
  public:
   using Job = UniqueFunction<Status()>;
@@ -219,7 +219,7 @@ class Side {
   Loop& loop_;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
   std::thread thread_;
-  std::mutex mutex_;  // guards what stands below
+  std::mutex mutex_;  // guards the members below
   std::condition_variable wake_;
   std::vector<Task> tasks_;
   bool ends_ = false;
@@ -232,11 +232,11 @@ class File final : public env::File {
   ~File() override;
 
   [[nodiscard]] Result<uint64_t> size() override;
-  // Returns queued writes only once their batch has started.
+  // A read sees a queued write only once its batch has started.
   [[nodiscard]] Result<size_t> read(uint64_t offset, std::span<char> out) override;
   void write(uint64_t offset, std::vector<std::string_view> pieces, env::Sync sync,
              WriteDone done) override;
-  // These run on the side thread, and past the page cache if the file system allows that.
+  // These run on the side thread, with direct I/O if the file system supports it.
   void zero(uint64_t offset, size_t bytes, env::Sync sync, WriteDone done) override;
   void write_aside(uint64_t offset, std::string bytes, env::Sync sync, WriteDone done) override;
   void discard(uint64_t offset, uint64_t bytes) override;

@@ -28,7 +28,7 @@ namespace {
 namespace asio = boost::asio;
 using boost::system::error_code;
 
-// Two per frame; the kernel takes up to 1024.
+// Each frame needs two iovecs, and the kernel accepts up to 1024.
 constexpr size_t kVectorsPerWrite = 128;
 // The bytes that the kernel accepts beyond those in flight: 10 ms of 100 Mbit/s.
 constexpr int kUnsentBytesMax = 128 * 1024;
@@ -48,8 +48,8 @@ Link::Link(Setup setup, Socket socket, bool dialled)
       resolver_(setup_.loop.context()),
       dialled_(dialled) {}
 
-// The owner has closed the link, or it has ended. Only memory is left here, which may be freed as
-// late as with the loop's own context.
+// The link is already closed, so only memory is freed here. That may happen as late as the
+// destruction of the loop's context.
 Link::~Link() = default;
 
 void Link::dial(const std::string& host, uint16_t port, NodeId peer) {
@@ -93,7 +93,7 @@ void Link::connect(const Endpoints& endpoints) {
         if (error) {
           self->end(LinkEnd::kBroken);
         } else if (self->state_ != State::kClosed) {
-          self->start_deadline();  // a distant peer needs all of it for TLS and the hello
+          self->start_deadline();  // a distant peer needs the full timeout for TLS and the hello
           self->connected();
         }
       });
@@ -135,7 +135,7 @@ void Link::begin() {
     return;
   }
   state_ = State::kGreeting;
-  if (dialled_) {  // who is called answers when it knows by whom
+  if (dialled_) {  // the accepting side replies after it has checked this hello
     greet();
   }
   read();
@@ -198,10 +198,10 @@ bool Link::take_hello() {
   received_.consume(hello_bytes(received_.waiting()));
   const std::optional<LinkEnd> refusal = owner_->on_hello(*this, *hello);
   if (state_ == State::kClosed) {
-    return false;  // the owner told its user of an older link's end, who closed this one
+    return false;  // a callback in on_hello() closed this link
   }
   if (!dialled_ && refusal != LinkEnd::kTwin) {
-    greet();  // of other refusals the caller judges by itself
+    greet();  // the dialling side detects other mismatches from this hello
   }
   if (refusal.has_value()) {
     end(*refusal);
@@ -231,6 +231,7 @@ void Link::give_out_frames() {
       case FrameBuffer::Step::kOversized: end(LinkEnd::kOversized); return;
       case FrameBuffer::Step::kCorrupt: end(LinkEnd::kCorrupt); return;
     }
+    // Yield when the input phase has used up its time, and continue in the next turn.
     if (received_.holds_more() && setup_.loop.took_enough()) {
       asio::post(setup_.loop.context(), [self = shared_from_this()] { self->take_frames(); });
       return;
@@ -420,7 +421,7 @@ bool names_node(X509* certificate, NodeId node) {
                              X509_CHECK_FLAG_ALWAYS_CHECK_SUBJECT | X509_CHECK_FLAG_NO_WILDCARDS,
                              nullptr) == 1;
   };
-  // All processes of a machine have the certificate of the first.
+  // All processes of one machine share the certificate of the first.
   return names(node.value()) ||
          (node.value() / limits::kProcessNumberStep < limits::kProcessesMax &&
           names(node.value() % limits::kProcessNumberStep));
@@ -431,7 +432,8 @@ bool names_node(X509* certificate, NodeId node) {
 Result<std::shared_ptr<ssl::context>> make_tls(const TlsFiles& files) {
   const auto context = std::make_shared<ssl::context>(ssl::context::tls);
   SSL_CTX_set_min_proto_version(context->native_handle(), TLS1_3_VERSION);
-  // Links last long: resuming a session saves nothing and would skip the check of the certificate.
+  // Links are long-lived, so session resumption saves nothing, and it would skip the certificate
+  // check.
   SSL_CTX_set_session_cache_mode(context->native_handle(), SSL_SESS_CACHE_OFF);
   SSL_CTX_set_num_tickets(context->native_handle(), 0);
   boost::system::error_code error;

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Link: one connection to another node, from the first packet to the last.
+// Link: one TCP connection to another node, optionally with TLS.
 //
 //   dial ---> connecting --+
 //   accept ----------------+--> (TLS) --> greeting --hello--> up --> closed
 //
-// The owner is notified of the hello (and may refuse it), of frames, and of the end: on_closed
-// comes once for every link that the owner did not close itself, whatever state it had reached.
+// The owner is notified of the hello (and may reject it), of frames, and of the close. on_closed is
+// called exactly once for every link that the owner did not close itself, in any state.
 //
 // Reads go through Asio, which tries the socket only after the kernel has reported it. Writes of
 // plain links go to the socket directly: sendmsg over all queued frames, and a wait for writability
@@ -39,11 +39,11 @@ class Link;
 enum class LinkEnd : uint8_t {
   kBroken,     // by the other side or the network
   kRefused,    // the hello was not acceptable
-  kDuplicate,  // another connection to the same node stays
-  kTwin,       // a connection to another process of the same node stays
+  kDuplicate,  // another connection to the same node is kept
+  kTwin,       // two processes claim the same node number
   kTls,        // the handshake failed
   kTimeout,    // no hello in time
-  kSilent,     // no sign of life
+  kSilent,     // nothing was received for too long
   kCorrupt,
   kOversized,
 };
@@ -66,9 +66,9 @@ class Link final : public std::enable_shared_from_this<Link> {
     Loop& loop;
     LinkOwner& owner;
     Net::Counters& counters;
-    TlsContext tls;    // or none
-    Hello hello;       // what to say first
-    Duration timeout;  // until the other's hello
+    TlsContext tls;    // null without TLS
+    Hello hello;       // the hello to send
+    Duration timeout;  // for receiving the peer's hello
   };
 
   Link(Setup setup, Socket socket, bool dialled);
@@ -77,13 +77,13 @@ class Link final : public std::enable_shared_from_this<Link> {
   // `peer` is the node that we expect there.
   void dial(const std::string& host, uint16_t port, NodeId peer);
   void accept();
-  // No callback of the owner follows.
+  // Closes the link without notifying the owner.
   void close();
   // Ends the link as if it had failed by itself: on_closed follows.
   void end(LinkEnd reason);
 
-  // Sends the hello, which comes before all frames. With the address of an `other` process, it says
-  // why no frames will follow.
+  // Sends the hello, which precedes all frames. A non-empty `other` makes it a rejection: it is the
+  // address of the process that already uses the peer's node number.
   void greet(const std::string& other = {});
   // kFirst puts the frame before all waiting ones, except earlier ones that were also pushed with
   // kFirst.
@@ -148,21 +148,21 @@ class Link final : public std::enable_shared_from_this<Link> {
   std::deque<Outgoing> outgoing_;
   size_t sent_of_first_ = 0;
   size_t queued_bytes_ = 0;
-  std::string tls_record_;  // under way
+  std::string tls_record_;  // the bytes of the TLS write in progress
   bool writing_ = false;    // waits for the socket, or for TLS
-  bool spoke_ = false;      // since the last tick
+  bool spoke_ = false;      // something was queued since the last tick
   bool heard_ = false;
   bool proven_ = false;
   int silent_ticks_ = 0;
 };
 
-// TLS between nodes: both sides show a certificate of the cluster's authority, and a node with the
-// number 7 is only believed if its certificate names it "node-7".
+// TLS between nodes is mutual: both sides present a certificate signed by the cluster's CA. Node 7
+// is only accepted if its certificate names "node-7".
 
 [[nodiscard]] Result<std::shared_ptr<boost::asio::ssl::context>> make_tls(const TlsFiles& files);
 
-// True if the certificate of the other side names this node: as a DNS name of the subject's
-// alternatives, or as its common name.
+// True if the peer's certificate names this node, as a DNS subject alternative name or as its
+// common name.
 [[nodiscard]] bool certificate_names(SSL* connection, NodeId node);
 
 // Fails if the other nodes would refuse this node with the certificate of the context.

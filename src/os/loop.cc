@@ -22,25 +22,24 @@ namespace {
 
 namespace asio = boost::asio;
 
-// Sockets that always have more data must not delay the step of the groups. The input phase must
-// not last long either: peers wait for their leaders' messages, and depose them after a turn of 150
-// ms. With thousands of groups, handling few commands per turn makes each command more expensive.
-// So peers, whose frames contain the messages of whole turns, may use all of the time, and clients
-// as much as the step took.
+// These bound the input phase. Busy sockets must not delay stepping the groups: followers start an
+// election if a leader's turn takes 150 ms. But with thousands of groups, few commands per turn
+// make each command more expensive. So peer frames, which carry whole turns, may use all of
+// kTakeInMax, and clients get as much time as the rest of the last turn took.
 constexpr int kHandlersPerTurn = 512;
 constexpr Duration kClientsMin = Duration::millis(5);
 constexpr Duration kTakeInMax = Duration::millis(60);
-// The upper limit of the trust in spinning, and its initial value.
+// The initial and maximum spin score. A spin that finds work adds one, and others subtract one.
 constexpr int kSpinLuckMax = 8;
-// An unlucky loop tries again this rarely.
+// With a score of zero, the loop spins only once in this many waits.
 constexpr uint32_t kSpinRetryWaits = 64;
 
 // A thread that we yield to usually works for microseconds: a kernel thread that ends a sync, or
 // another node on a small machine. A thread that works for longer than this would block us for as
 // long each time.
 constexpr Duration kShortYield = Duration::millis(1);
-// After a long yield the loop neither yields nor polls for so many turns and waits: beside a thread
-// that works all the time, each yield costs a whole time slice.
+// After a long yield, the loop neither yields nor spins for this many turns and waits. Next to a
+// CPU-bound thread, each yield costs a whole time slice.
 constexpr uint32_t kYieldsToSkip = 1024;
 
 // A spinning thread uses a processor that others may need, so only one spins at a time per process.
@@ -206,6 +205,7 @@ void Loop::wait() {
   }
   arm_alarm();
   {
+    // Checking posts_ and setting asleep_ under one lock prevents a lost wake-up.
     const std::lock_guard lock(mutex_);
     if (!posts_.empty()) {
       return;
@@ -247,7 +247,7 @@ bool Loop::spin() {
   } while (!found && yield() && clock_.now() < end);
   spin_permit().clear(std::memory_order_release);
   spin_luck_ = found ? std::min(spin_luck_ + 1, kSpinLuckMax) : std::max(spin_luck_ - 1, 0);
-  return found || timers_.next() <= end;  // a timer is no luck: it would have woken us in time
+  return found || timers_.next() <= end;  // a due timer ends the wait but does not raise the score
 }
 
 bool Loop::anything_posted() {

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 // Loop: the event loop of one shard. It implements env::Timer and shares its Asio context with the
-// edges, so that sockets, disk, timers and posts of a shard meet in one thread.
+// protocol frontends, so that a shard's sockets, disk, timers and posts are handled by one thread.
 //
-// One turn:
+// The phases of one iteration, called a turn:
 //
-//   take in      ready sockets and descriptors (for a bounded time), due timers, posts
-//   step         callbacks of env::Timer::defer(): one generation
-//   submit       the disk's work beside the loop: one submission
-//   send         frames that the network queued in this turn: one system call per peer
-//   disk         the disk's work in the loop: one write and one sync
-//   yield        if env::Timer::give_way() said that there is time
-//   wait         only if nothing is due; first by polling for Options::spin, then in the kernel
+//   input        ready sockets and descriptors (for a bounded time), due timers, posts
+//   step         the callbacks that env::Timer::defer() has queued so far
+//   submit       asynchronous disk work, in one submission
+//   send         the frames queued in this turn, with one system call per peer
+//   disk         blocking disk work: one write and one sync
+//   yield        if env::Timer::give_way() was called
+//   wait         if nothing is due: polls for Options::spin, and then sleeps in the kernel
 //
 // The phases fix this order, whatever order the callers worked in: the disk works while frames are
 // sent, no frame waits for a sync that blocks the loop, and all writes of a turn share one sync.
@@ -34,14 +34,17 @@
 #include "env/timer.h"
 #include "os/clock.h"
 
+namespace boost::asio {
+class io_context;
+}
+
 namespace quorate::os {
 
-// TimerQueue: the timers of one loop, earliest first; of two for the same instant, the one that
-// was added first.
+// TimerQueue: the timers of one loop, earliest first. Ties fire in the order they were added.
 //
-// A four-ary heap of small keys beside a table of slots that hold the callbacks, so that sifting
-// moves 24 bytes and a cancel knows its place: add, cancel and take cost O(log n), and a hundred
-// thousand timers cost no allocation each.
+// It is a four-ary heap of small keys, with the callbacks in a separate table of slots. So sifting
+// moves only 24 bytes, and a slot knows its position in the heap. Adding, cancelling and taking a
+// timer cost O(log n) and need no allocation per timer.
 //
 // Invariants:
 //   1. heap_[slots_[s].place].slot == s for every slot in use.
@@ -175,14 +178,6 @@ class TimerQueue {
   uint64_t added_ = 0;
 };
 
-}  // namespace quorate::os
-
-namespace boost::asio {
-class io_context;
-}
-
-namespace quorate::os {
-
 class Loop final : public env::Timer {
  public:
   enum class Phase : uint8_t { kStep, kSubmit, kSend, kDisk };
@@ -199,11 +194,11 @@ class Loop final : public env::Timer {
     uint64_t turns = 0;
     uint64_t waits = 0;     // turns that ended asleep in the kernel
     uint64_t spins = 0;     // turns that ended by polling
-    uint64_t yields = 0;    // of the processor, for give_way()
+    uint64_t yields = 0;    // CPU yields requested by give_way()
     uint64_t handlers = 0;  // of sockets and descriptors
     uint64_t timers = 0;
     uint64_t wakes = 0;  // system calls by posts to wake a sleeping loop
-    // The time in turns, without that for the disk: a sync takes as long for one write as for many.
+    // Time spent in turns, excluding the disk phase, whose duration does not grow with the load.
     Duration busy;
   };
 
@@ -234,10 +229,10 @@ class Loop final : public env::Timer {
     return !deferred_[static_cast<size_t>(phase)].empty();
   }
 
-  // True if the other phases of the turn have waited long enough, or if no turn has begun. A
-  // handler with much to do asks between its pieces, and posts the rest to the context.
+  // True if the input phase has used up its time, or if no turn has begun. A handler with much work
+  // checks this between pieces, and posts the rest to the context.
   [[nodiscard]] bool took_enough() const { return clock_.now() >= take_in_end_; }
-  // Clients have less time than that. Time that a handler spent on peers does not count as theirs.
+  // Clients have a smaller time budget. This excludes time spent on peers from that budget.
   void took_for_peers(Duration time) { clients_until_ = clients_until_ + time; }
 
   [[nodiscard]] boost::asio::io_context& context();
@@ -272,9 +267,9 @@ class Loop final : public env::Timer {
   Instant alarm_ = Instant::never();
   Instant clients_until_;
   Instant take_in_end_;
-  Duration others_took_;  // the parts of the last turn that are not taking in
+  Duration others_took_;  // duration of the last turn without its input phase
   std::array<std::vector<Callback>, 4> deferred_;
-  std::vector<Callback> running_;  // the generation at work; kept for its capacity
+  std::vector<Callback> running_;  // the callbacks being run; reused for its capacity
   Counters counters_;
   int spin_luck_;
   uint32_t spins_skipped_ = 0;
@@ -282,15 +277,15 @@ class Loop final : public env::Timer {
   uint32_t yields_to_skip_ = 0;
   bool stop_ = false;
 
-  std::mutex mutex_;  // guards what stands below, which other threads touch
+  std::mutex mutex_;  // guards the members below, which other threads access
   std::vector<Callback> posts_;
   uint64_t wakes_ = 0;
   bool asleep_ = false;  // a post must wake the loop, once
 };
 
-// Signals: a signal to the process becomes a callback on a loop, where anything may be done.
-// One object per signal number and process. Writing to a closed socket is an error code here, so
-// ignore_broken_pipes() belongs at the start of main().
+// Signals: delivers POSIX signals as callbacks on a loop, where they need not be async-signal-safe.
+// Use one object per signal number and process. Call ignore_broken_pipes() at the start of main(),
+// so that writing to a closed socket returns an error instead of raising SIGPIPE.
 
 class Signals {
  public:

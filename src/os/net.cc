@@ -21,12 +21,12 @@ namespace asio = boost::asio;
 using asio::ip::tcp;
 using boost::system::error_code;
 
-// If both nodes of a pair would dial at the same time, the one with the lower number goes first;
-// otherwise one of the two connections would be useless.
+// The node with the higher number delays dialling, so that both nodes of a pair rarely connect at
+// the same time.
 constexpr Duration kHigherNumberWaits = Duration::millis(30);
 // The pause after the process ran out of descriptors.
 constexpr Duration kAcceptRetry = Duration::millis(100);
-// A refusal counts for this long. We ask again at least twice in this time.
+// A rejection is remembered for this long, which covers at least two redials.
 constexpr Duration kRefusalStands = Duration::millis(2'000);
 
 struct Address {
@@ -86,11 +86,11 @@ class Net::Core final : public LinkOwner {
   void on_closed(Link& link, LinkEnd end) override;
 
   struct Peer {
-    std::string address;         // empty: came by itself
-    std::string other_address;   // told before or after; may be older or newer
+    std::string address;         // empty if the peer is only known from its own connection
+    std::string other_address;   // an alternative address; either one may be stale
     std::shared_ptr<Link> link;  // up
     std::shared_ptr<Link> dialing;
-    Duration redial;  // the coming pause, before jitter
+    Duration redial;  // the next backoff delay, before jitter
     env::TimerId redial_timer = env::TimerId::kNone;
     // A peer refused us because it is linked to another process with our number: that process's
     // address, and when the peer said so.
@@ -240,7 +240,7 @@ void Net::Core::set_peer(NodeId id, const std::string& address) {
     return;
   }
   if (peer.dialing != nullptr) {
-    peer.other_address = address;  // its turn comes if nobody answers
+    peer.other_address = address;  // tried next if the current attempt fails
     return;
   }
   peer.other_address = std::exchange(peer.address, address);
@@ -315,7 +315,7 @@ std::optional<LinkEnd> Net::Core::check(Link& link, const Hello& hello) const {
   return std::nullopt;
 }
 
-// Both ends use the same facts, so that they keep the same connection.
+// Decides which of two connections to keep. Both ends reach the same decision.
 bool Net::Core::newer_wins(const Link& older, const Link& newer, const Hello& hello) const {
   const bool same_dialler = older.dialled() == newer.dialled();
   const bool lower_dialled = newer.dialled() == (options_.self < hello.from);
@@ -489,7 +489,8 @@ void Net::Core::flush() {
   unflushed_.clear();
 }
 
-// If two processes with one number each had a part of the peers, both would speak for the node.
+// Closes all links. If two processes with one number each kept some peers, both would act as the
+// node.
 void Net::Core::withdraw() {
   std::vector<std::shared_ptr<Link>> links;
   for (const auto& [id, peer] : peers_) {
@@ -506,8 +507,9 @@ void Net::Core::withdraw() {
   }
 }
 
-// In a large cluster most links are idle, and keepalives would be most of the traffic. The patience
-// grows at a smaller size than the pause, because two nodes may count differently for a while.
+// In a large cluster most links are idle, and keepalives would dominate the traffic, so they are
+// sent less often. The timeout grows at a smaller cluster size than the interval does, because two
+// nodes may briefly disagree about the size.
 void Net::Core::tick() {
   const Duration pause = options_.keepalive * (peers_.size() > 16 ? 4 : 1);
   const Duration timeout = options_.dead_after * (peers_.size() > 12 ? 4 : 1);
@@ -527,7 +529,7 @@ void Net::Core::tick() {
   }
   const std::weak_ptr<bool> alive = alive_;
   for (const std::shared_ptr<Link>& link : links) {
-    link->tick(silent_ticks_max);  // may end the link, and the handler may end all of this
+    link->tick(silent_ticks_max);  // may close the link, and the handler may destroy this object
     if (alive.expired()) {
       return;
     }

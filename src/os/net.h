@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-// Net: frames between nodes over TCP, with TLS if asked.
+// Net: frames between nodes over TCP, optionally with TLS.
 //
-// One connection per pair of nodes carries both directions, so that the ACKs of TCP travel with
-// data. Either side may dial. If both have, the connection that the lower node number dialled
-// stays; a new one by the same side replaces the old one. Another process with the peer's number is
-// refused while there is a link to the first, and is told the reason; it tries again, and until it
-// succeeds it uses no other peer (docs/decisions/links.md).
+// One connection per pair of nodes carries both directions, so that TCP's ACKs travel with data.
+// Either side may dial. If both have, the connection dialled by the lower node number is kept; a
+// new connection from the same side replaces the old one. While a link to a peer exists, a second
+// process with that peer's number is rejected and told why. It keeps retrying, and uses no other
+// peer until it succeeds (docs/decisions/links.md).
 //
-// Frames of one turn are sent together in the send phase of the loop: one system call per peer. A
-// link that is silent for Options::dead_after is closed; every link sends a keepalive each
-// Options::keepalive. A lost link is dialled again after a few milliseconds, then in growing steps
-// with jitter. If a peer has two addresses, they are tried in turns: a restarted node knows one
-// from its configuration and one from its map of the cluster, and either may be old.
+// The frames of one turn are sent together in the loop's send phase, with one system call per peer.
+// An idle link sends a keepalive every Options::keepalive, and a link that is silent for
+// Options::dead_after is closed. A lost link is redialled with exponential backoff and jitter. If a
+// peer has two addresses, they are tried alternately: a restarted node knows one from its
+// configuration and one from its cluster map, and either may be stale.
 //
 // A node that is not known by set_peer may still connect (a joining node does): its frames arrive,
 // and answers go back over its own connection.
@@ -55,15 +55,15 @@ class Net final : public env::Net {
   struct Counters {
     uint64_t bytes_sent = 0;
     uint64_t bytes_received = 0;
-    uint64_t writes = 0;           // system calls, or records of TLS
+    uint64_t writes = 0;           // system calls or TLS writes
     uint64_t dropped_no_link = 0;  // frames
     uint64_t dropped_full = 0;
-    uint64_t dropped_size = 0;  // empty, or above the bound
+    uint64_t dropped_size = 0;  // empty or oversized frames
     uint64_t links_up = 0;
     uint64_t links_down = 0;
-    uint64_t links_replaced = 0;  // by a newer connection, or never used beside an older one
+    uint64_t links_replaced = 0;  // duplicate connections that were closed
     uint64_t refused_hello = 0;   // another cluster, node or version
-    uint64_t refused_twins = 0;   // here or there, for another process of the same node
+    uint64_t refused_twins = 0;   // rejections, by either side, of a duplicate node number
     uint64_t refused_tls = 0;     // no or a wrong certificate
     uint64_t corrupt = 0;         // links closed for a bad checksum
     uint64_t oversized = 0;       // links closed for a frame above the bound
@@ -82,15 +82,15 @@ class Net final : public env::Net {
   [[nodiscard]] size_t queued_bytes(NodeId peer) const override;
 
   [[nodiscard]] bool linked(NodeId peer) const;
-  // The address of another process with this node's number, because of which a peer refuses this
-  // one; or "".
+  // If a peer rejects this process because another one has the same node number, returns the
+  // address of that other process. Otherwise returns "".
   [[nodiscard]] std::string other_process() const;
   // The port on which it listens; 0 if it does not.
   [[nodiscard]] uint16_t port() const;
   [[nodiscard]] const Counters& counters() const;
   // For a node that has learnt the id of its cluster.
   void set_cluster(uint64_t cluster);
-  // Reads the files of TLS again, for new links. After a failure nothing has changed.
+  // Reloads the TLS files for new links. On failure, the old ones stay in use.
   [[nodiscard]] Status reload_tls();
 
  private:

@@ -39,9 +39,8 @@ uint64_t memory_for_process() {
 }
 
 void keep_freed_memory() {
-  // Setting one of the two options ends the allocator's own adjustment of the other. So that one is
-  // set as well, to the largest value that the allocator would choose: larger blocks are mapped and
-  // unmapped one by one.
+  // Setting M_TRIM_THRESHOLD disables glibc's dynamic mmap threshold. So set that threshold too, to
+  // the largest value that glibc would choose. Larger blocks are mapped and unmapped individually.
   constexpr int kMappedBytesMin = 32 * 1024 * 1024;
   const bool was_set =
       ::mallopt(M_TRIM_THRESHOLD, -1) == 1 && ::mallopt(M_MMAP_THRESHOLD, kMappedBytesMin) == 1;
@@ -57,14 +56,14 @@ HeapSweep::~HeapSweep() {
 
 bool HeapSweep::step() {
   constexpr size_t kStepBytes = 8 * 1024 * 1024;
-  constexpr size_t kSmallBlockBytes = 60 * 1024;  // fits where a chunk of a table was
+  constexpr size_t kSmallBlockBytes = 60 * 1024;  // fits into a freed slab chunk
   const auto page = static_cast<uintptr_t>(::sysconf(_SC_PAGESIZE));
   for (size_t bytes = 0; bytes < kStepBytes; bytes += block_bytes_) {
     const auto heap_end = reinterpret_cast<uintptr_t>(::sbrk(0));
     const auto begin = reinterpret_cast<uintptr_t>(
         blocks_.emplace_back(std::make_unique_for_overwrite<char[]>(block_bytes_)).get());
     const uintptr_t end = begin + block_bytes_;
-    if (end > heap_end) {  // no unused part was large enough
+    if (end > heap_end) {  // the heap grew, so no free block of this size is left
       return std::exchange(block_bytes_, kSmallBlockBytes) != kSmallBlockBytes;
     }
     const uintptr_t first = (begin + page - 1) / page * page;

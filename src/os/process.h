@@ -1,10 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Heap: how much memory the process may use, and what its allocator does with memory that was
-// freed.
-//
-// By default, the allocator returns the end of its heap to the system as soon as it is unused, all
-// of it within a single free(). After a million keys have expired, that call blocks the loop for
-// many milliseconds. If the memory is kept, freeing costs nothing, and the next keys reuse it.
+// The resources of this process and machine: memory limits, heap tuning, sync latency, disk space
+// and usage statistics.
 #pragma once
 
 #include <cstddef>
@@ -21,13 +17,17 @@ namespace quorate::os {
 // The memory of the machine, or less if the control group of its container has a limit.
 [[nodiscard]] uint64_t memory_for_process();
 
-// For the whole process and for good; before its loops begin. A library does not do so: the heap is
-// its program's.
+// Stops malloc from returning freed memory to the system. By default it trims the unused end of the
+// heap within a single free(), which blocks the loop for many milliseconds after a million keys
+// have expired.
+//
+// This affects the whole process. Call it before the loops start, and never from a library.
 void keep_freed_memory();
 
-// One pass over the unused parts of the heap, which returns their pages to the system. It works in
-// steps, because malloc_trim() blocks for 80 ms after 10 million rows have gone. A step allocates
-// unused blocks and empties them; they are kept to the end so that it does not get them again.
+// One pass over the free parts of the heap, which returns their pages to the system. It works in
+// steps, because malloc_trim() blocks for 80 ms after 10 million rows were deleted. Each step
+// allocates free blocks and releases their pages with madvise(). The blocks stay allocated until
+// the end, so that malloc does not return them again.
 //
 // For the main thread; the heaps of other threads stay as they are.
 class HeapSweep {
@@ -45,8 +45,7 @@ class HeapSweep {
   size_t block_bytes_ = 1024 * 1024;
 };
 
-// Measurements of this machine and process: the time of one sync of a disk, by which every durable
-// figure is judged, and the resources that the process uses.
+// The sync latency of a disk, which is the baseline for the latency of every durable operation.
 
 struct SyncProbe {
   int samples = 0;

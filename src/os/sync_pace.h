@@ -1,13 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // SyncPace: decides whether a sync may block the loop.
 //
-// A sync beside the loop (io_uring) wakes a worker of the kernel and then the loop again: two
-// wake-ups that cost more CPU, and on a virtual machine a third of the time that a fast disk needs
-// for the sync itself. A sync in the loop costs neither, but it blocks everything else. So a sync
-// runs in the loop only if it is expected to be short: a small batch, on a disk whose recent syncs
-// were fast. If several processes write to one disk, one of them waits for another now and then:
-// that reduces the trust a little. A stall removes all of it, so a disk that begins to hang blocks
-// the loop once.
+// An asynchronous sync (io_uring) wakes a kernel worker and then the loop. These two wake-ups cost
+// CPU, and on a virtual machine a third of the time of a fast sync. A blocking sync avoids them,
+// but stalls everything else. So a sync blocks only if it is expected to be short: the batch is
+// small, and the disk's recent syncs were fast. Fast syncs raise a score. An occasional slow sync,
+// as on a shared disk, lowers it a little. A stall resets it, so a disk that begins to hang blocks
+// the loop only once.
 //
 // This is a pure machine: durations enter as data.
 #pragma once
@@ -23,15 +22,15 @@ class SyncPace {
  public:
   // A batch of this size is written in the time of an empty one.
   static constexpr size_t kSmallBytesMax = 32 * 1024;
-  // The time of a few hundred requests.
+  // About the time that handling a few hundred requests takes.
   static constexpr Duration kFastMax = Duration::micros(400);
-  // A sync that takes this long did not just wait for a few others.
+  // A sync this long is a stall, and not just queueing behind other syncs.
   static constexpr Duration kStallMin = Duration::millis(2);
   // Fast syncs before the disk is trusted, at first and after a stall.
   static constexpr int kProofs = 32;
-  // The number of fast syncs that count at most.
+  // The upper limit of the score.
   static constexpr int kProofsMax = 64;
-  // A slow sync cancels so many fast ones.
+  // One slow sync cancels this many fast ones.
   static constexpr int kProofsPerSlow = 8;
 
   [[nodiscard]] static constexpr bool small(size_t batch_bytes) {

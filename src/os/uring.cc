@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// The io_uring engine. A batch that is one synced write of whole blocks goes past the page cache,
-// as one entry of the ring (Direct). For all others only the sync goes through the ring: writing
-// into the page cache is a copy of microseconds, which a worker thread of the kernel would not do
-// sooner, and a failure is known at once. A sync that is expected to be short does not use the ring
-// either: see SyncPace. docs/decisions/disk.md has the measurements.
+// The io_uring engine. A batch that is a single synced write of whole blocks is submitted as one
+// direct write (Direct). For other batches only the sync goes through the ring: a buffered write is
+// a copy of microseconds that a kernel worker would not finish sooner, and its errors are known at
+// once. A sync that is expected to be short bypasses the ring too (SyncPace).
+// docs/decisions/disk.md has the measurements.
 #include <fcntl.h>
 #include <liburing.h>
 #include <sys/eventfd.h>
@@ -175,7 +175,7 @@ void UringEngine::start(const std::shared_ptr<FileState>& file, bool alone) {
   }
 }
 
-// A log continues in another file, so the previous one does not need its buffer any more.
+// When the log moves on to another file, the previous file's direct I/O buffer is freed.
 void UringEngine::note_laid(const std::shared_ptr<FileState>& file) {
   ++counters_.past_cache;
   const std::shared_ptr<FileState> before = last_laid_.lock();
@@ -281,8 +281,8 @@ void UringEngine::answer() {
   }
 }
 
-// The kernel reads a laid out write from our memory until the write has ended. If the memory were
-// reused before, the kernel would write other bytes, into a block that also has old ones.
+// The kernel reads a direct write from our buffer until it completes. Reusing the memory earlier
+// would write garbage into a block that also holds older data.
 void UringEngine::wait_for_writes() {
   const auto laid = [](const std::shared_ptr<FileState>& file) { return file->laid; };
   const size_t unsubmitted = ::io_uring_sq_ready(&ring_);

@@ -13,14 +13,14 @@
 namespace quorate::os {
 namespace {
 
-// A round of many groups in one read.
+// Large enough to read a turn's messages of many groups at once.
 constexpr size_t kUsualBytes = 256 * 1024;
 // A larger buffer is freed after the frame that needed it.
 constexpr size_t kKeptBytesMax = 2 * 1024 * 1024;
 // Below this, waiting bytes are moved to the front rather than read in small pieces.
 constexpr size_t kRoomBytesMin = 16 * 1024;
-// A frame that is assembled from more than this gets room for the largest one at once, rather than
-// being copied each time it has doubled.
+// Once a multi-part frame exceeds this size, the maximum frame size is reserved, to avoid repeated
+// reallocation.
 constexpr size_t kGrownBytesMax = 1024 * 1024;
 
 // Two bits of the size field are flags.

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Wire: the bytes between two nodes, below the content of the frames. The format:
-// docs/formats/rpc.md.
+// Wire: the framing of the byte stream between two nodes. See docs/formats/rpc.md.
 //
 //   hello = magic u32, version u16, size u16, cluster u64, process u64, from u32, to u32, crc u32,
 //           other[size]
@@ -49,7 +48,7 @@ struct Hello {
 };
 
 [[nodiscard]] std::string encode(const Hello& hello);
-// False if no hello begins like this.
+// Returns false if `bytes` cannot be the beginning of a hello.
 [[nodiscard]] bool may_be_hello(std::string_view bytes);
 // The size of the whole hello that begins here. REQUIRES: at least kHelloBytes.
 [[nodiscard]] size_t hello_bytes(std::string_view bytes);
@@ -69,7 +68,7 @@ class FrameBuffer {
 
   FrameBuffer();
 
-  // The place for the next bytes; never empty. Invalidates frames that were returned.
+  // Returns the buffer for the next read, which is never empty. Invalidates earlier frames.
   [[nodiscard]] std::span<char> space();
   void filled(size_t size);
   // The unread bytes, for the data before the first frame; consume() drops some of them.
@@ -91,7 +90,7 @@ class FrameBuffer {
   size_t begin_ = 0;
   size_t end_ = 0;
   std::string parts_;
-  bool assembled_ = false;  // parts_ is a frame that was given out
+  bool assembled_ = false;  // parts_ holds a frame that was already returned
 };
 
 }  // namespace quorate::os
