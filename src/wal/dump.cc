@@ -13,7 +13,7 @@ namespace {
 
 constexpr size_t kPayloadShownBytes = 32;
 
-// A file opened for reading, as the readers of the formats want it.
+// Adapts a read-only std::ifstream to env::File, which the format readers need.
 class PlainFile final : public env::File {
  public:
   explicit PlainFile(const std::string& path) : in_(path, std::ios::binary) {}
@@ -53,7 +53,7 @@ std::string hex(std::string_view bytes) {
   return out + (bytes.size() > kPayloadShownBytes ? "..." : "");
 }
 
-// One line of text ("word key=value ...") or one JSON object per thing.
+// One output record: a line of text ("word key=value ...") or a JSON object.
 class Row {
  public:
   Row(bool json, int depth, std::string_view what) : json_(json) {
@@ -64,7 +64,7 @@ class Row {
   Row& signed_number(std::string_view key, int64_t value) {
     return raw(key, std::to_string(value));
   }
-  // Words of our own, without anything to escape.
+  // REQUIRES: `value` needs no JSON escaping.
   Row& word(std::string_view key, std::string_view value) {
     return raw(key, json_ ? "\"" + std::string(value) + "\"" : std::string(value));
   }
@@ -247,7 +247,7 @@ Dump dump_snapshot(const std::string& name, env::File& file, const DumpOptions& 
         .number("term", head->term.value())
         .number("header_bytes", head->header.size());
   }
-  // A snapshot that is still being received has no foot. That is no damage.
+  // A snapshot that is still being received has no footer, which does not count as damage.
   if (head.ok() && name.ends_with(".part")) {
     const auto good = read_good_part(file, *head);
     out.number("received", good.ok() ? good->bytes : 0);

@@ -2,7 +2,7 @@
 // Prints the contents of a log and of a snapshot directory, and any damage, as text for people or
 // as JSON for programs: one line, or one object, per batch, item and entry.
 //
-// It reads only, takes no decision that recovery would take, and never stops at damage.
+// It is read-only, makes none of recovery's decisions, and continues past damage.
 #pragma once
 
 #include <optional>
@@ -17,7 +17,7 @@ namespace quorate::wal {
 
 struct DumpOptions {
   bool json = false;
-  bool payloads = false;         // the first bytes of each
+  bool payloads = false;         // show the first bytes of each payload
   std::optional<GroupId> group;  // items of this group only
 };
 

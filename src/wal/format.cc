@@ -128,7 +128,7 @@ std::string_view magic_of(HeaderSide side) {
   return side == HeaderSide::kHead ? kHeadMagic : kTailMagic;
 }
 
-// The checksum stands behind the magic and covers the rest, so it is filled in last.
+// The checksum follows the magic and covers the rest, so it is filled in last.
 std::string encode_header(const BatchHeader& header, HeaderSide side) {
   ShortWriter<kHeaderBytes> out;
   out.u64(0);
@@ -244,7 +244,7 @@ size_t decode_item(std::string_view bytes, uint32_t seed, Item& item) {
   if (!prefix.ok() || size > prefix.left() || crc != crc32c(bytes.substr(4, 2 + size), seed)) {
     return 0;
   }
-  std::vector<ItemRecord> records = std::move(item.records);  // for its memory
+  std::vector<ItemRecord> records = std::move(item.records);  // reuse its capacity
   records.clear();
   item = Item{};
   item.records = std::move(records);

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// The bytes of the log: batches of items, one batch per flush. docs/formats/wal.md is the page.
+// The on-disk format of the log: batches of items, one batch per flush. See docs/formats/wal.md.
 //
 //   | head 64 | directory | payloads | directory again | tail 64 |
 //
-// The directory says which entries the batch has; their contents are among the payloads. Directory
-// and header are there twice, before and after the payloads, so that no single damage can hide
-// which entry was lost: a bad payload belongs to one (group, index, term), and a bad header or
-// directory is read from its other copy.
+// The directory lists the entries of the batch, and the payloads hold their contents. The header
+// and the directory are stored twice, before and after the payloads, so that no single corruption
+// can hide which entry was lost: a bad payload belongs to one (group, index, term), and a bad
+// header or directory is read from its other copy.
 //
-// Each checksum is bound to the log and to the number of the batch, and a header names its segment,
-// so that old bytes in a recycled segment are never taken for new ones.
+// Item checksums are seeded with the log id and the batch number, and a header names its segment.
+// So stale bytes in a recycled segment are never mistaken for new ones.
 #pragma once
 
 #include <cstddef>
@@ -46,11 +46,11 @@ struct BatchHeader {
   uint64_t durable = 0;  // every batch through this one was synced when this was written
   uint32_t segment = 0;
   uint32_t oldest = 0;  // segments before this one are not needed any more
-  uint32_t ahead = 0;   // bytes the segment's file had when the segment was begun
+  uint32_t ahead = 0;   // the size of the segment's file when the segment was started
   uint32_t directory_bytes = 0;
   uint32_t payload_bytes = 0;
   uint32_t items = 0;
-  uint32_t depth = 0;  // how many batches, this one among them, are needed; 0: it does not say
+  uint32_t depth = 0;  // the number of needed batches, including this one; 0: unknown
 
   // The first batch of the oldest segment that is needed, or 0.
   [[nodiscard]] uint64_t needed_from() const { return depth == 0 ? 0 : number - depth + 1; }
@@ -63,17 +63,17 @@ struct BatchHeader {
 };
 
 [[nodiscard]] std::string encode_header(const BatchHeader& header, HeaderSide side);
-// Nothing if magic, version or checksum is wrong, or the sizes are not those of a batch.
+// Returns nothing if the magic, version or checksum is wrong, or the fields are inconsistent.
 [[nodiscard]] std::optional<BatchHeader> decode_header(std::string_view bytes, HeaderSide side);
 // The first four bytes of a header, for a search.
 [[nodiscard]] std::string_view magic_of(HeaderSide side);
 
 // The numbers are on disk; append only.
 enum class ItemKind : uint8_t {
-  kAppend = 1,   // state; entries that replace all from the first of them on
-  kPut = 2,      // entries in their place, nothing else changes (rewritten forward, holes filled)
+  kAppend = 1,   // the state, and entries that replace the log from `first` on
+  kPut = 2,      // entries rewritten or repaired in place; nothing else changes
   kState = 3,    // state; the last entry
-  kBounds = 4,   // what was compacted; state; the last entry: all there is to say but entries
+  kBounds = 4,   // the compaction point, the state and the last entry
   kMissing = 5,  // entries that were durable once and whose payloads are lost
   kRemove = 6,   // the group is gone
 };
@@ -89,12 +89,12 @@ struct ItemRecord {
   bool operator==(const ItemRecord&) const = default;
 };
 
-// A batch's information on one group.
+// One record of the directory. It describes a change to one group.
 struct Item {
   ItemKind kind = ItemKind::kState;
-  bool suspect = false;  // the writer could not vouch for the tail of this group's log
+  bool suspect = false;  // this group's log may lack entries at its end
   GroupId group;
-  uint16_t life = 0;  // which group of this number: one that was removed may be made again
+  uint16_t life = 0;  // the group's incarnation: a removed group may be created again
   uint64_t back = 0;  // 1 + batches since the group's previous item; 0: there was none
   State state;        // kAppend, kState, kBounds
   Index last;         // kState, kBounds: the last entry
@@ -128,17 +128,17 @@ void encode_item(const Item& item, uint32_t seed, std::string& directory);
 [[nodiscard]] size_t decode_item(std::span<const std::string_view> copies, size_t offset,
                                  uint32_t seed, Item& item);
 
-// Finding batches among the bytes of a segment, whole or damaged, and telling what is wrong with
-// them. Shared by recovery and by the dump tool; no decision is taken here.
+// The rest of this file scans a segment for batches, intact or damaged, and reports what is wrong
+// with them. Recovery and the dump tool share it; it makes no decisions.
 
 struct SegmentBytes {
   uint32_t number = 0;
   std::string bytes;
-  size_t unreadable_bytes = 0;  // the disk refused them; they stand as zeros
+  size_t unreadable_bytes = 0;  // bytes with read errors, replaced by zeros
 };
 
-// Reads a whole segment; what the disk refuses to read becomes zeros, in the smallest pieces.
-// `memory` is used for the bytes: filling fresh pages costs more than reading into old ones.
+// Reads a whole segment. Sectors that cannot be read are replaced by zeros. `memory` is reused as
+// the buffer, because faulting in fresh pages costs more than reading into old ones.
 [[nodiscard]] Result<SegmentBytes> load_segment(env::File& file, uint32_t number,
                                                 std::string memory = {});
 
@@ -150,8 +150,8 @@ struct FoundBatch {
   [[nodiscard]] uint64_t end() const { return at + header.total_bytes(); }
 };
 
-// The first batch that begins at `from` or after it, known by either of its headers. `log` 0: of
-// whatever log. Bytes of other segments or logs are passed over.
+// Returns the first batch that begins at or after `from`, found by either of its headers. Batches
+// of other segments or logs are skipped. A `log` of 0 accepts any log.
 [[nodiscard]] std::optional<FoundBatch> next_batch(const SegmentBytes& segment, uint64_t log,
                                                    uint64_t from);
 
@@ -167,9 +167,9 @@ class BatchScan {
   [[nodiscard]] uint32_t item_bytes() const { return next_at_ - item_at_; }
   [[nodiscard]] bool payload_good(const ItemRecord& record) const;
   [[nodiscard]] std::string_view payload(const ItemRecord& record) const;
-  // Items remain that neither copy of the directory has.
+  // True if the scan ended early, because an item is damaged in both copies.
   [[nodiscard]] bool lost_items() const { return ended_ && next_at_ < directory_bytes_; }
-  // One copy of some item had to be passed over.
+  // True if the two copies of some item differed.
   [[nodiscard]] bool repaired() const { return repaired_; }
 
  private:
@@ -183,8 +183,8 @@ class BatchScan {
   bool repaired_ = false;
 };
 
-// True if flipping one bit of `bytes` would give them this checksum: then they were written whole
-// and rotted, for a torn write differs by whole sectors.
+// True if flipping one bit of `bytes` would give them this checksum. That indicates bit rot after a
+// complete write, because a torn write differs by whole sectors.
 [[nodiscard]] bool one_bit_off(std::string_view bytes, uint32_t crc);
 
 }  // namespace quorate::wal

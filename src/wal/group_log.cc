@@ -8,7 +8,7 @@
 namespace quorate::wal {
 namespace {
 
-// Both runs and terms are lists of parts, each of which reaches to the next.
+// Runs and terms are both sorted lists of parts, where each part ends where the next begins.
 template <class Part>
 size_t part_of(const std::vector<Part>& parts, Index index) {
   auto next = std::upper_bound(parts.begin(), parts.end(), index,
@@ -17,7 +17,7 @@ size_t part_of(const std::vector<Part>& parts, Index index) {
   return static_cast<size_t>(next - parts.begin()) - 1;
 }
 
-// Parts that begin at or after `index` go; the one before ends there by itself.
+// Removes the parts that begin at or after `index`.
 template <class Part>
 void cut_from(std::vector<Part>& parts, Index index) {
   while (!parts.empty() && parts.back().first >= index) {
@@ -25,8 +25,8 @@ void cut_from(std::vector<Part>& parts, Index index) {
   }
 }
 
-// first..last become `part`; what lay on either side keeps its meaning. REQUIRES: the parts cover
-// first..log_last, or end right before `first` (then log_last is `last`).
+// Assigns the range part.first..last to `part`, and preserves the ranges on either side.
+// REQUIRES: the parts cover first..log_last, or end right before `first` (then log_last is `last`).
 template <class Part>
 void assign(std::vector<Part>& parts, Index last, Index log_last, Part part) {
   const Index first = part.first;
@@ -90,7 +90,7 @@ void GroupLog::put(Index first, Index last, Run run) {
 }
 
 void GroupLog::replace_runs(Index last, Run run) {
-  // The bytes of a run that is cut count once: with the part before, or if that goes, the rest.
+  // A run that is split keeps its bytes once: in the left part if there is one, else in the right.
   const size_t over = run_of(last);
   const Run cut = runs_[over];
   for (size_t i = over; runs_[i].first >= run.first; --i) {
@@ -123,7 +123,7 @@ void GroupLog::set_term(Index first, Index last, Term term) {
   }
   ASSERT(last <= last_);
   if (terms_.back().first <= first && terms_.back().term == term) {
-    return;  // as nearly always: more of the newest term
+    return;  // the common case: more entries of the newest term
   }
   const size_t at = part_of(terms_, first);
   const bool known =

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// GroupLog: what the log knows of one group: its bounds, the terms of its entries, and in which
-// batch each entry stands. Arithmetic only; the bytes are elsewhere.
+// GroupLog: the in-memory index of one group's entries: its bounds, the terms, and the batch that
+// holds each entry. It does no I/O.
 //
 // The index is one small Run per item, not one per entry: the records of an item are found by
 // reading the item. An idle group costs about 300 bytes.
@@ -9,8 +9,8 @@
 //   1. compacted <= last.
 //   2. runs cover compacted+1 .. last without gap or overlap; so do terms, from compacted on.
 //   3. a run without a batch (batch 0) is a hole: entries that were durable and cannot be read.
-//   4. the term of a hole is known unless the run is untold: then nothing has spoken of the entries
-//      themselves, and the log has the term of those behind them.
+//   4. the term of a hole is known unless the run is "untold": no surviving item describes those
+//      entries, so they are given the term of the entry that follows them.
 #pragma once
 
 #include <cstdint>
@@ -26,7 +26,7 @@ struct Run {
   Index first;
   uint64_t batch = 0;  // 0: a hole
   uint32_t item = 0;   // the item's offset in the directory of the batch
-  uint32_t bytes = 0;  // of its entries with their headers: what keeping them costs
+  uint32_t bytes = 0;  // disk space of its entries, including their headers
   [[nodiscard]] bool hole() const { return batch == 0; }
   [[nodiscard]] bool is_untold() const { return hole() && item != 0; }
 };
@@ -35,11 +35,11 @@ class GroupLog {
  public:
   explicit GroupLog(GroupId group) : group_(group) {}
 
-  // Entries first..last stand in `run`; whatever was at `first` and after goes.
+  // Records that `run` holds the entries first..last, and drops the old entries from `first` on.
   // REQUIRES: compacted < first <= last() + 1.
   void append(Index first, Index last, Run run);
-  // Entries first..last stand in `run`; the others stay. Grows the log if `last` is beyond it; a
-  // gap that this leaves is an untold hole. Parts that are compacted are ignored.
+  // Records that `run` holds the entries first..last, and keeps all others. Extends the log if
+  // necessary; a resulting gap is an untold hole. Compacted indexes are ignored.
   void put(Index first, Index last, Run run);
   void set_term(Index first, Index last, Term term);
   // The log ends at `last`, whose term is `term`. Later entries are dropped; missing ones are holes
@@ -56,7 +56,7 @@ class GroupLog {
   [[nodiscard]] Term term_at(Index index) const;
   [[nodiscard]] Term last_term() const { return term_at(last_); }
   [[nodiscard]] const std::vector<Run>& runs() const { return runs_; }
-  // REQUIRES: compacted < index <= last. Where the run ends follows from the next one.
+  // Returns the position in runs() of the run with this entry. REQUIRES: compacted < index <= last.
   [[nodiscard]] size_t run_of(Index index) const;
   [[nodiscard]] Index end_of(size_t run) const;
   [[nodiscard]] bool hole_at(Index index) const { return runs_[run_of(index)].hole(); }

@@ -14,7 +14,8 @@
 namespace quorate::wal {
 namespace {
 
-// True if something may be lost that the disk refuses to read, and that no other node has.
+// True if read errors may hide data that no other node has. The disk may recover, so the log must
+// not be opened and modified.
 bool may_come_back(const Recovered& recovered, const Options& options,
                    std::span<const RecoveredGroup> groups) {
   return recovered.unreadable && options.is_alone != nullptr &&
@@ -63,11 +64,12 @@ RecoveredGroup describe(const RebuiltGroup& group) {
   return out;
 }
 
-// The log has been still for this long: time to note what is durable.
+// After this idle time, an empty batch records that the last one is durable.
 constexpr Duration kMarkAfter = Duration::millis(20);
 
-// A spare segment is written past the page cache, so a write of half a block would have to read the
-// other half first: what is left of the last block is written as the zeros that it may hold anyway.
+// Pads a write with zeros to the end of its last block, within the preallocated part of the
+// segment. Preallocated blocks are not in the page cache, so writing part of one would first have
+// to read it.
 void pad(std::vector<std::string_view>& pieces, const Segment& segment, uint64_t end) {
   constexpr size_t kBlock = env::File::kBlockBytes;
   static constexpr char kZeros[kBlock] = {};
@@ -108,7 +110,7 @@ Status read_item(env::File& file, uint64_t at, uint32_t seed, Item& item) {
 
 // Below this a copy is cheaper than a piece of its own in the write.
 constexpr size_t kSmallPayloadBytes = 2 * 1024;
-// Memory beyond this goes back once a batch has left most of it unused.
+// A larger buffer is freed after a batch that leaves most of it unused.
 constexpr size_t kKeptBytes = 1024 * 1024;
 
 void clear_and_trim(std::string& bytes) {
@@ -202,7 +204,7 @@ void Log::adopt(Recovered& recovered) {
     group.bounds_batch = rebuilt.bounds_batch;
     group.suspect = rebuilt.tail_suspect();
     pin(group);
-    // Damage is recorded again, because the records that show it will be freed some day.
+    // Record the damage again, because the segments that show it will eventually be freed.
     if (group.suspect || !group.log.holes().empty()) {
       restate(group);
     }
@@ -251,7 +253,7 @@ PinnedGroup& Log::group_of(GroupId id) {
   return *group;
 }
 
-// The scratch item, for the open batch.
+// Resets the scratch item for `group`. add_item() then adds it to the open batch.
 Item& Log::start_item(PinnedGroup& group, ItemKind kind) {
   item_.kind = kind;
   item_.suspect = group.suspect;
@@ -286,7 +288,7 @@ uint32_t Log::add_item(PinnedGroup& group) {
   return batch.add_item(item_);
 }
 
-// A batch that would become too long is closed; it is written before the next one, in its order.
+// Seals the open batch if `bytes` more would exceed its limit. Sealed batches are written in order.
 void Log::make_room(uint64_t bytes) {
   if (open_->batch.empty() || open_->batch.bytes() + bytes <= batch_bytes_max_) {
     return;
@@ -297,7 +299,7 @@ void Log::make_room(uint64_t bytes) {
 
 void Log::append(GroupId id, const State* state, std::span<const Record> records) {
   if (!failed_.ok()) {
-    return;  // nothing more will be durable, and the owner learns it from its flush
+    return;  // the log has failed; the owner's next flush reports it
   }
   PinnedGroup& group = group_of(id);
   if (state != nullptr) {
@@ -344,7 +346,7 @@ size_t Log::append_into_holes(PinnedGroup& group, std::span<const Record> record
       ++end;
     }
     if (end == done) {
-      ++done;  // whole here already
+      ++done;  // this entry is intact
       continue;
     }
     append_records(group, ItemKind::kPut, records.subspan(done, end - done));
@@ -439,7 +441,7 @@ void Log::trust(GroupId id) {
   }
 }
 
-// Repeats all information on a group except its entries, and which of those are lost.
+// Writes a group's state, bounds and holes again, so that older segments are not needed for them.
 void Log::restate(PinnedGroup& group) {
   make_room(kItemFixedBytesMax);
   start_item(group, ItemKind::kBounds);
@@ -479,16 +481,16 @@ Stats Log::stats() const {
 
 // ---- writing ------------------------------------------------------------------------------------
 
-// Writing batches. What is written when, and what counts as durable:
+// The sync policy decides when a batch becomes durable:
 //
 //   kAlways    each batch is synced by the write itself.
 //   kInterval  batches are only written; the timer asks for a synced one.
 //   kNever     batches are only written.
 //
-// Under all three a segment is synced before the next one is begun: the log never has a batch that
-// is durable behind one that may not be, but within its newest segment. After a while without a
-// flush an empty batch is written whose header says that the one before was durable; without it,
-// rot in the last batch could not be told from a torn write.
+// Under every policy, a segment is synced before the next one is started, so only the newest
+// segment can have unsynced batches. After an idle period, an empty batch is written whose header
+// says that the previous one is durable. Without it, corruption in the last batch could not be told
+// from a torn write.
 
 bool Log::dirty() const { return !open_->batch.empty() || !sealed_.empty(); }
 
@@ -500,7 +502,8 @@ void Log::flush(FlushDone done) {
     start_write();
     return;
   }
-  // Nothing to wait for, or no hope: answered from the loop all the same, never inside the call.
+  // Nothing is left to write, or the log has failed. The callback still must not run inside this
+  // call.
   deferred_.push_back(std::move(done));
   if (deferred_.size() == 1) {
     timer_.defer([this, alive = std::weak_ptr<bool>(alive_)] {
@@ -543,7 +546,7 @@ void Log::start_write() {
                       [this, sync](Status status) { on_written(std::move(status), sync); });
 }
 
-// Takes the next batch, gives it its place, and closes it: the pieces to write there.
+// Takes the next batch, assigns its position, seals it, and returns the pieces to write.
 Result<std::vector<std::string_view>> Log::launch() {
   if (!sealed_.empty()) {
     flying_ = std::move(sealed_.front());
@@ -581,7 +584,7 @@ Result<std::vector<std::string_view>> Log::launch() {
   return pieces;
 }
 
-// The number of batches from the oldest that is needed to this one, as its header says it.
+// Returns BatchHeader::depth: the number of batches from the oldest needed one to this one.
 uint32_t Log::depth(const OpenBatch& batch) {
   size_t i = 0;
   while (segments_.at(i).number < batch.oldest) {
@@ -591,9 +594,9 @@ uint32_t Log::depth(const OpenBatch& batch) {
   return needed <= std::numeric_limits<uint32_t>::max() ? static_cast<uint32_t>(needed) : 0;
 }
 
-// Returns a segment with room for this many bytes. A batch longer than a segment gets one of its
-// own size. A segment that grows as it is written is replaced by one that was filled in advance as
-// soon as there is one: syncing a growing file costs up to twice as much.
+// Makes sure that the newest segment has room for `bytes`. An oversized batch gets a segment of its
+// own. A segment that is not preallocated is replaced as soon as a spare exists, because syncing a
+// growing file costs up to twice as much.
 Status Log::make_place(uint64_t bytes) {
   Segment& segment = segments_.newest();
   const bool fits = segment.end + bytes <= options_.segment_bytes;
@@ -612,7 +615,7 @@ Status Log::make_place(uint64_t bytes) {
   return segments_.begin(next, flying_->batch.number());
 }
 
-// The first batches of a process, blocking.
+// Writes the first batches after recovery. Blocks.
 Status Log::write_opening() {
   do {
     const auto pieces = launch();
@@ -691,7 +694,7 @@ void Log::call(std::vector<FlushDone> callbacks, const Status& status) {
   for (FlushDone& done : callbacks) {
     done(answer);
     if (alive.expired()) {
-      return;  // the owner gave the log up in its callback
+      return;  // the callback has destroyed the log
     }
   }
 }
@@ -758,7 +761,7 @@ Status Log::load_item(const Where& where, const Run& run, Item& item) {
   return other.ok() || other.code() == Code::kUnavailable ? other : first;
 }
 
-// Payload bytes of a batch, as many of them as can be read; not verified.
+// Reads payload bytes of a batch without verifying them. The result may be short.
 Result<Buffer> Log::load_payloads(const Where& where, uint64_t batch, uint32_t offset,
                                   uint32_t bytes) {
   std::string out(bytes, '\0');
@@ -772,8 +775,8 @@ Result<Buffer> Log::load_payloads(const Where& where, uint64_t batch, uint32_t o
   return Buffer::adopt(std::move(out));
 }
 
-// Reads the records of `item` in the half-open `range`, with one read for all payloads. If the disk
-// refuses that, each is read alone, so that one bad sector costs only the entry in it.
+// Reads the records of `item` in the half-open `range`, with one read for all payloads. If that
+// fails, each is read separately, so that a bad sector only loses the entry in it.
 Status Log::load_records(const Where& where, uint64_t batch, const Item& item,
                          std::pair<size_t, size_t> range, std::vector<Record>& out) {
   const auto add = [&](size_t i, Buffer payload) {
@@ -822,12 +825,12 @@ Status Log::read_run(PinnedGroup& group, std::pair<Index, Index> range, size_t& 
   }
   ASSERT(item.group == group.log.group() && item.first <= range.first &&
              range.first - item.first < item.records.size(),
-         "the index leads to another's entry");
+         "the index points to the wrong item");
   const size_t begin = range.first - item.first;
   const size_t end_max = std::min<size_t>(range.second - item.first + 1, item.records.size());
   size_t end = begin;
   while (end < end_max) {
-    const bool alone = out.empty() && end == begin;  // one at least, however large
+    const bool alone = out.empty() && end == begin;  // return at least one entry
     if (!alone && item.records[end].bytes > bytes_left) {
       break;
     }
@@ -846,9 +849,8 @@ Status Log::read_run(PinnedGroup& group, std::pair<Index, Index> range, size_t& 
   return status;
 }
 
-// An entry that cannot be read is a hole from now on, and the log records that. The exception is
-// one that the disk refuses while no other node has it, or while the owner does not know that yet:
-// the disk may read it later.
+// Turns an unreadable entry into a hole, and records that in the log. The exception is an I/O error
+// while no other node has the entry, or before the owner can tell: a later read may succeed.
 Status Log::lose_entry(PinnedGroup& group, Index index, Status why) {
   const auto is_alone = [&] {
     return options_.is_alone != nullptr && options_.is_alone(group.log.group(), nullptr);
@@ -882,7 +884,7 @@ Result<std::vector<Record>> Log::read(GroupId id, Index first, Index last, size_
       if (records.empty()) {
         return status;
       }
-      break;  // what is before the damage is good
+      break;  // return the entries before the damage
     }
     if (bytes_left == 0 || clock_.now() >= end) {
       break;
@@ -891,12 +893,10 @@ Result<std::vector<Record>> Log::read(GroupId id, Index first, Index last, size_
   return records;
 }
 
-// ---- upkeep -------------------------------------------------------------------------------------
+// ---- garbage collection -------------------------------------------------------------------------
 
-// Upkeep: which segments are still needed, and making the oldest ones needless.
-
-// Puts the group on the list of the oldest segment that it needs. What stands in a batch without a
-// place yet pins nothing; the group is pinned when the batch gets its place.
+// Puts the group on the list of the oldest segment that it needs. A batch that has no position yet
+// pins nothing; launch() pins its groups.
 void Log::pin(PinnedGroup& group) {
   constexpr uint64_t kNone = std::numeric_limits<uint64_t>::max();
   uint64_t by_entries = kNone;
@@ -944,25 +944,26 @@ void Log::unpin(PinnedGroup& group) {
   group.by_entries = false;
 }
 
-// Called before a batch is closed, so that what it adds needs no flush of its own.
+// Releases old segments, within a budget. It runs just before a batch is sealed, so that the items
+// it adds need no flush of their own.
 void Log::maintain() {
   uint64_t budget = limits::kWalUpkeepBytesMax;
   for (size_t i = 0; i + 1 < segments_.size() && budget > 0; ++i) {
     Segment& segment = segments_.at(i);
     if (segment.number < oldest_) {
-      continue;  // waits for a durable batch to say so
+      continue;  // already released; freed once that is durable
     }
     if (!maintain_oldest(segment, budget)) {
       return;
     }
-    // The batch that is open now is the last that holds anything this took.
+    // The open batch is the last one with data that was copied from this segment.
     open_->oldest = oldest_ = segment.number + 1;
   }
 }
 
-// Groups are rewritten so that one that lags does not pin what the others have done with. Where all
-// segments are full of what is needed, moving it forward frees nothing and only makes more of them,
-// without end: the window is at least twice what the needed entries take.
+// Entries are rewritten so that one lagging group does not pin segments that the others no longer
+// need. If the segments are full of live entries, rewriting frees nothing and would never end. So
+// the window is at least twice the space of the live entries.
 uint64_t Log::window() {
   if (window_of_ != segments_.newest().number) {
     window_of_ = segments_.newest().number;
@@ -986,7 +987,7 @@ bool Log::maintain_oldest(Segment& segment, uint64_t& budget) {
     PinnedGroup& group = *segment.pinned;
     pin(group);
     if (group.pin != segment.number) {
-      budget -= std::min<uint64_t>(budget, 16);  // only looked at
+      budget -= std::min<uint64_t>(budget, 16);  // nominal cost of updating a pin
       continue;
     }
     if (group.by_entries) {
@@ -1008,7 +1009,7 @@ bool Log::maintain_oldest(Segment& segment, uint64_t& budget) {
 // are left. An entry that cannot be read becomes a hole, which needs no segment.
 bool Log::rewrite(PinnedGroup& group, Segment& segment, uint64_t& budget) {
   if (group.stuck) {
-    return false;  // until a snapshot replaces the entry: each attempt may block for long
+    return false;  // wait for a snapshot: each retry may block for long
   }
   const auto in_segment = [&](const Run& run) {
     return !run.hole() && segments_.of_batch(run.batch) == &segment;
@@ -1023,7 +1024,7 @@ bool Log::rewrite(PinnedGroup& group, Segment& segment, uint64_t& budget) {
     const Index last = group.log.end_of(static_cast<size_t>(run - runs.begin()));
     size_t bytes_left = std::max<uint64_t>(budget, 1);
     std::vector<Record> records;
-    // A failure has usually made a hole of the entry; those before it are in `records`.
+    // A failure has usually turned the entry into a hole. `records` has the entries before it.
     const Status status = read_run(group, {run->first, last}, bytes_left, records);
     if (records.empty()) {
       if (status.code() == Code::kUnavailable) {

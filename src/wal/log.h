@@ -5,12 +5,12 @@
 //   append --> open batch --flush--> in flight --synced--> callbacks, segments freed
 //                 ^  collects meanwhile  |
 //
-// A group pins the segments with the entries that it has not compacted, the newest item with its
-// state and the newest item with its bounds. Each group is on the list of the oldest segment that
-// it needs. A pin may be too old, but never too new; upkeep makes it exact when it matters. If
-// the oldest segment only holds the state of idle groups, that state is repeated in the next
-// batches, a few groups at a time; if an entry is too many segments back, it is rewritten into the
-// newest one. A segment is freed once a durable batch says that it is not needed.
+// A group pins the segments that hold its uncompacted entries, its newest state and its newest
+// bounds. Each group is on the list of the oldest segment that it needs. A pin may be too old, but
+// never too new; garbage collection (maintain()) updates it when that matters. If the oldest
+// segment only holds the state of idle groups, that state is written again in the next batches, a
+// few groups at a time. An entry that is too many segments back is rewritten into the newest one. A
+// segment is freed once a durable batch declares it unneeded.
 //
 // Everything runs on the shard's loop.
 #pragma once
@@ -34,8 +34,8 @@ namespace quorate::wal {
 // Batch: the items that were appended since the last flush, in their format on disk, collected
 // without a copy of any large payload.
 //
-// Small payloads are gathered in one string; a large one stays in its Buffer, which the batch keeps
-// alive until its write is done. Meanwhile reads are answered from here.
+// Small payloads are copied into one string. A large one stays in its Buffer, which the batch keeps
+// alive until the write is done. Until then, reads are served from the batch.
 class Batch {
  public:
   Batch(uint64_t log, uint64_t number) { reset(log, number); }
@@ -85,14 +85,14 @@ struct PinnedGroup {
   explicit PinnedGroup(GroupLog entries) : log(std::move(entries)) {}
 
   GroupLog log;
-  uint16_t life = 0;  // two of one number that follow each other differ
+  uint16_t life = 0;  // incarnation; changes when the group is removed and created again
   uint64_t last_batch = 0;
   uint64_t state_batch = 0;
-  uint64_t bounds_batch = 0;  // 0: nothing to say but the state
+  uint64_t bounds_batch = 0;  // 0: no kBounds item has been written
   bool suspect = false;
   bool by_entries = false;  // the pin is (also) due to an entry
-  bool stuck = false;       // the disk did not read an entry that should have been moved forward
-  uint32_t pin = 0;         // segment on whose list this is; 0: on none
+  bool stuck = false;       // an entry could not be rewritten because of a read error
+  uint32_t pin = 0;         // the segment whose list has this group; 0: none
   PinnedGroup* before = nullptr;
   PinnedGroup* after = nullptr;
 };
@@ -127,7 +127,7 @@ class Log final : public Wal {
     // Segments before this one are not needed once this batch is durable: everything still needed
     // from them was repeated or rewritten in this batch or before it.
     uint32_t oldest = 1;
-    std::vector<PinnedGroup*> touched;  // groups it speaks of; null: removed meanwhile
+    std::vector<PinnedGroup*> touched;  // groups with items in the batch; null if removed
   };
   struct Waiting {
     uint64_t number;
@@ -176,7 +176,7 @@ class Log final : public Wal {
                                 size_t& bytes_left, std::vector<Record>& out);
   [[nodiscard]] Status lose_entry(PinnedGroup& group, Index index, Status why);
 
-  // Upkeep: pins, repeating state, rewriting entries.
+  // Garbage collection: pins, repeating state, rewriting entries.
   void pin(PinnedGroup& group);
   void unpin(PinnedGroup& group);
   void maintain();
@@ -193,23 +193,23 @@ class Log final : public Wal {
   uint64_t log_ = 0;
   Segments segments_;
   uint64_t window_ = 0;
-  uint32_t window_of_ = 0;  // the newest segment when window_ was reckoned
+  uint32_t window_of_ = 0;  // the newest segment when window_ was computed
   std::vector<std::unique_ptr<PinnedGroup>> groups_;  // by number
 
   std::unique_ptr<OpenBatch> open_;
-  std::deque<std::unique_ptr<OpenBatch>> sealed_;  // full before they were flushed
+  std::deque<std::unique_ptr<OpenBatch>> sealed_;  // full batches that wait to be written
   std::unique_ptr<OpenBatch> flying_;
-  std::unique_ptr<OpenBatch> idle_;  // its memory is used again
+  std::unique_ptr<OpenBatch> idle_;  // a finished batch, kept to reuse its memory
   uint64_t next_batch_ = 1;
   uint64_t flush_through_ = 0;
   uint64_t written_ = 0;
   uint64_t durable_ = 0;
-  uint64_t recorded_durable_ = 0;  // the newest that a written header says
+  uint64_t recorded_durable_ = 0;  // the newest `durable` in a written header
   uint32_t oldest_ = 1;            // segments before it are not needed
-  // A segment is freed in two steps, so that recovery sees why it is gone: first a batch says that
-  // it is not needed, and once that is durable, the header of a later batch says that it is freed.
-  uint32_t written_oldest_ = 1;  // said by the last batch written
-  uint32_t durable_oldest_ = 1;  // said by the last batch known durable
+  // A segment is freed in two steps, so that recovery knows why it is gone. First a batch declares
+  // it unneeded. Then a later header must record that this batch is durable.
+  uint32_t written_oldest_ = 1;  // `oldest` of the last written batch
+  uint32_t durable_oldest_ = 1;  // `oldest` of the last durable batch
   uint32_t flying_known_ = 1;    // durable_oldest_ when the batch in flight was closed
   uint32_t written_known_ = 1;
   std::deque<Waiting> waiting_;
@@ -219,7 +219,7 @@ class Log final : public Wal {
 
   env::TimerId timer_id_ = env::TimerId::kNone;
   Instant last_write_;
-  bool mark_due_ = false;  // write a batch even if it says nothing
+  bool mark_due_ = false;  // write a batch even if it is empty
   bool sync_due_ = false;
   Item item_;  // scratch
   Stats stats_;

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// read_persistently: reads again if the disk fails. A disk behind a network often succeeds a moment
-// later, and what counts as lost may exist on this node alone.
+// read_persistently: retries a read after an I/O error. Errors of network storage are often
+// transient, and the data may exist only on this node.
 #pragma once
 
 #include "base/status.h"
 
 namespace quorate::wal {
 
-// `read` returns a Result. Other failures than kUnavailable are final.
+// `read` must return a Result. Only kUnavailable is retried.
 template <class Read>
 auto read_persistently(Read read) {
   constexpr int kTries = 5;

@@ -13,15 +13,15 @@
 namespace quorate::wal {
 namespace {
 
-// Replay: applies the items of all batches in order. Every item says how long ago the previous item
-// of its group was written. So a lost item is noticed at the next item of the same group, whichever
-// batch it was lost with. Only a group without a later item stays in doubt.
+// Replay: applies the items of all batches in order. Every item points back to the batch with the
+// previous item of its group, so a lost item is detected at the group's next item. Only a group
+// without a later item stays in doubt.
 
 struct BatchCheck {
-  std::vector<std::string> bad;  // one sentence per entry whose payload fails
+  std::vector<std::string> bad;  // one message per payload with a bad checksum
   bool lost_items = false;
   bool repaired = false;
-  bool rotted = false;  // not whole, but each bad payload is off by a single bit
+  bool rotted = false;  // damaged, but each bad payload is off by a single bit
   [[nodiscard]] bool whole() const { return bad.empty() && !lost_items; }
 };
 
@@ -41,7 +41,7 @@ class Replay {
   [[nodiscard]] std::map<GroupId, RebuiltGroup> take_groups();
 
  private:
-  // The position of an item: its batch, and its number there.
+  // The position of an item: its batch, and its offset and size in the directory.
   struct Source {
     uint64_t batch;
     uint32_t item;
@@ -58,7 +58,7 @@ class Replay {
   void apply_records(RebuiltGroup& group, const Item& item, const BatchScan& scan);
 
   std::vector<uint8_t> kinds_kept_;
-  bool verify_ = true;  // the batch at hand has a bad payload
+  bool verify_ = true;  // the current batch has a bad payload
   uint64_t begin_ = 1;
   std::map<GroupId, RebuiltGroup> groups_;
 };
@@ -90,8 +90,8 @@ BatchCheck check_batch(const SegmentBytes& segment, const FoundBatch& batch) {
   }
   check.lost_items = scan.lost_items();
   check.repaired = scan.repaired();
-  // A write that a crash tore may look like a flipped bit, and the longer it was, the more likely
-  // that is. But then its end is hardly ever there.
+  // A torn write may look like a flipped bit by chance, the more likely the longer it is. But then
+  // its headers and directories are hardly ever all intact.
   const bool has_ends = !batch.head_damaged && !batch.tail_damaged && !check.repaired;
   check.rotted = !check.whole() && !check.lost_items && one_bit_each && has_ends;
   return check;
@@ -120,7 +120,7 @@ void Replay::lose_batches(uint64_t first) {
 RebuiltGroup& Replay::group_of(const Item& item, uint64_t batch) {
   const auto known = groups_.find(item.group);
   if (known != groups_.end() && (item.back == 0 || item.life != known->second.life)) {
-    groups_.erase(known);  // a new life; the end of the old one was lost
+    groups_.erase(known);  // the group was recreated, and its kRemove was lost
   }
   const auto [at, fresh] = groups_.try_emplace(item.group, item.group);
   RebuiltGroup& group = at->second;
@@ -129,7 +129,7 @@ RebuiltGroup& Replay::group_of(const Item& item, uint64_t batch) {
   if (before != group.last_batch && (!fresh || before >= begin_)) {
     group.missed = true;
   }
-  group.uncertain = false;  // what was lost either spoke of this group, or did not
+  group.uncertain = false;  // `back` has shown whether a lost batch concerned this group
   group.last_batch = batch;
   return group;
 }
@@ -147,10 +147,10 @@ void Replay::doubt(RebuiltGroup& group, Index last, Term term) {
   }
 }
 
-// The owner accepts an entry of the reported term from any peer. So the term of the entry after the
-// lost ones is reported for them: an earlier entry of that term can only be the one that the leader
-// of that term had there, which is the lost one. With an older term, it could be an entry that
-// another leader never got committed.
+// Guesses the terms of untold entries. The owner accepts a repair from any peer if its term
+// matches, so the guess must never match a wrong entry. The term of the following entry is safe: an
+// earlier entry of that term can only come from that term's leader, and so is the lost one. An
+// older term could match an entry that another leader never committed.
 void Replay::bound_guesses(GroupLog& log) {
   const std::vector<Run> runs = log.runs();
   for (size_t i = runs.size(); i > 0; --i) {
@@ -173,8 +173,8 @@ void Replay::cut_guesses(RebuiltGroup& group) {
       break;
     }
   }
-  // Terms never decrease along a log. If they seem to do so after a lost entry, its term was a
-  // guess, perhaps of an earlier start, and too high.
+  // Terms never decrease along a log. If they seem to after a hole, the hole's term was guessed too
+  // high, perhaps by an earlier recovery.
   const std::vector<TermRun> runs = group.log.terms();
   for (const Hole& hole : group.log.holes()) {
     const Term guess = group.log.term_at(hole.first);
@@ -246,7 +246,7 @@ void Replay::apply_item(const Item& item, Source source, const BatchScan& scan) 
 void Replay::apply_append(RebuiltGroup& group, const Item& item, Source source) {
   GroupLog& log = group.log;
   if (item.first <= log.compacted()) {
-    return;  // never written; a log of a later version might
+    return;  // this version never writes such an item
   }
   if (item.first > log.last().next()) {
     // The entries in between were freed with their segments, or a later item has them.
@@ -338,7 +338,7 @@ class Recovery {
   SegmentBytes loaded_;              // the only one in memory
   std::unique_ptr<env::File> file_;  // of loaded_
   uint64_t durable_ = 0;
-  uint64_t expected_ = 0;  // number of the next batch; 0: whatever comes first
+  uint64_t expected_ = 0;  // the number of the next batch; 0: not known yet
   bool ended_ = false;
 };
 
@@ -378,12 +378,12 @@ Result<SegmentBytes*> Recovery::load(size_t i) {
   return &loaded_;
 }
 
-// Goes from the newest segment backwards until one holds a batch that is known to be durable: the
-// headers of older ones cannot know anything newer. The exception is which segments are needed: a
-// header that was written before a crash may know more about this than one written after it. So if
-// a segment is missing, all headers are read.
+// Scans the segments from the newest backwards, until one holds a batch that is known to be
+// durable. Older headers cannot report a higher durable batch. They can, however, report a newer
+// `oldest` if they were written before a crash. So if a segment seems to be missing, all headers
+// are read.
 Status Recovery::find_evidence() {
-  size_t blank = 0;  // of the newest: each start on a full disk leaves one
+  size_t blank = 0;  // all-zero segments at the end; each start on a full disk leaves one
   for (size_t i = files_.size(); i > 0; --i) {
     const auto bytes = load(i - 1);
     RETURN_IF_ERROR(bytes);
@@ -392,7 +392,7 @@ Status Recovery::find_evidence() {
       ++blank;
       continue;
     }
-    std::vector<BatchHeader> oldest;  // the first header that names each
+    std::vector<BatchHeader> oldest;  // the first header with each value of `oldest`
     uint64_t at = 0;
     while (const auto found = next_batch(**bytes, out_.log, at)) {
       out_.log = found->header.log;
@@ -496,8 +496,8 @@ Status Recovery::replay_segment(size_t i) {
   uint32_t ahead = 0;
   while (!ended_) {
     const auto found = next_batch(loaded_, out_.log, segment.end);
-    // Batches in this segment from the number on with which the next segment begins are a tail that
-    // was cut.
+    // Batches with numbers that the next segment also has are a tail that an earlier recovery cut
+    // off.
     if (!found || found->header.number >= next_first) {
       break;
     }
@@ -549,7 +549,11 @@ bool Recovery::recover_batch(const SegmentBytes& bytes, const FoundBatch& batch,
   }
   if (batch.head_damaged || batch.tail_damaged || check.repaired) {
     const std::string text = ": a damaged header or directory was read from its other copy";
-    synced ? note_damage(name + text) : note(name + text);
+    if (synced) {
+      note_damage(name + text);
+    } else {
+      note(name + text);
+    }
   }
   if (check.lost_items) {
     note_damage(name + ": a part of its directory cannot be read");

@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // Recovery: restores the groups from the segments of a directory, and finds damage.
 //
-// Two passes. The first finds the newest evidence: the greatest batch number that some header calls
-// durable (all through it had been synced, whatever it looks like now), and the oldest segment that
-// still counts. The second replays the batches in order:
-//   - a batch that is whole is taken;
-//   - a damaged one that had been synced is taken without its damaged parts, which become holes;
-//     if even its directory is lost, every group that cannot be shown to be untouched is suspect;
-//   - a damaged one that nothing calls synced was never acknowledged: the log ends before it. Only
-//     if each of its damaged payloads is off by a single bit it had been written whole, and rotted:
-//     then it is taken like a synced one.
+// There are two passes. The first finds the highest batch number that any header reports as
+// durable, and the oldest segment that is still needed. The second replays the batches in order:
+//   - an intact batch is applied;
+//   - a damaged batch that was synced is applied without its damaged entries, which become holes.
+//     If its directory is lost too, every group that it may have touched becomes suspect;
+//   - a damaged batch that is not known to be synced was never acknowledged, and the log ends
+//     before it. But if each damaged payload is off by a single bit, the write was complete and
+//     the damage is bit rot. The batch is then treated like a synced one.
 #pragma once
 
 #include <map>
@@ -29,23 +28,23 @@ struct RebuiltGroup {
 
   GroupLog log;
   uint16_t life = 0;
-  uint64_t last_batch = 0;    // that spoke of the group
-  uint64_t state_batch = 0;   // that has its newest state
-  uint64_t bounds_batch = 0;  // that has its newest bounds
-  std::vector<Index> marked;  // of the kinds that the owner wants back
-  bool suspect = false;       // as the log itself says
+  uint64_t last_batch = 0;    // the last batch with an item of this group
+  uint64_t state_batch = 0;   // the batch with its newest state
+  uint64_t bounds_batch = 0;  // the batch with its newest bounds
+  std::vector<Index> marked;  // entries whose kind is in Options::kinds_kept
+  bool suspect = false;       // marked as suspect in the log
   bool uncertain = false;     // batches were lost since the group's last item
-  bool missed = false;        // an item of the group was lost, and none since says where it stands
+  bool missed = false;        // an item was lost, and no later one restates the group
   [[nodiscard]] bool tail_suspect() const { return suspect || uncertain || missed; }
 };
 
 struct Recovered {
   uint64_t log = 0;  // 0: there was none
   uint64_t next_batch = 1;
-  uint64_t durable = 0;  // what the evidence says; the rest up to next_batch is to be synced
+  uint64_t durable = 0;  // known to be durable; later batches must be synced again
   uint32_t next_segment = 1;
   uint32_t oldest = 1;
-  uint64_t needed_from = 0;  // the first batch of that segment; 0: no header says
+  uint64_t needed_from = 0;  // the first batch of segment `oldest`; 0: unknown
   std::vector<Segment> segments;
   std::vector<std::string> garbage;  // files to remove: freed long ago, or beyond the end
   std::vector<std::string> spares;
@@ -53,8 +52,8 @@ struct Recovered {
   std::vector<std::string> notes;
   size_t damages = 0;
   bool groups_unknown = false;
-  bool unreadable = false;  // the disk refused to read a part
-  bool cut = false;         // the log ends before a batch that is not whole
+  bool unreadable = false;  // there was a read error
+  bool cut = false;         // the log was truncated before an incomplete batch
 };
 
 [[nodiscard]] Result<Recovered> recover(env::Disk& disk, const Options& options);

@@ -18,7 +18,7 @@ constexpr std::string_view kFillingSuffix = ".new";
 constexpr size_t kPieceBytes = env::File::kZeroBytesMax;
 // Between two pieces; leaves the disk to the flushes for most of the time.
 constexpr Duration kPause = Duration::millis(1);
-// While there is time, this often it is asked whether there still is.
+// How often a paused preallocation checks whether it must continue.
 constexpr Duration kIdleCheckInterval = Duration::millis(8);
 
 // The number after `prefix`, or 0 if the name is not of that form.
@@ -63,8 +63,7 @@ void Segments::adopt_spares(const std::vector<std::string>& names) {
       spares_.push_back(number);
       next_spare_ = std::max(next_spare_, number + 1);
     } else if (name.starts_with(kSparePrefix)) {
-      // Left half-written by a crash, or more than are wanted now. If it cannot be removed it does
-      // no harm but to the space it takes.
+      // The file is half-written or surplus. If the removal fails, only space is wasted.
       (void)disk_.remove(path(name));
     }
   }
@@ -103,7 +102,7 @@ size_t Segments::spares_wanted() const {
 }
 
 void Segments::free_before(uint32_t number) {
-  filled_last_.reset();  // a file that is open does not give back its room in pieces
+  filled_last_.reset();  // an open file cannot be freed gradually
   if (segments_.size() > 1 && segments_.front().number < number) {
     needed_ = std::max(segments_.size() + 2, needed_) - 1;
   }
@@ -112,7 +111,7 @@ void Segments::free_before(uint32_t number) {
     segments_.pop_front();
     ASSERT(segment.pinned == nullptr, "a segment is freed while a group needs it");
     const std::string source = path(segment_name(segment.number));
-    // Neither the oversized segment of a giant batch nor one that hardly began is a good spare.
+    // An oversized segment, or one that was barely used, does not make a good spare.
     const uint64_t size = std::max<uint64_t>(segment.ahead, segment.end);
     const bool usual_size = size <= options_.segment_bytes &&
                             size >= options_.segment_bytes - options_.segment_bytes / 4;
@@ -147,29 +146,32 @@ void Segments::prepare() {
   }
   filling_ = std::move(file).value();
   filled_ = 0;
-  // A file that has its size beforehand takes its bytes in a third of the time. If it cannot have
-  // it, the writes will say why.
+  // Setting the size first makes the writes three times faster. If it fails, the writes report why.
   (void)filling_->truncate(options_.segment_bytes);
   wait_and_write_ahead();
 }
 
-// Each piece costs the processor and the disk more than the flushes that it delays, and only the
-// growth of the log makes it necessary. So while the log is busy and another spare exists, no
-// pieces are written; otherwise they are written in step with the newest segment, so that the spare
-// is ready before that is full. If the newest segment was not filled in advance itself, that costs
-// even more, so the spare must be ready soon.
+// Preallocation costs CPU and disk time, and delays flushes. So it pauses while the log is busy and
+// another spare exists. Without a spare it keeps pace with the newest segment, so that it finishes
+// before that one is full. If the newest segment is not preallocated itself, appends cost even
+// more, so preallocation runs at full speed.
 void Segments::wait_and_write_ahead() {
   if (spares_.size() >= options_.spare_segments) {
-    give_up_spare();  // the log got shorter and left others
+    give_up_spare();  // freed segments have become spares
     return;
   }
   const Segment& newest = segments_.back();
   const bool log_is_busy = std::exchange(end_seen_, newest.end) != newest.end;
   const bool is_ready = !spares_.empty() || filled_ >= newest.end + newest.end / 4;
   const bool there_is_time = log_is_busy && newest.end <= newest.ahead && is_ready;
-  pause_ = timer_.start(
-      clock_.now() + (there_is_time ? kIdleCheckInterval : kPause),
-      [this, there_is_time] { there_is_time ? wait_and_write_ahead() : write_ahead(); });
+  pause_ = timer_.start(clock_.now() + (there_is_time ? kIdleCheckInterval : kPause),
+                        [this, there_is_time] {
+                          if (there_is_time) {
+                            wait_and_write_ahead();
+                          } else {
+                            write_ahead();
+                          }
+                        });
 }
 
 void Segments::write_ahead() {
@@ -201,7 +203,7 @@ void Segments::finish_spare() {
 }
 
 void Segments::give_up_spare() {
-  // The next segment asks again.
+  // Starting the next segment tries again.
   filled_last_ = std::move(filling_);
   (void)disk_.remove(path(spare_name(filling_number_)) + std::string(kFillingSuffix));
 }

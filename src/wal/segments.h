@@ -2,20 +2,19 @@
 // Segments: the files of the log, from the oldest to the newest, and the spare ones.
 //
 //   segment-<number>     in use; numbers grow by one and are never used twice
-//   spare-<n>            filled with zeros in advance, or freed by the log, to become a segment
-//   spare-<n>.new        being filled; worthless after a crash
+//   spare-<n>            preallocated with zeros, or a freed segment, ready for reuse
+//   spare-<n>.new        being preallocated; deleted after a crash
 //
 // The log is a queue: batches are added to the newest segment, and only the oldest one is removed.
 // So a record of a change (an entry replaced, a group removed) always outlives the records that it
 // changes.
 //
-// A new segment is a spare one under a new name; its old bytes cannot be taken for batches of the
-// new number. If groups make their snapshots at the same time, the log becomes long and short in
-// turns. So it keeps as many files as it needed when it was long, and then it does not write zeros
-// any more.
+// A new segment is a renamed spare; its stale bytes cannot be mistaken for new batches. If many
+// groups take snapshots at the same time, the log grows and shrinks in cycles. So it keeps as many
+// files as it needed at its peak, and then no longer has to preallocate.
 //
-// A spare segment is filled in pieces with pauses, so that no flush waits for all of it. Without a
-// spare one the log grows a new file, which is slower but correct.
+// A spare is preallocated in pieces with pauses, so that no flush waits for all of it. Without a
+// spare, the log appends to a new file, which is slower but correct.
 #pragma once
 
 #include <cstdint>
@@ -44,11 +43,11 @@ struct Segment {
   uint32_t number = 0;
   std::unique_ptr<env::File> file;
   uint64_t first_batch = 0;
-  std::vector<Place> places;      // of first_batch and on; empty for one that was lost
+  std::vector<Place> places;      // one per batch from first_batch on; zeros if lost
   uint64_t end = 0;               // where the next batch goes
-  uint32_t ahead = 0;             // bytes the file had when the segment was begun
-  PinnedGroup* pinned = nullptr;  // groups whose oldest needed record is here, as a list
-  size_t pinned_by_entries = 0;   // those of them that need an entry, not just their state
+  uint32_t ahead = 0;             // the file's size when the segment was started
+  PinnedGroup* pinned = nullptr;  // list of the groups whose oldest needed record is here
+  size_t pinned_by_entries = 0;   // how many of them need an entry, not just their state
 };
 
 [[nodiscard]] std::string segment_name(uint32_t number);
@@ -85,7 +84,7 @@ class Segments {
  private:
   [[nodiscard]] std::string path(const std::string& name) const;
   [[nodiscard]] Result<std::unique_ptr<env::File>> take_spare(const std::string& target);
-  // The number of spare files that are kept, if there are so many.
+  // The maximum number of spare files to keep.
   [[nodiscard]] size_t spares_wanted() const;
   void write_ahead();
   void wait_and_write_ahead();
@@ -105,11 +104,10 @@ class Segments {
   // The spare segment that is being filled.
   std::unique_ptr<env::File> filling_;
   uint32_t filling_number_ = 0;
-  // The previous one, kept until the next is done, because its own callback was running when it was
-  // done.
+  // The previous spare's file. It cannot be closed inside its own callback, so it is closed later.
   std::unique_ptr<env::File> filled_last_;
   uint64_t filled_ = 0;
-  uint64_t end_seen_ = 0;  // of the newest segment, when the last piece was due
+  uint64_t end_seen_ = 0;  // end of the newest segment at the last check
   env::TimerId pause_ = env::TimerId::kNone;
 };
 

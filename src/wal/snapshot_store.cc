@@ -30,8 +30,8 @@ std::string name_of(const SnapshotInfo& info) {
          std::to_string(info.index.value()) + "-" + std::to_string(info.term.value());
 }
 
-// The failure says nothing about the file: this process has no descriptors left, or the wrong user.
-// To go on without the snapshot would mean to delete the log behind it.
+// True if the error is about the process (no descriptors, wrong user) and not about the file. Such
+// an error must stop the start: continuing without the snapshot would discard the log after it.
 bool is_of_process(const Status& status) {
   return status.code() == Code::kResourceExhausted || status.code() == Code::kPermissionDenied;
 }
@@ -97,7 +97,7 @@ class Store final : public SnapshotStore {
   std::vector<std::string> notes_;
   std::map<GroupId, Wholes> wholes_;
   std::map<GroupId, Part> parts_;
-  std::multiset<std::string> settling_;  // names that are being given
+  std::multiset<std::string> settling_;  // names with a rename in progress
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 
@@ -122,7 +122,7 @@ class FileWriter final : public SnapshotWriter {
         answer(status);  // may destroy the writer
         return;
       }
-      finished_ = true;  // the file is the store's from here on
+      finished_ = true;  // the store owns the file from here on
       store_.publish(file_->info(), kNewSuffix, wanted_, std::move(done));
     });
   }
@@ -175,7 +175,7 @@ Status Store::load() {
       const auto file = disk_.open(path(name), env::OpenMode::kRead);
       return file.ok() ? read_snapshot_head(**file) : Result<SnapshotInfo>(file.status());
     });
-    // A file of another version is not damaged, so its group must not begin again without it.
+    // A file of another version is not damaged, so fail instead of starting its group empty.
     if (is_of_process(info.status()) || info.status().code() == Code::kPreconditionFailed) {
       return info.status();
     }
@@ -224,7 +224,7 @@ Status Store::load_wholes(std::map<GroupId, std::vector<SnapshotInfo>>& found) {
 }
 
 Status Store::verify(SnapshotInfo& info) {
-  // Without its snapshot a replica has to begin with nothing, and two of them at once cost their
+  // Retry read errors. A replica without its snapshot starts empty, and two of those would cost the
   // group its quorum.
   const auto whole = read_persistently([&] {
     const auto file = disk_.open(path(name_of(info)), env::OpenMode::kRead);
@@ -379,7 +379,7 @@ void Store::drop_part(GroupId group) {
   }
   const std::string name = name_of(part->second.file.info()) + std::string(kPartSuffix);
   parts_.erase(part);
-  (void)disk_.remove(path(name));  // else the next open finds it, and a transfer starts over
+  (void)disk_.remove(path(name));  // on failure, the next open finds it
 }
 
 void Store::receive(const SnapshotInfo& info, uint64_t offset, std::string_view bytes, Done done) {
@@ -497,8 +497,8 @@ uint32_t block_seed(uint64_t block, uint32_t seed) {
   return crc32c(std::string_view(bytes, sizeof(bytes)), seed);
 }
 
-// Exactly this many bytes, or an error. What the disk says of itself is passed on: that bytes could
-// not be read now does not tell that they are damaged.
+// Reads exactly out.size() bytes. An I/O error is passed on unchanged, because it does not prove
+// that the data is damaged.
 Status read_exactly(env::File& file, uint64_t at, std::span<char> out, const char* what) {
   const auto got = file.read(at, out);
   RETURN_IF_ERROR(got);
@@ -742,7 +742,8 @@ void GrowingSnapshot::finish(Done done) {
   }
   info_.bytes = bytes_;
   info_.crc = crc_;
-  // The end of the file is no whole block of the disk, so write_aside() only syncs it.
+  // The end of the file is not a whole disk block, so it is written here and write_aside() only
+  // syncs.
   pending_.append(encode_snapshot_foot(info_, crc_));
   if (failed_.ok()) {
     failed_ = file_->write_now(at_, pending_);

@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // SnapshotStore: snapshots of groups as checksummed files, written and received in chunks.
 //
-// A snapshot is written under a temporary name, synced and renamed, and then the directory is
-// synced; only then it counts. Each chunk and the whole carry a CRC32C. A partly received snapshot
-// survives a restart, and its transfer resumes at the offset that it had reached. Format:
-// docs/formats/snapshot.md.
+// A snapshot is written under a temporary name, synced and renamed. It is valid only once the
+// directory is synced too. Each block and the whole body have a CRC32C. A partly received snapshot
+// survives a restart, and its transfer resumes where it stopped.
 #pragma once
 
 #include <cstdint>
@@ -26,9 +25,9 @@ struct SnapshotInfo {
   GroupId group;
   Index index;
   Term term;
-  std::string header;  // the owner's: configuration, stamps
+  std::string header;  // opaque; the owner stores its configuration here
   uint64_t bytes = 0;  // of the body
-  uint32_t crc = 0;    // likewise; 0: not known
+  uint32_t crc = 0;    // of the body; 0: unknown
 };
 
 // Writes one snapshot. If it is destroyed without finish(), it leaves nothing behind.
@@ -62,11 +61,11 @@ class SnapshotStore {
   [[nodiscard]] virtual Result<std::unique_ptr<SnapshotReader>> newest(GroupId group) = 0;
   [[nodiscard]] virtual Result<std::unique_ptr<SnapshotWriter>> create(SnapshotInfo info) = 0;
 
-  // Receiving: pieces arrive in order, the next only after `done`; a piece at offset 0 starts over.
-  // received() returns the offset at which an interrupted transfer of the same snapshot can resume.
-  // `done` may run within the call; it never runs if the group is removed or a transfer starts over
-  // meanwhile. If the info has `bytes` and `crc`, the finished file must match them: the files of
-  // two replicas for one entry may differ, and two halves of different files are no snapshot.
+  // Receiving: pieces must arrive in order, each after the previous `done`. A piece at offset 0
+  // starts over. received() returns the offset at which an interrupted transfer can resume. `done`
+  // may run within the call; it never runs if the group is removed or the transfer starts over. If
+  // `info` has `bytes` and `crc`, the finished file must match them. Two replicas' snapshots of one
+  // index may differ, so a transfer must not mix their pieces.
   using Done = UniqueFunction<void(Status)>;
   [[nodiscard]] virtual uint64_t received(GroupId group, Index index, Term term) const = 0;
   virtual void receive(const SnapshotInfo& info, uint64_t offset, std::string_view bytes,
@@ -79,13 +78,13 @@ class SnapshotStore {
   virtual void remove_group(GroupId group) = 0;
 };
 
-// The bytes of a snapshot file. docs/formats/snapshot.md is the page.
+// The format of a snapshot file. See docs/formats/snapshot.md.
 //
 //   | head 40 + owner's header | block | block | ... | last, shorter block | foot 32 |
 //
-// A block is a checksum and up to 64 KiB of the body, so that a piece at any offset can be found
-// without an index and verified alone. The checksum of a block is bound to the snapshot and to the
-// block's place.
+// A block is a checksum and up to 64 KiB of the body, so any offset can be located without an index
+// and verified on its own. A block's checksum is seeded with the snapshot's identity and the
+// block's number.
 
 inline constexpr size_t kBlockBytes = 64 * 1024;
 inline constexpr size_t kBlockHeadBytes = 4;
@@ -128,16 +127,14 @@ struct GoodPart {
 [[nodiscard]] Result<std::string> read_body(env::File& file, const SnapshotInfo& info,
                                             uint64_t offset, size_t bytes_max);
 
-// The file of a snapshot that is being taken or received. Bytes of the body become framed blocks.
-// Full blocks of the disk are written by the side thread as they fill, from the file's start, and
-// are synced now and then. So neither the loop nor the syncs of the log, for which clients wait,
-// are delayed much.
+// The file of a snapshot that is being taken or received. It frames the body into blocks, writes
+// whole disk blocks in the background as they fill, and syncs periodically. This keeps it from
+// delaying the loop and the syncs of the log, which clients wait for.
 class GrowingSnapshot {
  public:
   using Done = UniqueFunction<void(Status)>;
-  // The rest of the body that does not fill a block of the disk yet is kept in memory. With kInFile
-  // it is also written to the file, so that a transfer can resume after a crash as far on as
-  // possible.
+  // The remainder that does not fill a disk block is kept in memory. With kInFile it is also
+  // written to the file, so that a transfer loses as little as possible in a crash.
   enum class Rest : uint8_t { kInMemory, kInFile };
 
   GrowingSnapshot(SnapshotInfo info, std::unique_ptr<env::File> file, Rest rest)
@@ -158,9 +155,9 @@ class GrowingSnapshot {
   // Writes the rest and syncs the whole file.
   void finish(Done done);
 
-  [[nodiscard]] const SnapshotInfo& info() const { return info_; }  // whole once it is finished
+  [[nodiscard]] const SnapshotInfo& info() const { return info_; }  // complete after finish()
   [[nodiscard]] uint64_t bytes() const { return bytes_; }           // of the body
-  [[nodiscard]] uint32_t crc() const { return crc_; }               // likewise
+  [[nodiscard]] uint32_t crc() const { return crc_; }               // of the body
 
  private:
   void frame(std::string_view body);
@@ -174,9 +171,9 @@ class GrowingSnapshot {
   uint64_t bytes_ = 0;
   uint32_t crc_ = 0;
   uint64_t block_ = 0;
-  std::string filling_;  // the block at hand
+  std::string filling_;  // the incomplete current block
   std::string pending_;  // framed, and not written yet
-  uint64_t at_ = 0;      // where that goes
+  uint64_t at_ = 0;      // file offset of pending_
   uint64_t unsynced_ = 0;
   Status failed_;
 };

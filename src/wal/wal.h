@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// Wal: the durable log of one shard, shared by its groups: one write and one sync for all that the
-// groups of a turn have to say.
+// Wal: the write-ahead log of one shard, shared by all its groups. The appends of one loop turn
+// take one write and one sync (group commit).
 //
-// append() collects; flush() starts one write of everything collected and one sync, and calls back
-// when it is durable. Flushes complete in order. read() answers from what was appended, durable or
-// not. The bytes of a segment, the meaning of each record and what recovery makes of every kind of
-// damage stand in docs/formats/wal.md.
+// append() collects records. flush() writes and syncs everything collected, and calls back when it
+// is durable. Flushes complete in order. read() returns appended records, durable or not.
+// docs/formats/wal.md describes the format and how recovery handles each kind of damage.
 //
 // Invariants:
 //   1. after recovery, a group's log is what was durable at the crash, plus at most a prefix of
-//      what was on its way; a record is never invented, reordered or altered.
+//      what was being written; a record is never invented, reordered or altered.
 //   2. damage to a record that was once synced is reported as a hole or a suspect tail, never cut.
 //   3. a segment is freed only when no group needs a record of it.
 #pragma once
@@ -64,7 +63,7 @@ struct Hole {
 struct RecoveredGroup {
   GroupId group;
   State state;
-  Index compacted;  // entries through here were given up (a snapshot has them)
+  Index compacted;  // entries through here were dropped in favour of a snapshot
   Term compacted_term;
   Index last;                  // == compacted if the log is empty
   std::vector<TermRun> terms;  // from compacted on
@@ -78,17 +77,17 @@ enum class SyncPolicy : uint8_t { kAlways, kInterval, kNever };
 struct Options {
   std::string directory = "wal";
   uint64_t segment_bytes = 64ull * 1024 * 1024;
-  // Segments written ahead and kept for reuse; overwriting is faster than growing a file.
+  // Preallocated segments kept for reuse. Overwriting is faster than growing a file.
   size_t spare_segments = 2;
   SyncPolicy sync = SyncPolicy::kAlways;
   Duration sync_interval = Duration::millis(100);
-  // Record kinds that recovery hands back whole (configurations).
+  // Recovery returns the complete records of these kinds (configurations).
   std::vector<uint8_t> kinds_kept;
   // A group whose oldest needed record is this many segments back is rewritten forward.
   size_t rewrite_after_segments = 8;
-  // Called when the disk refuses to read what was written: true if no other node has the entries of
-  // the group. Then nothing is given up for lost, because the disk may read it later. `found` is
-  // what recovery knows of the group, and null after the start.
+  // Called after a read error. Returns true if no other node has the group's entries. They are then
+  // not declared lost, because a later read may succeed. `found` is what recovery knows about the
+  // group, and is null after the start.
   std::function<bool(GroupId, const RecoveredGroup* found)> is_alone;
 };
 
@@ -107,15 +106,16 @@ class Wal {
   struct Opened {
     std::unique_ptr<Wal> wal;
     std::vector<RecoveredGroup> groups;
-    std::vector<std::string> notes;  // one sentence per thing that recovery found odd
-    size_t damages = 0;              // so many of them tell of damage, the others of a crash
+    std::vector<std::string> notes;  // one sentence per anomaly that recovery found
+    size_t damages = 0;              // how many notes report damage rather than a crash
     // A synced batch could not be read at all, so a group that is not in `groups` may have lived
     // here. A new replica of such a group on this node must count as suspect.
     bool groups_unknown = false;
   };
 
-  // Blocking: scans the segments. kCorrupted only for damage that cannot be pinned to groups.
-  // kUnavailable, with all files as they were, if the disk refuses to read what only this node has.
+  // Recovers the log from its segments. Blocks. Returns kCorrupted only for damage that cannot be
+  // attributed to groups. Returns kUnavailable, and changes no file, if data that only this node
+  // has cannot be read.
   [[nodiscard]] static Result<Opened> open(env::Disk& disk, env::Clock& clock, env::Timer& timer,
                                            const Options& options);
   virtual ~Wal() = default;
@@ -123,31 +123,31 @@ class Wal {
   // Appends to the batch. Records are contiguous; a first index at or below the last one replaces
   // everything from there. REQUIRES: the first index is at most last + 1 (or it fills a hole).
   virtual void append(GroupId group, const State* state, std::span<const Record> records) = 0;
-  // Begins to fetch what append() will look at.
+  // Prefetches the memory that append() will use.
   virtual void fetch_ahead(GroupId group) const = 0;
   // Everything through `index` may be dropped, because a durable snapshot covers it. If index >
   // last, or if the entry there has another term, the log is emptied and restarts after `index` (an
   // installed snapshot).
   virtual void compact(GroupId group, Index index, Term term) = 0;
   virtual void remove_group(GroupId group) = 0;
-  // The owner has brought a suspect tail up to date with a leader and vouches for it from now on.
-  // Until then each recovery reports the group as suspect again. Harmless for any other group.
+  // Clears the suspect mark after a leader has brought the group up to date. Until then every
+  // recovery reports the group as suspect again. Does nothing for other groups.
   virtual void trust(GroupId group) = 0;
   // True if something was appended since the last flush.
   [[nodiscard]] virtual bool dirty() const = 0;
   // A failed flush is final for the node: what the disk holds is unknown until a restart.
   virtual void flush(FlushDone done) = 0;
 
-  // Entries from `first` through `last`, as many as fit in `bytes_max` and at least one; fewer if
-  // the disk is slow, for this blocks.
-  // kNotFound if the first was compacted away, kCorrupted for a hole or a checksum that fails
-  // (which becomes a hole), kUnavailable if the disk refuses to read what only this node has.
+  // Reads the entries from `first` through `last`: as many as fit in `bytes_max`, but at least one.
+  // It blocks, so it returns fewer if the disk is slow. Fails with kNotFound if `first` is
+  // compacted, with kCorrupted for a hole or a bad checksum (which creates a hole), and with
+  // kUnavailable for a read error on data that only this node has.
   [[nodiscard]] virtual Result<std::vector<Record>> read(GroupId group, Index first, Index last,
                                                          size_t bytes_max) = 0;
-  // The disk is full: files that are kept for reuse make room for what matters more.
+  // Deletes surplus spare segments, because the disk is full.
   virtual void give_back_spares() = 0;
-  // The bytes of the log that cannot be freed because of this group. The maximum if an entry could
-  // not be moved forward, because the disk does not read it: only a snapshot can free its segment.
+  // The bytes of the log that cannot be freed because of this group. Returns UINT64_MAX if an entry
+  // could not be rewritten after a read error; only a snapshot can then free its segment.
   [[nodiscard]] virtual uint64_t bytes_of(GroupId group) const = 0;
   [[nodiscard]] virtual Stats stats() const = 0;
 };

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate-wal-dump: prints what a log or a snapshot directory holds. Reads only; safe on a copy,
-// and on the files of a stopped node. Ends with 0 if nothing is damaged, 1 if something is, 2 if
-// it cannot be told.
+// quorate-wal-dump: prints the contents of a log or snapshot directory. It is read-only, and safe
+// on a copy or on the files of a stopped node. Exit status: 0 if nothing is damaged, 1 if something
+// is, and 2 on a usage or read error.
 #include <charconv>
 #include <iostream>
 #include <string_view>
