@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Api: the typed interface to the meta group, for the node's placement and for the edges.
+// Api: the typed interface to the meta group, for the node's placement and the protocol frontends.
 //
 // It encodes, proposes or reads, decodes, and returns every failure, of the machine or of the
 // environment, as a Status. Everything runs on one loop, like Proposer. Data that every node has,
@@ -19,8 +19,8 @@ class Api {
   // `proposer` must outlive every call.
   explicit Api(Proposer& proposer) : proposer_(proposer) {}
 
-  // Most commands may simply be said again when their outcome is unknown; for those that may not
-  // (CreateObject answers already_exists the second time) give a key.
+  // Most commands are idempotent, and can be retried after an unknown outcome. Pass an idempotency
+  // key for the others; for example, a repeated CreateObject fails with already_exists.
   void apply(const Command& command, Done done, Duration timeout = Duration::seconds(10),
              CommandKey key = {});
   void query(const Query& query, ReadMode mode, Done done,

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands of the meta group, and their bytes; queries and answers are in answers.h.
+// The commands, queries and answers of the meta group, and their encoding (docs/formats/meta.md).
 //
-// The numbers in the log are the positions in the variant: append only. Format: docs/formats/
-// meta.md; every struct names its fields once (verb/rules.h).
+// The position of a type in its variant is its tag in the log and on the wire, so only append to
+// the variants. Every struct lists its fields once (verb/rules.h).
 #pragma once
 
 #include <string>
@@ -30,8 +30,7 @@ struct NodeSpec {
 
 // ---- commands -----------------------------------------------------------------------------------
 
-// The first command of a cluster's life. Repeated with the same cluster id it changes nothing; with
-// another one it is refused.
+// Creates the cluster. A repeat with the same cluster id changes nothing; another id is rejected.
 struct Bootstrap {
   Settings settings;
   uint32_t groups = 12;
@@ -45,8 +44,8 @@ struct Bootstrap {
   }
 };
 
-// Adds a node. Id zero stands for the next free one. May be repeated: while the node is joining,
-// the same raft address gets the same id again.
+// Adds a node. Id zero requests the next free id. It is idempotent: while the node is joining, the
+// same Raft address gets the same id again.
 struct AddNode {
   NodeSpec node;
   NodeId replaces;
@@ -58,8 +57,8 @@ struct AddNode {
   }
 };
 
-// Sent by a joining node when it sees itself in its own copy of the meta state: it is alive, and
-// has caught up. Now it gets its share.
+// Sent by a joining node once it appears in its own copy of the meta state, which proves that it
+// has caught up. The node is then assigned its share of replicas.
 struct ActivateNode {
   NodeId node;
 
@@ -101,7 +100,7 @@ struct DrainNode {
   }
 };
 
-// Takes a draining node back.
+// Cancels the drain of a node.
 struct ResumeNode {
   NodeId node;
 
@@ -109,7 +108,8 @@ struct ResumeNode {
   static void fields(auto& self, auto& io) { io("node", self.node); }
 };
 
-// Only once no group needs it. With `force` at once, whatever is on it: for a machine that burnt.
+// Removes a node that no group needs. With `force` it removes the node regardless of its replicas,
+// for a machine that is permanently lost.
 struct RemoveNode {
   NodeId node;
   bool force = false;
@@ -204,7 +204,8 @@ struct DeleteObject {
   }
 };
 
-// A user without a hash keeps the old one. A token gets no other: its secret was given away.
+// Creates or updates a user or token. An empty hash keeps the old one. A token's hash cannot
+// change.
 struct PutPrincipal {
   Principal principal;
 
@@ -223,8 +224,8 @@ struct DeletePrincipal {
   }
 };
 
-// Changes the options of an object, or removes it, if it still has this number and these options:
-// several clients may change the same object, and a name may be reused.
+// Changes the options of an object, or removes it, if its id and options are as expected
+// (compare-and-swap). Several clients may change the same object, and a name may be reused.
 struct ChangeObject {
   ServiceId kind = {};
   std::string name;
@@ -244,7 +245,7 @@ struct ChangeObject {
   }
 };
 
-// Sent by a node whose configuration has another site than the map.
+// Sent by a node whose configured site differs from the one in the map.
 struct SetNodeSite {
   NodeId node;
   Site site;
@@ -292,12 +293,9 @@ inline constexpr uint8_t kFirstTag<meta::Command> = 1;
 
 namespace quorate::meta {
 
-// The queries and answers of the meta group, and their bytes. Positions in the variants are on the
-// wire: append only.
-
 // ---- queries ------------------------------------------------------------------------------------
 
-// The whole map, unless the asker has this generation already.
+// Returns the whole map, unless the caller already has this generation.
 struct GetMap {
   uint64_t known_generation = 0;
 
@@ -316,7 +314,7 @@ struct GetObject {
   }
 };
 
-// In order of name, those after `after`.
+// Lists the objects whose names come after `after`, in name order.
 struct ListObjects {
   ServiceId kind = {};
   std::string after;
@@ -445,12 +443,12 @@ struct MapFound {
 using Success = std::variant<Done, Added, Placed, ObjectFound, ObjectList, PrincipalFound,
                              PrincipalList, MapUnchanged, MapFound>;
 
-// A refusal is the Status.
+// A rejected command or query returns its Status.
 using Answer = Result<Success>;
 
 [[nodiscard]] std::string encode_query(const Query& query);
 [[nodiscard]] Result<Query> decode_query(std::string_view bytes);
-// Status first, as every service's answer has it (registry.h); then, if ok, the success.
+// Writes the status, as every service does (registry.h), and then the result if the status is ok.
 void encode_answer(const Answer& answer, std::string& out);
 // kCorrupted if the bytes are not an answer.
 [[nodiscard]] Answer decode_answer(std::string_view bytes);

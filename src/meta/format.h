@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Format: the bytes of the meta group. They are those of all declared structs
-// (verb/bytes.h) behind one byte for the version of the format.
+// The encoding of the meta group's values: a version byte, followed by the standard encoding of
+// declared structs (verb/bytes.h).
 #pragma once
 
 #include <string>

@@ -10,7 +10,7 @@
 
 namespace quorate::meta {
 
-// Through freeze and restore, in pieces of every size.
+// Copies the state through a snapshot, in pieces of random sizes.
 inline Status copy_by_image(State& from, State& to, uint64_t seed) {
   Prng prng(seed);
   const auto source = from.freeze();

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// The assignment of replicas is a flow problem: groups need replicas, nodes have quotas. The
-// highest score decides nearly always. If that gets stuck, a shortest path of moves through other
-// groups makes room. By the theory of flows such a path exists whenever the quotas can be met at
-// all, and Domains::shares() only makes quotas that can be met. With limits for zones and hosts the
-// same holds by the theory of matroids, because the path is a shortest one.
+// Assigning replicas is a flow problem: groups need replicas, and nodes have quotas. A greedy
+// choice by score nearly always works. If it gets stuck, a shortest augmenting path of moves
+// through other groups makes room. Such a path exists whenever the quotas are feasible, and
+// Domains::shares() only produces feasible quotas. With limits for zones and hosts this is matroid
+// intersection, which is why the path must be a shortest one.
 #include "meta/placement.h"
 
 #include <algorithm>
@@ -19,10 +19,9 @@
 #include "base/prng.h"
 
 namespace quorate::meta {
+namespace {
 
-// The two tools of placement.cc: how often two nodes meet, and the shortest way from nodes that
-// have too much to one that has too little. Nodes are positions in a vector.
-
+// A counter for each ordered pair of nodes. Nodes are identified by their position.
 class PairCounts {
  public:
   explicit PairCounts(size_t nodes) : nodes_(nodes), counts_(nodes * nodes) {}
@@ -39,8 +38,8 @@ class PairCounts {
   std::vector<uint32_t> counts_;
 };
 
-// Breadth first from `sources`, in their order, along edges `joined(a, b)` to the first node with
-// `target(node)`. The nodes on the way, both ends included; empty if there is none.
+// Searches breadth-first from `sources`, along the edges `joined(a, b)`, for a node with
+// `target(node)`. Returns the path including both ends, or an empty vector.
 template <class Joined, class Target>
 [[nodiscard]] std::vector<size_t> shortest_path(size_t nodes, const std::vector<size_t>& sources,
                                                 const Joined& joined, const Target& target) {
@@ -68,8 +67,6 @@ template <class Joined, class Target>
   }
   return {};
 }
-
-namespace {
 
 GroupId group_at(size_t position) { return GroupId(static_cast<uint32_t>(position) + 1); }
 
@@ -126,8 +123,8 @@ class ReplicaSpread {
     return static_cast<int64_t>(load_[node]) - static_cast<int64_t>(quota_[node]);
   }
 
-  // True if the limits of zones and hosts let the group have `node` in place of `giver`. The two
-  // may be the same, and `giver` may be nodes_, which is none.
+  // True if the zone and host limits allow `node` to replace `giver` in the group. The two may be
+  // equal. A `giver` of nodes_ means that no replica is replaced.
   [[nodiscard]] bool admits(size_t group, size_t node, size_t giver) const {
     if (!domains_.restricts()) {
       return true;
@@ -185,8 +182,8 @@ class ReplicaSpread {
     }
   }
 
-  // The replica to remove, or nodes_ if there is none too many. Those in crowded zones and hosts go
-  // first, then those on the fullest nodes, and of these the lowest scores.
+  // Returns the replica to remove, or nodes_ if the group has no surplus. It prefers replicas that
+  // violate a zone or host limit, then those on the most loaded nodes, then the lowest score.
   [[nodiscard]] size_t surplus_of(size_t group) const {
     size_t victim = nodes_;
     std::tuple<bool, int64_t, uint64_t> worst;
@@ -217,7 +214,7 @@ class ReplicaSpread {
     }
   }
 
-  // The group can take no node with room, so another node passes on one of its replicas.
+  // No node below its quota can join this group, so another node passes on one of its replicas.
   size_t make_room(size_t group) {
     std::vector<size_t> outside;
     for (size_t node = 0; node < nodes_; ++node) {
@@ -439,8 +436,9 @@ class LeaderSpread {
     }
   }
 
-  // The rest needs chains of transfers. With weights or dead nodes the quotas may be impossible.
-  // Each chain makes two loads more equal, so this ends at the most even distribution.
+  // Balances the remaining excess with chains of transfers. Weights or dead nodes may make the
+  // quotas infeasible. Each chain evens out two loads, so the loop terminates at the most even
+  // distribution.
   void take_by_paths() {
     for (bool changed = true; changed;) {
       changed = false;
@@ -456,9 +454,9 @@ class LeaderSpread {
     }
   }
 
-  // Nodes of equal weight may have quotas that differ by one, and the larger ones were given out
-  // without a look at the replicas. If a quota is missed, two such nodes trade theirs where that
-  // lets a chain make their loads more equal.
+  // Nodes of equal weight may have quotas that differ by one, and the larger quotas were assigned
+  // without regard to where the replicas are. Two such nodes swap quotas if a chain of transfers
+  // can then even out their loads.
   [[nodiscard]] bool trade_quotas() {
     for (size_t giver = 0; giver < nodes_; ++giver) {
       const std::vector<size_t> path = shortest_path(

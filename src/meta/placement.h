@@ -1,16 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 // Placement: chooses the nodes for a group's replicas, and its preferred leader. Pure arithmetic.
 //
-// Rendezvous hashing decides (each pair of group and node has a score, and a group takes the nodes
-// with the highest ones), under a quota per node that makes the result even: plain rendezvous
-// hashing leaves 12 groups on 5 nodes with anything from 4 to 11 replicas each. Existing replicas
-// stay, unless their node leaves or has more than its quota, so that
-//   1. a node that joins receives its quota, and nothing else moves;
-//   2. of a node that leaves, exactly its replicas move (rarely one more has to make room);
-//   3. loads differ from the weighted share by less than one, wherever that is possible at all.
-// All of that holds within the limits for zones and hosts (domains.h), which come first.
-// The price is that the result depends on history; all replicas of the meta group have the same
-// one. See docs/decisions/placement.md.
+// Placement uses rendezvous hashing: each pair of group and node has a score, and a group takes the
+// nodes with the highest scores. A quota per node keeps the result even; without it, 12 groups on 5
+// nodes can leave a node with anything from 4 to 11 replicas. Existing replicas stay unless their
+// node leaves or exceeds its quota, so that
+//   1. a joining node receives its quota, and nothing else moves;
+//   2. only the replicas of a leaving node move (rarely one more has to make room);
+//   3. each load differs from its weighted share by less than one, where that is possible.
+// The limits for zones and hosts (Domains) take precedence. The price is that the result depends on
+// history, which is the same on all replicas of the meta group. See docs/decisions/placement.md.
 //
 // Cost: groups x nodes scores. Vectors of groups are indexed by position; the group at position i
 // has number i + 1 (the meta group is placed by place_meta()).
@@ -31,7 +30,7 @@ struct Candidate {
   uint32_t weight = kWeightDefault;  // not 0
   bool may_lead = true;
   Site site = {};
-  size_t leader_rank = 0;  // a group is led by one of its voters with the lowest
+  size_t leader_rank = 0;  // voters with the lowest rank are preferred as leaders
 };
 
 struct PlacementRules {
@@ -49,16 +48,16 @@ struct Claim {
   uint32_t cap = 0;
   uint32_t held = 0;
 };
-// `total` in parts by weight, none above its cap; each part is its exact share rounded down or up.
-// A claim that holds more than its share rounded down is rounded up first, then the one that lost
-// most. REQUIRES: the caps add up to `total` at least.
+// Divides `total` by weight, with no part above its cap. Each part is its exact share, rounded down
+// or up. Claims that already hold more than their rounded-down share are rounded up first, and then
+// those with the largest remainder. REQUIRES: the caps add up to at least `total`.
 [[nodiscard]] std::vector<uint32_t> quotas(const std::vector<Claim>& claims, uint32_t total);
 
-// Each group gets min(replication, nodes) replicas. Those in `current` stay where they may.
+// Gives each group min(replication, nodes) replicas, and keeps those in `current` where possible.
 [[nodiscard]] Placement place(const PlacementRules& rules, Placement current);
 
-// One leader per group among its voters that may lead; none where there is no such voter. Those in
-// `current` stay where they may; loads follow the weights as evenly as the placement allows.
+// Chooses a leader for each group among its eligible voters, or none if it has no such voter. It
+// keeps those in `current` where possible, and balances by weight as far as the placement allows.
 [[nodiscard]] std::vector<NodeId> spread_leaders(const PlacementRules& rules,
                                                  const Placement& placement,
                                                  std::vector<NodeId> current);
@@ -69,13 +68,13 @@ struct Claim {
 [[nodiscard]] std::vector<NodeId> place_meta(const PlacementRules& rules, uint32_t voters_max,
                                              const std::vector<NodeId>& current);
 
-// Domains: the zones and hosts of the nodes, and how many replicas of one group each may have.
+// Domains: the failure domains (zones and hosts), and how many replicas of one group each may hold.
 //
-// A zone gets no more than the group can lose, and a host gets one. If there are too few zones or
-// hosts for that, the limits are the smallest that can be kept, first that of the zones. A node
-// without a host is a host by itself, and a host without a zone is a zone by itself.
+// A zone holds only a minority of a group's replicas, and a host holds one. If there are too few
+// zones or hosts for that, the limits are raised as little as possible, with priority for the zone
+// limit. A node without a host counts as its own host, and a host without a zone as its own zone.
 //
-// A node is a position in the list of candidates.
+// Nodes are identified by their position in the list of candidates.
 
 class Domains {
  public:
@@ -84,13 +83,13 @@ class Domains {
 
   [[nodiscard]] size_t in_zone_max() const { return in_zone_max_; }
   [[nodiscard]] size_t on_host_max() const { return on_host_max_; }
-  // False if any choice of distinct nodes keeps the limits.
+  // False if every choice of distinct nodes is within the limits.
   [[nodiscard]] bool restricts() const { return restricts_; }
   // True if a group of `members` may also have `node`, which is not among them.
   [[nodiscard]] bool admits(std::span<const size_t> members, size_t node) const;
 
-  // The replicas of `groups` groups for each node, by weight and within the limits. `held`: as for
-  // quotas().
+  // Returns each node's quota of replicas for `groups` groups, by weight and within the limits.
+  // `held` is each node's current load, as in Claim.
   [[nodiscard]] std::vector<uint32_t> shares(uint32_t groups,
                                              const std::vector<uint32_t>& held) const;
 

@@ -69,8 +69,8 @@ class Planner {
     return node == view_.self ||
            (state != nullptr && state->live && state->caught_up && !state->doubted);
   }
-  // While an entry that changes the voters is on its way, a candidate may need both majorities, and
-  // only a leader can repair a replica in doubt.
+  // During a change of voters, a candidate may need both majorities. A doubted replica does not
+  // count, because only a leader can repair it.
   [[nodiscard]] bool would_vote(NodeId node) const {
     const PeerState* state = peer(node);
     return live(node) && (state == nullptr || !state->doubted);
@@ -82,7 +82,8 @@ class Planner {
     return static_cast<size_t>(votes) >= majority(voters.size());
   }
 
-  // Learners do not count in any quorum, so only the order of the groups matters here.
+  // Adds and removes learners. They count in no quorum, so adding one only waits for the group's
+  // turn.
   [[nodiscard]] Step set_learners() const {
     Step step{StepKind::kChange, {}, NodeId(), Reason::kLearners};
     const auto add = [&](NodeId node) {
@@ -106,8 +107,8 @@ class Planner {
     return step.changes.empty() ? wait(Reason::kAsWanted) : step;
   }
 
-  // A learner that did not answer yet is invited when it does. A node that has just announced
-  // itself gets no map before it is a learner, so none of its messages would cause a second look.
+  // True if a wanted learner has not been added yet. The caller must then keep polling: a new node
+  // receives no map until it is a learner, so it sends nothing that would trigger another check.
   [[nodiscard]] bool awaits_learner() const {
     return std::any_of(group_.learners.begin(), group_.learners.end(),
                        [this](NodeId node) { return !votes(node) && !learns(node); });
@@ -132,7 +133,7 @@ class Planner {
       if (learns(replica) && caught_up(replica)) {
         entering.push_back(replica);
       } else if (learns(replica) && live(replica)) {
-        return balance(Reason::kCatchingUp);  // one change for all is one joint phase less
+        return balance(Reason::kCatchingUp);  // wait, to promote all in one joint change
       } else {
         obstacle = live(replica) ? Reason::kNoTurn : Reason::kTargetDown;
       }
@@ -200,7 +201,7 @@ bool lives(const Map& map, NodeId node) {
   return found != nullptr && found->state != NodeState::kRemoved && !found->dead;
 }
 
-// The nodes that are busy while a group moves; none if it has nothing to move or cannot.
+// Returns the nodes that take part in moving this group; none if it need not or cannot move.
 std::vector<NodeId> movers(const Map& map, const Group& group) {
   const std::vector<NodeId> voters = known_voters(group);
   const auto alive =
@@ -291,6 +292,7 @@ ReplicaWork replica_work(const Map& map, NodeId self, const std::vector<LocalRep
     // The replica of the meta group is removed last, because the node gets all of its information
     // from it.
     if (!needed && here && group.id != kMetaGroup && !reported.term.none() &&
+        // A report older than the replica's own configuration may predate its being added again.
         (at->config_index <= reported.config_index || MUTANT(destroys_members))) {
       work.destroy.push_back(group.id);
     }

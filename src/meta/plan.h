@@ -2,21 +2,21 @@
 // Plan: computes the next step from a group's present configuration to the wanted one. Pure;
 // node/placement uses it.
 //
-// Every group's leader acts by itself, one step at a time, and looks again after each:
+// Each group's leader acts independently. It takes one step at a time, and plans again after each:
 //
 //   wanted 1 2 4, has {1 2 3}            add learner 4                    (when it is its turn)
 //   {1 2 3} learner 4, catching up       wait
-//   {1 2 3} learner 4, caught up         one joint change: 4 votes, 3 goes
-//   leader 3 itself is to go             hand leadership to one that stays, first
-//   {1 2 4}, wanted by the placement     done; leadership to the preferred one
+//   {1 2 3} learner 4, caught up         one joint change: promote 4, remove 3
+//   leader 3 is to be removed            first transfer leadership to a voter that stays
+//   {1 2 4}, as wanted                   done; transfer leadership to the preferred node
 //
 // Rules that hold at every step:
-//   1. nobody votes before it has caught up;
-//   2. no change is begun unless a majority of the old and of the new voters is alive, and would
-//      vote even after a restart;
-//   3. there are never fewer voters than the lesser of what was there and what is wanted;
-//   4. who leads does not leave;
-//   5. a replica is destroyed only when the group itself has said that it is no member.
+//   1. a replica becomes a voter only after it has caught up;
+//   2. a change begins only if majorities of the old and the new voters are alive, and would vote
+//      even after a restart;
+//   3. the number of voters never falls below both its initial and its wanted value;
+//   4. the leader is never removed;
+//   5. a replica is destroyed only after the group has reported that it is not a member.
 #pragma once
 
 #include <cstdint>
@@ -30,17 +30,17 @@ namespace quorate::meta {
 
 struct PeerState {
   NodeId node;
-  bool live = false;       // answered lately
-  bool caught_up = false;  // lacks so little that it would not delay a commit
-  bool doubted = false;    // its vote cannot be counted on: its disk may have lost something
+  bool live = false;       // responded recently
+  bool caught_up = false;  // close enough to the leader not to delay a commit
+  bool doubted = false;    // its vote is unreliable, because its disk may have lost data
 };
 
 // The state of a group as its leader sees it.
 struct LeaderView {
   NodeId self;
-  Members config;                // the newest
-  bool settled = false;          // it is committed and not joint
-  std::vector<PeerState> peers;  // of the configuration (also `self`), and who shall enter it
+  Members config;                // the newest configuration
+  bool settled = false;          // `config` is committed and not joint
+  std::vector<PeerState> peers;  // the members, including `self`, and the nodes to be added
   bool has_turn = false;         // see turns()
   bool may_balance = false;      // leadership may move just for balance
 };
@@ -58,16 +58,16 @@ enum class StepKind : uint8_t { kNone, kChange, kTransfer };
 
 enum class Reason : uint8_t {
   kAsWanted,      // nothing to do
-  kChanging,      // a change is on its way
+  kChanging,      // a change is in progress
   kNoTurn,        // other groups move first
-  kTargetDown,    // a node that shall enter does not answer
-  kCatchingUp,    // a learner is not there yet
+  kTargetDown,    // a node to be added does not respond
+  kCatchingUp,    // a learner has not caught up yet
   kNoQuorum,      // a change now could leave the group without a majority
-  kNobodyToLead,  // the leader is to go, and none that stays can take over yet
-  kLearners,      // learners enter, or those that nobody wants go
-  kSwap,          // voters enter and leave
-  kHandOver,      // the leader is to go
-  kBalance,       // another one is preferred
+  kNobodyToLead,  // the leader is to be removed, but no successor is ready
+  kLearners,      // add or remove learners
+  kSwap,          // add and remove voters
+  kHandOver,      // transfer leadership, because the leader is to be removed
+  kBalance,       // transfer leadership to the preferred node
 };
 
 struct Step {
@@ -80,11 +80,11 @@ struct Step {
 [[nodiscard]] Step next_step(const Group& group, const LeaderView& view);
 [[nodiscard]] std::string_view name_of(Reason reason);
 
-// The groups that may move replicas now, ascending. These are the groups that differ from the
-// wanted state, in order of number, as long as no node receives or gives up more than
-// `per_node_max` at once. Every node computes the same from the same map, so no coordination is
-// needed. A group that cannot move (no living majority, or only dead targets) blocks no other. The
-// meta group always may.
+// Returns the groups that may move replicas now, in ascending order. Groups that differ from their
+// wanted state are admitted by number, as long as no node takes part in more than `per_node_max`
+// moves. Every node computes the same result from the same map, so no coordination is needed. A
+// group that cannot move (no live majority, or only dead targets) blocks no other. The meta group
+// is always admitted.
 [[nodiscard]] std::vector<GroupId> turns(const Map& map, uint32_t per_node_max);
 
 struct LocalReplica {

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// State: the machine of the meta group. Topology is the larger part; named objects, users and
-// tokens are in a table beside it, under "o" or "p", their kind (u8) and their name.
+// State: the state machine of the meta group. It consists of the Topology and a table of named
+// objects, users and tokens. A table key is "o" or "p", the kind (u8) and the name.
 //
-// Image: header length u32, hash of the header u64, header (format version, map, the last object
-// number given), then the image of the table.
+// Snapshot image: header length u32, hash of the header u64, header (format version, map, last
+// object id), and then the image of the table.
 #pragma once
 
 #include <memory>
@@ -34,7 +34,7 @@ class State {
 
   Answer apply(const Command& command, const ApplyContext& context);
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
-  // Nothing here falls due: an expired token is refused by who reads it.
+  // Nothing expires here. The reader of a token checks its expiry.
   [[nodiscard]] Stamp next_due() const { return Stamp::never(); }
   [[nodiscard]] std::string due_command(Stamp) const { return {}; }
 
@@ -76,13 +76,13 @@ class State {
   void clear();
 
   struct Restore {
-    std::string pending;  // until the header is whole
+    std::string pending;  // buffers pieces until the header is complete
     bool header_taken = false;
   };
 
   Topology topology_;
   Table table_;
-  size_t objects_ = 0;  // derived, as is the next
+  size_t objects_ = 0;  // both counts are derived from table_
   size_t principals_ = 0;
   uint64_t object_id_last_ = 0;
   Restore restore_;

@@ -10,14 +10,13 @@
 #include "meta/placement.h"
 
 namespace quorate::meta {
+namespace {
 
-// The rules that topology.cc (commands) and replan.cc (their consequences) share.
+std::string text(NodeId node) { return "node " + std::to_string(node.value()); }
 
-inline std::string text(NodeId node) { return "node " + std::to_string(node.value()); }
+Status refuse(Code code, std::string message) { return Status(code, std::move(message)); }
 
-inline Status refuse(Code code, std::string message) { return Status(code, std::move(message)); }
-
-inline Node make_node(const NodeSpec& spec, NodeState state, Stamp at) {
+Node make_node(const NodeSpec& spec, NodeState state, Stamp at) {
   Node node;
   node.id = spec.id;
   node.addresses = spec.addresses;
@@ -27,15 +26,15 @@ inline Node make_node(const NodeSpec& spec, NodeState state, Stamp at) {
   return node;
 }
 
-inline void set_state(Node& node, NodeState state, Stamp at) {
+void set_state(Node& node, NodeState state, Stamp at) {
   node.state = state;
   node.changed_at = at;
   node.leaving = node.leaving && state == NodeState::kDraining;
   node.evicted = false;
 }
 
-// True if there are neither repeats nor steps back.
-inline bool ascending(const std::vector<NodeId>& nodes) {
+// True if the nodes are strictly ascending.
+bool ascending(const std::vector<NodeId>& nodes) {
   for (size_t i = 1; i < nodes.size(); ++i) {
     if (nodes[i - 1] >= nodes[i]) {
       return false;
@@ -43,8 +42,6 @@ inline bool ascending(const std::vector<NodeId>& nodes) {
   }
   return true;
 }
-
-namespace {
 
 Status check_addresses(const Addresses& addresses) {
   if (addresses.raft.empty()) {
@@ -186,7 +183,7 @@ Answer Topology::apply(const ActivateNode& command, Stamp at) {
   RETURN_IF_ERROR(found);
   Node& node = **found;
   if (node.state != NodeState::kJoining) {
-    return Success(Placed{0, 0, map_.generation});  // said twice; a draining node goes on draining
+    return Success(Placed{0, 0, map_.generation});  // a retry; a draining node keeps draining
   }
   set_state(node, NodeState::kActive, at);
   node.dead = false;
@@ -412,8 +409,8 @@ Answer Topology::apply(const EvictNode& command, Stamp at) {
   return Success(replan());
 }
 
-// The consequences of a command: the wanted replicas, the nodes that may leave, and the reports of
-// leaders.
+// ---- placement, eviction and reports -------------------------------------------------------------
+
 namespace {
 
 // The nodes that may have replicas; with `meta` also those without data groups that may vote in the
@@ -447,8 +444,8 @@ bool needs(const Group& group, NodeId node) {
   return group.id != kMetaGroup && contains(group.reported.members.learners, node);
 }
 
-// Many dead nodes are more likely a broken network than broken machines, and copying their data
-// would load what is left. Evicted nodes count until their replicas have moved.
+// Many dead nodes suggest a network failure rather than broken machines, and copying their data
+// would overload the remaining nodes. Evicted nodes count until their replicas have moved.
 Status may_evict(const Map& map, NodeId id) {
   const Node* const node = map.node(id);
   if (node == nullptr || node->state != NodeState::kActive || !node->dead) {
@@ -500,7 +497,7 @@ size_t Topology::hosts() const {
       [](const Node& node) { return node.state == NodeState::kActive && node.weight > 0; }));
 }
 
-// Draining a node keeps all of its replicas, so other nodes must have room for them.
+// Draining must not reduce the number of replicas, so enough other nodes must remain.
 Status Topology::may_lose(const Node& node) const {
   if (node.state != NodeState::kActive || node.weight == 0) {
     return Status::success();
@@ -586,7 +583,7 @@ Status Topology::check_new(const NodeSpec& spec) const {
   return Status::success();
 }
 
-// The map remembers the names of at most as many removed nodes as there may be nodes.
+// Drops the oldest removed nodes once the map has more than twice the maximum number of nodes.
 void Topology::forget_removed() {
   while (map_.nodes.size() > 2 * limits::kNodesMax) {
     const auto oldest = std::find_if(map_.nodes.begin(), map_.nodes.end(), [](const Node& node) {

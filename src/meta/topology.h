@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Topology: the nodes, the groups and where their replicas shall be; the part of the meta state
-// that changes when machines come, go, die and are replaced.
+// Topology: the nodes, the groups, and the wanted placement of their replicas. This part of the
+// meta state changes when nodes join, leave, fail or are replaced.
 //
 // Invariants (check_invariants):
 //   1. nodes ascend by id, groups by number; slot ranges of the data groups cover all slots once;
 //   2. wanted replicas and learners are known nodes that are not removed, each named once;
-//   3. data groups want replicas of nodes that are active; every data group wants as many as any;
+//   3. data groups want replicas only on active nodes, and all want the same number;
 //   4. the preferred leader is a wanted voter that is not known to be dead, or none;
 //   5. the generation grows with every change, and with nothing else.
 #pragma once
@@ -21,7 +21,7 @@ namespace quorate::meta {
 
 class Topology {
  public:
-  // Each either refuses and changes nothing, or does all of it.
+  // Each command is atomic: if it is rejected, nothing changes.
   Answer apply(const Bootstrap& command, Stamp at);
   Answer apply(const AddNode& command, Stamp at);
   Answer apply(const ActivateNode& command, Stamp at);
@@ -67,10 +67,10 @@ class Topology {
   Map map_;
 };
 
-// True if the group's members, as far as they are known, or its wanted replicas name the node. In
-// the meta group every node learns, so only voters count there.
+// True if the node is a known or wanted member of the group. Learners of the meta group do not
+// count, because every node is one.
 [[nodiscard]] bool needs(const Group& group, NodeId node);
-// Says why a dead node must keep its replicas, if it must.
+// Returns ok if a dead node may be evicted, and otherwise the reason why not.
 [[nodiscard]] Status may_evict(const Map& map, NodeId node);
 
 }  // namespace quorate::meta

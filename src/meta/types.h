@@ -2,7 +2,7 @@
 // The data of the meta group: nodes, groups and the location of their replicas, named objects,
 // users.
 //
-// Each group has four fields for this, and placement works to make the third equal to the second:
+// Each group has four placement fields. Rebalancing makes `reported` equal to `wanted`.
 //   birth      the members the group was founded with: the configuration at index 0 of its log
 //   wanted     the nodes that should have its replicas; computed in apply() by placement.h
 //   reported   the nodes that have them, by the newest configuration that its leader has reported
@@ -28,10 +28,10 @@ inline constexpr GroupId kMetaGroup{};
 // joining -> active -> draining -> removed; draining may go back to active. An id is never reused.
 // A removed node stays in the table for long, so that it is told the reason when it connects.
 enum class NodeState : uint8_t {
-  kJoining = 1,   // known, follows the meta group; gets its share once it says that it is there
+  kJoining = 1,   // follows the meta group; gets its share after ActivateNode
   kActive = 2,    // has its share of replicas
   kDraining = 3,  // its replicas move away; still follows the meta group
-  kRemoved = 4,   // belongs no more
+  kRemoved = 4,   // no longer a member
 };
 
 enum class PrincipalKind : uint8_t { kUser = 1, kToken = 2 };
@@ -43,7 +43,7 @@ inline constexpr uint8_t kRightAdmin = 4;
 inline constexpr uint8_t kRightsAll = kRightRead | kRightWrite | kRightAdmin;
 
 struct Addresses {
-  std::string raft;  // host:port of the node-to-node protocol; the only one that must be there
+  std::string raft;  // host:port of the node-to-node protocol; required
   std::string http;
   std::string resp;
 
@@ -115,7 +115,7 @@ struct Members {
 struct Reported {
   Term term;  // of the newest leader that has reported
   NodeId leader;
-  Index config_index;  // of `members`; only a greater one replaces them
+  Index config_index;  // only a report with a larger index replaces `members`
   Members members;
 
   bool operator==(const Reported&) const = default;
@@ -134,7 +134,7 @@ struct Group {
   std::vector<NodeId> birth;     // sorted by node
   std::vector<NodeId> wanted;    // sorted by node
   std::vector<NodeId> learners;  // wanted learners: in the meta group all other nodes
-  NodeId preferred;              // none: whoever is elected
+  NodeId preferred;              // none: no preference
   uint64_t epoch = 0;            // grows when wanted, learners or preferred change
   Reported reported;
 
@@ -155,10 +155,10 @@ struct Group {
 struct Settings {
   uint64_t cluster_id = 0;       // zero: not bootstrapped
   uint32_t replication = 3;      // a group has this many replicas, or as many as there are nodes
-  uint32_t meta_voters_max = 5;  // of the meta group; further nodes learn
-  // Chosen at random by the founder. Most clusters have the same cluster_id, but never this.
+  uint32_t meta_voters_max = 5;  // further nodes are learners of the meta group
+  // Chosen at random by the founding node. Unlike cluster_id, it is unique to this cluster.
   uint64_t identity = 0;
-  std::vector<std::string> leader_zones = {};  // a group's leader is in the first that it can be in
+  std::vector<std::string> leader_zones = {};  // preferred zones for leaders, best first
 
   bool operator==(const Settings&) const = default;
   static void fields(auto& self, auto& io) {
@@ -174,7 +174,7 @@ struct Settings {
 struct Map {
   Settings settings;
   uint64_t generation = 0;    // grows with each change of the meta group's state
-  NodeId ids_spent;           // identifiers up to here are not given to anybody any more
+  NodeId ids_spent;           // node ids up to this one must not be reused
   std::vector<Node> nodes;    // sorted by id
   std::vector<Group> groups;  // position = id; the meta group is the first
 
@@ -198,7 +198,7 @@ struct Map {
 struct Object {
   ServiceId kind = {};
   std::string name;
-  uint64_t id = 0;                  // never used again
+  uint64_t id = 0;                  // never reused
   std::vector<GroupId> partitions;  // the group of each partition, in order
   std::string options;              // in the service's own encoding
   Stamp created_at;
@@ -218,7 +218,7 @@ struct Grant {
   ServiceId service = ServiceId::kNode;  // kNode: every service
   std::string prefix;                    // of names; empty: all
   uint8_t rights = 0;
-  std::string scope = {};  // the object (a keyspace, say) the names are in; "*": each; else none
+  std::string scope = {};  // an object such as a keyspace; "*": all; empty: default
 
   bool operator==(const Grant&) const = default;
   static void fields(auto& self, auto& io) {
@@ -229,8 +229,7 @@ struct Grant {
   }
 };
 
-// A user or a token, with its rights. The secret itself is never stored: `hash` is the result of
-// the edge's verifier.
+// A user or a token, with its permissions. Only a hash of the secret is stored.
 struct Principal {
   PrincipalKind kind = PrincipalKind::kUser;
   std::string name;
