@@ -87,7 +87,8 @@ Status check_principal(const Principal& principal) {
   }
   for (const Grant& grant : principal.grants) {
     if (grant.rights == 0 || (grant.rights & ~kRightsAll) != 0) {
-      return Status(Code::kInvalidArgument, "a grant without rights that are known");
+      return Status(Code::kInvalidArgument,
+                    "a grant must have at least one right, and only known ones");
     }
     if (grant.prefix.size() > limits::kNameBytesMax || grant.scope.size() > limits::kNameBytesMax) {
       return Status(Code::kTooLarge, "the prefix or scope of a grant is too long");
@@ -206,7 +207,7 @@ Answer State::on(const PutPrincipal& command, Stamp) {
   }
   if (!before) {
     if (principals_ >= limits::kPrincipalsMax) {
-      return Status(Code::kQuotaExceeded, "no more users or tokens fit");
+      return Status(Code::kQuotaExceeded, "the limit of users and tokens is reached");
     }
     ++principals_;
   } else if (principal.kind == PrincipalKind::kToken && before->hash != principal.hash) {

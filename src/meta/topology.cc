@@ -45,11 +45,11 @@ bool ascending(const std::vector<NodeId>& nodes) {
 
 Status check_addresses(const Addresses& addresses) {
   if (addresses.raft.empty()) {
-    return refuse(Code::kInvalidArgument, "a node needs an address for the other nodes");
+    return refuse(Code::kInvalidArgument, "a node must have a raft address");
   }
   for (const std::string* address : {&addresses.raft, &addresses.http, &addresses.resp}) {
     if (address->size() > limits::kAddressBytesMax) {
-      return refuse(Code::kTooLarge, "an address is longer than any host name and port");
+      return refuse(Code::kTooLarge, "an address is too long");
     }
   }
   return Status::success();
@@ -100,12 +100,12 @@ Status check_bootstrap(const Bootstrap& command) {
   for (const NodeSpec& spec : command.nodes) {
     RETURN_IF_ERROR(check_spec(spec));
     if (spec.id.none()) {
-      return refuse(Code::kInvalidArgument, "a first node needs an id");
+      return refuse(Code::kInvalidArgument, "each founding node must have an id");
     }
     can_host = can_host || spec.weight > 0;
     for (const NodeSpec& other : command.nodes) {
       if (&other != &spec && (other.id == spec.id || other.addresses.raft == spec.addresses.raft)) {
-        return refuse(Code::kInvalidArgument, text(spec.id) + " stands there twice");
+        return refuse(Code::kInvalidArgument, text(spec.id) + " is listed twice");
       }
     }
   }
@@ -116,10 +116,10 @@ Status check_bootstrap(const Bootstrap& command) {
 Status check_members(const Members& members) {
   for (const auto* part : {&members.voters, &members.outgoing, &members.learners}) {
     if (part->size() > limits::kNodesMax || !ascending(*part)) {
-      return refuse(Code::kInvalidArgument, "the members of a group must ascend");
+      return refuse(Code::kInvalidArgument, "the members of a group must be sorted and distinct");
     }
   }
-  return members.voters.empty() ? refuse(Code::kInvalidArgument, "a group without voters")
+  return members.voters.empty() ? refuse(Code::kInvalidArgument, "a group must have voters")
                                 : Status::success();
 }
 
@@ -133,7 +133,7 @@ Answer Topology::apply(const Bootstrap& command, Stamp at) {
     if (map_.settings.cluster_id == command.settings.cluster_id) {
       return Success(Done{map_.generation});
     }
-    return refuse(Code::kAlreadyExists, "this is another cluster already");
+    return refuse(Code::kAlreadyExists, "a cluster with another id already exists");
   }
   map_.settings = command.settings;
   for (const NodeSpec& spec : command.nodes) {
@@ -339,7 +339,7 @@ Answer Topology::apply(const ReportGroups& command, Stamp at) {
                     "group " + std::to_string(report.group.value()) + " is not known");
     }
     if (report.reported.term.none()) {
-      return refuse(Code::kInvalidArgument, "a report without a term");
+      return refuse(Code::kInvalidArgument, "a report must have a term");
     }
     RETURN_IF_ERROR(check_members(report.reported.members));
   }
@@ -518,10 +518,12 @@ Status Topology::may_replace(NodeId source, NodeId target) const {
     return refuse(Code::kInvalidArgument, "a node cannot replace itself");
   }
   if (leaving == nullptr || leaving->state == NodeState::kRemoved) {
-    return refuse(Code::kNotFound, text(source) + " is not there to be replaced");
+    return refuse(Code::kNotFound,
+                  text(source) + " cannot be replaced: it is unknown or was removed");
   }
   if (leaving->state == NodeState::kJoining) {
-    return refuse(Code::kPreconditionFailed, text(source) + " has no share yet");
+    return refuse(Code::kPreconditionFailed,
+                  text(source) + " has no replicas yet, because it is still joining");
   }
   const Node* taking = map_.node(target);
   if (taking != nullptr && taking->state == NodeState::kDraining) {
@@ -567,7 +569,7 @@ Status Topology::check_new(const NodeSpec& spec) const {
     return node.state != NodeState::kRemoved;
   });
   if (static_cast<size_t>(present) >= limits::kNodesMax) {
-    return refuse(Code::kQuotaExceeded, "no more nodes fit into this cluster");
+    return refuse(Code::kQuotaExceeded, "the cluster has reached its limit of nodes");
   }
   if (spec.id.none()) {
     return Status::success();
@@ -578,7 +580,7 @@ Status Topology::check_new(const NodeSpec& spec) const {
   }
   if (known != nullptr || spec.id <= map_.ids_spent) {
     return refuse(Code::kAlreadyExists,
-                  text(spec.id) + " was there before; an id is never used again");
+                  text(spec.id) + " was used before; node ids are never reused");
   }
   return Status::success();
 }

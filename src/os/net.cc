@@ -153,7 +153,7 @@ Net::Core::~Core() {
 
 Status Net::Core::open() {
   if (options_.self.none()) {
-    return Status(Code::kInvalidArgument, "a node needs a number above zero");
+    return Status(Code::kInvalidArgument, "the node number must be above zero");
   }
   RETURN_IF_ERROR(load_tls());
   if (!options_.listen.empty()) {

@@ -86,7 +86,7 @@ Status remove(Config& next, const Change& change) {
 
 Status apply_one(Config& next, const Change& change) {
   if (change.node.none()) {
-    return Status(Code::kInvalidArgument, "a change needs a node");
+    return Status(Code::kInvalidArgument, "a change must name a node");
   }
   switch (change.kind) {
     case ChangeKind::kAddVoter: return add_voter(next, change);

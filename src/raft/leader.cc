@@ -440,14 +440,14 @@ Status Node::Core::may_propose(size_t bytes) const {
     return {Code::kNotLeader, "this replica does not lead"};
   }
   if (!leader->transfer.target.none()) {
-    return {Code::kResourceExhausted, "leadership is being handed over"};
+    return {Code::kResourceExhausted, "a leadership transfer is in progress"};
   }
   if (bytes > limits::kEntryBytesMax) {
     return {Code::kTooLarge, "the entry is too large"};
   }
   if (leader->uncommitted_bytes > 0 &&
       leader->uncommitted_bytes + bytes > options.uncommitted_bytes_max) {
-    return {Code::kResourceExhausted, "too much is proposed and not yet committed"};
+    return {Code::kResourceExhausted, "too many uncommitted proposals"};
   }
   return Status::success();
 }

@@ -383,7 +383,7 @@ Result<Message> decode_message(const Buffer& frame) {
   std::visit([&](auto& body) { fields(reader, body); }, message.body);
   reader.skip_numbers_before(kReject);
   if (!in.done()) {
-    return Status(Code::kCorrupted, "a raft message that is cut or too long");
+    return Status(Code::kCorrupted, "the raft message is truncated or has trailing bytes");
   }
   return message;
 }

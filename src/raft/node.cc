@@ -938,10 +938,10 @@ Status Node::Core::transfer_leadership(NodeId target) {
     return Status::success();
   }
   if (!leader->transfer.target.none()) {
-    return {Code::kResourceExhausted, "leadership is being handed over"};
+    return {Code::kResourceExhausted, "a leadership transfer is in progress"};
   }
   if (!is_voter(configs.newest(), target)) {
-    return {Code::kInvalidArgument, "the target is no voter of this group"};
+    return {Code::kInvalidArgument, "the target is not a voter of this group"};
   }
   wake();
   leader->transfer = {target, now + timeout_max, false};

@@ -170,7 +170,7 @@ void Calls::on_link_down(NodeId peer) {
   for (const Key& key : lost) {
     end(key,
         Status(MUTANT(lost_call_is_called_failed) ? Code::kUnavailable : Code::kUnknownOutcome,
-               "the link broke before an answer came"),
+               "the link broke before a response arrived"),
         {});
     // The callback may have destroyed this object.
     if (alive.expired()) {

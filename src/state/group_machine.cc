@@ -214,7 +214,7 @@ Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& st
     answer_ = {};
   }
   if (!reader.ok()) {
-    return Status(Code::kCorrupted, "an entry's payload does not decode");
+    return Status(Code::kCorrupted, "cannot decode the payload of a log entry");
   }
   return Status::success();
 }
@@ -265,7 +265,8 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyCo
     running_.answer = is_heard ? &answer_ : nullptr;
     running_.work_before = machine->work();
     if (running_.body.empty() && !command.body.empty()) {
-      encode_status(Status(Code::kUnavailable, "it was not tried; send it again"), answer_);
+      encode_status(Status(Code::kUnavailable, "the command was not executed; send it again"),
+                    answer_);
       return Status::success();
     }
   }

@@ -103,7 +103,8 @@ bool answer_ready_query(std::string_view query, const Hosted& machine, std::stri
     subjects.push_back(reader.bytes());
   }
   if (!reader.done()) {
-    encode_status(Status(Code::kInvalidArgument, "the subjects do not decode"), answer);
+    encode_status(Status(Code::kInvalidArgument, "cannot decode the subjects of the query"),
+                  answer);
     return true;
   }
   encode_status(Status(), answer);

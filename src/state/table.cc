@@ -277,7 +277,7 @@ Status Table::restore_header() {
     return Status::success();
   }
   if (!restore_.observer->on_header(std::string_view(restore_.pending).substr(0, size))) {
-    return restore_fail("the image has a header that its machine would not have written");
+    return restore_fail("the snapshot has an invalid header");
   }
   restore_.pending.erase(0, size);
   restore_.header_bytes = 0;
@@ -341,7 +341,7 @@ bool Table::restore_one(Reader& reader, Status& failure) {
     return false;
   }
   if (restore_.observer != nullptr && !restore_.observer->on_restored(key, record)) {
-    failure = restore_fail("a table entry that its machine would not have written");
+    failure = restore_fail("the snapshot has an invalid table entry");
     return false;
   }
   put(key, record);

@@ -339,10 +339,10 @@ Result<std::unique_ptr<SnapshotReader>> Store::newest(GroupId group) {
 
 Result<std::unique_ptr<SnapshotWriter>> Store::create(SnapshotInfo info) {
   if (info.header.size() > limits::kSnapshotHeaderBytesMax) {
-    return Status{Code::kTooLarge, "the header of a snapshot"};
+    return Status{Code::kTooLarge, "the header of the snapshot is too large"};
   }
   if (settling_.contains(name_of(info))) {
-    return Status{Code::kUnavailable, "this very snapshot is about to get its name"};
+    return Status{Code::kUnavailable, "the same snapshot is already being published"};
   }
   const std::string name = path(name_of(info) + std::string(kNewSuffix));
   auto file = disk_.open(name, env::OpenMode::kCreate);
@@ -361,7 +361,7 @@ uint64_t Store::received(GroupId group, Index index, Term term) const {
 
 Status Store::start_part(const SnapshotInfo& info) {
   if (info.header.size() > limits::kSnapshotHeaderBytesMax) {
-    return {Code::kTooLarge, "the header of a snapshot"};
+    return {Code::kTooLarge, "the header of the snapshot is too large"};
   }
   drop_part(info.group);
   const std::string name = path(name_of(info) + std::string(kPartSuffix));
@@ -390,7 +390,7 @@ void Store::receive(const SnapshotInfo& info, uint64_t offset, std::string_view 
   const auto at = parts_.find(info.group);
   if (at == parts_.end() || !same(at->second.file.info(), info) ||
       offset != at->second.file.bytes()) {
-    done({Code::kPreconditionFailed, "a piece of a snapshot out of its order"});
+    done({Code::kPreconditionFailed, "a piece of a snapshot arrived out of order"});
     return;
   }
   at->second.file.add(bytes, [this, group = info.group, done = std::move(done)](
@@ -418,7 +418,8 @@ void Store::receive_finish(const SnapshotInfo& info, Done done) {
     return;
   }
   if (info.crc != 0 && info.crc != part.file.crc()) {
-    end_piece(info.group, {Code::kCorrupted, "the pieces are not those of one snapshot"}, done);
+    end_piece(info.group, {Code::kCorrupted, "the received snapshot does not match its checksum"},
+              done);
     return;
   }
   part.file.finish([this, &part, done = std::move(done)](const Status& status) mutable {

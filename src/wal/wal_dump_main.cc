@@ -15,7 +15,7 @@ constexpr std::string_view kUsage =
     "  PATH        a wal or snapshots directory, or one file of it\n"
     "  --json      one JSON object per line\n"
     "  --payloads  the first bytes of each entry, in hexadecimal\n"
-    "  --group N   only what is said of group N\n";
+    "  --group N   show only group N\n";
 
 bool parse_group(std::string_view text, quorate::wal::DumpOptions& options) {
   uint32_t number = 0;
