@@ -409,7 +409,7 @@ Answer Topology::apply(const EvictNode& command, Stamp at) {
   return Success(replan());
 }
 
-// ---- placement, eviction and reports -------------------------------------------------------------
+// ---- placement, eviction and reports ------------------------------------------------------------
 
 namespace {
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Measures the layer below the core: syncs by both disk engines, and frames over loopback.
 //
-//   quorate-os-bench [directory on the disk to measure [sync|net|all [ms per figure]]]
+//   quorate-os-bench [directory on the disk to measure [sync|net|all [ms per result]]]
 #include <fcntl.h>
 #include <liburing.h>
 #include <sys/resource.h>
@@ -117,8 +117,7 @@ void bench_engine(const std::string& directory, Disk::EngineKind engine, size_t 
   print(name + ", CPU per sync", micros(own_cpu() - cpu) / static_cast<double>(times.size()), "us");
 }
 
-// Writes and syncs by two linked entries of a ring. The uring engine does not work like this; this
-// shows why.
+// Writes and syncs with two linked io_uring entries. The result shows why the engine does not.
 void bench_linked(const std::string& directory) {
   const std::string path = directory + "/linked";
   const int file = ::open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0644);

@@ -65,9 +65,10 @@ class GroupMachine {
   // at the first command of the service, because most groups use one service or none.
   GroupMachine(const Registry& registry, GroupId group);
 
-  // REQUIRES: moments never go back. `sink` may be null if no client waits here. A failure means
-  // that the payload is damaged or was written by a newer release. Commands before the unknown one
-  // may have been applied, so the machine is unusable then, and the replica must stop.
+  // Applies an entry. `sink` may be null if no client waits here. A failure means that the payload
+  // is damaged or was written by a newer release. Commands before the unknown one may have been
+  // applied, so the machine is unusable then, and the replica must stop. REQUIRES: the context's
+  // index and timestamp never go back.
   [[nodiscard]] Status apply(std::string_view payload, const ApplyContext& context,
                              AnswerSink* sink);
   // The same, but skips the first `done` commands, which were applied before. Afterwards `done` is
