@@ -4,9 +4,9 @@
 #include <iterator>
 
 #include "base/mutant.h"
-#include "node/flushes.h"
-#include "node/peer_outboxes.h"
+#include "node/peers.h"
 #include "node/storage.h"
+#include "node/turns.h"
 
 namespace quorate::node {
 namespace {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The identity file: its bytes, and what becomes of it when they rot.
-#include "node/identity.h"
+#include "node/storage.h"
 
 #include <gtest/gtest.h>
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/listeners.h"
+#include "node/turns.h"
 
 #include <gtest/gtest.h>
 

@@ -6,7 +6,7 @@
 #include "base/hash.h"
 #include "base/limits.h"
 #include "base/prng.h"
-#include "node/recovery.h"
+#include "node/replicas.h"
 
 namespace quorate::node {
 namespace {

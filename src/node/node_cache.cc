@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "coherence/state.h"
-#include "node/peer_outboxes.h"
+#include "node/peers.h"
 #include "node/replicas.h"
 #include "node/requests.h"
 #include "state/batch.h"

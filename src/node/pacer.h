@@ -26,9 +26,9 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "base/time.h"
-#include "node/cache_options.h"
 #include "node/context.h"
 #include "node/forward.h"
+#include "node/options.h"
 #include "state/proposer.h"
 
 namespace quorate::node {

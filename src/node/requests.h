@@ -20,10 +20,9 @@
 #include "node/context.h"
 #include "node/forward.h"
 #include "node/founding.h"
-#include "node/listeners.h"
 #include "node/pacer.h"
 #include "node/reads.h"
-#include "node/repeater.h"
+#include "node/turns.h"
 #include "rpc/calls.h"
 
 namespace quorate::node {

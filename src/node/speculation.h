@@ -23,7 +23,7 @@
 #include "base/ids.h"
 #include "base/time.h"
 #include "env/clock.h"
-#include "node/counters.h"
+#include "node/context.h"
 #include "state/group_machine.h"
 
 namespace quorate::node {

@@ -18,17 +18,158 @@
 
 #include <algorithm>
 #include <cstdint>
+#include <iterator>
+#include <map>
 #include <memory>
+#include <optional>
+#include <utility>
 #include <vector>
 
+#include "base/function.h"
+#include "base/ids.h"
 #include "base/status.h"
 #include "base/time.h"
 #include "node/context.h"
-#include "node/flushes.h"
-#include "node/listeners.h"
 #include "node/ticks.h"
+#include "raft/message.h"
+#include "raft/node.h"
+#include "raft/ready.h"
+#include "state/proposer.h"
 
 namespace quorate::node {
+
+// Flushes: the groups and messages that wait until the log is durable.
+//
+//   add() --> waits for the next flush --> begin() --> covered() --> the disk --> end(), clear()
+//
+// One flush runs at a time. It covers only what was added before it began, because later entries
+// are not in its write. This is a pure machine: time enters as data.
+
+class Flushes {
+ public:
+  // Proposals that come during a flush wait for its end, so that the next one has many of them.
+  // They wait no longer than this: the disks of a majority may be faster than this one.
+  static constexpr Duration kWorthWaiting = Duration::millis(100);
+  // A disk that has not finished a flush after this time counts as hung.
+  static constexpr Duration kHangs = Duration::seconds(1);
+
+  struct Waiting {
+    GroupId group;
+    uint64_t birth = 0;  // which replica of that group, should it have been replaced
+    raft::PersistPoint point = {};
+    NodeId leader = {};  // that gets the answer; none: there is no answer
+    raft::Acknowledgement answer = {};
+    size_t messages = 0;  // the next so many of the flush's messages are its
+  };
+  struct Flush {
+    std::vector<Waiting> groups;
+    std::vector<raft::Message> messages;
+  };
+
+  // The group waits for everything that has been appended to the log until now.
+  void add(const Waiting& waiting) { next_.groups.push_back(waiting); }
+  // The same with messages that may only be sent then. Takes them out of `after`.
+  void add(Waiting waiting, std::vector<raft::Message>& after) {
+    waiting.messages = after.size();
+    add(waiting);
+    std::move(after.begin(), after.end(), std::back_inserter(next_.messages));
+    after.clear();
+  }
+  // REQUIRES: no flush is under way, and the last one was cleared.
+  void begin(Instant now) {
+    began_ = now;
+    std::swap(covered_, next_);
+  }
+  void end() { began_.reset(); }
+  // Forgets what the last flush has covered, and keeps the memory.
+  void clear() {
+    covered_.groups.clear();
+    covered_.messages.clear();
+  }
+
+  [[nodiscard]] const Flush& covered() const { return covered_; }
+  [[nodiscard]] bool is_under_way() const { return began_.has_value(); }
+  // True if a group waits for the next flush.
+  [[nodiscard]] bool is_wanted() const { return !next_.groups.empty(); }
+  [[nodiscard]] bool is_worth_waiting_for(Instant now) const {
+    return began_.has_value() && now - *began_ < kWorthWaiting;
+  }
+  // True if the disk hangs, and `matters` for one of the groups that wait.
+  template <class Matters>
+  [[nodiscard]] bool hangs(Instant now, const Matters& matters) const {
+    return began_.has_value() && now - *began_ >= kHangs &&
+           (std::ranges::any_of(covered_.groups, matters) ||
+            std::ranges::any_of(next_.groups, matters));
+  }
+
+ private:
+  Flush next_;
+  Flush covered_;
+  std::optional<Instant> began_;  // of the flush under way
+};
+
+// Listeners: the parts of the program that are notified when a group has applied entries, when its
+// role changes, and when the node learns the size of its cluster.
+//
+// The first two are collected during a turn and reported at its end. So a listener never runs in
+// the middle of a group's work, and its commands go into the next turn.
+
+class Listeners {
+ public:
+  void add(state::AppliedListener& listener) { listeners_.push_back(&listener); }
+  void remove(state::AppliedListener& listener) { std::erase(listeners_, &listener); }
+  // The observer is called after each turn in which the role, leader or configuration of a group
+  // changed. Changes are kept until there is one.
+  void set_observer(UniqueFunction<void(GroupId)> observer) { observer_ = std::move(observer); }
+  // Registers a function that is called whenever the node learns from its cluster how many groups
+  // and partitions that has. `owner` names it for forget_size().
+  void on_size(const void* owner, UniqueFunction<void()> changed) {
+    size_listeners_[owner] = std::move(changed);
+  }
+  void forget_size(const void* owner) { size_listeners_.erase(owner); }
+
+  void note_applied(GroupId id) {
+    if (!listeners_.empty()) {
+      applied_.push_back(id);
+    }
+  }
+  void note_changed(GroupId id) { changed_.push_back(id); }
+
+  // Reports what was noted. A group that `is_occupied` cannot be read now, and is kept for later.
+  template <class IsOccupied>
+  void notify(const IsOccupied& is_occupied) {
+    reported_.clear();
+    reported_.swap(applied_);
+    for (const GroupId id : reported_) {
+      if (is_occupied(id)) {
+        applied_.push_back(id);
+        continue;
+      }
+      // A listener may add or remove listeners.
+      for (size_t at = 0; at < listeners_.size(); ++at) {
+        listeners_[at]->on_applied(id);
+      }
+    }
+    if (!changed_.empty() && observer_) {
+      for (const GroupId id : std::exchange(changed_, {})) {
+        observer_(id);
+      }
+    }
+  }
+  void notify_of_size() {
+    for (auto& [owner, changed] : size_listeners_) {
+      changed();
+    }
+  }
+
+ private:
+  std::vector<state::AppliedListener*> listeners_;
+  std::vector<GroupId> applied_;
+  std::vector<GroupId> reported_;  // swapped with it, so that no turn allocates
+  UniqueFunction<void(GroupId)> observer_;
+  std::vector<GroupId> changed_;
+  std::map<const void*, UniqueFunction<void()>> size_listeners_;
+};
 
 // Rounds: decides when the groups of a node propose their waiting commands.
 //

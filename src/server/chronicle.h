@@ -11,7 +11,7 @@
 #include <string_view>
 
 #include "http/admin.h"
-#include "node/counters.h"
+#include "node/context.h"
 #include "server/log.h"
 
 namespace quorate::server {
