@@ -2,7 +2,11 @@
 // NodeAdmin: the cluster pages' view of a node. It sends their verbs as commands to the meta group.
 #pragma once
 
+#include <map>
+#include <memory>
+#include <optional>
 #include <string>
+#include <vector>
 
 #include "base/metrics.h"
 #include "env/clock.h"
@@ -15,13 +19,45 @@
 #include "os/loop.h"
 #include "os/net.h"
 #include "rpc/packing_net.h"
-#include "server/catch_up.h"
 #include "server/config.h"
 #include "server/console/cluster_view.h"
-#include "server/console/lag_watch.h"
+#include "server/console/sampler.h"
 #include "server/services.h"
 
 namespace quorate::server {
+
+// CatchUp: finds out whether the replicas of this node have all that their leaders had a moment
+// ago. A replica that is far behind votes, but its group cannot commit with it until it is level.
+//
+// A follower does not know how far its leader is. So the node asks each leader, by an empty read,
+// and then waits until its own replica has applied as much.
+
+class CatchUp {
+ public:
+  // `node` must outlive it.
+  explicit CatchUp(node::Node& node) : node_(node) {}
+  ~CatchUp() { *alive_ = false; }
+  CatchUp(const CatchUp&) = delete;
+  CatchUp& operator=(const CatchUp&) = delete;
+
+  // These groups count as behind from `due` on, until they are shown to be level.
+  void doubt(const std::vector<GroupId>& groups, Instant due);
+  // Continues, and returns the number of groups that count as behind.
+  [[nodiscard]] size_t behind(Instant now);
+
+ private:
+  struct Doubt {
+    Instant due;
+    bool is_asked = false;
+    std::optional<Index> target = {};
+  };
+
+  void ask(GroupId group);
+
+  node::Node& node_;
+  std::map<GroupId, Doubt> doubts_;
+  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+};
 
 class NodeAdmin final : public http::Admin {
  public:

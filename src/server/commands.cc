@@ -1,7 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "server/commands.h"
 
+#include <algorithm>
+#include <charconv>
+#include <filesystem>
 #include <iostream>
+
+#include "cli/arguments.h"
+#include "cli/files.h"
+#include "cli/session.h"
+#include "server/access/audit.h"
+#include "server/access/certificates.h"
 
 namespace quorate::server {
 
@@ -13,6 +22,217 @@ int failed(const Status& status) {
 int wrong_usage(const std::string& command, const std::string& text) {
   std::cerr << "quorate: " << text << "\nSee: quorate help " << command << "\n";
   return kExitUsage;
+}
+
+// quorate audit: looks at audit logs, without a server.
+namespace {
+
+constexpr std::string_view kAuditHelp = R"(quorate audit verify [FLAGS] DATA|FILE...
+
+Checks that no line of an audit log was changed, removed or inserted. A node
+writes DATA/audit.log and keeps older files as DATA/audit-N.log. Give the node's
+directory, or files in their order:
+
+  quorate audit verify data
+  quorate audit verify data/audit-81234.log data/audit.log
+
+Prints the numbers of the first and the last line, and the last chain value. If
+you have moved older files away, check them first, and pass their last chain
+value:
+
+  quorate audit verify moved                      # prints CHAIN
+  quorate audit verify data --after CHAIN
+
+  --after CHAIN    the chain value of the line before the first one
+  --with CHAIN     a chain value that the log had earlier (GET /access/audit
+                   returns the newest). Without it, you cannot detect that the
+                   newest lines were removed
+
+Exit codes: 0 complete and unchanged; 1 changed, incomplete or unreadable; 2
+wrong command line.
+)";
+
+constexpr cli::Flag kAuditFlags[] = {{"--after", "CHAIN", ""}, {"--with", "CHAIN", ""}};
+
+bool is_chain(const std::string& text) {
+  return text.size() == kAuditStart.size() &&
+         text.find_first_not_of("0123456789abcdef") == std::string::npos;
+}
+
+Status add(const std::string& path, AuditCheck& check) {
+  std::error_code error;
+  const bool is_directory = std::filesystem::is_directory(path, error);
+  const std::vector<std::string> files =
+      is_directory ? audit_files(path) : std::vector<std::string>{path};
+  if (files.empty()) {
+    return Status(Code::kNotFound, "no audit log is in " + path);
+  }
+  for (const std::string& file : files) {
+    const Result<std::string> text = cli::read_file(file);
+    RETURN_IF_ERROR(text);
+    const Status status = check.add(*text);
+    if (!status.ok()) {
+      return status.saying(file + ": " + status.message());
+    }
+  }
+  return Status::success();
+}
+
+}  // namespace
+
+int audit_main(const Words& words) {
+  const bool helps =
+      !words.empty() && (words[0] == "help" || words[0] == "--help" || words[0] == "-h");
+  if (words.empty() || helps) {
+    (helps ? std::cout : std::cerr) << kAuditHelp;
+    return helps ? 0 : 2;
+  }
+  if (words[0] != "verify") {
+    return wrong_usage("audit", "no such command: audit " + words[0]);
+  }
+  const Result<cli::Arguments> arguments =
+      cli::parse_arguments({words.begin() + 1, words.end()}, kAuditFlags, {});
+  if (!arguments.ok()) {
+    return wrong_usage("audit", arguments.status().message());
+  }
+  const AuditCheck::Known known = {arguments->value("--after").value_or(""),
+                                   arguments->value("--with").value_or("")};
+  for (const auto& [flag, chain] : arguments->flags) {
+    if (!is_chain(chain)) {
+      return wrong_usage("audit", flag + " takes a chain: 64 digits from 0 to f");
+    }
+  }
+  if (arguments->words.empty()) {
+    return wrong_usage("audit", "audit verify: of which directory or files?");
+  }
+  AuditCheck check(known);
+  for (const std::string& path : arguments->words) {
+    if (const Status status = add(path, check); !status.ok()) {
+      return failed(status);
+    }
+  }
+  if (const Status status = check.finish(); !status.ok()) {
+    return failed(status);
+  }
+  std::cout << "whole: lines " << check.first() << " to " << check.last() << ", chain "
+            << check.chain() << "\n";
+  return 0;
+}
+
+// quorate certs: the cluster's own certificates.
+namespace {
+
+constexpr std::string_view kCertsHelp = R"(quorate certs COMMAND
+
+Creates certificates for a cluster, and an authority that signs them.
+
+  node N... [--hosts HOST,...]  certificates of nodes, also for each other
+  client NAME...                certificates of clients (tls.clients = required)
+  show                          list the certificates
+
+  --dir DIR         directory of the certificates and the authority (certs)
+  --hosts HOST,...  names and addresses by which clients reach the nodes
+                    (localhost,127.0.0.1)
+
+For three nodes on three machines:
+  quorate certs node 1 --hosts db1.example,10.0.0.1     and so on for 2 and 3
+  copy ca.pem, node-N.pem and node-N.key to node N; keep ca.key in a safe place
+  quorate server --node 1 --tls-directory certs ...
+  quorate kv get greeting --tls-authority certs/ca.pem
+
+Exit codes: 0 done; 1 failed; 2 wrong command line.
+)";
+
+constexpr cli::Flag kCertsFlags[] = {{"--dir", "DIR", ""}, {"--hosts", "HOST,...", ""}};
+
+bool is_number(const std::string& text) {
+  uint32_t number = 0;
+  const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), number);
+  return error == std::errc() && end == text.data() + text.size() && number > 0;
+}
+
+// It becomes a file's name.
+bool is_name(const std::string& text) {
+  return text.size() <= 64 && !text.empty() && text[0] != '.' &&
+         text.find_first_not_of(
+             "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
+             ".-_@") == std::string::npos;
+}
+
+int show(const std::string& directory) {
+  std::vector<std::string> files;
+  std::error_code error;
+  for (const auto& entry : std::filesystem::directory_iterator(directory, error)) {
+    if (entry.path().extension() == ".pem") {
+      files.push_back(entry.path().filename());
+    }
+  }
+  if (error) {
+    return failed(Status(Code::kNotFound, directory + ": " + error.message()));
+  }
+  std::sort(files.begin(), files.end());
+  for (const std::string& file : files) {
+    const Result<std::string> text = describe_certificate(directory + "/" + file);
+    std::cout << file << "  " << (text.ok() ? *text : text.status().message()) << "\n";
+  }
+  return 0;
+}
+
+int make(const std::string& directory, const CertificateRequest& request) {
+  Status status = ensure_authority(directory);
+  status = status.ok() ? make_certificate(directory, request) : status;
+  if (!status.ok()) {
+    return failed(status);
+  }
+  const std::string stem = directory + "/" + request.file;
+  std::cout << "made " << stem << ".pem and " << stem << ".key\n";
+  return 0;
+}
+
+}  // namespace
+
+int certs_main(const Words& words) {
+  const bool helps = std::any_of(words.begin(), words.end(), [&words](const std::string& word) {
+    return word == "--help" || word == "-h" || (word == "help" && &word == &words.front());
+  });
+  if (words.empty() || helps) {
+    (words.empty() ? std::cerr : std::cout) << kCertsHelp;
+    return words.empty() ? 2 : 0;
+  }
+  const Result<cli::Arguments> arguments =
+      cli::parse_arguments({words.begin() + 1, words.end()}, kCertsFlags, {});
+  if (!arguments.ok()) {
+    return wrong_usage("certs", arguments.status().message());
+  }
+  const std::string directory = arguments->value("--dir").value_or("certs");
+  if (words[0] == "show") {
+    return arguments->words.empty() ? show(directory)
+                                    : wrong_usage("certs", "certs show takes no words");
+  }
+  const bool nodes = words[0] == "node";
+  if (!nodes && words[0] != "client") {
+    return wrong_usage("certs", "no such command: certs " + words[0]);
+  }
+  if (arguments->words.empty()) {
+    return wrong_usage("certs", nodes ? "certs node: which number?" : "certs client: which name?");
+  }
+  for (const std::string& word : arguments->words) {
+    if (nodes ? !is_number(word) : !is_name(word)) {
+      return wrong_usage("certs",
+                         "'" + word + "' is no " + (nodes ? "node's number" : "name for a client"));
+    }
+  }
+  const std::vector<std::string> hosts =
+      cli::split_nodes(arguments->value("--hosts").value_or("localhost,127.0.0.1"));
+  for (const std::string& word : arguments->words) {
+    const std::string stem = (nodes ? "node-" : "client-") + word;
+    const CertificateRequest request = {stem, nodes ? stem : word,
+                                        nodes ? hosts : std::vector<std::string>(), nodes};
+    if (const int code = make(directory, request); code != 0) {
+      return code;
+    }
+  }
+  return 0;
 }
 
 }  // namespace quorate::server

@@ -5,7 +5,9 @@
 // has too few voters to lose any.
 #pragma once
 
+#include <map>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/ids.h"
@@ -24,5 +26,42 @@ struct Hazard {
 [[nodiscard]] std::vector<Hazard> find_hazards(const http::ClusterStatus& status);
 // "1,4,7", or "1,2,3,4,5,6,7,8 and 90 more".
 [[nodiscard]] std::string list_of_groups(const std::vector<GroupId>& groups);
+
+// A node may stop if every group keeps a majority of ready voters without its host.
+
+// Sets NodeStatus::must_run, from `ready` and the voters of the groups. It holds for one host at a
+// time.
+inline void find_must_run(http::ClusterStatus& status) {
+  std::map<NodeId, bool> is_ready;
+  std::map<NodeId, NodeId> host_of;  // by its first node
+  std::map<std::pair<std::string, std::string>, NodeId> hosts;
+  for (const http::NodeStatus& node : status.nodes) {
+    is_ready[node.id] = node.ready;
+    host_of[node.id] = node.host.empty()
+                           ? node.id
+                           : hosts.try_emplace({node.zone, node.host}, node.id).first->second;
+  }
+  std::map<NodeId, size_t> needed_by;  // so many groups
+  for (const http::GroupStatus& group : status.groups) {
+    std::map<NodeId, size_t> ready_on;
+    size_t ready = 0;
+    for (const NodeId voter : group.voters) {
+      ready_on[host_of[voter]] += is_ready[voter] ? 1 : 0;
+      ready += is_ready[voter] ? 1 : 0;
+    }
+    for (const auto& [host, there] : ready_on) {
+      needed_by[host] += 2 * (ready - there) <= group.voters.size() ? 1 : 0;
+    }
+  }
+  for (http::NodeStatus& node : status.nodes) {
+    const size_t groups = needed_by[host_of[node.id]];
+    if (status.identity.empty()) {
+      node.must_run = "the groups of the cluster are not known here";
+    } else if (groups != 0) {
+      node.must_run = std::to_string(groups) + (groups == 1 ? " group" : " groups") +
+                      " would have no majority of ready nodes";
+    }
+  }
+}
 
 }  // namespace quorate::server

@@ -10,7 +10,7 @@
 #include <filesystem>
 
 #include "cli/client/http_client.h"
-#include "server/access/root_token.h"
+#include "server/access/start_files.h"
 
 namespace quorate::server {
 namespace {

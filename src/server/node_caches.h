@@ -3,15 +3,36 @@
 // Redis servers behind their regions.
 #pragma once
 
+#include <cstdint>
 #include <functional>
+#include <string>
+#include <string_view>
 #include <vector>
 
+#include "base/ids.h"
+#include "base/metrics.h"
+#include "coherence/front.h"
 #include "node/node.h"
 #include "server/key_groups.h"
 #include "service/cache/api/redis_backing.h"
 #include "service/cache/caches.h"
 
 namespace quorate::server {
+
+// Collects the usage of a cache region from all nodes: each node only knows its own memory, so the
+// node that a client asks has to ask the others.
+
+// The first byte of the question; the others are in server/console/sample.h.
+inline constexpr uint8_t kAsksForCache = 4;
+// Answers the question of another node.
+[[nodiscard]] std::string answer_usage(const node::Node& node, std::string_view question);
+// The node's own usage and those of the peers that answer, by their numbers.
+void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::KeyspaceId region,
+                   service::cache::Caches::Usages done);
+
+// Exports the statistics of this node's cache as metrics.
+
+void collect_cache(const coherence::Front& front, Metrics& metrics);
 
 class NodeCaches {
  public:

@@ -7,7 +7,7 @@
 
 #include "listener/testing.h"
 #include "server/chronicle.h"
-#include "server/must_run.h"
+#include "server/hazards.h"
 
 namespace quorate::server {
 namespace {

@@ -15,10 +15,9 @@ LISTS = ("src/server/all_", "src/server/assembly.")
 # (service, place): why the server's code there needs this service.
 FOUNDATIONS = {
     ("kv", "src/server/key_groups."): "it tells the API of keys where they are",
-    ("kv", "src/server/cache_"): "a cache region holds the keys of a keyspace",
-    ("kv", "src/server/node_caches."): "the same",
+    ("kv", "src/server/node_caches."): "a cache region holds the keys of a keyspace",
     ("kv", "src/server/resp_"): "a command of Redis is a transaction on keys",
-    ("kv", "src/server/console/meter."): "the same",
+    ("kv", "src/server/console/sampler."): "the same",
 }
 
 

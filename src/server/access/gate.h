@@ -20,7 +20,7 @@
 #include "meta/types.h"
 #include "node/placement.h"
 #include "server/access/audit.h"
-#include "server/access/password_worker.h"
+#include "server/access/secrets.h"
 
 namespace quorate::server {
 

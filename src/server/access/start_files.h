@@ -11,6 +11,11 @@
 
 namespace quorate::server {
 
+// The root token: a secret of the machine's own, in a file that only its owner may read.
+
+// Empty if no file is named. Refuses a file that others may read, and a token that is too short.
+[[nodiscard]] Result<std::string> read_root_token(const std::string& path);
+
 struct StartFiles {
   std::string data;            // the directory
   std::string authority = {};  // PEM files, all three or none

@@ -4,9 +4,9 @@
 #include <algorithm>
 #include <utility>
 
-#include "server/cache_usages.h"
 #include "server/console/services.h"
 #include "server/console/transfer.h"
+#include "server/node_caches.h"
 
 namespace quorate::server {
 

@@ -5,9 +5,8 @@
 
 #include "base/prng.h"
 #include "server/console/cluster_view.h"
-#include "server/console/history.h"
-#include "server/console/meter.h"
 #include "server/console/sample.h"
+#include "server/console/sampler.h"
 #include "testing/seed.h"
 
 namespace quorate::server {

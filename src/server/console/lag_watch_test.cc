@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/console/lag_watch.h"
+#include "server/console/sampler.h"
 
 #include <gtest/gtest.h>
 

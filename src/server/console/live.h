@@ -15,7 +15,6 @@
 #include "http/router.h"
 #include "server/console/cluster_view.h"
 #include "server/console/event.h"
-#include "server/console/history.h"
 
 namespace quorate::server {
 

@@ -2,18 +2,122 @@
 // Sampler: looks at this node once a second.
 #pragma once
 
+#include <algorithm>
+#include <deque>
+#include <functional>
+#include <map>
+#include <optional>
+#include <string>
 #include <string_view>
+#include <utility>
+#include <vector>
 
+#include "base/histogram.h"
+#include "base/ids.h"
 #include "base/metrics.h"
+#include "base/time.h"
 #include "env/clock.h"
+#include "http/router.h"
 #include "node/node.h"
 #include "os/disk.h"
 #include "server/console/event_watch.h"
-#include "server/console/lag_watch.h"
-#include "server/console/meter.h"
 #include "server/console/sample.h"
 
 namespace quorate::server {
+
+// Meter: requests per second and their latency by service, from the metrics that the protocols
+// keep.
+
+// The service of a series of requests; nothing for those that concern the server itself.
+struct Traffic {
+  state::ServiceId service = {};
+  // It may wait for something to happen, so its duration says nothing about the server.
+  bool waits = false;
+};
+[[nodiscard]] std::optional<Traffic> traffic_of_command(std::string_view command);
+
+// The last ten seconds of a histogram that only grows.
+class RecentHistogram {
+ public:
+  // Must be called once a second.
+  void add_sample(const Histogram& total);
+  [[nodiscard]] Histogram recent() const;
+
+ private:
+  static constexpr size_t kSeconds = 10;
+  std::deque<Histogram> totals_;
+};
+
+class Meter {
+ public:
+  // Both must outlive it.
+  Meter(const Metrics& metrics, const http::Router& router) : metrics_(metrics), router_(router) {}
+
+  // Must be called once a second. Returns requests and latency of each service.
+  [[nodiscard]] std::vector<ServiceSample> collect(Instant now);
+
+ private:
+  struct Service {
+    uint64_t requests = 0;
+    RecentHistogram latency;
+  };
+
+  // By the labels that the routes have in metrics.
+  using Routes = std::map<std::string, Traffic, std::less<>>;
+  [[nodiscard]] static Routes routes_of(const http::Router& router);
+  [[nodiscard]] std::optional<Traffic> traffic_of(const Metrics::Series& series) const;
+
+  const Metrics& metrics_;
+  const http::Router& router_;
+  Routes routes_;
+  std::map<state::ServiceId, Service> services_;
+  Instant sampled_at_;
+};
+
+// LagWatch: measures for how long followers have lacked an entry that their leader has. Each look
+// compares the present position of a follower with the last entry at the previous look.
+
+class LagWatch {
+ public:
+  void begin(Instant now) {
+    before_ = std::exchange(marks_, {});
+    now_ = now;
+    worst_ = {};
+  }
+  void observe(GroupId group, NodeId follower, Index match, Index last) {
+    if (match >= last) {
+      return;  // what was known of it goes with begin()
+    }
+    const auto at = before_.find({group, follower});
+    const bool still = at != before_.end() && match < at->second.index;
+    const Mark mark = still ? at->second : Mark{last, now_};
+    marks_.emplace(std::pair(group, follower), mark);
+    worst_ = std::max(worst_, now_ - mark.since);
+  }
+  // The largest lag of the looks since begin(). A follower that keeps up is not behind.
+  [[nodiscard]] Duration worst() const { return worst_; }
+  // visit(group, follower, behind) for each follower that is behind.
+  template <class Visit>
+  void each(const Visit& visit) const {
+    for (const auto& [who, mark] : marks_) {
+      if (now_ > mark.since) {
+        visit(who.first, who.second, now_ - mark.since);
+      }
+    }
+  }
+
+ private:
+  struct Mark {
+    Index index;  // that it lacked
+    Instant since;
+  };
+  using Marks = std::map<std::pair<GroupId, NodeId>, Mark>;
+
+  Marks before_;
+  Marks marks_;
+  Instant now_;
+  Duration worst_;
+};
 
 class Sampler {
  public:
