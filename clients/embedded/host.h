@@ -15,7 +15,7 @@
 #include <utility>
 
 #include "clients/embedded/watches.h"
-#include "coherence/exclusion.h"
+#include "coherence/lines.h"
 #include "os/clock.h"
 #include "quorate/database.h"
 #include "server/assembly.h"

@@ -26,7 +26,6 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "coherence/line.h"
 #include "coherence/messages.h"
 #include "coherence/region.h"
 

@@ -22,12 +22,21 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "coherence/leadership.h"
 #include "coherence/lines.h"
 #include "coherence/messages.h"
 #include "coherence/stats.h"
 
 namespace quorate::coherence {
+
+// Leadership: tells a Home about the groups of which it is the home.
+
+class Leadership {
+ public:
+  virtual ~Leadership() = default;
+  // True if this node may answer for the group without asking others. A quiet group wakes up, and
+  // is certain a little later.
+  [[nodiscard]] virtual bool is_certain(GroupId group) = 0;
+};
 
 class Home {
  public:

@@ -21,10 +21,10 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "coherence/exclusion.h"
 #include "coherence/front.h"
 #include "coherence/holder.h"
 #include "coherence/home.h"
+#include "coherence/lines.h"
 #include "coherence/messages.h"
 #include "node/home_calls.h"
 #include "state/proposer.h"

@@ -10,7 +10,6 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "coherence/exclusion.h"
 #include "coherence/lines.h"
 #include "coherence/rules.h"
 #include "raft/types.h"

@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "base/text.h"
-#include "coherence/home_request.h"
+#include "coherence/home_store.h"
 #include "coherence/messages.h"
 #include "http/credentials.h"
 #include "http/encoding.h"

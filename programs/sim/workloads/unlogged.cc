@@ -5,7 +5,6 @@
 #include <cstdlib>
 #include <utility>
 
-#include "coherence/home_request.h"
 #include "coherence/home_store.h"
 #include "node/node.h"
 

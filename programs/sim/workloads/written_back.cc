@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <cstdlib>
 
-#include "coherence/home_request.h"
+#include "coherence/home_store.h"
 #include "meta/api.h"
 
 namespace quorate::sim {

@@ -10,7 +10,6 @@
 #include <utility>
 
 #include "coherence/front.h"
-#include "coherence/home_request.h"
 #include "coherence/home_store.h"
 #include "kv/cluster_test.h"
 #include "service/cache/backing.h"

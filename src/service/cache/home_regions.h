@@ -17,7 +17,7 @@
 #include <string_view>
 
 #include "coherence/front.h"
-#include "coherence/home_request.h"
+#include "coherence/home_store.h"
 #include "kv/api.h"
 #include "service/cache/backing.h"
 #include "service/cache/regions.h"

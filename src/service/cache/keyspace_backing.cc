@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "base/mutant.h"
-#include "coherence/home_request.h"
+#include "coherence/home_store.h"
 
 namespace quorate::service::cache {
 namespace {

@@ -3,7 +3,7 @@
 
 #include <variant>
 
-#include "coherence/home_request.h"
+#include "coherence/home_store.h"
 #include "kv/answers.h"
 #include "kv/commands.h"
 #include "service/cache/kv_rule.h"
