@@ -7,12 +7,429 @@
 // No verb is in a log: caches.h turns each into commands and queries of keys.
 #pragma once
 
+#include <cstdint>
+#include <optional>
+#include <string_view>
 #include <variant>
+#include <vector>
 
-#include "service/cache/region_verbs.h"
-#include "service/cache/value_verbs.h"
+#include "base/caller.h"
+#include "base/limits.h"
+#include "service/cache/answers.h"
+#include "verb/rules.h"
 
 namespace quorate::service::cache {
+
+// The verbs that read and write values.
+
+inline constexpr Rule kRegion = {.min = 1,
+                                 .max = limits::kNameBytesMax,
+                                 .text = "Name of the region, which is a keyspace.",
+                                 .example = R"("default")"};
+inline constexpr Rule kKey = {
+    .min = 1, .max = limits::kKeyBytesMax, .text = "The key: any bytes.", .example = R"("user-7")"};
+inline constexpr Rule kKeys = {
+    .min = 1, .max = limits::kBatchItemsMax, .text = "The keys.", .each = &kKey};
+inline constexpr Rule kValue = {
+    .max = limits::kValueBytesMax, .text = "The value: any bytes.", .example = R"("ada")"};
+inline constexpr Rule kTtl = {
+    .text = "How long the value is valid. Default: the TTL of the region.", .example = R"("10m")"};
+
+// The rights over a value are those over its key in the keyspace of the region, and so can only be
+// checked once the region is found. `needs` has key() and prefix() then, and not before.
+inline void need_key(auto& needs, int wanted, std::string_view key) {
+  if constexpr (requires { needs.key(wanted, key); }) {
+    needs.key(wanted, key);
+  }
+}
+inline void need_prefix(auto& needs, int wanted, std::string_view prefix) {
+  if constexpr (requires { needs.prefix(wanted, prefix); }) {
+    needs.prefix(wanted, prefix);
+  }
+}
+
+// ---- values -------------------------------------------------------------------------------------
+
+struct Put {
+  using Answer = Written;
+  static constexpr Verb kVerb = {
+      .name = "put",
+      .text = "Store a value. When this returns, no node returns the old value any more.",
+      .http = "POST /v1/caches/{region}/put",
+      .reply = "ok",
+      .said = "stored"};
+  std::string_view region = {};
+  std::string_view key = {};
+  std::string_view value = {};
+  Duration ttl = {};
+  static void fields(auto& self, auto& io) {
+    io("region", self.region, kRegion);
+    io("key", self.key, kKey);
+    io("value", self.value, kValue);
+    io("ttl", self.ttl, kTtl);
+  }
+  void need(auto& needs) const { need_key(needs, rights::kWrite, key); }
+  bool operator==(const Put&) const = default;
+};
+
+struct Delete {
+  using Answer = Counted;
+  static constexpr Verb kVerb = {.name = "delete",
+                                 .text = "Delete values. Keys without a value are no error.",
+                                 .http = "POST /v1/caches/{region}/delete",
+                                 .reply = "count",
+                                 .said = "deleted {count}"};
+  std::string_view region = {};
+  std::vector<std::string_view> keys = {};
+  static void fields(auto& self, auto& io) {
+    io("region", self.region, kRegion);
+    io("keys", self.keys, kKeys);
+  }
+  void need(auto& needs) const {
+    for (const std::string_view key : keys) {
+      need_key(needs, rights::kWrite, key);
+    }
+  }
+  bool operator==(const Delete&) const = default;
+};
+
+struct Cas {
+  using Answer = Swapped;
+  static constexpr Verb kVerb = {
+      .name = "cas",
+      .text = "Compare and swap: store the value if the key still has this version.",
+      .http = "POST /v1/caches/{region}/cas",
+      .reply = "swapped",
+      .said = "{swapped?stored:not stored, the key has another version}"};
+  static constexpr Rule kVersion = {
+      .text = "The version that was read; 0 if the key must have no value, nor be loaded now.",
+      .example = "1"};
+  std::string_view region = {};
+  std::string_view key = {};
+  std::string_view value = {};
+  uint64_t version = 0;
+  Duration ttl = {};
+  static void fields(auto& self, auto& io) {
+    io("region", self.region, kRegion);
+    io("key", self.key, kKey);
+    io("value", self.value, kValue);
+    io("version", self.version, kVersion);
+    io("ttl", self.ttl, kTtl);
+  }
+  void need(auto& needs) const { need_key(needs, rights::kWrite, key); }
+  bool operator==(const Cas&) const = default;
+};
+
+// Each key has its own condition, and its own result.
+struct CasMany {
+  using Answer = SwappedMany;
+  static constexpr Verb kVerb = {.name = "cas_many",
+                                 .text = "Compare and swap each of many keys by itself.",
+                                 .http = "POST /v1/caches/{region}/cas_many",
+                                 .word = "casmany",
+                                 .reply = "results"};
+  struct Item {
+    std::string_view key = {};
+    std::string_view value = {};
+    uint64_t version = 0;
+    Duration ttl = {};
+    static void fields(auto& self, auto& io) {
+      io("key", self.key, kKey);
+      io("value", self.value, kValue);
+      io("version", self.version, Cas::kVersion);
+      io("ttl", self.ttl, kTtl);
+    }
+    bool operator==(const Item&) const = default;
+  };
+  static constexpr Rule kItems = {
+      .min = 1, .max = limits::kBatchItemsMax, .text = "Keys with their values and versions."};
+  std::string_view region = {};
+  std::vector<Item> items = {};
+  static void fields(auto& self, auto& io) {
+    io("region", self.region, kRegion);
+    io("items", self.items, kItems);
+  }
+  void need(auto& needs) const {
+    for (const Item& item : items) {
+      need_key(needs, rights::kWrite, item.key);
+    }
+  }
+  bool operator==(const CasMany&) const = default;
+};
+
+struct PutMany {
+  using Answer = Counted;
+  static constexpr Verb kVerb = {.name = "put_many",
+                                 .text = "Store many values.",
+                                 .http = "POST /v1/caches/{region}/put_many",
+                                 .word = "putmany",
+                                 .reply = "count",
+                                 .said = "stored {count}"};
+  struct Item {
+    std::string_view key = {};
+    std::string_view value = {};
+    Duration ttl = {};
+    static void fields(auto& self, auto& io) {
+      io("key", self.key, kKey);
+      io("value", self.value, kValue);
+      io("ttl", self.ttl, kTtl);
+    }
+    bool operator==(const Item&) const = default;
+  };
+  static constexpr Rule kItems = {
+      .min = 1, .max = limits::kBatchItemsMax, .text = "Keys with their values."};
+  std::string_view region = {};
+  std::vector<Item> items = {};
+  static void fields(auto& self, auto& io) {
+    io("region", self.region, kRegion);
+    io("items", self.items, kItems);
+  }
+  void need(auto& needs) const {
+    for (const Item& item : items) {
+      need_key(needs, rights::kWrite, item.key);
+    }
+  }
+  bool operator==(const PutMany&) const = default;
+};
+
+// get_or_load: returns the value, or makes the caller the only one in the cluster who loads it.
+struct Load {
+  using Answer = Loaded;
+  static constexpr Verb kVerb = {
+      .name = "load",
+      .text =
+          "Return the value. If there is none, return a number with which only the caller may "
+          "store one; others wait until it has done so, or its lease is over.",
+      .http = "POST /v1/caches/{region}/load"};
+  static constexpr Rule kLease = {.min = 1,
+                                  .max = limits::kSessionTtlMillisMax,
+                                  .text = "How long the caller has to store a value (10s).",
+                                  .example = R"("10s")"};
+  std::string_view region = {};
+  std::string_view key = {};
+  Duration lease = Duration::seconds(10);
+  static void fields(auto& self, auto& io) {
+    io("region", self.region, kRegion);
+    io("key", self.key, kKey);
+    io("lease", self.lease, kLease);
+  }
+  // True if another client loads the value.
+  [[nodiscard]] static bool is_empty(const Loaded& answer) {
+    return !answer.found && answer.load.none();
+  }
+  void need(auto& needs) const { need_key(needs, rights::kRead | rights::kWrite, key); }
+  bool operator==(const Load&) const = default;
+};
+
+struct Store {
+  using Answer = Written;
+  static constexpr Verb kVerb = {
+      .name = "store",
+      .text =
+          "Store a loaded value, unless somebody has written or deleted the key since load, or the "
+          "lease is over: precondition_failed.",
+      .http = "POST /v1/caches/{region}/store",
+      .reply = "ok",
+      .said = "stored"};
+  static constexpr Rule kLoad = {
+      .min = 1, .text = "The number that load returned.", .example = "17"};
+  std::string_view region = {};
+  std::string_view key = {};
+  std::string_view value = {};
+  LoadNumber load = {};
+  Duration ttl = {};
+  static void fields(auto& self, auto& io) {
+    io("region", self.region, kRegion);
+    io("key", self.key, kKey);
+    io("value", self.value, kValue);
+    io("load", self.load, kLoad);
+    io("ttl", self.ttl, kTtl);
+  }
+  void need(auto& needs) const { need_key(needs, rights::kWrite, key); }
+  bool operator==(const Store&) const = default;
+};
+
+struct Invalidate {
+  using Answer = Counted;
+  static constexpr Verb kVerb = {.name = "invalidate",
+                                 .text = "Delete all values whose keys begin with a prefix.",
+                                 .http = "POST /v1/caches/{region}/invalidate",
+                                 .reply = "count",
+                                 .said = "deleted {count}"};
+  static constexpr Rule kPrefix = {.min = 1,
+                                   .max = limits::kKeyBytesMax,
+                                   .text = "What the keys begin with.",
+                                   .example = R"("user-")"};
+  std::string_view region = {};
+  std::string_view prefix = {};
+  static void fields(auto& self, auto& io) {
+    io("region", self.region, kRegion);
+    io("prefix", self.prefix, kPrefix);
+  }
+  void need(auto& needs) const { need_prefix(needs, rights::kWrite, prefix); }
+  bool operator==(const Invalidate&) const = default;
+};
+
+struct Get {
+  using Answer = Entry;
+  static constexpr Verb kVerb = {
+      .name = "get",
+      .text = "The newest value, from the memory of the asked node if it is there.",
+      .http = "POST /v1/caches/{region}/get",
+      .reply = "value"};
+  std::string_view region = {};
+  std::string_view key = {};
+  static void fields(auto& self, auto& io) {
+    io("region", self.region, kRegion);
+    io("key", self.key, kKey);
+  }
+  void need(auto& needs) const { need_key(needs, rights::kRead, key); }
+  bool operator==(const Get&) const = default;
+};
+
+struct GetMany {
+  using Answer = Entries;
+  static constexpr Verb kVerb = {
+      .name = "get_many",
+      .text = "The newest values of many keys, each as of its own moment.",
+      .http = "POST /v1/caches/{region}/get_many",
+      .word = "getmany"};
+  std::string_view region = {};
+  std::vector<std::string_view> keys = {};
+  static void fields(auto& self, auto& io) {
+    io("region", self.region, kRegion);
+    io("keys", self.keys, kKeys);
+  }
+  void need(auto& needs) const {
+    for (const std::string_view key : keys) {
+      need_key(needs, rights::kRead, key);
+    }
+  }
+  bool operator==(const GetMany&) const = default;
+};
+
+// The verbs about whole regions: settings, and what the nodes keep.
+
+inline constexpr Rule kOwnRegion = {.min = 1,
+                                    .max = limits::kNameBytesMax,
+                                    .text = kRegion.text,
+                                    .example = R"("sessions")",
+                                    .resource = Resource::kName};
+
+// Settings decide where the values of a whole keyspace come from, and make nodes connect to other
+// servers. A right over a prefix is not enough for that, even if the name of the region has it.
+// Only a right over all names contains the empty one.
+inline void need_all_regions(auto& needs) { needs.name(rights::kAdmin, ""); }
+
+struct Configure {
+  using Answer = Configured;
+  static constexpr Verb kVerb = {
+      .name = "configure",
+      .text = "Create a region, or change its settings. Settings that are not given stay.",
+      .rights = rights::kAdmin,
+      .http = "PUT /v1/caches/{region}",
+      .word = "set",
+      .reply = "ok",
+      .said = "{created?created:changed}"};
+  static constexpr Rule kEntries = {.min = 1,
+                                    .text = "Most values that each node keeps in memory (100000).",
+                                    .example = "1000",
+                                    .word = "entries"};
+  static constexpr Rule kBytes = {.min = 1,
+                                  .text = "Most bytes that each node keeps in memory (64 MiB).",
+                                  .example = "67108864",
+                                  .word = "bytes"};
+  static constexpr Rule kEviction = {
+      .text = "Which value leaves first: s3-fifo (read once) or lru (not read for longest).",
+      .example = R"("s3-fifo")"};
+  static constexpr Rule kTtlOfRegion = {
+      .text = "How long values are valid that are stored without a TTL; 0: for ever (0).",
+      .example = R"("10m")"};
+  static constexpr Rule kBacking = {
+      .text =
+          "Where the values are: keyspace (in the log), none (only in the memory of the "
+          "nodes), or redis. Cannot change once the region has settings.",
+      .example = R"("redis")"};
+  static constexpr Rule kRedis = {
+      .max = 1'000,
+      .text = "The Redis server: redis://[user:password@]host[:port][/database].",
+      .example = R"("redis://10.0.0.7:6379/0")"};
+  static constexpr Rule kWriteBack = {
+      .max = 3'600'000,
+      .text =
+          "Writes are answered before they are saved, which is done after this time; a crash "
+          "loses those that were not. 0: saved first (0).",
+      .example = R"("1s")",
+      .word = "writeback"};
+  std::string_view region = {};
+  std::optional<uint64_t> entries_max = {};
+  std::optional<uint64_t> bytes_max = {};
+  std::optional<coherence::Eviction> eviction = {};
+  std::optional<Duration> ttl = {};
+  std::optional<BackingKind> backing = {};
+  std::optional<std::string_view> redis = {};
+  std::optional<Duration> write_back = {};
+  static void fields(auto& self, auto& io) {
+    io("region", self.region, kOwnRegion);
+    io("entries_max", self.entries_max, kEntries);
+    io("bytes_max", self.bytes_max, kBytes);
+    io("eviction", self.eviction, kEviction);
+    io("ttl", self.ttl, kTtlOfRegion);
+    io("backing", self.backing, kBacking);
+    io("redis", self.redis, kRedis);
+    io("write_back", self.write_back, kWriteBack);
+  }
+  void need(auto& needs) const { need_all_regions(needs); }
+  bool operator==(const Configure&) const = default;
+};
+
+struct Drop {
+  using Answer = Removed;
+  static constexpr Verb kVerb = {
+      .name = "drop",
+      .text = "Forget the settings of a region. Its keyspace and its saved values stay.",
+      .rights = rights::kAdmin,
+      .http = "DELETE /v1/caches/{region}",
+      .reply = "ok",
+      .said = "removed"};
+  static constexpr Rule kForce = {.text = "Give up values that write_back cannot save."};
+  std::string_view region = {};
+  bool force = false;
+  static void fields(auto& self, auto& io) {
+    io("region", self.region, kOwnRegion);
+    io("force", self.force, kForce);
+  }
+  void need(auto& needs) const { need_all_regions(needs); }
+  bool operator==(const Drop&) const = default;
+};
+
+struct Info {
+  using Answer = RegionInfo;
+  static constexpr Verb kVerb = {
+      .name = "info",
+      .text = "Settings of a region, and what the nodes keep and did for it.",
+      .rights = rights::kRead,
+      .http = "GET /v1/caches/{region}"};
+  std::string_view region = {};
+  static constexpr void fields(auto& self, auto& io) { io("region", self.region, kOwnRegion); }
+  bool operator==(const Info&) const = default;
+};
+
+// For backups. The answer has the passwords of Redis servers.
+struct ListSettings {
+  using Answer = SettingsPage;
+  static constexpr Verb kVerb = {
+      .name = "settings",
+      .text = "The regions that have settings, with all that a backup needs of them.",
+      .rights = rights::kAdmin,
+      .http = "GET /v1/caches"};
+  static constexpr Rule kAfter = {.max = limits::kNameBytesMax,
+                                  .text = "The last region of the page before."};
+  std::string_view after = {};
+  static void fields(auto& self, auto& io) { io("after", self.after, kAfter); }
+  void need(auto& needs) const { need_all_regions(needs); }
+  bool operator==(const ListSettings&) const = default;
+};
 
 using Command =
     std::variant<Put, Delete, Cas, PutMany, Load, Store, Invalidate, Configure, Drop, CasMany>;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/cache/keyspace_backing.h"
+#include "service/cache/backing.h"
 
 #include <algorithm>
 #include <string>
