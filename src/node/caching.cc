@@ -36,8 +36,8 @@ void Caching::read(const coherence::Read& read, state::Done done) {
     return;
   }
   const GroupId group = read.query.group;
-  // The clock is read after the request has arrived: until this moment no client has seen a newer
-  // value.
+  // The lease is checked against a clock reading taken after the request arrived. If the lease is
+  // valid then, no client has seen a newer value, so the read is linearizable.
   const Instant now = ports_.now();
   if (std::string answer; hit(read, answer)) {
     done(Status(), answer, state::Origin{group, {}, {}, settings_.self});
@@ -64,7 +64,7 @@ bool Caching::hit(const coherence::Read& read, std::string& answer) {
   return line != nullptr;
 }
 
-// Without a look at the lines of this node.
+// Reads an unlogged value from its home, bypassing this node's cache.
 void Caching::read_home(const state::Query& query, state::Done done) {
   if (!settings_.is_on) {
     return refuse(query.group, std::move(done));
@@ -84,8 +84,11 @@ void Caching::refuse(GroupId group, state::Done done) {
 }
 
 void Caching::change(const state::Query& request, state::Done done) {
-  settings_.is_on ? ports_.change(request, std::move(done))
-                  : refuse(request.group, std::move(done));
+  if (settings_.is_on) {
+    ports_.change(request, std::move(done));
+  } else {
+    refuse(request.group, std::move(done));
+  }
 }
 
 void Caching::ask(coherence::Holder::ReaderId id) {
@@ -98,6 +101,7 @@ void Caching::ask(coherence::Holder::ReaderId id) {
     const coherence::Exclusive held(settings_.exclusion);
     miss = holder_.miss({query.group, reader.read.line, reader.read.region, query.body}, id, now);
   }
+  // Concurrent misses on the same line share one fetch.
   if (!miss.is_new) {
     return;
   }
@@ -129,6 +133,7 @@ void Caching::on_fetched(coherence::Holder::RequestId request, const Status& sta
     reader.mapped().done(said, found, origin);
   };
   const Instant now = ports_.now();
+  // These readers cannot use the result of this fetch, and need a new one.
   for (const coherence::Holder::ReaderId id : filled.again) {
     if (readers_.at(id).deadline > now) {
       ask(id);
@@ -142,12 +147,12 @@ void Caching::on_fetched(coherence::Holder::RequestId request, const Status& sta
   }
 }
 
-// ---- what others keep ---------------------------------------------------------------------------
+// ---- lines that other nodes cache ---------------------------------------------------------------
 
 coherence::Fill Caching::fill(GroupId group, const coherence::Keepable& answer, NodeId reader) {
   const Instant now = ports_.now();
   coherence::Fill fill;
-  // First the lease, which may begin another session.
+  // Grant the lease first, because that may start a new session.
   if (!home_.is_leased(reader, now)) {
     const std::optional<coherence::Grant> grant = home_.renew(reader, {}, now, ports_);
     fill.lease = grant.has_value() ? grant->lease : Duration();
@@ -197,7 +202,8 @@ void Caching::hand_on(HomeCall call) {
   if (call.changes) {
     return ports_.change(query, std::move(call.done));
   }
-  // The next leader knows nothing of the node that asked, which must not keep the answer.
+  // The next leader does not know the original reader and could not invalidate its copy, so the
+  // response must not be cached.
   read_home(query, without_keeping(std::move(call.done)));
 }
 
@@ -249,9 +255,13 @@ void Caching::handle(NodeId from, const coherence::Message& message) {
   }
 }
 
-// A node that keeps answers of groups that it leads is its own home.
+// A node that caches responses of groups that it leads is its own home.
 void Caching::send(NodeId to, const coherence::Message& message) {
-  to == settings_.self ? handle(to, message) : ports_.send(to, message);
+  if (to == settings_.self) {
+    handle(to, message);
+  } else {
+    ports_.send(to, message);
+  }
 }
 
 void Caching::renew_leases() {

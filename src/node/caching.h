@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Caching: this node's part in the cache protocol (docs/internals/cache.md). It passes time,
-// requests and messages to two pure machines: the Holder of cached lines, and the Home of lines
-// that others hold.
+// requests and messages to two pure state machines: the Holder, which stores this node's cache
+// lines, and the Home, which tracks the lines that other nodes hold.
 //
 //   read() --> Holder --hit--> done
 //                |
@@ -9,8 +9,8 @@
 //                                                              |
 //   done <-- Holder <------------- answer behind a Fill <------+
 //
-// Groups ask the Home before they propose: cache_gate.h. Values that are in no log live in the
-// memory of the home: home_calls.h.
+// Groups consult the Home before they propose (cache_gate.h). Unlogged values live only in the
+// memory of their home node (home_calls.h).
 #pragma once
 
 #include <cstdint>
@@ -38,9 +38,9 @@ class Caching final : public coherence::Front {
     Duration lease;
     Duration heartbeat;
     uint64_t incarnation;
-    bool is_on;  // else nothing is kept, here or for others
-    // If not null, other threads call hit(). Then the node also caches answers of groups that it
-    // leads.
+    bool is_on;  // if false, no node may cache through this one
+    // Not null if other threads call hit(). They cannot read the state machines, so the node then
+    // also caches responses of the groups that it leads.
     coherence::Exclusion* exclusion = nullptr;
   };
 
@@ -69,33 +69,34 @@ class Caching final : public coherence::Front {
   [[nodiscard]] bool is_on() const { return settings_.is_on; }
   [[nodiscard]] Duration lease() const { return settings_.lease; }
   [[nodiscard]] coherence::Home& home() { return home_; }
-  // True if `reader` may cache answers of groups that this node leads.
+  // True if `reader` may cache responses of groups that this node leads.
   [[nodiscard]] bool may_keep(NodeId reader) const {
     return settings_.is_on && (reader != settings_.self || settings_.exclusion != nullptr);
   }
-  // Says for how long the reader may cache an answer from committed state that it is about to
-  // receive. REQUIRES: this node leads the group for certain, and its home watches the group.
+  // Decides for how long `reader` may cache a response that was read from committed state.
+  // REQUIRES: this node is certain that it leads the group, and the Home watches the group.
   [[nodiscard]] coherence::Fill fill(GroupId group, const coherence::Keepable& answer,
                                      NodeId reader);
-  // For a read that another leader will answer: neither this node nor the one that asked may cache
-  // the answer that is passed on.
+  // Wraps `done` for a read that is forwarded to another leader. The wrapper marks the response as
+  // not cacheable, because that leader does not know the original reader.
   [[nodiscard]] static state::Done without_keeping(state::Done done);
-  // False if the bytes are no message.
+  // Returns false if the message cannot be decoded.
   [[nodiscard]] bool on_message(NodeId from, std::string_view bytes);
   // Serves a request to a value in this node's memory. REQUIRES: this node leads the group.
   void handle_call(HomeCall call);
-  // This node now leads the group in `term`, or, if there is no term, does not lead it any more.
+  // Called when this node becomes the leader of the group in `term`. A zero `term` means that it
+  // has lost the leadership.
   void restart(GroupId group, Term term, Instant now);
-  // Called with each tick: an event that these requests wait for may have happened.
+  // Retries the waiting home calls. Called on every tick, because leases expire with time.
   void advance();
   [[nodiscard]] bool has_calls() const { return !calls_.empty(); }
   // Called with each heartbeat.
   void renew_leases();
-  // Hands the Home's messages to the node.
+  // Sends the invalidations that the Home has queued.
   void send_out();
 
  private:
-  // A caller that waits for an answer, with everything needed to ask again.
+  // A caller that waits for a response, with everything needed to retry its read.
   struct Reader {
     coherence::Read read;
     std::string body;
@@ -103,7 +104,7 @@ class Caching final : public coherence::Front {
     state::Done done;
   };
 
-  // True if the whole state is in this node's memory, so that reads go there.
+  // True if reads bypass the cache: caching is off, or this node leads the group.
   [[nodiscard]] bool reads_state(GroupId group) const {
     return !settings_.is_on || (settings_.exclusion == nullptr && ports_.leads(group));
   }

@@ -14,11 +14,11 @@ bool is_far(Duration off) {
   return off > ClusterClock::kAgreed || off < Duration() - ClusterClock::kAgreed;
 }
 
-// So many readings in a row move an offset: half a second to a second of heartbeats. For as long
-// the nodes may disagree about the median, and their times may drift apart by an eighth of that.
+// The number of consecutive smaller readings that lower an offset: 0.5 to 1 s of heartbeats. During
+// that time the nodes may disagree about the median, and drift apart by 1/8 of it.
 constexpr int kEnough = 10;
 
-// A node that has this much less to go than a peer waits for it, for a few heartbeats.
+// A node whose slew is ahead of a peer's by more than this pauses for a few heartbeats.
 constexpr Duration kLeadMax = Duration::millis(30);
 constexpr Duration kWaitForPeer = Duration::millis(250);
 
@@ -45,6 +45,8 @@ void ClusterClock::on_reading(NodeId peer, std::string_view bytes, Instant now) 
     return;
   }
   machines_[peer].add(offset_of(machine, now));
+  // Until this node has stamped an entry, it may jump to the time of a peer. Once it has a time, it
+  // only jumps forward.
   if (!is_relied_on_ && time > Stamp()) {
     const Duration off = time - wall_at(now);
     if (settled_ ? off > kAgreed : is_far(off)) {
@@ -82,8 +84,8 @@ Duration ClusterClock::offset_of(Stamp wall, Instant now) const {
   return Duration::micros(wall.micros()) - Duration::nanos(now.nanos());
 }
 
-// An even number of clocks has two in the middle, and the lower one counts: a key that expires a
-// little late does less harm than one that expires early.
+// With an even number of clocks, the lower median is used: a key that expires a little late does
+// less harm than one that expires early.
 Duration ClusterClock::correction() const {
   const Duration own = offset_of(machine_.wall(), machine_.now());
   std::vector<Duration> off = {Duration()};

@@ -1,23 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
-// ClusterClock: the time by which a node stamps entries. No single wrong machine clock changes it.
+// ClusterClock: the clock from which a node takes the timestamps of entries. A single wrong system
+// clock in the cluster does not affect it.
 //
-// Every heartbeat between nodes carries three readings: the machine's wall clock, the time with
-// which the sender stamps entries, if it has one, and how far that time still has to move.
+// Every heartbeat between nodes carries three readings: the sender's system clock, its cluster time
+// (if it has one yet), and the offset that it still has to slew.
 //
-//   start     A process continues with the time of the one before it (storage.h). After a reboot
-//             it has no time of its own, and takes over that of the first peer that has one. If it
-//             must lead before that, no node of the cluster is known to have kept the time, and it
-//             takes the median of the machine clocks that it knows.
-//   running   The time passes at the rate of the monotonic clock, and approaches the median of the
-//             machine clocks by at most an eighth of the time that passes (SteadyClock). A node
-//             waits while a peer has farther to go, or a change of leader would be a leap.
+//   start     A restarted process continues with the time of its predecessor (storage.h). After a
+//             reboot it adopts the time of the first peer that has one. If it must lead before
+//             that, it uses the median of the system clocks that it knows.
+//   running   The time advances with the monotonic clock, and slews towards the median of the
+//             system clocks at no more than 1/8 of the elapsed time (SteadyClock). A node stops
+//             slewing while a peer lags behind it, so that a leader change causes no time jump.
 //
-// Machine clocks that agree within kAgreed count as equal, so that a healthy cluster follows its
-// machines and not the noise of the network. Offsets are relative to this node's monotonic clock,
-// so the last reading of a peer stays valid while the peer is silent. A reading that was delayed,
-// by the network or because this process was suspended, makes the peer's clock look behind, never
-// ahead. So a reading that is ahead of the last one counts at once, and one that is behind counts
-// if several in a row are.
+// System clocks that differ by at most kAgreed count as equal, so a healthy cluster follows its
+// system clocks and ignores network jitter. Offsets are relative to this node's monotonic clock, so
+// the last reading of a silent peer stays valid. A delay, in the network or from a suspended
+// process, can only make the peer's clock appear behind. Therefore a larger offset is accepted at
+// once, and a smaller one only after several readings in a row.
 //
 // Runs on one loop. See docs/decisions/time.md.
 #pragma once
@@ -43,12 +42,12 @@ class ClusterClock final : public env::Clock {
 
   [[nodiscard]] Instant now() const override { return machine_.now(); }
   [[nodiscard]] Stamp wall() const override { return steady_.wall(); }
-  // For callers that have just asked for now().
+  // Like wall(), but saves a clock read if the caller has just called now().
   [[nodiscard]] Stamp wall_at(Instant now) const { return steady_.wall_at(now); }
   // How far the machine's wall clock is ahead of wall(), for the operator.
   [[nodiscard]] Duration behind() const { return steady_.behind(); }
 
-  // This node leads a group. From now on it has a time, which other nodes take over.
+  // Called when this node leads a group. Fixes its time, which other nodes may then adopt.
   void establish() {
     if (!settled_) {
       decide();
@@ -56,19 +55,19 @@ class ClusterClock final : public env::Clock {
     is_relied_on_ = true;
   }
 
-  // The time minus now(), once there is a time.
+  // The offset of the cluster time from now(), or nothing if the node has no cluster time yet.
   [[nodiscard]] std::optional<Duration> kept() const {
     return settled_ ? std::optional(steady_.offset()) : std::nullopt;
   }
-  // Continues with the time of an earlier process. Must be called before wall().
+  // Restores the offset that an earlier process saved. Must be called before wall().
   void go_on(Duration kept) {
     settled_ = true;
     steady_.leap(kept - steady_.offset());
   }
 
-  // Writes the reading of a heartbeat: the machine clock, the time or 0, and the way to go.
+  // Writes the readings for a heartbeat: system clock, cluster time or 0, and remaining slew.
   void write_reading(std::string& out) const;
-  // Ignores bytes that it cannot read: a peer of an older version sends no reading.
+  // Ignores bytes that it cannot decode, because a peer of an older version sends no reading.
   void on_reading(NodeId peer, std::string_view bytes, Instant now);
   void forget(NodeId peer) { machines_.erase(peer); }
 
@@ -78,7 +77,7 @@ class ClusterClock final : public env::Clock {
   // The difference between the median of the machine clocks and this machine's clock.
   [[nodiscard]] Duration correction() const;
 
-  // A peer's machine clock minus our monotonic clock.
+  // A peer's system clock minus our monotonic clock, filtered against delays.
   class Offset {
    public:
     void add(Duration reading);
@@ -86,16 +85,16 @@ class ClusterClock final : public env::Clock {
 
    private:
     Duration value_ = Duration::nanos(INT64_MIN);
-    Duration lately_;  // the greatest of those that were less
-    int less_ = 0;     // ... in a row
+    Duration lately_;  // the largest of the recent readings below value_
+    int less_ = 0;     // number of consecutive readings below value_
   };
 
   const env::Clock& machine_;
   env::SteadyClock steady_;
   bool settled_ = false;
-  bool is_relied_on_ = false;  // it has stamped something
+  bool is_relied_on_ = false;  // entries may carry its time, so it must not jump
   std::map<NodeId, Offset> machines_;
-  Instant waits_until_;  // for a peer that has farther to go
+  Instant waits_until_;  // slewing pauses until then, for a peer that lags
 };
 
 }  // namespace quorate::node

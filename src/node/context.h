@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// World and Context: the environment of a node, and the state that all its parts share.
+// World, Context and Counters: the environment of a node, and the state that all its parts share.
 #pragma once
 
 #include <cstdint>
@@ -22,7 +22,8 @@
 
 namespace quorate::node {
 
-// Counters of one node, plain integers on its shard; the metrics page and the benches read them.
+// The counters of one node, for the metrics page and the benchmarks. They are plain integers,
+// because only the node's event loop touches them.
 
 struct Counters {
   uint64_t turns = 0;
@@ -35,13 +36,13 @@ struct Counters {
   uint64_t reads_local = 0;
   uint64_t reads_by_round = 0;
   uint64_t forwarded = 0;
-  uint64_t displaced = 0;  // commands whose entry another leader's displaced: once more
+  uint64_t displaced = 0;  // commands retried because their entry was overwritten
   uint64_t repeated = 0;   // commands sent again although they may have been applied
-  uint64_t pauses = 0;     // of long commands and trials, until the next turn
+  uint64_t pauses = 0;     // yields of long commands and speculations
   uint64_t speculations = 0;
-  uint64_t speculation_micros = 0;  // during which their groups served nobody else
+  uint64_t speculation_micros = 0;  // time for which speculations blocked their groups
   uint64_t speculations_stopped =
-      0;  // commands, by their limit, a client, or the end of the leadership
+      0;  // by the time limit, by a client, or by loss of the leadership
   uint64_t leader_changes = 0;
   uint64_t snapshots_taken = 0;
   uint64_t snapshots_sent = 0;
@@ -50,14 +51,14 @@ struct Counters {
   uint64_t holes_found = 0;
   uint64_t halts = 0;              // replicas that could not apply what a newer release had written
   uint64_t start_damages = 0;      // places in log and snapshots that recovery found damaged
-  uint64_t replicas_diverged = 0;  // replaced, because their leaders lacked what they had committed
-  uint64_t states_unequal = 0;     // a machine that was equal to its leader's is not any more
+  uint64_t replicas_diverged = 0;  // replaced because the leader lacked committed entries
+  uint64_t states_unequal = 0;     // digests that matched the leader's and then differed
   uint64_t flush_failures = 0;
-  uint64_t stalls = 0;  // ticks put off because the process had stood still
+  uint64_t stalls = 0;  // ticks skipped because the process had stalled
 };
 
-// The failures of work that no client waits for, and that is tried again. Nobody would learn of
-// them otherwise, so the server shows each kind in its log and as a metric.
+// Failures of background work that is retried. No client sees these errors, so the server reports
+// each kind in its log and as a metric.
 struct Retries {
   struct Kind {
     uint64_t count = 0;
@@ -81,7 +82,7 @@ struct World {
   const state::Registry& registry;
 };
 
-// Time, settings and counters. It leads to no other part, so a test can make one without a node.
+// Clock, options and counters. It refers to no other part, so a test can create it without a node.
 struct Context {
   Context(const env::Clock& clock_in, env::Timer& timer_in, const Options& options_in)
       : clock(clock_in), timer(timer_in), options(options_in), now(clock_in.now()) {}
@@ -89,11 +90,11 @@ struct Context {
   ClusterClock clock;
   env::Timer& timer;
   const Options& options;
-  Instant now;  // as of the last event; good for deadlines, not for leases
+  Instant now;  // time of the last event; too stale for lease checks
   Counters counters;
   Retries retries;
-  // Scratch memory for the group whose turn it is, so that thousands of groups need none of their
-  // own.
+  // Scratch memory for the group that is being processed, so that thousands of groups need none of
+  // their own.
   raft::Ready ready;
   std::vector<wal::Record> records;
   Fibers fibers;

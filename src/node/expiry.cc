@@ -31,14 +31,14 @@ bool Expiry::check(Stamp time, Instant now) {
   if (!std::exchange(is_known_, true)) {
     next_ = state_.machine().next_due();
   }
-  leases_.listen(now);  // notices a stall of the process before any silence is counted
+  leases_.listen(now);  // detects a process stall, which must not count as client silence
   return command_.empty() && next_ <= time;
 }
 
 void Expiry::make_command(Stamp time, Instant now, uint8_t level) {
   state::BatchWriter batch;
   const Duration pause = state_.machine().add_due_commands(time, HeardAt(leases_, now), batch);
-  if (batch.level() > level) {  // a member of an older release would halt at it
+  if (batch.level() > level) {  // a member with an older release would halt
     again_ = now + kUpgradePause;
   } else if (batch.empty()) {
     again_ = now + pause;

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// Expiry: what is due in the machine of a leader, such as a TTL or a lease, and the command that
-// ends it. One such command is under way at a time.
+// Expiry: finds what has expired in a leader's state machine, such as a TTL or a lease, and creates
+// the command that removes it. At most one expiry command is in flight.
 //
 //   check() --> make_command() --> waits at the cache gate --> proposed() --> on_entry()
 //
-// Clients renew leases by heartbeats, which are in no log (state/leases.h). A heartbeat that comes
-// while a command is under way waits until that is applied, because it may end the owner that the
-// heartbeat names. Later commands know of the heartbeat.
+// Clients renew leases with heartbeats, which are not logged (state/leases.h). A heartbeat that
+// arrives while an expiry command is in flight waits until the command is applied, because the
+// command may expire the owner that the heartbeat names. Later commands take the heartbeat into
+// account.
 #pragma once
 
 #include <utility>
@@ -29,8 +30,8 @@ class Expiry {
   [[nodiscard]] bool may_check(Instant now) const { return index_.none() && now >= again_; }
   // True if something is due at the leader's `time`, and there is no command for it yet.
   [[nodiscard]] bool check(Stamp time, Instant now);
-  // Makes the command, or pauses if heartbeats have renewed all that is due. `level` is the format
-  // level that all members know.
+  // Creates the expiry command, or pauses if heartbeats have renewed everything that was due.
+  // `level` is the highest format level that all members support.
   void make_command(Stamp time, Instant now, uint8_t level);
   // Empty unless a command waits to be proposed.
   [[nodiscard]] const Buffer& command() const { return command_; }
@@ -38,19 +39,19 @@ class Expiry {
   void proposed(const Result<Index>& index) { index_ = index.ok() ? *index : Index(); }
 
   // ---- events of the replica --------------------------------------------------------------------
-  // An entry is applied completely.
+  // Called after each entry that has been applied completely.
   void on_entry() {
     if (index_ <= state_.applied()) {
       index_ = Index();
     }
   }
-  // The entries of this turn are applied.
+  // Called after all entries of this turn have been applied.
   void on_applied() {
     is_known_ = false;
     again_ = Instant();
   }
   void on_restored() { is_known_ = false; }
-  // Its role has changed, so its command may never be applied.
+  // Called when the replica's role changes, since the command may then never be applied.
   void drop_command();
 
   // ---- heartbeats -------------------------------------------------------------------------------
@@ -58,9 +59,9 @@ class Expiry {
   [[nodiscard]] bool must_beats_wait() const {
     return !index_.none() || !command_.empty() || state_.is_occupied();
   }
-  // Renews the leases that the heartbeat names. REQUIRES: it need not wait.
+  // Renews the leases that the heartbeat names. REQUIRES: !must_beats_wait().
   void hear(const WaitingRead& beat, Instant now);
-  // Keeps a heartbeat that must wait, or refuses it if there are too many.
+  // Queues a heartbeat that must wait, or rejects it if the queue is full.
   void keep(WaitingRead beat);
   [[nodiscard]] std::vector<WaitingRead> take_beats() { return std::exchange(beats_, {}); }
   void refuse_beats();
@@ -71,19 +72,19 @@ class Expiry {
   [[nodiscard]] bool is_due(Instant now) const {
     return has_next() && may_check(now) && next_ <= state_.time_at(now);
   }
-  // The same, but also true if the machine has changed since the last look.
+  // Like is_due(), but also true if the state machine has changed since the last check.
   [[nodiscard]] bool wants_check(Instant now) const {
     return is_known_ ? is_due(now) : may_check(now);
   }
-  // The time of the next look; never, if nothing becomes due `within` this time.
+  // The time of the next check, or never() if nothing becomes due `within` this time.
   [[nodiscard]] Instant next_check(Instant now, Duration within) const;
 
  private:
   const GroupState& state_;
-  Stamp next_;            // of the machine, as of the last look
-  bool is_known_ = true;  // the machine has not changed since
+  Stamp next_;            // the machine's next due time, as of the last check
+  bool is_known_ = true;  // next_ is up to date
   Instant again_;         // the end of a pause
-  Index index_;           // of the command that is in the log and not applied; none: no
+  Index index_;           // the expiry command in flight; zero if there is none
   Buffer command_;
   state::Leases leases_;
   std::vector<WaitingRead> beats_;

@@ -22,11 +22,11 @@
 namespace quorate::node {
 namespace {
 
-// The class boost::context::fiber cannot tell the sanitizers about a switch, unless the library is
-// built for a way to switch that makes a system call. So this file uses the functions below it.
+// boost::context::fiber notifies the sanitizers of a switch only with the ucontext backend, which
+// makes a system call per switch. So this file uses the low-level fcontext functions.
 namespace fcontext = boost::context::detail;
 
-// A large frame must not reach over the guard. It is a multiple of every usual page size.
+// Large enough that no stack frame skips the guard, and a multiple of every usual page size.
 constexpr size_t kGuardBytes = 64 * 1024;
 constexpr size_t kIdleFibersMax = 4;
 
@@ -89,7 +89,8 @@ bool Fiber::resume() {
   return job_ == nullptr;
 }
 
-// The job may be in a catch block, while the loop and other jobs throw and catch their own.
+// The job may pause inside a catch block while the loop and other jobs throw their own exceptions.
+// So the thread's exception state is saved and restored around the switch.
 void Fiber::pause() {
   const Exceptions own = exchange_exceptions({});
   switch_to(caller_, own_);
@@ -101,6 +102,7 @@ void Fiber::serve(void* caller) noexcept {
 #ifdef QUORATE_FOLLOWS_STACKS
   __sanitizer_finish_switch_fiber(nullptr, &caller_.bottom, &caller_.bytes);
 #endif
+  // Never returns: the fiber is reused for the next job.
   while (true) {
     job_->run();
     job_ = nullptr;

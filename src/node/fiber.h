@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Fiber: a second stack of the loop's thread, on which a job can pause and be continued later.
+// Fiber: an extra stack on the event loop's thread, on which a job can pause and resume later.
 //
-// A switch is a function call of Boost.Context that exchanges the registers; it makes no system
-// call and allocates nothing. A job may throw and catch exceptions and use longjmp, also across a
-// pause, but nothing may leave the job in these ways. Below the stack lies memory that faults when
-// touched.
+// A context switch is a Boost.Context call that swaps the registers; it makes no system call and
+// allocates nothing. A job may use exceptions and longjmp internally, even across a pause, but
+// neither may propagate out of the job. Guard pages below the stack catch an overflow.
 #pragma once
 
 #include <cstddef>
@@ -30,14 +29,14 @@ class Fiber {
   Fiber(const Fiber&) = delete;
   Fiber& operator=(const Fiber&) = delete;
 
-  // These two return true if the job has ended, and false if it has paused.
+  // Both return true if the job has finished, and false if it has paused.
   [[nodiscard]] bool start(Job& job);
   [[nodiscard]] bool resume();
-  // The job calls this; it returns at the next resume().
+  // Called by the job. Returns at the next resume().
   void pause();
 
  private:
-  // One side of a switch. All but the context is for the sanitizers, which follow the stacks.
+  // One side of a context switch. Only the sanitizers need the fields after `context`.
   struct Side {
     void* context = nullptr;
     const void* bottom = nullptr;
@@ -58,7 +57,7 @@ class Fiber {
 // The idle fibers of a node. Only a job that pauses keeps its fiber, so one is usually enough.
 class Fibers {
  public:
-  // Returns null as Fiber::make() does.
+  // Returns null if there is no memory for a new stack.
   [[nodiscard]] std::unique_ptr<Fiber> acquire();
   void give_back(std::unique_ptr<Fiber> fiber);
 

@@ -16,40 +16,40 @@ namespace quorate::node {
 namespace {
 
 constexpr uint8_t kForwardVersion = 2;
-// The longest time in a request. A longer one is shortened, which only makes the request stricter.
+// The maximum timeout or staleness bound on the wire. Capping one only makes the request stricter.
 constexpr int64_t kMicrosMax = int64_t{24} * 3600 * 1'000'000;
-// The value lies outside those of ForwardKind.
+// The kind byte of a question. It is not a value of ForwardKind.
 constexpr uint8_t kQuestion = 4;
 constexpr uint8_t kWantsNotification = 0x80;  // a bit in the byte of the consistency
 constexpr Duration kRetryPause = Duration::millis(20);
 constexpr uint32_t kImmediateRetries = 3;
-// A node that does not lead answers at once, so its silence means a lost frame and not a slow
-// round.
+// A node that is not the leader responds at once, so its silence means a lost frame rather than
+// slow replication.
 constexpr Duration kStrayTimeout = Duration::millis(50);
 
 const Status kPassed(Code::kUnavailable, "later commands went to another leader meanwhile");
 
-// An election and a round of replication, with some room. This node learns about as soon what a new
-// leader has committed.
+// Long enough for an election and a replication round. It also bounds the wait for an open outcome,
+// because this node learns in about the same time what a new leader has committed.
 Duration probe_timeout(const ForwardRoutes& routes) {
   return Duration::millis(600) + routes.round_trip() * 6;
 }
 
-// The answer only means "ask elsewhere or a little later"; nothing was done.
+// True for errors that guarantee that nothing was done, so a retry is safe.
 bool may_try_again(Code code) { return code == Code::kNotLeader || code == Code::kUnavailable; }
 
 bool changes(const Forwarded& request) {
   return request.kind == ForwardKind::kCommand || request.kind == ForwardKind::kChange;
 }
 
-// The group answers a repeat of the request from its table.
+// True if the group recognises a retry of the request by its idempotency key.
 bool deduplicated(const Forwarded& request) {
   return request.session.none() && !request.key.none();
 }
 
-// The mark stays with `done` wherever the request goes: another leader may take it and return it.
-// The key says from now on that this is a repeat, since the group may have forgotten the answer to
-// the first attempt. The repeat is applied before its deadline.
+// Wraps `done` so that later rejections become kUnknownOutcome, even if the request passes through
+// other queues. Also marks the key as a retry with a maximum age, because the group may have
+// forgotten the first result. The age assumes that the retry is applied before its deadline.
 void put_in_doubt(Forwarded& request) {
   if (std::exchange(request.in_doubt, true)) {
     return;
@@ -211,6 +211,7 @@ std::optional<std::string_view> decode_question(std::string_view bytes) {
 NodeId Targets::of(const Forwarded& request) {
   const bool may_be_old = request.mode.consistency == state::Consistency::kBounded ||
                           request.mode.consistency == state::Consistency::kEventual;
+  // A read that may be stale goes to a nearby replica first. Its retries go to the leader.
   if (may_be_old && request.attempts <= 1) {
     if (const NodeId near = routes_.nearer_holder_of(request.group); !near.none()) {
       return near;
@@ -223,13 +224,14 @@ NodeId Targets::of(const Forwarded& request) {
   if (const auto hint = hints_.find(request.group); hint != hints_.end()) {
     return hint->second;
   }
+  // No leader is known: try the replicas in turn.
   std::vector<NodeId> holders = routes_.holders_of(request.group);
   std::erase(holders, self_);
   return holders.empty() ? NodeId() : holders[request.attempts % holders.size()];
 }
 
-// A node that takes this one for the leader knows less than this one does. A hint that points to
-// this node would never be tried, and so it would never turn out to be wrong.
+// A hint that points to this node is stale, since this node knows that it does not lead. It is
+// dropped, because it would never be tried and so never be corrected.
 void Targets::learn(GroupId group, NodeId asked, NodeId leader) {
   if (leader.none() || leader == asked || leader == self_) {
     hints_.erase(group);
@@ -306,6 +308,8 @@ void Forwarder::answered(std::unique_ptr<Forwarded> request, NodeId target, cons
   const bool was_passed = passed_.erase(request->probe) > 0;
   if (!status.ok()) {
     targets_.forget(request->group);
+    // A call that fails with kUnavailable was never sent. After any other error, a write may have
+    // been applied.
     const bool in_doubt = changes(*request) && status.code() != Code::kUnavailable;
     if (was_passed && !in_doubt) {
       end(*request, kPassed);
@@ -315,7 +319,11 @@ void Forwarder::answered(std::unique_ptr<Forwarded> request, NodeId target, cons
     if (in_doubt && repeatable) {
       put_in_doubt(*request);
     }
-    repeatable ? park(std::move(request)) : end(*request, status);
+    if (repeatable) {
+      park(std::move(request));
+    } else {
+      end(*request, status);
+    }
     return;
   }
   const Result<ForwardAnswer> answer = decode_answer(bytes);
@@ -330,9 +338,13 @@ void Forwarder::answered(std::unique_ptr<Forwarded> request, NodeId target, cons
       return;
     }
     const bool at_once = !answer->leader.none() && request->attempts < kImmediateRetries;
-    // A request must not be tried before others that already wait for the group.
+    // A retry must not overtake commands that are already queued for the group.
     const bool may_pass = is_probe(*request) || !has_line(request->group);
-    at_once&& may_pass ? attempt(std::move(request)) : park(std::move(request));
+    if (at_once && may_pass) {
+      attempt(std::move(request));
+    } else {
+      park(std::move(request));
+    }
     return;
   }
   request->done(answer->status, answer->answer, answer->origin);
@@ -351,7 +363,7 @@ void Forwarder::park(std::unique_ptr<Forwarded> request) {
   }
 }
 
-// `first` is true if the request was the first of the line, and is again.
+// `first` puts the request at the head of the queue instead of the tail.
 void Forwarder::stand_in_line(std::unique_ptr<Forwarded> request, bool first) {
   Line& line = lines_[request->group];
   ++in_lines_;
@@ -392,12 +404,12 @@ bool Forwarder::holds(GroupId group, Line& line) {
   return routes_.now() - line.held_since < probe_timeout(routes_);
 }
 
-// A leader took the first request of the line. The line remains until its last request is on its
-// way, so that no new request overtakes them.
+// Sends the rest of the queue after a leader has accepted the probe. The queue exists until its
+// last request is sent, so that no new request overtakes them.
 void Forwarder::follow(GroupId group) {
   const auto at = lines_.find(group);
   ASSERT(at != lines_.end() && at->second.probe == 0);
-  at->second.probe = ++probes_;  // nobody is tried meanwhile
+  at->second.probe = ++probes_;  // blocks try_first() during the loop
   for (size_t left = at->second.waiting.size(); left > 0; --left) {
     std::unique_ptr<Forwarded> next = std::move(at->second.waiting.front());
     at->second.waiting.pop_front();
@@ -443,7 +455,7 @@ void Forwarder::tick(Instant now) {
   }
 }
 
-// Requests that arrive while late ones end go behind those that stay.
+// Callbacks of expired requests may enqueue new ones. These go behind the requests that remain.
 void Forwarder::maintain_line(GroupId group, Instant now) {
   const auto at = lines_.find(group);
   if (at == lines_.end()) {
@@ -457,6 +469,7 @@ void Forwarder::maintain_line(GroupId group, Instant now) {
   in_lines_ += waiting.size();
   line.waiting.insert(line.waiting.begin(), std::make_move_iterator(waiting.begin()),
                       std::make_move_iterator(waiting.end()));
+  // The probe has timed out and others wait: let the next command overtake it.
   if (line.probe != 0 && !line.waiting.empty() &&
       now - line.probed_at >= retry_timeout(group, line)) {
     passed_.insert(std::exchange(line.probe, 0));
@@ -483,7 +496,7 @@ bool Forwarder::end_probe(const Forwarded& request) {
   return true;
 }
 
-// Ends requests whose deadline has passed; the others stay in their order.
+// Fails the requests whose deadline has passed. The others keep their order.
 void Forwarder::end_late(Requests& requests, Instant now) {
   Requests late;
   Requests kept;
@@ -497,8 +510,7 @@ void Forwarder::end_late(Requests& requests, Instant now) {
   }
 }
 
-// The outcome does not show whether there is a leader, so the next request of the line is tried
-// alone.
+// A failure does not show whether there is a leader, so the next queued request is a probe again.
 void Forwarder::end(Forwarded& request, const Status& status) {
   const GroupId group = request.group;
   request.done(status, {}, state::Origin{group, {}, {}, self_});
@@ -541,6 +553,7 @@ void Repeater::send(uint32_t number) {
   request.sequence = state::SlotUse{number, slot.generation, request.in_doubt}.sequence();
   const NodeId leader = routes_.leader_of(request.group);
   const uint64_t attempt = slot.attempt = ++attempts_;
+  // A late response to an abandoned attempt must be ignored: the slot may have been reused.
   auto counts = [this, alive = alive_, number, attempt] {
     return *alive && slots_[number].attempt == attempt;
   };
@@ -580,18 +593,23 @@ void Repeater::on_reply(uint32_t number, const Status& status, std::string_view 
     return on_answer(number, {status, {}, {slots_[number].request->group, {}, {}, self_.node}, {}});
   }
   const Result<ForwardAnswer> answer = decode_answer(bytes);
-  answer.ok() ? on_answer(number, *answer) : doubt(number, false);
+  if (answer.ok()) {
+    on_answer(number, *answer);
+  } else {
+    doubt(number, false);
+  }
 }
 
 void Repeater::on_answer(uint32_t number, const ForwardAnswer& answer) {
   Slot& slot = slots_[number];
   const Forwarded& request = *slot.request;
   const Code code = answer.status.code();
-  // With an index, it comes from the group's gate and would be the same again.
+  // A kUnknownOutcome with an index comes from the group's deduplication, so a retry would get the
+  // same result. Without an index, a retry may still find the outcome.
   if (code == Code::kUnknownOutcome && answer.origin.index.none()) {
     return doubt(number, false);
   }
-  // These refusals say nothing about earlier attempts.
+  // These errors reject only this attempt. An earlier one may still have been applied.
   const bool is_of_attempt = code == Code::kResourceExhausted || code == Code::kPreconditionFailed;
   if (code != Code::kNotLeader && code != Code::kUnavailable && code != Code::kTimeout &&
       !(is_of_attempt && request.in_doubt)) {
@@ -635,9 +653,11 @@ void Repeater::tick(Instant now) {
       }
     }
     if (slots_[number].request != nullptr && slots_[number].attempt == 0) {
-      slots_[number].request->deadline > now
-          ? send(number)
-          : refuse(number, Status(Code::kUnavailable, "no leader for the group in time"));
+      if (slots_[number].request->deadline > now) {
+        send(number);
+      } else {
+        refuse(number, Status(Code::kUnavailable, "no leader for the group in time"));
+      }
     }
   }
 }

@@ -1,34 +1,33 @@
 // SPDX-License-Identifier: Apache-2.0
-// Forward: requests that another node must answer, and how they are retried if it cannot.
+// Forwarder and Repeater: send requests to the node that can serve them, and retry on failure.
 //
-// Any node accepts any request. A request whose group is led elsewhere is forwarded to the leader,
-// in one hop: a node that does not lead answers kNotLeader with the leader that it knows, and the
-// sender tries there. While no leader is known, the request is parked and retried until its
-// deadline.
+// Any node accepts any request. If another node leads the group, the request is forwarded in one
+// hop: a receiver that is not the leader responds with kNotLeader and a leader hint, and the sender
+// retries there. While no leader is known, the request is parked and retried until its deadline.
 //
-// Commands of one group keep their order across all that. A command that must be retried waits in
-// its group's line, and later commands for the group queue up behind it. The first one is tried
-// alone; when a leader has accepted it, the others follow at once, in their order. If no answer
-// comes for long (the leader was suspended), its outcome is unknown, and the next one is tried.
-// This happens sooner if it was sent on a guess and another node leads. If nobody took it after
-// all, it ends as kUnavailable, because it would take effect after those that have passed it.
+// Retries preserve the order of a group's commands. A command that must be retried waits in the
+// group's queue (Line), and later commands queue up behind it. The first one is sent alone, as a
+// probe. When a leader has accepted the probe, the others follow at once, in order. If the probe
+// times out (for example, the leader is suspended), its outcome is unknown and the next command
+// becomes the probe. The timeout is shorter if the target was a guess and another node turns out to
+// lead. An overtaken probe that is rejected later fails with kUnavailable, because a retry would
+// reorder it.
 //
-//   start()       no line of the group    attempt
-//                 a line                  behind its last
-//                 an outcome is open      into a line, which waits for it
-//   take_back()   it is in no log         into the line; its first is tried
-//   refused       no leader, a link down  into the line; tried again in a while
+//   start()       the group has no queue  send
+//                 the group has a queue   append to the queue
+//                 an outcome is open      append; the queue waits for the outcome
+//   take_back()   it is in no log         enqueue, and send the first of the queue
+//   rejected      no leader, link down    enqueue, and retry after a pause
 //
-// An outcome is open if this node led the group and does not know yet whether its last proposals
-// are committed: another leader's entry may displace them, and then they return to the head of the
-// line. Once a later command has left the node, they may not return any more.
+// An outcome is open if this node was the leader and does not know yet whether its last proposals
+// were committed. If another leader overwrites them, they return to the head of the queue. That is
+// no longer allowed once a later command has left the node.
 //
-// If the link broke after a command was sent, the command may have been carried out. Without a
-// key it then ends as kUnknownOutcome. With a key it is sent again, since the group answers a
-// repeat from its table; the repeat says how old the command may be. From then on, a refusal only
-// says that the repeat did nothing, so the caller gets kUnknownOutcome. The caller gets the refusal
-// itself if the command was never in doubt. Commands in the session of a node are repeated only by
-// that node (repeater.h).
+// If the link breaks after a command was sent, the command is in doubt: it may have been applied.
+// Without an idempotency key it fails with kUnknownOutcome. With a key it is sent again, because
+// the group deduplicates it; the retry states the maximum age of the command. A rejection of such a
+// retry says nothing about the first attempt, so the caller gets kUnknownOutcome instead. Commands
+// in the session of a node are retried only by that node (see Repeater).
 #pragma once
 
 #include <cstdint>
@@ -56,13 +55,13 @@ enum class ForwardKind : uint8_t {
   kCommand = 1,
   kQuery = 2,
   kHeartbeat = 3,
-  kFetch = 5,         // a linearizable query whose answer the sender may cache (cache_gate.h)
-  kHomeRead = 6,      // the same of a value that lives in the leader's memory (home_calls.h)
-  kChange = 7,        // of such a value
-  kNotification = 8,  // the group has applied an entry (requests.h); for a node, and never repeated
+  kFetch = 5,         // a linearizable query with a cacheable response (cache_gate.h)
+  kHomeRead = 6,      // a cacheable read of an unlogged value (home_calls.h)
+  kChange = 7,        // a write of an unlogged value
+  kNotification = 8,  // tells a node that the group applied an entry; never retried
 };
 
-// A request on its way. It owns its bytes, because it may have to be sent again.
+// A request that is being forwarded. It owns its bytes, because it may have to be sent again.
 struct Forwarded {
   ForwardKind kind = ForwardKind::kCommand;
   GroupId group;
@@ -70,20 +69,20 @@ struct Forwarded {
   SessionId session;
   uint64_t sequence = 0;
   state::CommandKey key;
-  uint8_t level = 0;  // as of state::Command
+  uint8_t level = 0;  // see state::Command
   state::ReadMode mode;
   std::string body;
-  // Not on the wire; the remaining time is.
+  // The wire format carries the remaining time instead.
   Instant deadline;
-  NodeId asked_by;  // which node sent it; none: this one
+  NodeId asked_by;  // the node that sent it; zero for this node
   state::Done done;
   uint32_t attempts = 0;
-  Instant sent_at;        // the last attempt that went to another node
-  uint64_t probe = 0;     // not zero: it is, or was, the first of its line, and tried alone
-  bool in_doubt = false;  // it may have been done already; `done` knows
+  Instant sent_at;        // when it was last sent to another node
+  uint64_t probe = 0;     // not zero if it was sent as the probe of its queue
+  bool in_doubt = false;  // it may have been applied; see put_in_doubt()
 };
 
-// These make a request that can travel. It has a copy of the bytes.
+// Both copy the bytes of the request.
 [[nodiscard]] std::unique_ptr<Forwarded> to_forward(const state::Command& command, Instant deadline,
                                                     state::Done done);
 [[nodiscard]] std::unique_ptr<Forwarded> to_forward(ForwardKind kind, const state::Query& query,
@@ -103,30 +102,31 @@ struct ForwardAnswer {
 [[nodiscard]] std::string encode_answer(const ForwardAnswer& answer);
 [[nodiscard]] Result<ForwardAnswer> decode_answer(std::string_view bytes);
 
-// A question about the node itself (Requests::ask) travels as a request without a group.
+// A question to the node itself (Requests::ask) is encoded as a request without a group.
 [[nodiscard]] std::string encode_question(std::string_view question);
 // Returns nothing if the bytes are a request for a group, or damaged.
 [[nodiscard]] std::optional<std::string_view> decode_question(std::string_view bytes);
 
-// The services of the node that the forwarder uses.
+// The functions of the node that Forwarder and Repeater use.
 class ForwardRoutes {
  public:
   virtual ~ForwardRoutes() = default;
-  // Serves the request on this node if it can; false leaves it untouched.
+  // Serves the request on this node if possible. Otherwise returns false and leaves it unchanged.
   [[nodiscard]] virtual bool serve_here(Forwarded& request) = 0;
-  // See above. The node calls overtake() when a later command leaves it.
+  // See the top of this file for open outcomes. overtake() is called when a later command leaves
+  // this node.
   [[nodiscard]] virtual bool outcome_open(GroupId group) = 0;
   virtual void overtake(GroupId group) = 0;
   // The node that probably leads the group; zero if none is known.
   [[nodiscard]] virtual NodeId leader_of(GroupId group) = 0;
   [[nodiscard]] virtual bool peer_alive(NodeId) const { return true; }
   [[nodiscard]] virtual Duration round_trip() const { return {}; }
-  // A live holder of the group that is much nearer than its leader; zero if there is none.
+  // A live node with a replica of the group that is much nearer than the leader, or zero.
   [[nodiscard]] virtual NodeId nearer_holder_of(GroupId) { return {}; }
-  // Nodes that hold the group, for the case that no leader is known.
+  // The nodes with a replica of the group. Used when no leader is known.
   [[nodiscard]] virtual std::vector<NodeId> holders_of(GroupId group) = 0;
-  // Sends the request and calls back once: with the answer's bytes, with kUnavailable if it was
-  // never sent, or with kUnknownOutcome if it was sent and no answer came.
+  // Sends the request and calls `done` once: with the encoded response, with kUnavailable if the
+  // request was never sent, or with kUnknownOutcome if it was sent and no response arrived.
   virtual void call(NodeId target, std::string request, Duration timeout,
                     UniqueFunction<void(const Status&, std::string_view)> done) = 0;
   [[nodiscard]] virtual Instant now() const = 0;
@@ -140,14 +140,14 @@ class Targets {
   // The leader, or a guess that changes with the request's attempts; zero if there is no other
   // node.
   [[nodiscard]] NodeId of(const Forwarded& request);
-  // The node `asked` does not lead the group, and has named `leader`, which may be zero.
+  // Records that `asked` does not lead the group and has named `leader`, which may be zero.
   void learn(GroupId group, NodeId asked, NodeId leader);
   void forget(GroupId group) { hints_.erase(group); }
 
  private:
   ForwardRoutes& routes_;
   const NodeId self_;
-  // The leaders that kNotLeader answers named, of groups that this node does not hold.
+  // Leader hints from kNotLeader responses, for groups without a replica on this node.
   std::unordered_map<GroupId, NodeId> hints_;
 };
 
@@ -160,19 +160,19 @@ class Forwarder {
   Forwarder& operator=(const Forwarder&) = delete;
 
   void start(std::unique_ptr<Forwarded> request);
-  // Returns a command that this node accepted as leader and did not bring into a log. It goes
-  // before all later ones of its group. If `first` is true, it goes before all that wait, until
-  // go_on().
+  // Requeues a command that this node accepted as the leader but that is in no log. It stays ahead
+  // of later commands of its group. If `first` is true, it goes to the head of the queue, which
+  // then waits for go_on().
   void take_back(std::unique_ptr<Forwarded> request, bool first);
-  // No outcome is open any more, so the line of the group continues.
+  // Resumes the group's queue when no outcome is open any more.
   void go_on(GroupId group) { try_first(group); }
-  // True while commands of the group wait here, so that a new one has to stand behind them.
+  // True while commands of the group are queued here, so that a new one must queue behind them.
   [[nodiscard]] bool has_line(GroupId group) const { return lines_.contains(group); }
   // A leader was elected or lost: the next tick retries.
   void leader_changed() { retry_at_ = Instant(); }
-  // Ends all requests that wait here.
+  // Fails all waiting requests with `status`.
   void refuse_all(const Status& status);
-  // Retries the parked requests and ends those whose deadline has passed.
+  // Retries the parked requests and fails those whose deadline has passed.
   void tick(Instant now);
   [[nodiscard]] size_t parked() const { return parked_.size() + in_lines_; }
   [[nodiscard]] uint64_t sent() const { return sent_; }
@@ -181,10 +181,10 @@ class Forwarder {
   using Requests = std::deque<std::unique_ptr<Forwarded>>;
   struct Line {
     Requests waiting;
-    uint64_t probe = 0;  // of the first one, which is out; zero: it is not
-    NodeId guessed;      // who has it, if it was not known to lead
+    uint64_t probe = 0;  // the id of the probe in flight, or zero
+    NodeId guessed;      // the probe's target, if it was not the known leader
     Instant probed_at;
-    Instant held_since = Instant::never();  // for an outcome that is open
+    Instant held_since = Instant::never();  // start of the wait for an open outcome
   };
   enum class AttemptResult : uint8_t { kTaken, kSent, kNobody };
 
@@ -200,10 +200,10 @@ class Forwarder {
   void follow(GroupId group);
   void end_late(Requests& requests, Instant now);
   void maintain_line(GroupId group, Instant now);
-  // How long the first request of a line may wait for an answer.
+  // How long the probe of a queue may wait for its response.
   [[nodiscard]] Duration retry_timeout(GroupId group, const Line& line);
   [[nodiscard]] bool is_probe(const Forwarded& request) const;
-  // True if the request was on trial. It is not any more, and the group's line exists.
+  // Ends the probe and returns true if `request` is the current probe of its group's queue.
   [[nodiscard]] bool end_probe(const Forwarded& request);
   void end(Forwarded& request, const Status& status);
 
@@ -211,17 +211,17 @@ class Forwarder {
   const NodeId self_;
   Targets targets_;
   Requests parked_;                // queries
-  std::map<GroupId, Line> lines_;  // commands; a line is never empty unless its first is out
+  std::map<GroupId, Line> lines_;  // commands; a Line is empty only while its probe is in flight
   size_t in_lines_ = 0;
   uint64_t probes_ = 0;
-  std::set<uint64_t> passed_;  // trials without an answer, which the rest of their line has passed
+  std::set<uint64_t> passed_;  // timed-out probes that later commands have overtaken
   Instant retry_at_;
   uint64_t sent_ = 0;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 
-// Repeater: forwards the commands with kOwnSession, and repeats each until it is applied exactly
-// once. A client of this node notices the loss of a leader only as a pause.
+// Repeater: forwards commands with kOwnSession, and retries each until it is applied exactly once.
+// A client of this node sees a leader failover only as a delay.
 //
 //   start() --> a slot (state/slots.h) --> sent --> answered: the slot is free
 //                       ^                    |
@@ -229,20 +229,21 @@ class Forwarder {
 //                                            +-- in doubt: the link broke, the node is silent, or
 //                                                another one leads
 //
-// Only the answer to the last attempt counts. No other node passes such a command on, and commands
-// keep no order, so there is no line as in forward.h. A command ends with kUnknownOutcome
+// Only the response to the latest attempt counts. Other nodes never forward such a command, and the
+// commands are unordered, so there is no queue as in Forwarder. A command fails with
+// kUnknownOutcome
 //   - if it is in doubt at its deadline;
-//   - if the group has applied it, but the leader came by a snapshot and lacks the answer;
-//   - if it is a tried one and has lost two leaders: it may be what ends their processes.
+//   - if it was applied, but the leader caught up by snapshot and does not have the result;
+//   - if it is speculative and two leaders died while it ran: it may be what crashes them.
 
 class Repeater {
  public:
   struct Self {
     NodeId node;
-    SessionId session;  // differs between any two runs of any nodes
+    SessionId session;  // unique across all runs of all nodes
   };
 
-  // The references must outlive it.
+  // The references must outlive the Repeater.
   Repeater(ForwardRoutes& routes, const state::Registry& registry, Counters& counters, Self self)
       : routes_(routes),
         registry_(registry),
@@ -254,10 +255,10 @@ class Repeater {
   Repeater& operator=(const Repeater&) = delete;
 
   void start(std::unique_ptr<Forwarded> request);
-  // A leader was elected or lost: the next tick looks at all commands.
+  // A leader was elected or lost: the next tick checks all commands.
   void leader_changed() { next_check_at_ = Instant(); }
   void tick(Instant now);
-  // Ends the commands that have not been sent.
+  // Fails the commands that wait to be sent.
   void refuse_waiting(const Status& status);
 
   [[nodiscard]] bool is_idle() const { return free_.size() == slots_.size(); }
@@ -267,7 +268,7 @@ class Repeater {
     std::unique_ptr<Forwarded> request;  // null: the slot is free
     state::Done done;
     uint64_t generation = 0;
-    uint64_t attempt = 0;  // whose answer counts; zero: it waits to be sent
+    uint64_t attempt = 0;  // the id of the attempt in flight; zero while it waits
     NodeId target;
     uint32_t leaders_lost = 0;
   };
@@ -275,7 +276,7 @@ class Repeater {
   void send(uint32_t number);
   void on_reply(uint32_t number, const Status& status, std::string_view bytes);
   void on_answer(uint32_t number, const ForwardAnswer& answer);
-  // The attempt is given up, and may have been applied.
+  // Abandons the current attempt, which may have been applied.
   void doubt(uint32_t number, bool is_target_lost);
   void refuse(uint32_t number, const Status& status);
   void end(uint32_t number, const ForwardAnswer& answer);
@@ -286,7 +287,7 @@ class Repeater {
   const Self self_;
   Targets targets_;
   std::vector<Slot> slots_;
-  std::vector<uint32_t> free_;  // the last one is taken first, so that groups see few slots
+  std::vector<uint32_t> free_;  // used as a stack, so that groups have to track few slots
   uint64_t attempts_ = 0;
   Instant next_check_at_;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);

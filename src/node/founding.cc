@@ -24,8 +24,8 @@ Status Founding::begin(bool groups_unknown, Instant now) {
   const bool asks = alone ? is_empty && options_.lone_founder_listens > Duration()
                           : !MUTANT(founds_without_asking);
   if (asks) {
-    // Any groups here were founded by a start that was interrupted, and never acknowledged
-    // anything. If they voted or led now, this would look like a cluster that has been in use.
+    // Any groups here come from an interrupted start, and never acknowledged anything. If they
+    // voted or led now, the cluster would appear to have been in use.
     site_.destroy_all();
     has_lived_ = false;
     is_pending_ = true;
@@ -34,7 +34,7 @@ Status Founding::begin(bool groups_unknown, Instant now) {
     }
     return Status::success();
   }
-  // The log may have lost a group that lived here without a trace, and no other node would know.
+  // Log damage may have erased a whole group, and there is no other node that could tell.
   if (groups_unknown) {
     return Status(Code::kCorrupted,
                   "the directory does not say that its cluster has lived, but its log has lost "
@@ -61,8 +61,8 @@ std::string Founding::stage() const {
   return bytes;
 }
 
-// A start that was cut short before the groups were durable begins again as new. A founder without
-// any replica has nothing that could be lost.
+// If the node restarts before its groups are durable, it is new again. A founder without replicas
+// has nothing to make durable.
 bool Founding::has_founded() const {
   return !is_pending_ && (storage_.identity().established || !site_.has_replicas());
 }
@@ -83,7 +83,7 @@ void Founding::on_stage(NodeId from, std::string_view bytes) {
   }
   if (!is_pending_) {
     if (has_founded() && (lived || (stage == Stage::kFounded && all_are_ready(from)))) {
-      has_lived_ = site_.join();  // a node that does not vote in group 0 learns it
+      has_lived_ = site_.join();  // a non-voter of group 0 gets a replica too
     }
     return;
   }
@@ -94,18 +94,18 @@ void Founding::on_stage(NodeId from, std::string_view bytes) {
                      static_cast<uint32_t>(partitions))) {
     return;
   }
-  // Any node that has seen the cluster live may say so: all founders may have been replaced since.
+  // Any node that has lived is believed, not only founders: they may all have been replaced since.
   if (lived) {
     storage_.note(
         "the data directory is new, but its cluster has lived: rebuilding from the others");
-    is_pending_ = false;  // no replica can be created before
+    is_pending_ = false;  // join() cannot create a replica while pending
     storage_.establish_later();
     has_lived_ = site_.join();  // placement requests the other groups when group 0 lists them
     is_pending_ = !has_lived_;
     return;
   }
   if (all_are_ready(from)) {
-    ready_.clear();  // from now on it counts who has founded
+    ready_.clear();  // reused to count the founders in the next stage
     found();
   }
 }

@@ -1,27 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
-// Founding: how a new cluster begins, and how a node with an empty directory tells a new cluster
-// from one that has lived without it.
+// Founding: bootstraps a new cluster, and lets a node with an empty directory distinguish a new
+// cluster from one that has already run.
 //
-// A founding replica is a voter from its first moment, with a log that is complete by definition.
-// That is only true once. A node whose directory was lost looks the same, but what it had
-// acknowledged is gone, and a vote of its empty log could elect a leader that lacks it too. So all
-// nodes say how far they are, and a founder goes on when all others are as far:
+// A founding replica is a voter from the start, and its log is complete by definition. That is true
+// only once. A node that has lost its directory looks the same, but it has forgotten entries that
+// it acknowledged, and its vote could elect a leader that lacks them too. So every node announces
+// its stage, and a founder advances only when all other founders have reached its stage:
 //
-//   new       the directory is empty. If all other founders are new or have founded, it founds its
-//             groups. If any node has lived, this one has lost its directory: it holds no group but
-//             group 0, and that as a suspect.
-//   founded   the first entries of its groups are durable, but no replica here takes part in
-//             anything. If all other founders have founded, or any node has lived, the replicas
-//             begin to vote, stand for election and serve.
-//   lived     the replicas may have taken part in elections.
+//   new       The directory is empty. If all other founders are new or founded, the node creates
+//             its groups. If any node has lived, this node has lost its directory: it creates only
+//             a suspect replica of group 0.
+//   founded   The first entries of its groups are durable, but its replicas are inactive. They
+//             start to vote, campaign and serve when all other founders are founded, or when any
+//             node has lived.
+//   lived     The replicas may have taken part in elections.
 //
-// So a founder that hears of a node that has lived can only be new if it has lost what it founded,
-// however slow it was, and whenever it was restarted.
+// So if a new founder meets a node that has lived, it must have lost its data. A slow start or a
+// restart cannot cause this combination.
 //
-// A node that founds a cluster alone has nobody to ask. But nodes that joined it later may know it,
-// and they connect to its address again and again, so it listens for a moment.
+// The only founder of a cluster has no other founders to ask. But nodes that joined later keep
+// connecting to its address, so it listens briefly before it creates its groups.
 //
-// A suspect replica neither votes nor stands until a leader has brought it up to date; the mark is
+// A suspect replica neither votes nor campaigns until a leader has brought it up to date. The mark
+// is stored in the identity file (storage.h), so it survives restarts.
 #pragma once
 
 #include <optional>
@@ -40,12 +41,13 @@ namespace quorate::node {
 
 class Founding {
  public:
-  // The replicas of the node.
+  // The interface to the replicas of this node.
   class Site {
    public:
     [[nodiscard]] virtual bool has_replicas() const = 0;
     virtual void destroy_all() = 0;
-    // Creates this node's replicas of a new cluster. `is_late`: the node is running already.
+    // Creates this node's replicas of a new cluster. `is_late` is true if the node is already
+    // running.
     virtual void found(bool is_late) = 0;
     // Creates a suspect replica of group 0 unless there is one. False if the disk fails.
     [[nodiscard]] virtual bool join() = 0;
@@ -58,21 +60,21 @@ class Founding {
   Founding(const Options& options, Storage& storage, Site& site, UniqueFunction<void()> resized)
       : options_(options), storage_(storage), site_(site), resized_(std::move(resized)) {}
 
-  // Called at the start, if the directory is not established. Fails if there is no other node to
-  // ask and the log has lost groups without knowing which.
+  // Called at startup if the directory is not established. Fails if the log may have lost unknown
+  // groups and there is no other node to ask.
   [[nodiscard]] Status begin(bool groups_unknown, Instant now);
   // Reads the stage() of another node.
   void on_stage(NodeId from, std::string_view bytes);
   void tick(Instant now);
-  // A replica here has seen an election.
+  // Called when a local replica has seen an election.
   void note_life() { has_lived_ = true; }
 
-  // The item that tells other nodes how far this one is.
+  // Encodes this node's stage for the other nodes.
   [[nodiscard]] std::string stage() const;
-  // A new cluster is founded when all of its nodes are there; until then there are no groups.
+  // True while the node waits for the other founders. It has no groups until then.
   [[nodiscard]] bool is_pending() const { return is_pending_; }
   [[nodiscard]] bool has_lived() const { return has_lived_; }
-  // While this is true, no replica here takes part in anything.
+  // While this is true, all local replicas are inactive.
   [[nodiscard]] bool awaits_founders() const { return !has_lived_ && options_.initial.size() > 1; }
   // The founders that this node still waits for.
   [[nodiscard]] std::vector<NodeId> awaited() const;
@@ -82,7 +84,7 @@ class Founding {
  private:
   // True if the first entries of the groups here are durable.
   [[nodiscard]] bool has_founded() const;
-  // Notes that `founder` is as far as this node, and returns true if all are.
+  // Records that `founder` has reached this node's stage, and returns true if all founders have.
   [[nodiscard]] bool all_are_ready(NodeId founder);
   [[nodiscard]] bool agree_on_size(bool has_groups, uint32_t groups, uint32_t partitions);
   void found() { site_.found(std::exchange(is_pending_, false)); }
@@ -91,11 +93,11 @@ class Founding {
   Storage& storage_;
   Site& site_;
   UniqueFunction<void()> resized_;
-  std::vector<NodeId> ready_;               // have said that they are as far as this node
-  bool is_pending_ = false;                 // this node waits for all of the others
-  bool size_is_final_ = false;              // a node that has groups has said how many
+  std::vector<NodeId> ready_;               // founders that have reached this node's stage
+  bool is_pending_ = false;                 // see is_pending()
+  bool size_is_final_ = false;              // a node with groups has told us their number
   bool has_lived_ = false;                  // the replicas here may have taken part in elections
-  std::optional<Instant> founds_alone_at_;  // if nobody has said by then that the cluster lives
+  std::optional<Instant> founds_alone_at_;  // unless a node that has lived calls first
 };
 
 }  // namespace quorate::node

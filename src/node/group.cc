@@ -12,15 +12,15 @@
 namespace quorate::node {
 namespace {
 
-// Turns that a follower sends and syncs in before it applies: one to hand its entries to the disk,
-// one to acknowledge them.
+// A follower defers applying for at most two turns: one to write its entries, one to acknowledge
+// them.
 constexpr int kSettleWaitsMax = 2;
 
-// A group that has nothing to wait for is looked at this often all the same: late proposals are
-// told so, and clocks may be set.
+// The longest tick interval of an active group. Ticks also time out proposals and notice clock
+// changes.
 constexpr Duration kTickEvery = Duration::millis(50);
 
-// The limit of one turn counts each entry as so much more than its payload.
+// The fixed cost of an entry in the apply budget of a turn, in bytes, on top of its payload.
 constexpr size_t kEntryCost = 512;
 
 // The bytes of a payload that are prefetched. A longer one keeps the processor busy by itself.
@@ -46,7 +46,7 @@ Group::Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaSt
       sender_({context_, storage_, {turns_, *this}, log_, state_}, taker_),
       installer_({context_, storage_, {turns_, *this}, log_, state_}, taker_, *this) {}
 
-// Work that has paused must end while its trial and its entry exist.
+// Paused work must finish before its speculation and its entry are destroyed.
 Group::~Group() { state_.stop(); }
 
 // ---- inputs -------------------------------------------------------------------------------------
@@ -66,6 +66,7 @@ void Group::step_from(NodeId from, raft::Message message, Instant now) {
 }
 
 void Group::step(const raft::SingleAppend& append, NodeId from, Instant now) {
+  // Try the fast path first. If Raft declines it, step the append as a general message.
   if (!log_.accept(append, from, now)) {
     return step_from(from, raft::to_message(append), now);
   }
@@ -87,8 +88,8 @@ void Group::on_persisted(const raft::PersistPoint& point, std::span<const raft::
   after_step();
 }
 
-// Most answers change nothing that anybody must be told. But a quiet group may have woken up, and
-// then needs ticks again.
+// Most acknowledgements produce no Ready. But a quiet group may have woken up, and then needs ticks
+// again.
 void Group::after_step() {
   if (raft().has_ready() || !gets_ticks()) {
     turns_.mark_dirty(*this);
@@ -96,6 +97,7 @@ void Group::after_step() {
 }
 
 void Group::query(WaitingRead read, state::ReadMode mode) {
+  // A request to stop a script must bypass the read queue, which that script blocks.
   if (read.body == state::kStopSpeculationQuery && read.keeper.none()) {
     const bool was_running =
         writes_.speculation() != nullptr && writes_.speculation()->stop_command();
@@ -181,7 +183,7 @@ void Group::tick(Instant now) {
   if (writes_.pending() != 0) {
     writes_.sweep(now);
   }
-  go_on();  // leases end with time
+  go_on();  // a cache lease may have expired
   gate_->tick(now);
   if (!expiry_.beats().empty() && expiry_.beats().front().deadline <= now) {
     expiry_.refuse_beats();
@@ -201,7 +203,7 @@ Instant Group::next_tick(Instant now) const {
   return leads() ? std::min(next, expiry_.next_check(now, kTickEvery)) : next;
 }
 
-// The log reports an endless size for a group that must take a snapshot to free a segment.
+// The WAL reports UINT64_MAX bytes for a group that must take a snapshot to free a segment.
 bool Group::wants_ticks() const {
   return !raft().quiet() || pending() != 0 || (leads() && expiry_.has_next()) ||
          gate_->wants_ticks() || storage_.wal().bytes_of(id()) == UINT64_MAX;
@@ -221,7 +223,7 @@ void Group::work(Instant now) {
 void Group::handle_readys(Instant now) {
   while (raft().has_ready()) {
     if (Index commit; log_.raft().take_commit(commit)) {
-      log_.raise_commit(commit);  // the most frequent news needs no Ready
+      log_.raise_commit(commit);  // fast path: only the commit index has changed
       continue;
     }
     log_.raft().take_ready(context_.ready);
@@ -270,7 +272,7 @@ bool Group::apply_committed(Instant now) {
   settle_waits_ = 0;
   const bool has_entries = apply(now);
   const bool has_reads = queries_.serve_granted();
-  // Heartbeats that have waited go first, so that the next expiry command knows of them.
+  // Waiting heartbeats go first, so that the next expiry command does not expire their owners.
   if (!expiry_.beats().empty() && !expiry_.must_beats_wait() && leads()) {
     for (WaitingRead& beat : expiry_.take_beats()) {
       heartbeat(std::move(beat));
@@ -315,7 +317,7 @@ GroupView Group::view() const {
 
 // ---- applying -----------------------------------------------------------------------------------
 
-// Applying: committed entries become state, and their proposers get their answers.
+// Committed entries are applied to the state machine, and their proposers receive the results.
 
 void Group::fetch_ahead(int step) {
   if (step == 0) {
@@ -357,15 +359,16 @@ bool Group::apply(Instant now) {
   while (applied() < log_.commit() && !has_more) {
     const raft::Entry* entry = log_.find(applied().next());
     if (entry == nullptr) {
-      has_more = std::exchange(has_read, true);  // the disk is read once in a turn
+      has_more = std::exchange(has_read, true);  // at most one disk read per turn
       entry = has_more ? nullptr : log_.read_back(applied().next(), now);
       if (entry == nullptr) {
         break;
       }
     }
-    // The callbacks below may call raft again; the entry's payload must not move meanwhile.
+    // Callbacks below may call into Raft and change the log, so hold a reference to the payload.
     raft::Entry held = log_.extract_entry(*entry);
-    // Reads wait for the end of an entry, and the next one may take many turns, too.
+    // Stop after an entry that spanned several turns. Reads wait for an entry boundary, and the
+    // next entry may be just as long.
     const bool was_begun = !state_.is_between_entries();
     if (!apply_entry(held)) {
       has_more = !state_.is_between_entries();
@@ -388,8 +391,8 @@ bool Group::apply(Instant now) {
     log_.raft().on_applied(applied());
     gate_->on_applied();
     go_on();
-    // Clients that wait at another node are notified by the replica there, as soon as it applies
-    // this. So it learns the commit index at once.
+    // Clients that are blocked on another node are woken by the replica there when it applies the
+    // entry. So send the commit index at once instead of with the next message.
     if (const uint64_t wake_count = machine().wake_count();
         std::exchange(wake_count_, wake_count) != wake_count) {
       log_.raft().tell_commit(now);
@@ -423,8 +426,8 @@ bool Group::apply_entry(const raft::Entry& entry) {
   return true;
 }
 
-// Every copy of an entry or a snapshot has a checksum. So one that cannot be decoded here was
-// written by a newer release. A replica that skipped it would differ from the others for ever.
+// Entries and snapshots have checksums, so one that cannot be decoded was written by a newer
+// release. A replica that skipped it would diverge from the others permanently.
 void Group::halt(const std::string& why) {
   stop_work();
   state_.set_halted();

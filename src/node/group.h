@@ -2,13 +2,13 @@
 // Group: one replica on this node. It drives the pure raft::Node and the pure GroupMachine. Its
 // parts own the state; the group passes events between them.
 //
-//   commands --> Writes ---\                 /--> messages (Lanes)
+//   commands --> Writes ---\                 /--> messages (PeerOutboxes)
 //   messages ---------------+--> GroupLog --+---> entries (WAL) --> on_persisted() --> messages
 //   time ------> Expiry ---/                 \--> commit --> GroupState --> answers, Queries
 //
-// Everything runs on one shard's loop. Inputs only mark the group dirty; work() runs once per turn
-// and does everything that has become possible. A callback may call back with a new proposal or
-// query, so work() keeps its own state consistent before each callback.
+// Everything runs on the node's event loop. Inputs only mark the group dirty; work() runs once per
+// turn and does all pending work. A callback may re-enter with a new proposal or query, so the
+// group's state must be consistent before each callback.
 #pragma once
 
 #include <cstdint>
@@ -35,7 +35,7 @@
 
 namespace quorate::node {
 
-// Views: what a node tells of itself, as plain values, for status pages, metrics and checkers.
+// A copy of a replica's status, for status pages, metrics and checkers.
 
 struct GroupView {
   GroupId group;
@@ -46,7 +46,7 @@ struct GroupView {
   Index applied;
   Index last;
   Index first;
-  uint64_t digest = 0;  // zero during a long command or a trial
+  uint64_t digest = 0;  // zero during a long command or a speculation
   bool quiet = false;
   bool holes = false;
   bool halted = false;  // see GroupState::is_halted()
@@ -59,18 +59,18 @@ struct GroupView {
 
 // StateCheck: followers compare their state with their leader's, about once a second.
 //
-// Equal logs give equal machines, so this finds nothing in a healthy cluster. It is there for disks
-// that were taken back to an older copy. A group that has forgotten entries may elect a leader in a
-// term that it has had before. Its new entries then carry the same index and term as the lost ones,
-// which Raft takes for the same entries. Only their effect tells them apart.
+// Equal logs produce equal states, so the check finds nothing in a healthy cluster. It detects
+// disks that were rolled back to an older copy. A group that has lost entries may elect a leader in
+// a term that it has used before. The new entries then have the same index and term as the lost
+// ones, so Raft cannot tell them apart. Only the resulting state differs.
 //
-// A replica that was unequal from its start has such a log, and is replaced. One that was equal and
-// is not any more was changed by a fault in memory or in the program, and nobody knows which of the
-// two states is right: that is only reported.
+// A replica that has differed since its start has such a log, and is replaced. If a replica matched
+// earlier and differs now, the cause is a memory error or a bug. It is unknown which state is
+// right, so the mismatch is only reported.
 //
 //   mark = term varint, last index varint, applied index varint, digest u64
 
-// The leader's machine at the index `applied`; its log reaches `last`.
+// The digest of the leader's state at index `applied`. The leader's log ends at `last`.
 struct StateMark {
   Term term;
   Index last;
@@ -85,20 +85,20 @@ class StateCheck {
  public:
   enum class Verdict : uint8_t { kEqual, kOtherHistory, kMismatch };
 
-  // `recovered`: committed when the replica was made. Every later leader has at least that.
+  // `recovered` is the commit index at which the replica started. Every later leader must have it.
   explicit StateCheck(Index recovered) : recovered_(recovered) {}
 
   // ---- leader -----------------------------------------------------------------------------------
-  // Whether the followers are to be sent a mark now.
+  // True if the leader should send a mark to its followers now.
   [[nodiscard]] bool is_due(Index applied);
-  // A follower may have restarted, so it gets the next few marks even if nothing changes.
+  // Sends the next few marks even if the state is unchanged, because a follower may have restarted.
   void repeat() { repeats_ = kRepeats; }
 
   // ---- follower ---------------------------------------------------------------------------------
-  // False if the leader's log ends before what is committed here.
+  // Saves the mark for comparison. Returns false if the leader's log ends before `recovered`.
   [[nodiscard]] bool expect(const StateMark& mark);
   [[nodiscard]] bool waits_for(Index applied) const { return expected_.applied == applied; }
-  // REQUIRES: waits_for() the index of this digest.
+  // Compares `digest` with the saved mark. REQUIRES: waits_for() is true for the digest's index.
   [[nodiscard]] Verdict judge(uint64_t digest);
 
  private:
@@ -107,7 +107,7 @@ class StateCheck {
   const Index recovered_;
   Index told_;
   int repeats_ = kRepeats;
-  StateMark expected_;  // applied zero: nothing
+  StateMark expected_;  // `applied` is zero if no mark is pending
   bool was_equal_ = false;
 };
 
@@ -132,7 +132,8 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
    protected:
     ~Owner() = default;
   };
-  // The constructor hands these out to the parts of the group, each of which keeps only its own.
+  // The constructor distributes these to the parts of the group. Each part keeps only what it
+  // needs.
   struct Wiring {
     Owner& owner;
     GroupLog::Parts log;
@@ -156,17 +157,18 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   // A linearizable query that renews the leases of the clients that it names. REQUIRES: leads().
   void heartbeat(WaitingRead beat);
   [[nodiscard]] Status propose_config(const raft::ConfigChange& change);
-  // Asks another node to lead. transfer() first saves the cached values that only this node has; if
-  // the store behind them does not answer, this node stays the leader.
+  // Transfers the leadership. transfer() first writes back the cached values that only this node
+  // has; if their backing store does not respond, this node remains the leader.
   [[nodiscard]] Status transfer(NodeId target);
   [[nodiscard]] Status transfer_at_once(NodeId target);
   void wake(Instant now);
-  // Another node has dropped cached answers: an entry that waits for that may pass.
+  // Retries an entry that waits at the cache gate, for example after an invalidation was
+  // acknowledged.
   void go_on();
   void on_link(NodeId peer, bool up, Instant now);
   // See GroupState::is_halted(). `why` is a message for the operator.
   void halt(const std::string& why);
-  // The replica is removed, and all waiting callers are notified.
+  // Fails all waiting requests. Called before the replica is destroyed.
   void abandon();
 
   // The mark with which the followers compare their machines; nothing if no comparison is due.
@@ -180,20 +182,22 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   [[nodiscard]] Instant next_tick(Instant now) const override;
 
   // ---- the turn ---------------------------------------------------------------------------------
-  // Steps everything that waits, but applies nothing.
+  // Proposes the waiting batches and handles Raft's output, but applies nothing.
   void work(Instant now);
   // True if apply_committed() would do anything.
   [[nodiscard]] bool wants_settle(Instant now) const;
-  // Applies committed entries, and answers. True if there is more to do at once.
+  // Applies committed entries and responds to callers. Returns true if work remains for the next
+  // turn.
   [[nodiscard]] bool apply_committed(Instant now);
-  // True if apply_committed() may yield, for a few turns, to work that other nodes wait for.
+  // True if apply_committed() may be deferred in favour of work that other nodes wait for. Returns
+  // true for only a few turns in a row.
   [[nodiscard]] bool may_settle_later();
   // Prefetches the memory that apply_committed() will use, in steps 0 to 6 with other work between
   // them.
   static constexpr int kFetchSteps = 7;
-  static constexpr int kFetchToApply = 2;  // from this step on: what only applying looks at
+  static constexpr int kFetchToApply = 2;  // steps from here on serve only apply_committed()
   void fetch_ahead(int step);
-  bool waits = false;  // its proposals are held; Turns sets it
+  bool waits = false;  // set by Turns while the group's proposals are held back
 
   // ---- parts and views --------------------------------------------------------------------------
   [[nodiscard]] GroupLog& log() { return log_; }
@@ -234,8 +238,8 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   Queries queries_;
   Writes writes_;
   StateCheck state_check_;
-  uint64_t wake_count_ = 0;  // of the machine, as the followers were told
-  uint64_t fetch_hint_ = 0;  // of one step of fetch_ahead() for the next
+  uint64_t wake_count_ = 0;  // the machine's wake count when followers were last told
+  uint64_t fetch_hint_ = 0;  // passed from one step of fetch_ahead() to the next
   int settle_waits_ = 0;     // turns for which apply_committed() has been put off
 
   // Few turns use the members from here on, so fetch_ahead() leaves them out.
@@ -244,9 +248,9 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   SnapshotInstaller installer_;
 };
 
-// ---- what a turn fetches ahead ------------------------------------------------------------------
+// ---- prefetching ------------------------------------------------------------------------------
 
-// With fewer groups, the processor's caches keep them from one turn to the next.
+// Fewer groups than this stay in the CPU caches between turns, so prefetching gains nothing.
 inline constexpr size_t kWorthFetching = 32;
 
 // Prefetches the memory that the next groups will use. `at(n)` is the n-th of `count`, or null.

@@ -21,7 +21,7 @@ raft::Entry entry_of(wal::Record& record) {
 
 }  // namespace
 
-// A leader whose followers keep up takes the short way, which needs no Ready.
+// If the followers are up to date, the leader takes a fast path that needs no Ready.
 Result<Index> GroupLog::propose(Buffer payload, Stamp at, Instant now) {
   storage_.wal().fetch_ahead(id_);
   raft::SingleAppend append;
@@ -47,6 +47,7 @@ bool GroupLog::accept(const raft::SingleAppend& append, NodeId from, Instant now
   }
   append_single(append, duties);
   const raft::Acknowledgement answer{append.term, append.previous.next(), append.round};
+  // The acknowledgement must wait until the entry is durable.
   flushes_.add({id_, birth_, duties.persist_through, from, answer});
   if (MUTANT(single_ack_before_persist)) {
     outboxes_.send(id_, answer, from);
@@ -133,8 +134,8 @@ void GroupLog::answer_reads(Instant now) {
   }
 }
 
-// The bytes were durable and cannot be read any more, so raft asks its peers for them. If there are
-// none, the next start reads them again.
+// An entry that was durable has become unreadable. If it is corrupted, Raft fetches it from a peer.
+// If the group has no peers, the node stops, and the next start tries to read it again.
 void GroupLog::on_unreadable(Index index, const Status& status, Instant now) {
   if (status.code() == Code::kUnavailable) {
     storage_.fail(status.saying("entry " + std::to_string(index.value()) + " of group " +

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// GroupLog: the replicated log of one group. It owns the pure raft::Node, and carries out what that
-// asks of the network and of the WAL.
+// GroupLog: the replicated log of one group. It owns the pure raft::Node, and performs the network
+// and WAL operations that Raft requests.
 //
-// Each read from a disk blocks all groups of the node. So a group reads only a little in each turn:
-// once for each follower that lags, and once for its machine.
+// A disk read blocks all groups of the node. So a group reads little per turn: once for each
+// lagging follower, and once for its own state machine.
 #pragma once
 
 #include <algorithm>
@@ -30,7 +30,7 @@ class GroupLog {
     Flushes& flushes;
   };
 
-  // `birth` names this replica in flushes (replicas.h).
+  // `birth` distinguishes this replica from earlier ones of the same group (replicas.h).
   GroupLog(GroupId id, uint64_t birth, const raft::Options& options, raft::Restored restored,
            const Parts& parts)
       : id_(id),
@@ -45,7 +45,7 @@ class GroupLog {
   // ---- writing ----------------------------------------------------------------------------------
   // Appends a batch of commands as the leader, and returns its index.
   [[nodiscard]] Result<Index> propose(Buffer payload, Stamp at, Instant now);
-  // Appends an entry as a follower, by the short way. False if it must be stepped as a message.
+  // The fast path for an append on a follower. Returns false if it must be stepped as a message.
   [[nodiscard]] bool accept(const raft::SingleAppend& append, NodeId from, Instant now);
   // Sends the messages of the Ready, and appends its entries and state to the WAL.
   void carry_out(raft::Ready& ready);
@@ -66,11 +66,11 @@ class GroupLog {
     return !replay_.empty() && replay_.back().index == next ? &replay_.back()
                                                             : raft_.entry_at(next);
   }
-  // Reads it and some committed ones after it from the WAL. Null if that fails.
+  // Reads entry `next` and some committed entries after it from the WAL. Returns null on failure.
   [[nodiscard]] const raft::Entry* read_back(Index next, Instant now);
-  // Returns an entry from one of these two, with a payload that does not move.
+  // Copies an entry that find() or read_back() returned. The copy's payload survives log changes.
   [[nodiscard]] raft::Entry extract_entry(const raft::Entry& entry);
-  // The entry was applied in part, and is the next one again.
+  // Returns a partly applied entry, so that find() yields it again.
   void put_back(raft::Entry entry) { replay_.push_back(std::move(entry)); }
   void drop_replay() { replay_.clear(); }
 
@@ -95,7 +95,7 @@ class GroupLog {
   Flushes& flushes_;
   raft::Node raft_;
   Index commit_;
-  std::vector<raft::Entry> replay_;   // read and not applied yet, the next one last
+  std::vector<raft::Entry> replay_;   // read but not yet applied, in reverse order
   std::vector<raft::LogRead> reads_;  // for the next turn
 };
 

@@ -18,7 +18,7 @@ bool Slices::carry_out(state::LongWork& work) {
     work_ = &work;
     fiber_ = context_.fibers.acquire();
     if (fiber_ == nullptr) {
-      run();  // the other groups have to wait
+      run();  // no memory for a stack: run to completion, blocking the other groups
       return true;
     }
     if (!fiber_->start(*this)) {

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// GroupState: the machine of one replica, how far it has applied the log, and who may look at it.
+// GroupState: the state machine of one replica, its applied index, and whether it may be read.
 //
-//   whole               there is a machine: it is neither halted nor being rebuilt
-//   between entries     it is exactly at applied(); otherwise it has a part of the next entry
-//   occupied            a command has paused, or a trial is open: no client may see it
+//   whole               the machine is usable: it is neither halted nor being rebuilt
+//   between entries     it is exactly at applied(); otherwise part of the next entry is applied
+//   occupied            a command or a speculation has paused, so clients must not see the state
 #pragma once
 
 #include <algorithm>
@@ -23,15 +23,15 @@
 
 namespace quorate::node {
 
-// GroupTime: the time of one group, which continues when the leader changes.
+// GroupTime: the clock of one group, which keeps running across leader changes.
 //
-// The stamps of a group never go back. If its newest stamp is ahead of this node's clock, because
-// the last leader's clock was ahead, the time must not stop until the clock gets there: keys would
-// outlive their TTL by as much. So it continues from the newest stamp, an eighth slower than the
+// The timestamps of a group never decrease. The newest one may be ahead of this node's clock, if
+// the previous leader's clock was ahead. Stopping the time until the clock catches up would let
+// keys outlive their TTL. So the time continues from the newest timestamp, 1/8 slower than the
 // clock, until the clock has caught up.
 class GroupTime {
  public:
-  // An entry with this stamp is in the log. `now` is when this replica came to know it.
+  // Records the timestamp of a log entry. `now` is when this replica learned of it.
   void learn(Stamp stamp, Instant now) {
     if (stamp > least(now)) {
       stamp_ = stamp;
@@ -56,9 +56,9 @@ class GroupTime {
 
 // Slices: the time that a group's machine gets in one turn of the loop.
 //
-// Short commands run on the loop's stack, and the slice ends between two of them. A long command or
-// a trial runs on a fiber, and its maybe_yield() returns to the loop when the slice is over. The
-// next slice continues it there. A group has at most one such piece of work at a time.
+// Short commands run on the loop's stack, and a slice ends between two of them. A long command or a
+// speculation runs on a fiber, and its maybe_yield() returns to the loop when the slice is over.
+// The next slice resumes it. A group has at most one such piece of work at a time.
 class Slices final : public state::Pace, private state::Yielder, private Fiber::Job {
  public:
   static constexpr Duration kLength = Duration::millis(3);
@@ -70,9 +70,10 @@ class Slices final : public state::Pace, private state::Yielder, private Fiber::
     yield_points_ = 0;
   }
   bool may_go_on() override { return context_.clock.now() < end_; }
-  // Work that has paused ends its last slice, so that readers have a turn before the next pause.
+  // Starts or resumes `work`, and returns true if it has finished. When resumed work finishes, the
+  // slice ends too, so that reads get a turn before the next pause.
   bool carry_out(state::LongWork& work) override;
-  // Ends the work that has paused, if there is any: maybe_yield() returns false until then.
+  // Aborts paused work, if there is any: maybe_yield() returns false until the work has finished.
   void stop();
 
   [[nodiscard]] bool is_paused() const { return fiber_ != nullptr; }
@@ -86,12 +87,12 @@ class Slices final : public state::Pace, private state::Yielder, private Fiber::
   uint32_t yield_points_ = 0;  // in this slice
   bool is_stopping_ = false;
   state::LongWork* work_ = nullptr;
-  std::unique_ptr<Fiber> fiber_;  // on which it runs
+  std::unique_ptr<Fiber> fiber_;  // the fiber on which work_ runs
 };
 
 class GroupState {
  public:
-  // The place in the log that a machine has reached.
+  // The position in the log that a state machine has reached.
   struct Position {
     Index applied;
     Stamp stamp;
@@ -110,8 +111,8 @@ class GroupState {
     stamp_ = std::max(stamp_, entry.at);
     applied_ = entry.index;
   }
-  // Applies the entry for the rest of the slice. Unless that completes it, applied() goes back to
-  // the entry before. Fails if this release cannot read it. `sink` may be null.
+  // Applies the entry until it is done or the slice is over. In the second case, applied() returns
+  // to the previous entry. Fails if this release cannot decode the entry. `sink` may be null.
   [[nodiscard]] Status apply(const raft::Entry& entry, state::AnswerSink* sink) {
     Status status;
     if (entry.kind == raft::EntryKind::kNoop) {
@@ -133,12 +134,12 @@ class GroupState {
     stamp_ = at.stamp;
     learn_time(now);
   }
-  // Ends a paused command or a trial at once. The machine is unusable until it is restored.
+  // Aborts a paused command or speculation. The machine is unusable until it is restored.
   void stop() {
     slices_.stop();
     in_entry_ = 0;
   }
-  // The entries since the newest snapshot took so long, and would again at a restart.
+  // The time spent applying the entries since the newest snapshot: the cost of replay at a restart.
   [[nodiscard]] Duration replay_time() const { return replay_time_; }
   void add_replay_time(Duration took) { replay_time_ = replay_time_ + took; }
   void forget_replay_time() { replay_time_ = Duration(); }
@@ -162,9 +163,10 @@ class GroupState {
   [[nodiscard]] state::Origin origin(Duration staleness = {}) const {
     return {id_, applied_, staleness, context_.options.id};
   }
-  // A committed entry or a snapshot is of a newer release, or does not decode. The replica applies
-  // nothing more, serves nothing and does not lead, until its process restarts with a release that
-  // knows the entry. It still votes and stores the log, so the group keeps its majority.
+  // True if a committed entry or a snapshot cannot be decoded, usually because a newer release
+  // wrote it. The replica then applies nothing, serves nothing and does not lead, until the process
+  // restarts with a release that can decode it. It still votes and stores the log, so the group
+  // keeps its majority.
   [[nodiscard]] bool is_halted() const { return is_halted_; }
   // A snapshot is replacing the machine, which is incomplete meanwhile.
   [[nodiscard]] bool is_rebuilding() const { return is_rebuilding_; }
@@ -188,7 +190,7 @@ class GroupState {
   uint32_t in_entry_ = 0;  // commands of the next entry that are applied already
   Context& context_;
   Index applied_;
-  Stamp stamp_;  // newest applied; entries' stamps are raised to it
+  Stamp stamp_;  // the newest applied timestamp; never decreases
   GroupTime time_;
   Duration replay_time_;
   std::unique_ptr<state::GroupMachine> machine_;

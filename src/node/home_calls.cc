@@ -45,14 +45,14 @@ void HomeCalls::submit(HomeCall call) {
   tell(id, std::move(finished));
 }
 
-// Serves the newest request if it can. Returns true if others may continue, too. They are not
-// looked at otherwise: thousands may wait for the same thing, such as room for unsaved values, and
-// as many may come in one turn.
+// Serves the newest request if possible, and returns true if that may have unblocked others.
+// Scanning the queue on every submit would be quadratic: thousands of requests may wait for the
+// same thing, such as room for unsaved values, and as many may arrive in one turn.
 bool HomeCalls::begin(GroupId id, Group& group, Queue& finished) {
   const auto newest = std::prev(group.queue.end());
   const HomeRequest& request = newest->request;
   if (request.changes() && ++group.changes[std::string(request.key)] > 1) {
-    // It comes after the others of its key, unless it ends the claim for which they wait.
+    // It waits behind the other writes of its key, unless it may end the claim that they wait for.
     return request.condition == HomeRequest::Condition::kNumber;
   }
   return may_serve(id, group, ports_.now()) &&
@@ -85,7 +85,7 @@ void HomeCalls::advance(GroupId id) {
 void HomeCalls::tell(GroupId id, Queue finished) {
   count_ -= finished.size();
   for (Waiting& waiting : finished) {
-    // It may come back in with the next request.
+    // The callback may re-enter submit().
     waiting.call.done(waiting.status, waiting.answer, state::Origin{id, {}, {}, self_});
   }
 }
@@ -110,7 +110,7 @@ bool HomeCalls::may_serve(GroupId id, Group& group, Instant now) {
   if (group.term.none() || !ports_.is_certain(id) || !ports_.knows_earlier_leaders(id)) {
     return false;
   }
-  // Nodes may still serve what an earlier home has given to them, and this one knows nothing of it.
+  // Other nodes may still serve lines from an earlier home, which this home cannot invalidate.
   if (!home_.may_serve(id, now) && !MUTANT(cache_new_home_reads_at_once)) {
     return false;
   }
@@ -153,7 +153,7 @@ HomeCalls::Step HomeCalls::serve(GroupId id, Group& group, Queue::iterator at, b
   } else if (at->status =
                  store_.refusal(id, request, ports_.place_of(id, request.region), ports_.wall());
              !at->status.ok()) {
-    step = Step::kChanged;  // requests behind it may go on
+    step = Step::kChanged;  // may unblock later requests
   } else if (!request.changes()) {
     serve_read(id, *at);
   } else if (!is_blocked && try_change(id, *at, now)) {
@@ -198,7 +198,8 @@ bool HomeCalls::try_change(GroupId id, Waiting& waiting, Instant now) {
   const HomeRequest& request = waiting.request;
   const Stamp wall = ports_.wall();
   const HomeStore::Readiness readiness = store_.check(id, request, wall);
-  // The log has to say that a next leader must wait: so long it can get what was not saved here.
+  // A write-back value may only be accepted once the log tells the next leader to wait for a lease.
+  // That wait gives this node time to save the value.
   if (readiness == HomeStore::Readiness::kBusy || (request.is_dirty() && !ports_.may_be_kept(id))) {
     return false;
   }

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// HomeCalls: requests to the values that live in this node's memory (coherence/home_store.h), while
-// they cannot be answered yet. The node must be certain that it leads the group, the leases of
-// earlier leaders must be over, and a change waits until no other node serves the old value.
+// HomeCalls: the queue of requests for unlogged values in this node's memory
+// (coherence/home_store.h). A request waits until the node is certain that it leads the group and
+// the leases of earlier leaders have expired. A write also waits until no other node serves the old
+// value.
 //
 //   submit() --> certain? --> ready? --> holders have dropped the key? --> apply --> done
 //                 ^            ^             ^
@@ -31,40 +32,39 @@
 
 namespace quorate::node {
 
-// CachingPorts: what Caching needs of its node. NodeCache implements it, and so do tests.
-
-// A request to the values that live in the memory of a group's leader (coherence/home_request.h).
+// A request for an unlogged value in the memory of a group's leader (coherence::HomeRequest).
 struct HomeCall {
   GroupId group;
   std::string body;
-  bool changes = false;  // else the answer stands behind a coherence::Fill
+  bool changes = false;  // false for a read, whose response starts with a coherence::Fill
   Instant deadline;
-  NodeId keeper;  // of a read: the node that may keep the answer
+  NodeId keeper;  // for a read: the node that may cache the response
   state::Done done;
 };
 
+// The functions of the node that Caching needs. NodeCache and the tests implement them.
 class CachingPorts : public coherence::Leadership {
  public:
   virtual void send(NodeId peer, const coherence::Message& message) = 0;
-  // A query that the group's leader answers, behind a coherence::Fill.
+  // Sends a query to the group's leader. The response starts with a coherence::Fill.
   virtual void fetch(const state::Query& query, state::Done done) = 0;
-  // A change that the leader makes in its memory, not through the log.
+  // Sends a write that the leader applies to its memory, without the log.
   virtual void change(const state::Query& request, state::Done done) = 0;
-  // Something that the group's proposals wait for may have happened.
+  // Retries the group's entries that wait at the cache gate.
   virtual void go_on(GroupId group) = 0;
   [[nodiscard]] virtual bool leads(GroupId group) const = 0;
-  // Before these two: this node leads the group for certain.
+  // REQUIRES, for both: this node is certain that it leads the group.
   [[nodiscard]] virtual bool knows_earlier_leaders(GroupId group) = 0;
   [[nodiscard]] virtual bool may_be_kept(GroupId group) = 0;
-  // According to the applied part of the group's log.
+  // Where the region's values are stored, according to the group's applied state.
   [[nodiscard]] virtual coherence::Place place_of(GroupId group, uint32_t region) const = 0;
   [[nodiscard]] virtual Instant now() const = 0;
-  [[nodiscard]] virtual Stamp wall() const = 0;  // what this node stamps with
+  [[nodiscard]] virtual Stamp wall() const = 0;  // the clock for timestamps
 };
 
 class HomeCalls {
  public:
-  // Says for how long the reader may cache an answer that it is about to receive.
+  // Decides for how long `reader` may cache the response that it is about to receive.
   using MakeFill =
       UniqueFunction<coherence::Fill(GroupId, const coherence::Keepable&, NodeId reader)>;
 
@@ -75,8 +75,8 @@ class HomeCalls {
   void submit(HomeCall call);
   void advance(GroupId group);
   void advance_all();
-  // This node now leads the group in `term`, or, if there is no term, does not lead it any more.
-  // Returns the waiting requests.
+  // Called when this node becomes the leader of the group in `term`, or, with a zero `term`, loses
+  // the leadership. Returns the waiting requests.
   [[nodiscard]] std::vector<HomeCall> restart(GroupId group, Term term);
   [[nodiscard]] bool empty() const { return count_ == 0; }
   [[nodiscard]] coherence::HomeStore& store() { return store_; }
@@ -85,18 +85,18 @@ class HomeCalls {
  private:
   struct Waiting {
     HomeCall call;
-    coherence::HomeRequest request = {};  // views the call's body
-    bool is_open = false;                 // the ticket was asked for
+    coherence::HomeRequest request = {};  // points into call.body
+    bool is_open = false;                 // `ticket` has been requested
     coherence::Home::Ticket ticket = 0;
     Status status = {};  // of the response, once there is one
     std::string answer = {};
   };
   using Queue = std::list<Waiting>;
   struct Group {
-    Term term = {};           // none: this node does not lead the group
-    bool is_serving = false;  // the store has begun
+    Term term = {};           // zero if this node does not lead the group
+    bool is_serving = false;  // HomeStore::begin() has been called
     Queue queue = {};
-    std::map<std::string, size_t, std::less<>> changes = {};  // in the queue, by key
+    std::map<std::string, size_t, std::less<>> changes = {};  // queued writes per key
   };
   enum class Step : uint8_t { kWaits, kServed, kChanged };
 
@@ -105,8 +105,8 @@ class HomeCalls {
   // requests may continue.
   [[nodiscard]] bool pass(GroupId id, Group& group, Queue& finished);
   [[nodiscard]] bool begin(GroupId id, Group& group, Queue& finished);
-  // Serves one request if it may go on; then it moves to `finished`. `is_blocked`: an earlier
-  // change of its key waits.
+  // Serves one request if possible, and moves it to `finished`. `is_blocked` is true if an earlier
+  // write of its key still waits.
   [[nodiscard]] Step serve(GroupId id, Group& group, Queue::iterator at, bool is_blocked,
                            Queue& finished);
   void tell(GroupId id, Queue finished);

@@ -41,7 +41,8 @@ Result<std::unique_ptr<Node>> Node::open(const World& world, const Options& opti
   return node;
 }
 
-// Some parts get references to later ones. No constructor uses them.
+// Some parts receive references to members that are constructed later. Their constructors must not
+// use these references.
 Node::Node(const World& world, Options settings)
     : net_(world.net),
       options_(std::move(settings)),
@@ -94,7 +95,7 @@ void Node::on_role_changed(GroupId id) {
 }
 
 void Node::on_destroyed(GroupId id, std::vector<WaitingRead> reads) {
-  listeners_.note_applied(id);  // they must ask the leader from now on
+  listeners_.note_applied(id);  // listeners must read from the leader from now on
   for (WaitingRead& read : reads) {
     requests_.hand_on(id, std::move(read));
   }
@@ -111,7 +112,7 @@ void Node::turn() {
   context_.reads_took = Duration();
   replicas_.replace_diverged();
   turns_.rounds().begin_turn(context_.now);
-  if (!founding_.awaits_founders()) {  // even an only voter must not lead yet
+  if (!founding_.awaits_founders()) {  // even a sole voter must not lead yet
     turns_.advance(turns_.is_crowded());
   }
   if (!failure().ok()) {
@@ -123,7 +124,8 @@ void Node::turn() {
       [this](GroupId id) { return group(id) != nullptr && group(id)->state().is_occupied(); });
 }
 
-// The frames go first, so that the disks of the followers work at the same time as this one.
+// Frames are sent before the flush, so that the followers' disks work in parallel with ours.
+// Returns true if there was anything to send or to write.
 bool Node::send_and_flush() {
   wal::Wal& wal = storage_.wal();
   const bool is_awaited = !outboxes_.empty() || (!flushes_.is_under_way() && wal.dirty());
@@ -144,7 +146,7 @@ void Node::send_out() {
   outboxes_.flush();
 }
 
-// `has_groups`: this node had founded its groups when the flush began.
+// `has_groups` is true if this node had founded its groups when the flush began.
 void Node::flushed(const Status& status, bool has_groups) {
   flushes_.end();
   if (!status.ok()) {
@@ -154,8 +156,8 @@ void Node::flushed(const Status& status, bool has_groups) {
   if (!failure().ok()) {
     return flushes_.clear();
   }
-  // This is written before anything is acknowledged: a directory that is not established may be
-  // founded again at the next start.
+  // Mark the directory as established before anything is acknowledged. Otherwise the next start
+  // could found the groups again and lose acknowledged entries.
   if (!identity().established && has_groups && !founding_.is_pending()) {
     if (const Status stored = storage_.establish(); !stored.ok()) {
       return storage_.fail(stored);
@@ -167,7 +169,7 @@ void Node::flushed(const Status& status, bool has_groups) {
   for (size_t i = 0; i < covered.size(); ++i) {
     prefetch_for_work(covered.size(), i, [&](size_t n) { return group(covered[n].group); });
     const Flushes::Waiting& waiting = covered[i];
-    // A replica that has taken the place of another one does not have its entries.
+    // Skip a replica that was replaced during the flush: its successor does not have these entries.
     if (Group* const here = replicas_.find(waiting.group, waiting.birth); here != nullptr) {
       if (!waiting.leader.none()) {
         outboxes_.send(waiting.group, waiting.answer, waiting.leader);
@@ -200,8 +202,8 @@ void Node::tick() {
 
 void Node::beat() {
   if (!failure().ok()) {
-    // The process may continue to exist, but it does not lead any more, so its peers should notice
-    // its absence.
+    // The node has failed, but the process may stay up. Send no heartbeats, so that the peers
+    // notice and elect new leaders.
     return send_out();
   }
   if (peers_.take_partner_search()) {
@@ -211,9 +213,9 @@ void Node::beat() {
   }
   peers_.send_heartbeats(founding_.stage(), founding_.has_lived());
   turns_.release_held();
-  // A node with a hung disk still responds, so its followers do not depose it. But if all disks are
-  // slow, another leader would be no faster. So the others must have committed entries that this
-  // disk has not written yet.
+  // A leader with a hung disk still sends heartbeats, so its followers do not depose it, and it
+  // must step down itself. If all disks are slow, another leader would be no faster. So it steps
+  // down only if the followers have committed entries that this disk has not written yet.
   const auto is_behind = [this](const Flushes::Waiting& waiting) {
     const Group* const here = group(waiting.group);
     return here != nullptr && here->leads() && here->raft().commit() >= waiting.point.last;
@@ -239,7 +241,7 @@ void Node::on_frame(NodeId from, std::string_view bytes) {
   // Entries keep slices of this copy, in raft and in the log.
   const Buffer frame = Buffer::copy(bytes);
   rpc::FrameReader reader(frame);
-  // Only so many are handled at a time, because a frame may have millions of empty ones.
+  // Decode in bounded chunks, because a frame may contain millions of empty items.
   constexpr size_t kItemsAtOnce = 256;
   std::vector<rpc::Item> items = std::exchange(items_, {});
   do {
@@ -253,7 +255,7 @@ void Node::on_frame(NodeId from, std::string_view bytes) {
       on_item(from, items[i]);
       if (crowded && (i + 1) % options_.block == 0 && failure().ok() &&
           !founding_.awaits_founders()) {
-        turns_.advance(true);  // while the groups of this block are in the caches
+        turns_.advance(true);  // while these groups are still in the CPU caches
       }
     }
   } while (items.size() == kItemsAtOnce);
@@ -274,7 +276,7 @@ void Node::on_item(NodeId from, const rpc::Item& item) {
     case rpc::ItemKind::kFounding: founding_.on_stage(from, bytes); break;
     case rpc::ItemKind::kState: replicas_.on_state_mark(from, item.group, bytes); break;
     case rpc::ItemKind::kHeartbeat:
-      // A node that is about to join knows no peers. It answers its callers to show that it lives.
+      // A joining node knows no peers yet. It adds the sender, so that it sends heartbeats back.
       if (const Group* const meta = group(GroupId(0)); meta != nullptr &&
                                                        meta->raft().config().voters.empty() &&
                                                        peers_.all().size() < limits::kNodesMax) {
@@ -294,7 +296,7 @@ void Node::on_item(NodeId from, const rpc::Item& item) {
       break;
     case rpc::ItemKind::kRemoved:
       peers_.on_removed();
-      replicas_.on_peer_changed(from);  // it may have let us go while its groups were quiet
+      replicas_.on_peer_changed(from);  // we may have been removed while the groups were quiet
       break;
     default: ++context_.counters.messages_bad; break;
   }
@@ -302,7 +304,7 @@ void Node::on_item(NodeId from, const rpc::Item& item) {
 
 void Node::on_link(NodeId peer, bool up) {
   context_.now = context_.clock.now();
-  // This goes before any vote, so the winner of an election knows the clocks of its voters.
+  // The greeting precedes any vote, so the winner of an election knows the clocks of its voters.
   if (up && failure().ok() && peers_.contains(peer)) {
     peers_.greet(peer, founding_.has_lived());
     turns_.schedule();
@@ -311,7 +313,7 @@ void Node::on_link(NodeId peer, bool up) {
   peers_.set_link(peer, up);
   replicas_.on_link(peer, up);
   if (!up) {
-    replicas_.on_peer_changed(peer);  // if its process has ended, no heartbeat needs to be missed
+    replicas_.on_peer_changed(peer);  // detects a dead process without a heartbeat timeout
   }
 }
 
@@ -326,19 +328,20 @@ void Node::remove_peer(NodeId peer) {
   if (peers_.remove(peer)) {
     requests_.calls().forget(peer);
     net_.remove_peer(peer);
-    replicas_.on_peer_changed(peer);  // nobody will say any more that it is lost
+    replicas_.on_peer_changed(peer);  // take_lost() will never report a removed peer
   }
 }
 
 void Node::on_resized() {
   replicas_.make_room(identity().groups);
   listeners_.notify_of_size();
-  // The requests that wait here were addressed by the old numbers. None of them has left this node.
+  // The waiting requests were routed with the old number of groups. None has left this node, so it
+  // is safe to reject them.
   requests_.refuse_waiting(
       Status(Code::kUnavailable, "this node has only now learned how many groups its cluster has"));
 }
 
-// ---- reads in place -----------------------------------------------------------------------------
+// ---- local reads --------------------------------------------------------------------------------
 
 state::LocalRead Node::peek(GroupId id, state::ServiceId service) {
   Group* const here = group(id);

@@ -3,11 +3,10 @@
 // decides the order in which things happen.
 //
 //   frames, proposals, disk completions, timers       mark groups dirty (Turns)
-//   turn():  work() of each dirty group               step raft, collect Readys
-//            send_and_flush()                         one frame per peer (Lanes); then one write
-//                                                     and one sync for all groups (Storage)
-//            apply_committed() of each dirty group             apply, answer; behind what others
-//            wait for
+//   turn():  work() of each dirty group               step Raft, collect Readys
+//            send_and_flush()                         one frame per peer (PeerOutboxes); then one
+//                                                     write and one sync for all groups (Storage)
+//            apply_committed() of each dirty group    apply and respond; last, as no peer waits
 //   flushed(): on_persisted() of each group in it     acknowledgements go out, commits advance
 //   tick(), beat()                                    timeouts (Ticks); heartbeats (Peers)
 //
@@ -77,7 +76,7 @@ class Node final : public state::Proposer,
   [[nodiscard]] uint32_t groups() const override { return identity().groups; }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override;
 
-  // The Apis of these services refuse commands that need more memory.
+  // The services that must reject commands that need more memory.
   using ServiceSet = std::bitset<state::kServicesMax>;
   void set_short_of_memory(ServiceSet services) { short_of_memory_ = services; }
 
@@ -85,7 +84,7 @@ class Node final : public state::Proposer,
   void on_frame(NodeId from, std::string_view frame) override;
   void on_link(NodeId peer, bool up) override;
   void set_peer(NodeId peer, const std::string& address);
-  // Removes a peer for good.
+  // Removes a peer permanently.
   void remove_peer(NodeId peer);
 
   // ---- parts ------------------------------------------------------------------------------------
@@ -148,9 +147,9 @@ class Node final : public state::Proposer,
   Turns turns_;
   Requests requests_;
   NodeCache cache_;
-  Caching& caching_;  // of cache_
+  Caching& caching_;  // owned by cache_
   ServiceSet short_of_memory_;
-  std::vector<rpc::Item> items_;  // scratch: of the frame that is being read
+  std::vector<rpc::Item> items_;  // scratch space for the frame being read
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 

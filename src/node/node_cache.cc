@@ -14,7 +14,8 @@
 namespace quorate::node {
 namespace {
 
-// The command that marks a group may be lost when the leadership changes.
+// The command that records the lease in the log may be lost in a leader change. It is proposed
+// again after this time.
 constexpr Duration kMarkTimeout = Duration::seconds(1);
 
 const coherence::State* marks_of(const state::GroupMachine& machine) {
@@ -27,8 +28,8 @@ class GroupGate final : public CacheGate {
       : context_(context), caching_(caching), group_(group) {}
 
   bool is_guarded() const override;
-  bool may_pass(EntrySource outbox, std::string_view payload, Instant now) override;
-  void passed(EntrySource outbox, const Result<Index>& index) override;
+  bool may_pass(EntrySource source, std::string_view payload, Instant now) override;
+  void passed(EntrySource source, const Result<Index>& index) override;
   void on_applied() override;
   bool take_waiting() override { return std::exchange(term_.is_waited_for, false); }
   void write_fill(const WaitingRead& read, Stamp time, std::string& answer) override;
@@ -42,24 +43,24 @@ class GroupGate final : public CacheGate {
   bool wants_ticks() const override { return caching_.store().is_handed_over(group_.id()); }
   bool is_blocking() const override { return term_.is_waited_for || handover_.is_saving(); }
 
-  // True if this node knows for how long others may serve answers that earlier leaders let them
-  // cache.
+  // True once this leader knows when the cache leases of earlier leaders expire.
   [[nodiscard]] bool know_earlier_leaders();
-  // True if other nodes may cache answers of the group. REQUIRES: this replica leads for certain.
+  // True if other nodes may cache responses of the group. REQUIRES: this replica is certain that it
+  // leads.
   [[nodiscard]] bool may_be_kept(Instant now);
 
  private:
   struct Passage {
-    bool is_open = false;  // the ticket was asked for
+    bool is_open = false;  // `ticket` has been requested
     uint64_t ticket = 0;
   };
   // The state of one term of leadership.
   struct OfTerm {
-    bool is_known = false;       // whether earlier leaders have let others keep answers
+    bool is_known = false;       // the leases of earlier leaders are known
     bool is_waited_for = false;  // an entry waits to pass
     Instant leads_since;
-    Instant marked_at;  // when the group's log was to say that answers are kept
-    Index unwatched;    // writes up to here did not pass the home
+    Instant marked_at;  // when the lease was last proposed to the log
+    Index unwatched;    // entries up to here bypassed the Home
     std::array<Passage, 2> passages;
   };
 
@@ -77,7 +78,7 @@ void GroupGate::restart(Instant now) {
   handover_.end();
   caching_.restart(group_.id(), group_.leads() ? group_.raft().term() : Term(), now);
   term_ = OfTerm();
-  // A lease that was granted while the group elected this replica did not begin later than now.
+  // Any lease of an earlier leader began before now, even one granted during the election.
   term_.leads_since = group_.leads() ? context_.clock.now() : Instant();
 }
 
@@ -86,11 +87,11 @@ bool GroupGate::is_guarded() const {
   return !term_.is_known || caching_.home().watches(group_.id());
 }
 
-bool GroupGate::may_pass(EntrySource outbox, std::string_view payload, Instant now) {
+bool GroupGate::may_pass(EntrySource source, std::string_view payload, Instant now) {
   coherence::Home& home = caching_.home();
   bool passes = know_earlier_leaders();
   if (passes && home.watches(group_.id())) {
-    Passage& passage = term_.passages[static_cast<size_t>(outbox)];
+    Passage& passage = term_.passages[static_cast<size_t>(source)];
     if (!passage.is_open) {
       passage = {true, home.begin_write(group_.id(), touched_by(payload), now)};
     }
@@ -110,12 +111,15 @@ coherence::TouchedLines GroupGate::touched_by(std::string_view payload) const {
   return touched;
 }
 
-void GroupGate::passed(EntrySource outbox, const Result<Index>& index) {
-  const Passage passage = std::exchange(term_.passages[static_cast<size_t>(outbox)], {});
+void GroupGate::passed(EntrySource source, const Result<Index>& index) {
+  const Passage passage = std::exchange(term_.passages[static_cast<size_t>(source)], {});
   if (passage.is_open) {
     coherence::Home& home = caching_.home();
-    index.ok() ? home.proposed(group_.id(), passage.ticket, *index)
-               : home.withdraw(group_.id(), passage.ticket);
+    if (index.ok()) {
+      home.proposed(group_.id(), passage.ticket, *index);
+    } else {
+      home.withdraw(group_.id(), passage.ticket);
+    }
   }
 }
 
@@ -125,8 +129,8 @@ void GroupGate::on_applied() {
   }
 }
 
-// The log of a group says for how long earlier leaders may have granted leases. A new leader knows
-// that when it has applied its first entry.
+// The group's log records the longest lease that any leader has granted. A new leader knows this
+// value once it has applied an entry of its own term.
 bool GroupGate::know_earlier_leaders() {
   if (term_.is_known) {
     return true;
@@ -148,12 +152,16 @@ bool GroupGate::may_be_kept(Instant now) {
   if (!know_earlier_leaders() || marks == nullptr) {
     return false;
   }
+  // The lease length must be in the log before the first grant, so that the next leader waits for
+  // it.
   if (marks->lease() < caching_.lease()) {
     mark_log(now);
     return false;
   }
   if (!caching_.home().watches(group_.id())) {
     caching_.home().begin(group_.id(), Instant());
+    // Entries already in the log sent no invalidations. Nothing may be cached until they are
+    // applied.
     term_.unwatched = group_.raft().last_index();
   }
   return group_.applied() >= term_.unwatched;
@@ -178,6 +186,7 @@ void GroupGate::write_fill(const WaitingRead& read, Stamp time, std::string& ans
   coherence::Fill fill;
   const state::Hosted* const machine = group_.machine().service(read.service);
   std::string_view query = read.body;
+  // Only a leader with a valid lease may allow caching, and only for a correctly routed query.
   if (group_.machine().is_current(state::take_routing(query)) && caching_.may_keep(read.keeper) &&
       machine != nullptr && group_.raft().lease_read(now).has_value()) {
     const std::optional<coherence::Keepable> keepable =
@@ -227,11 +236,11 @@ void GroupGate::tick(Instant now) {
   if (const NodeId heir = handover_.tick(store, group_.id(), now); !heir.none()) {
     (void)group_.transfer_at_once(heir);
   }
-  // The store accepts writes again if the transfer has come to nothing.
+  // The store accepts writes again if the transfer has failed.
   store.hand_over(group_.id(), handover_.is_saving() || group_.raft().transferring());
 }
 
-// Every group of a node has its gate from NodeCache::make_gate().
+// The cast is safe because every gate comes from NodeCache::make_gate().
 GroupGate& gate_of(Group& group) { return static_cast<GroupGate&>(group.cache_gate()); }
 
 Caching::Settings caching_settings(const Options& options, const state::Registry& registry,

@@ -17,23 +17,23 @@
 
 namespace quorate::node {
 
-// Handover: what happens to the cached values of a group that only this node has, before another
-// node becomes its leader: they are saved (service/cache/savings.h).
+// Handover: before a leadership transfer, writes back the cached values of the group that only this
+// node has (service/cache/savings.h).
 //
-//   begin() --> nothing to save -----------------------------> the transfer begins
-//      \-----> writes are due at once, and the last wait --> tick(): all is saved --^
-//                                                       \--> the store does not take them: stay
+//   begin() --> nothing to save ------------------------------> the transfer begins
+//      \-----> all write-backs are due at once --> tick(): all is saved ----^
+//                                              \--> timeout: this node remains the leader
 //
-// While the store does not take them, the group stays here, and is not asked again for a while.
+// After a timeout, further transfers of the group are rejected for kPause.
 class Handover {
  public:
   static constexpr Duration kTimeout = Duration::seconds(2);
-  // Writes to the cache may wait during a try.
+  // The pause after a failed attempt. It is long because an attempt may block writes to the cache.
   static constexpr Duration kPause = Duration::seconds(30);
 
   enum class Step : uint8_t { kReady, kSaving, kRefused };
 
-  // `heir` is to lead the group, which this node leads now.
+  // Starts the handover to `heir`, the next leader. REQUIRES: this node leads the group.
   [[nodiscard]] Step begin(coherence::HomeStore& store, GroupId group, NodeId heir, Instant now) {
     if (store.unsaved(group) == 0) {
       return Step::kReady;
@@ -63,7 +63,7 @@ class Handover {
   }
 
   [[nodiscard]] bool is_saving() const { return !heir_.none(); }
-  // This node leads the group no more.
+  // Called when this node loses the leadership.
   void end() { heir_ = NodeId(); }
 
  private:

@@ -18,15 +18,15 @@
 
 namespace quorate::node {
 
-// CacheOptions: the settings of a node's cache.
+// The options of a node's cache.
 
 using TouchedKeys = coherence::TouchedLines;
 
 struct CacheOptions {
-  // The rules for answers that other nodes may cache. None: caching is off.
+  // The rules that say which responses may be cached. If empty, caching is off.
   coherence::Rules rules;
-  // If not null, other threads of the program read this node's memory. Then it also caches the
-  // answers of groups that it leads.
+  // Not null if other threads of the program read this node's cache. The node then also caches
+  // responses of the groups that it leads.
   coherence::Exclusion* shared = nullptr;
 
   // Returns the keys that a command may change. Without rules, these are all keys.
@@ -40,71 +40,72 @@ struct CacheOptions {
 struct Peer {
   NodeId id;
   std::string address;       // "host:port" for node-to-node frames
-  std::string http_address;  // told to clients; may be empty
+  std::string http_address;  // advertised to clients; may be empty
   std::string resp_address;
 };
 
-// The work of one service's requests that their size does not show, in bytes (pacer.h). The
-// functions that see only the bytes must be quick: they are asked about every request. Except for
-// a search, an estimate may meet a command that has paused, and must only look up single records.
+// Functions that estimate the hidden work of one service's requests, in bytes (pacer.h). A Test is
+// called for every request, so it must be fast. An Estimate may run while a command is paused, and
+// must then only look up single records. The estimate of a search never runs during a pause.
 struct Costs {
   using Test = bool (*)(std::string_view request);
   using Estimate = uint64_t (*)(std::string_view request, const state::Hosted& machine, Stamp now);
 
   state::ServiceId service;
   Test may_copy;
-  Estimate copied_by;  // the present values that each replica has to copy for a command
+  Estimate copied_by;  // size of the existing values that a command copies
   Test may_read_much;
-  Test is_search;    // read_by() has to walk through a range
-  Estimate read_by;  // the values in the answer to a query
+  Test is_search;    // true if read_by() has to scan a range
+  Estimate read_by;  // size of the values in a query's response
 };
 
 struct Options {
   NodeId id;
-  // The nodes that a new cluster is born with, this one among them. Ignored by a data directory
-  // that already belongs to a cluster.
+  // The founders of a new cluster, including this node. Ignored if the data directory already
+  // belongs to a cluster.
   std::vector<Peer> initial;
-  // A node that is to found a cluster alone listens for so long whether others know an older one:
-  // the one that this node founded before it lost its directory.
+  // How long the only founder of a cluster listens for peers before it creates the cluster. It may
+  // have founded one earlier and lost its directory since.
   Duration lone_founder_listens;
-  // Instead of being born: ask these nodes to be taken into their cluster.
+  // Addresses of nodes of an existing cluster to join, as an alternative to `initial`.
   std::vector<std::string> seeds;
   uint64_t cluster_id = 1;
   uint32_t groups = 12;
-  // The first so many groups hold the keys of the default keyspace. Zero: all of them.
+  // The number of groups, counted from group 1, that hold the default keyspace. Zero means all.
   uint32_t partitions = 0;
   uint32_t replication_factor = 3;
-  // The version of this program, which the data directory names; empty: it does not.
+  // The version of this program, recorded in the data directory unless it is empty.
   std::string program;
   raft::Options raft;  // id, priority and seed are set per group
   wal::Options wal;
   std::string snapshot_directory = "snapshots";
-  // A group is snapshotted when its log has grown by this, or by the machine's size if that is
-  // larger. So the log that a restart replays is never much longer than the state.
+  // A group takes a snapshot when its log has grown by this many bytes, or by the size of its state
+  // if that is larger. So a restart never replays a log that is much larger than the state.
   uint64_t snapshot_log_bytes = 64ull * 1024 * 1024;
-  // How much of the machine's size the log must reach as well. The simulator says 0, so that small
-  // machines are snapshotted often.
+  // The log must also reach this percentage of the state's size. The simulator sets 0, to take
+  // frequent snapshots.
   uint64_t snapshot_machine_percent = 100;
-  // Written or restored per step of the loop: bounds how long neighbours wait.
+  // Bytes of a snapshot written or restored per step. Bounds how long other groups wait.
   size_t snapshot_step_bytes = 128 * 1024;
-  // Applied per group and turn, for the same reason.
+  // Bytes of entries applied per group and turn, for the same reason.
   size_t apply_step_bytes = 4 * 1024 * 1024;
-  // A long command pauses after so many breaths, even if the turn has time left. In the simulator,
-  // time does not pass during a turn.
+  // A long command pauses after this many calls of maybe_yield(), even if its slice has time left.
+  // The simulator needs this, because its clock stands still during a turn.
   uint32_t yield_points_per_turn = UINT32_MAX;
-  // If at least so many groups have something to do at once, they are handled in blocks, so that
-  // the data of a block fits into the second-level cache of a processor.
+  // If at least `crowd` groups have work at once, they are processed in blocks of `block` groups,
+  // so that the data of a block fits into the L2 cache.
   size_t crowd = 128;
   size_t block = 64;
   CacheOptions cache;
-  // Without them, requests are paced by their size alone.
+  // If not set, requests are paced by their size alone.
   std::optional<Costs> costs;
-  // A replica that has long been without a leader serves the linearizable reads of this service as
-  // eventual ones.
+  // A replica that has been without a leader for seconds downgrades the linearizable reads of this
+  // service to eventual ones.
   std::optional<state::ServiceId> minority_reads;
   Duration tick = Duration::millis(5);
   uint64_t seed = 1;
-  // Names the run of the machine's monotonic clock: the same until it reboots. 0: not known.
+  // Identifies the current boot of the machine, and so the epoch of its monotonic clock. 0 if
+  // unknown.
   uint64_t boot = 0;
 };
 

@@ -10,15 +10,15 @@
 namespace quorate::node {
 namespace {
 
-// A request is refused if it would have less time than this, or than half of what it had, when it
-// is its turn. If it were sent, its outcome could remain unknown. A command that leaves the first
-// queue may still have to wait at the leader.
+// A waiting request is rejected once it has less time left than this, or than half of its timeout
+// if that is less. Sending it so late would risk an unknown outcome. kTimeToEnd is longer because a
+// command that leaves the first queue may have to wait again at the leader.
 constexpr Duration kTimeToEnd = Duration::seconds(3);
 constexpr Duration kTimeToCommit = Duration::seconds(2);
 
 bool is_heavy(uint64_t work) { return work >= HeavyCommands::kHeavyBytes; }
 
-// The unit in which a pause is divided.
+// The granularity at which a pause is scaled by the work of a command.
 constexpr uint64_t kPartBytes = 64 * 1024;
 
 const Status kFull(Code::kResourceExhausted, "too many large commands wait at this node",
@@ -54,7 +54,11 @@ bool Pacer::try_defer(const state::Command& command, state::Done& done) {
     return false;
   }
   auto request = to_forward(command, context_.clock.now() + command.timeout, std::move(done));
-  waits ? wait(kClients, std::move(request), work) : enter(std::move(request));
+  if (waits) {
+    wait(kClients, std::move(request), work);
+  } else {
+    enter(std::move(request));
+  }
   return true;
 }
 
@@ -83,7 +87,8 @@ uint64_t Pacer::work_of(const state::Command& command) {
       !costs->may_copy(command.body)) {
     return size;
   }
-  // A replica that is busy with one heavy command must still recognize the next one.
+  // Peek even if a command is paused: a replica that is busy with one heavy command must still
+  // recognise the next.
   const state::LocalRead here = host_.peek(command.group, command.service, false);
   return size + (here.machine ? costs->copied_by(command.body, *here.machine, here.now) : 0);
 }
@@ -93,8 +98,8 @@ uint64_t Pacer::work_of(const state::Query& query, state::Done& done) {
   if (!costs || query.service != costs->service || !costs->may_read_much(query.body)) {
     return 0;
   }
-  // To know the size of a page takes a part of the time of reading it. One search alone disturbs
-  // nobody, so it is only looked at if another one is under way.
+  // Estimating the size of a page costs a part of the time of reading it. A single search does no
+  // harm, so the estimate is made only if another search is in flight.
   const bool is_search = costs->is_search(query.body);
   if (is_search) {
     uint32_t& searches = searches_[query.group.value() % searches_.size()];
@@ -113,7 +118,7 @@ uint64_t Pacer::work_of(const state::Query& query, state::Done& done) {
   return here.machine ? costs->read_by(query.body, *here.machine, here.now) : 0;
 }
 
-// The rules of the cache know the keys of a command. Without them, no command passes another one.
+// The cache rules know which keys a command touches. Without rules, no command overtakes another.
 TouchedKeys Pacer::touched_by(const state::Command& command) const {
   return context_.options.cache.touched_by(command.service, command.body);
 }
@@ -129,8 +134,11 @@ bool Pacer::must_enter(const state::Command& command) const {
 
 void Pacer::enter(std::unique_ptr<Forwarded> command) {
   const uint64_t size = command->body.size();
-  must_enter(command_of(*command, context_.now)) ? wait(kLog, std::move(command), size)
-                                                 : host_.pass(std::move(command));
+  if (must_enter(command_of(*command, context_.now))) {
+    wait(kLog, std::move(command), size);
+  } else {
+    host_.pass(std::move(command));
+  }
 }
 
 void Pacer::wait(Queue queue, std::unique_ptr<Forwarded> request, uint64_t work) {
@@ -144,8 +152,11 @@ void Pacer::wait(Queue queue, std::unique_ptr<Forwarded> request, uint64_t work)
                                  .latest = request->deadline - needed};
   waiting.go = [this, queue, held = std::move(request)](const Status& status,
                                                         uint64_t number) mutable {
-    status.ok() ? release(queue, std::move(held), number)
-                : held->done(status, {}, state::Origin{held->group, {}, {}, {}});
+    if (status.ok()) {
+      release(queue, std::move(held), number);
+    } else {
+      held->done(status, {}, state::Origin{held->group, {}, {}, {}});
+    }
   };
   queues_[queue].add(std::move(waiting));
   queues_[queue].advance(now);
@@ -153,7 +164,8 @@ void Pacer::wait(Queue queue, std::unique_ptr<Forwarded> request, uint64_t work)
 }
 
 void Pacer::release(Queue queue, std::unique_ptr<Forwarded> request, uint64_t number) {
-  // The outcome may come in the middle of an entry. So the next request goes by the timer.
+  // `done` may be called in the middle of applying an entry, so it only arms the timer and does not
+  // release the next request itself.
   request->done = [this, alive = alive_, queue, number, done = std::move(request->done)](
                       const Status& status, std::string_view answer,
                       const state::Origin& origin) mutable {
@@ -165,10 +177,14 @@ void Pacer::release(Queue queue, std::unique_ptr<Forwarded> request, uint64_t nu
     }
     done(status, answer, origin);
   };
-  queue == kClients ? enter(std::move(request)) : host_.pass(std::move(request));
+  if (queue == kClients) {
+    enter(std::move(request));
+  } else {
+    host_.pass(std::move(request));
+  }
 }
 
-// A timer that is too early is left alone: it finds nothing to do, and sets the next one.
+// A timer that is set too early is not moved: it finds nothing to do, and sets the next one.
 void Pacer::arm() {
   const Instant now = context_.clock.now();
   Instant at = Instant::never();
@@ -208,7 +224,7 @@ void HeavyCommands::add(Command command) {
 
 bool HeavyCommands::may_go(uint64_t work, Instant now) const {
   if (work < kHeavyBytes) {
-    return true;  // it only waited for its keys
+    return true;  // it only waited behind a command on the same keys
   }
   uint64_t sum = work;
   for (const Sent& sent : under_way_) {
@@ -221,7 +237,7 @@ uint64_t HeavyCommands::send(uint64_t work, Instant now) {
   ++last_number_;
   if (work >= kHeavyBytes) {
     under_way_.push_back({last_number_, work, now});
-    // The machine refuses a command with more work than this, and does none of it.
+    // The state machine rejects a command above this limit without doing the work.
     free_at_ = now + time_for(std::min(work, limits::kKvWorkBytesMax));
   }
   return last_number_;
@@ -234,7 +250,7 @@ Instant HeavyCommands::next_change(Instant now) const {
   if (may_go(waiting_.front().work, now)) {
     return now;
   }
-  // The first one waits for the end of a pause, or else for the commands that are under way.
+  // The first command waits for the end of a pause, or else for the commands in flight.
   Instant at = now < free_at_ ? free_at_ : under_way_.front().at + kTimeout;
   for (const Command& command : waiting_) {
     at = std::min(at, command.latest);
@@ -249,7 +265,7 @@ void HeavyCommands::advance(Instant now) {
     Command command = std::move(waiting_.front());
     waiting_.pop_front();
     waiting_bytes_ -= command.size;
-    command.go(Status::success(), send(command.work, now));  // this may add others
+    command.go(Status::success(), send(command.work, now));  // may re-enter add()
   }
 }
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Pacer: puts pauses between requests for which a node writes, copies or sends megabytes, so that
-// other clients hardly notice them. Small requests pass at once, unless a command on the same keys
-// waits. Each resource has a queue (HeavyCommands):
+// Pacer: throttles requests that make a node write, copy or send megabytes, to protect the latency
+// of other clients. Small requests pass at once, unless a command on the same keys is waiting. Each
+// resource has its own queue (HeavyCommands):
 //
 //   command of a client --> kClients --+--> this node leads --> kLog --> its group
 //                                       \--> the link to the leader --> kLog there
@@ -11,8 +11,8 @@
 // well, because a leader may get a large command from every node at the same time. The two cannot
 // be one queue: two nodes that forward to each other would each wait for the other's outcome.
 //
-// A command that waits here is in no log. If its time runs out, it ends with kTimeout, and nothing
-// has changed.
+// A command that waits here is in no log. If its deadline passes, it fails with kTimeout and has no
+// effect.
 #pragma once
 
 #include <array>
@@ -36,35 +36,35 @@ namespace quorate::node {
 // HeavyCommands: one queue of the Pacer. It decides when a node sends commands for which each
 // replica writes or copies megabytes, such as an APPEND to a large value.
 //
-// A replica applies a command in one step, and everybody else waits meanwhile. So a node sends
-// these commands with pauses between them, however many clients have sent them. Other commands pass
-// those that wait, except for commands on the same keys: these wait behind them.
+// A replica applies a command in one step, and all other clients wait meanwhile. So the node leaves
+// pauses between heavy commands, however many clients send them. Small commands overtake the
+// waiting ones, unless they touch the same keys.
 //
-// The longer a command took, the longer is the pause after it: a slow disk or a busy machine delays
-// others as well.
+// The longer a command took, the longer is the pause after it, because a slow disk or a busy
+// machine delays other clients as well.
 //
-// Pure: time enters as data.
+// The class is pure: the caller passes in the time.
 class HeavyCommands {
  public:
-  // Commands with less work never wait, unless it is for their keys. This is just above the size of
-  // what a Redis connection gathers from a pipeline (src/resp/pipeline.cc).
+  // A command with less work waits only behind commands on the same keys. The value is just above
+  // the size of the batch that a Redis connection builds from a pipeline (src/resp/pipeline.cc).
   static constexpr uint64_t kHeavyBytes = 1'250'000;
-  // The work that this node causes in a second. A replica copies some GiB in a second, so the
-  // commands of several nodes leave most of its time to others.
+  // The rate limit for this node's heavy commands. A replica copies several GiB per second, so even
+  // the commands of several nodes leave it most of its time.
   static constexpr uint64_t kBytesPerSecond = 256 * 1024 * 1024;
-  // The work of the commands that are under way, unless it is a single one. If the network or a
-  // disk is slow, the log of a group does not fill up with large entries.
+  // The limit on the total work in flight; a single command may exceed it. It keeps large entries
+  // from piling up in the log when the network or a disk is slow.
   static constexpr uint64_t kUnderWayMax = 8 * 1024 * 1024;
-  // The size of the commands that wait; beyond it they are refused. A crowd of ordinary clients has
-  // room: it takes a second to send so much.
+  // The limit on the total size of waiting commands; further ones are rejected. It is one second of
+  // work at kBytesPerSecond.
   static constexpr uint64_t kWaitingBytesMax = 256 * 1024 * 1024;
-  // After a command of kUnderWayMax there is a pause as long as the time that it took, and after a
-  // smaller one a part of that, but never a longer one than this.
+  // The pause after a command of kUnderWayMax bytes equals the time that the command took. Smaller
+  // commands get a proportional part. This is the upper limit.
   static constexpr Duration kPauseMax = Duration::millis(250);
-  // The pause may be half as long where the nodes that the commands come from have pauses, too.
+  // The pause is halved if the commands were already paced by the nodes that they come from.
   enum class Pause : uint8_t { kWhole = 1, kHalf = 2 };
-  // A command without an outcome, perhaps because its group has no majority, delays others for no
-  // longer than this.
+  // The longest time for which a command without an outcome delays others, for example when its
+  // group has no majority.
   static constexpr Duration kTimeout = Duration::seconds(1);
 
   struct Command {
@@ -72,21 +72,22 @@ class HeavyCommands {
     TouchedKeys touched = {};  // the keys that it may change
     uint64_t work = 0;         // the bytes that each replica writes and copies
     uint64_t size = 0;         // the memory that it needs while it waits
-    Instant latest = {};       // it is refused if it cannot be sent before
-    // Called once: with success to send it under this number, else with the reason why it ends.
+    Instant latest = {};       // it is rejected if it cannot be sent before this time
+    // Called once: with success and a number for ended() when the command may be sent, or with an
+    // error.
     UniqueFunction<void(const Status&, uint64_t number)> go = {};
   };
 
   [[nodiscard]] bool is_idle() const { return waiting_.empty(); }
-  // True if a command that waits may change one of these keys.
+  // True if a waiting command may change one of these keys.
   [[nodiscard]] bool holds(GroupId group, const TouchedKeys& touched) const;
-  // The command waits until advance() lets it go, or is refused at once.
+  // Queues the command until advance() releases it, or rejects it if the queue is full.
   void add(Command command);
-  // Lets commands go that may be sent now, and ends those that have waited for too long.
+  // Releases the commands that may be sent now, and fails those that have waited too long.
   void advance(Instant now);
-  // The time at which advance() has something to do, unless a command is added or ends before.
+  // The next time at which advance() has work, unless a command is added or finishes earlier.
   [[nodiscard]] Instant next_change(Instant now) const;
-  // The command with this number has an outcome.
+  // Reports that the command with this number has finished.
   void ended(uint64_t number, Instant now, Pause length = Pause::kWhole);
 
  private:
@@ -105,7 +106,7 @@ class HeavyCommands {
   uint64_t waiting_bytes_ = 0;
   std::vector<Sent> under_way_;
   uint64_t last_number_ = 0;
-  Instant free_at_;  // when the next heavy one may go
+  Instant free_at_;  // the earliest time for the next heavy command
 };
 
 class Pacer {
@@ -113,11 +114,11 @@ class Pacer {
   class Host {
    public:
     [[nodiscard]] virtual bool leads(GroupId group) const = 0;
-    // The replica of this node, which may lag. It has no machine if there is none, or if a command
-    // has paused in it and `must_rest` is set.
+    // The local replica, which may lag. The result has no machine if there is no replica, or if
+    // `must_rest` is set and a command is paused.
     [[nodiscard]] virtual state::LocalRead peek(GroupId group, state::ServiceId service,
                                                 bool must_rest) = 0;
-    // It is the request's turn. Its `done` must get the outcome.
+    // Continues a request that has finished waiting. The host must eventually call its `done`.
     virtual void pass(std::unique_ptr<Forwarded> request) = 0;
 
    protected:
@@ -129,8 +130,8 @@ class Pacer {
   Pacer(const Pacer&) = delete;
   Pacer& operator=(const Pacer&) = delete;
 
-  // These return false if the request need not wait; the caller then continues with it and with
-  // `done`. Otherwise they take it, and pass it to the host in its turn, perhaps at once.
+  // Both return false if the request need not wait; the caller then keeps it and `done`. Otherwise
+  // the Pacer takes the request and hands it to Host::pass() later, or possibly at once.
   [[nodiscard]] bool try_defer(const state::Command& command, state::Done& done);
   [[nodiscard]] bool try_defer(const state::Query& query, state::Done& done);
   // The same for a command that another node has forwarded.
@@ -148,16 +149,16 @@ class Pacer {
   void enter(std::unique_ptr<Forwarded> command);
   void wait(Queue queue, std::unique_ptr<Forwarded> request, uint64_t work);
   void release(Queue queue, std::unique_ptr<Forwarded> request, uint64_t number);
-  // Sets the timer for the next time at which a request may go or must end.
+  // Sets the timer for the next time at which a request can be released or times out.
   void arm();
 
   Context& context_;
   Host& host_;
   std::array<HeavyCommands, kQueues> queues_;
-  std::array<uint32_t, 64> searches_ = {};  // under way, by the last bits of their group
+  std::array<uint32_t, 64> searches_ = {};  // searches in flight, by group id modulo 64
   env::TimerId timer_ = env::TimerId::kNone;
   Instant timer_at_ = Instant::never();
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);  // outcomes may come after its end
+  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);  // guards late callbacks
 };
 
 }  // namespace quorate::node

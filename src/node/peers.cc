@@ -45,7 +45,7 @@ void Peers::send_heartbeats(std::string_view stage, bool has_lived) {
     greet_all_at_ = context_.now + kStrangersPause;
   }
   for (const NodeId peer : peers_) {
-    // A former partner still expects a heartbeat, which tells it of the longer pause.
+    // A former partner expects one more heartbeat, which announces the longer interval.
     if (greets_all || is_partner(peer, has_lived) || partners_.erase(peer) != 0) {
       rpc::Outbox& outbox = outboxes_.fastest_to(peer);
       add_heartbeat(outbox, peer, has_lived);
@@ -72,8 +72,8 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
 }
 
 bool Peers::on_heartbeat(NodeId from, std::string_view bytes, bool has_lived) {
-  // The peer may have been away when it was removed, and so was not notified. It gets a heartbeat,
-  // too, because it only transfers its leaderships to peers that are alive.
+  // A removed peer may have been down at the time, and not know of its removal. It also gets a
+  // heartbeat, because it transfers its leaderships only to peers that are alive.
   if (has(former_, from)) {
     outboxes_.ordered().add(from, GroupId(), rpc::ItemKind::kRemoved, [](std::string&) {});
     greet(from, has_lived);
@@ -91,7 +91,7 @@ bool Peers::on_timing(NodeId from, std::string_view bytes) {
   if (change != rpc::Distances::Change::kChanged) {
     return false;
   }
-  // A peer may miss one heartbeat, and the next one may be slow.
+  // Tolerate one lost heartbeat, followed by a slow one.
   liveness_.allow(from, distances_.habits(from)->pause * 2 + distances_.followed(from) * 3);
   return true;
 }
@@ -104,7 +104,7 @@ bool Peers::take_partner_search() {
   return true;
 }
 
-// Learners only deal with the leader. That matters in group 0, which all nodes learn.
+// Learners talk only to the leader. That matters in group 0, where every non-voter is a learner.
 void Peers::note_partners(const raft::Config& members, NodeId leader, bool leads) {
   note_partner(leader);
   for (const NodeId member : raft::members(members)) {
@@ -137,8 +137,9 @@ uint8_t Peers::level_of(const raft::Config& members) const {
   return level;
 }
 
-// The timing of a peer comes before its first answer, so no lease rests on a voter whose loyalty is
-// not known. That makes it safe to lengthen the lease on one node after the other.
+// A voter's loyalty is the time for which it denies its vote to others after it has heard from the
+// leader. A peer sends its timing before its first response, so no lease depends on a voter whose
+// loyalty is unknown. That makes it safe to lengthen the lease in a rolling restart.
 raft::Timing Peers::timing_of(const raft::Config& members, bool leads) const {
   raft::Timing timing;
   for (const NodeId member : raft::members(members)) {

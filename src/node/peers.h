@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Peers: the other nodes, and what follows from the heartbeats between nodes: which peers are
-// alive, how far away they are, and which release they run.
+// Peers: the other nodes, and what their heartbeats tell: which peers are alive, their round-trip
+// times, and which release they run.
 //
-// In a large cluster most nodes have nothing to do with each other. Only partners get a heartbeat
-// in each interval: members of a common group, and nodes that have sent a request lately. Each
-// heartbeat says when the next one comes.
+// In a large cluster most nodes never talk to each other. So only partners get a heartbeat in every
+// interval: members of a common group, and nodes that have recently sent a request. Each heartbeat
+// announces when the next one is due.
 #pragma once
 
 #include <algorithm>
@@ -26,11 +26,11 @@
 
 namespace quorate::node {
 
-// Lanes: the two ways from this node to each peer.
+// PeerOutboxes: the two send queues from this node to each peer.
 //
-// Followers know their leader by its heartbeats, and a leader leads by their responses. Behind some
-// megabytes on a slow network these would come too late. So short messages take an express lane
-// when much is waiting. Entries and snapshots never do, and keep their order among themselves.
+// Heartbeats and their responses must arrive in time, or leaders are deposed. Behind megabytes of
+// entries on a slow network they would be late. So short messages use the express queue when the
+// backlog is large. Entries and snapshots always use the ordered queue.
 
 class PeerOutboxes {
  public:
@@ -38,12 +38,12 @@ class PeerOutboxes {
       : net_(net), counters_(counters), ordered_(net), express_(net, rpc::Outbox::Order::kFirst) {}
 
   [[nodiscard]] rpc::Outbox& ordered() { return ordered_; }
-  // The lane for a short message that may overtake others.
+  // The outbox for a short message that may overtake others.
   [[nodiscard]] rpc::Outbox& fastest_to(NodeId peer) {
     return net_.queued_bytes(peer) > limits::kFrameBytesTarget ? express_ : ordered_;
   }
 
-  // These queue a message of raft for this turn's frame to its receiver.
+  // These queue a Raft message for this turn's frame to its receiver.
   void send(GroupId group, const raft::Message& message) {
     ++counters_.messages_sent;
     const bool carries = message.as<raft::Append>() != nullptr ||
@@ -83,7 +83,7 @@ class PeerOutboxes {
 
 class Peers {
  public:
-  // With no more peers than this, all are partners.
+  // With at most this many peers, all of them are partners.
   static constexpr size_t kFew = 8;
 
   // `level` is the format level of this release (state/machine.h).
@@ -93,16 +93,17 @@ class Peers {
         level_(level),
         liveness_(context.options.raft.election_timeout_max, incarnation, level) {}
 
-  // These return false if nothing has changed. A removed peer that still connects is notified.
+  // Both return false if nothing has changed. A removed peer that still connects is told of its
+  // removal.
   [[nodiscard]] bool add(NodeId peer);
   [[nodiscard]] bool remove(NodeId peer);
   void set_link(NodeId peer, bool up);
-  // Another node has said that this one was removed from the cluster.
+  // Called when another node reports that this node was removed from the cluster.
   void on_removed() { is_removed_ = true; }
 
   // ---- heartbeats -------------------------------------------------------------------------------
-  // Until its cluster has lived, a node treats all peers as partners: it waits for each founder.
-  // `stage` is the item of Founding that goes with each heartbeat.
+  // Until its cluster has lived, a node treats all peers as partners, because it waits for every
+  // founder. `stage` is Founding::stage(), which is sent with each heartbeat.
   void send_heartbeats(std::string_view stage, bool has_lived);
   // Sends one heartbeat, in order with the messages that follow.
   void greet(NodeId peer, bool has_lived) { add_heartbeat(outboxes_.ordered(), peer, has_lived); }
@@ -114,7 +115,7 @@ class Peers {
   [[nodiscard]] std::vector<NodeId> take_lost() { return liveness_.take_lost(context_.now); }
 
   // ---- partners ---------------------------------------------------------------------------------
-  // True from time to time; then note_partners() must be called for each group.
+  // Returns true about once a second. The caller must then call note_partners() for each group.
   [[nodiscard]] bool take_partner_search();
   void search_partners_soon() { search_at_ = Instant(); }
   void note_partners(const raft::Config& members, NodeId leader, bool leads);
@@ -123,7 +124,7 @@ class Peers {
   // ---- views ------------------------------------------------------------------------------------
   [[nodiscard]] const std::vector<NodeId>& all() const { return peers_; }
   [[nodiscard]] bool contains(NodeId peer) const { return has(peers_, peer); }
-  // The net reports links that come and go, not those that are missing from the beginning.
+  // The network reports only changes of a link, so a link counts as down until it first comes up.
   [[nodiscard]] bool is_linked(NodeId peer) const { return has(linked_, peer); }
   [[nodiscard]] bool is_alive(NodeId node) const {
     return node == context_.options.id || liveness_.alive(node, context_.clock.now());
@@ -131,7 +132,7 @@ class Peers {
   // True if this node was removed from the cluster.
   [[nodiscard]] bool is_removed() const { return is_removed_; }
   [[nodiscard]] const rpc::Distances& distances() const { return distances_; }
-  // The format level that all members of a group know, as far as they have reported it.
+  // The highest format level that all members of a group support, according to their heartbeats.
   [[nodiscard]] uint8_t level_of(const raft::Config& members) const;
   [[nodiscard]] raft::Timing timing_of(const raft::Config& members, bool leads) const;
 
@@ -151,8 +152,8 @@ class Peers {
   bool is_removed_ = false;
   rpc::Liveness liveness_;
   rpc::Distances distances_;
-  std::map<NodeId, Instant> partners_;  // that expect frequent heartbeats, and until when
-  Instant greet_all_at_;                // when those that are no partners get a heartbeat
+  std::map<NodeId, Instant> partners_;  // peers that get frequent heartbeats, and until when
+  Instant greet_all_at_;                // next heartbeat to the non-partners
   Instant search_at_;
 };
 

@@ -10,14 +10,14 @@
 namespace quorate::node {
 namespace {
 
-// A command without an answer is repeated at the next look, if it is still needed.
+// A command that times out is sent again by a later pass, if it is still needed.
 constexpr Duration kSayTimeout = Duration::seconds(2);
 
-// Extra looks (hurry) take at most one part in so many of the loop's time.
+// The extra passes of hurry() use at most 1/kReconcileShare of the loop's time.
 constexpr int kReconcileShare = 10;
 
-// One in so many of all groups may change its leader at the same time to balance the load, and at
-// least one. Each is unavailable for a moment.
+// At most 1/kBalanceShare of all groups, but at least one, change their leader at a time for
+// balance, because a transfer makes a group briefly unavailable.
 constexpr size_t kBalanceShare = 128;
 
 bool is_settled(const raft::Node& raft) {
@@ -36,8 +36,8 @@ raft::ConfigChange change_of(const meta::Step& step) {
   return change;
 }
 
-// The leader of the group has nothing to do but to transfer its leadership, and the map is up to
-// date.
+// True if the group has the wanted members and the map knows its current term and configuration.
+// Only a leadership transfer may remain.
 bool is_as_wanted(const meta::Group& wanted, const raft::Node& raft) {
   const raft::Config& config = raft.config();
   return config.voters == wanted.wanted && config.learners == wanted.learners && is_settled(raft) &&
@@ -141,8 +141,8 @@ void Placement::reconcile() {
   }
   needed_at_ = is_needed() ? now_ : needed_at_;
   if (node_.peers().is_removed()) {
-    node_.replicas()
-        .give_up_leadership();  // the others' maps say what follows; this copy may never
+    // The local map may never show the removal, so do not wait for it.
+    node_.replicas().give_up_leadership();
   }
   const meta::Map* const map = this->map();
   if (map == nullptr) {
@@ -221,7 +221,7 @@ void Placement::keep_replicas(const meta::Map& map) {
   node_.replicas().create(work.create);
   if (!work.create.empty() && node_.group(work.create.back()) == nullptr) {
     node_.note_retry("placement", Status(Code::kUnavailable, "a replica cannot be created"));
-    generation_ = 0;  // the disk refused to note them: the next look tries again
+    generation_ = 0;  // a disk error; force the next pass to try again
   }
   std::map<GroupId, Instant> leaving;
   for (const GroupId id : work.destroy) {
@@ -235,7 +235,7 @@ void Placement::destroy_due(const meta::Map& map) {
   if (leaving_.empty()) {
     return;
   }
-  keep_replicas(map);  // what the replica itself knows may have changed without the map
+  keep_replicas(map);  // a replica's configuration can change without the map
   for (auto at = leaving_.begin(); at != leaving_.end();) {
     if (now_ - at->second >= options_.destroy_after && !leads(at->first)) {
       node_.replicas().destroy(at->first);
@@ -254,7 +254,7 @@ void Placement::keep_self(const meta::Map& map) {
   if (self == nullptr || self->state == meta::NodeState::kRemoved) {
     return;
   }
-  if (self->site != options_.site) {  // first, because it decides the share of a new node
+  if (self->site != options_.site) {  // first, because the site decides a new node's share
     say(meta::SetNodeSite{self->id, options_.site});
   } else if (self->state == meta::NodeState::kJoining) {
     say(meta::ActivateNode{self->id});
@@ -270,9 +270,9 @@ bool Placement::removed() const {
          (self != nullptr && self->state == meta::NodeState::kRemoved);
 }
 
-// A forced removal leaves groups that count this node among their voters until they have changed
-// their configurations, and that may take this node's vote. A removed node does not hear from any
-// leader.
+// After a forced removal, groups still count this node as a voter until they have changed their
+// configuration, and that change may need its vote. Once a group has dropped the node, its replica
+// knows no leader any more.
 bool Placement::is_needed() const {
   if (!removed()) {
     return true;
@@ -321,7 +321,7 @@ bool Placement::attend(const meta::Group& wanted, bool may_balance) {
   const bool was_seen = !led.last_seen.none();
   const meta::LeaderView view = view_of(wanted, group, led, may_balance && now_ >= led.balance_at);
   const meta::Step step = meta::next_step(wanted, view);
-  if (now_ - led.seen_at >= group.raft().round_trip() * 3 / 2) {  // a peer could have confirmed it
+  if (now_ - led.seen_at >= group.raft().round_trip() * 3 / 2) {  // peers had time to acknowledge
     led.last_seen = group.raft().last_index();
     led.seen_at = now_;
   }
@@ -337,8 +337,8 @@ bool Placement::attend(const meta::Group& wanted, bool may_balance) {
   return step.kind == meta::StepKind::kTransfer && step.reason == meta::Reason::kBalance;
 }
 
-// Continues after the last look's position, so that a group that cannot be transferred blocks no
-// other.
+// Resumes after the group that the last pass handled, so that a group that cannot be transferred
+// does not starve the others.
 void Placement::balance(const meta::Map& map) {
   if (unbalanced_.empty() || now_ < next_balance_) {
     return;
@@ -346,7 +346,7 @@ void Placement::balance(const meta::Map& map) {
   next_balance_ = now_ + options_.balance_interval;
   const size_t moves_max = std::max<size_t>(1, map.groups.size() / kBalanceShare);
   if (moves_max > 1 && node_.replicas().leaderless().size() > moves_max) {
-    return;  // a crowd looks for leaders: to move others would but hold it up
+    return;  // many groups are electing leaders; transfers would slow them down
   }
   size_t moves = 0;
   auto at = unbalanced_.upper_bound(balanced_last_);
@@ -361,7 +361,7 @@ void Placement::balance(const meta::Map& map) {
     ++at;
     balanced_last_ = id;
     if (arriving_.contains(wanted->preferred)) {
-      continue;  // whole states go there, beside which it would lead badly
+      continue;  // that node is busy receiving snapshots and would be a slow leader
     }
     if (const auto led = led_.find(id); led == led_.end() || now_ >= led->second.balance_at) {
       moves += attend(*wanted, true) ? 1 : 0;
@@ -378,7 +378,7 @@ meta::LeaderView Placement::view_of(const meta::Group& wanted, const Group& grou
   view.settled = is_settled(raft);
   view.has_turn = std::binary_search(turns_.begin(), turns_.end(), wanted.id);
   view.may_balance = may_balance;
-  // A peer that has all entries of the last look lags by less than the interval between two looks.
+  // A peer counts as caught up if it has all entries that existed at the previous pass.
   for (const raft::PeerView& peer : raft.peers()) {
     const bool near = !led.last_seen.none() && peer.match >= led.last_seen && !peer.snapshotting;
     const bool live = peer.active && node_.peers().is_alive(peer.node);
@@ -403,7 +403,8 @@ void Placement::execute_step(const meta::Step& step, Group& group, Led& led) {
   switch (step.kind) {
     case meta::StepKind::kNone: return;
     case meta::StepKind::kChange:
-      // A refusal (too much uncommitted, a transfer under way) is handled at the next look.
+      // If Raft rejects the change (uncommitted entries, a transfer in progress), the next pass
+      // retries.
       (void)group.propose_config(change_of(step));
       hurry();
       return;
@@ -428,7 +429,7 @@ void Placement::note_report(const meta::Group& wanted, const Group& group) {
 
 void Placement::send_reports() {
   if (reports_.empty() || reporting_) {
-    reports_.clear();  // they are noted again as long as the map does not show them
+    reports_.clear();  // they are collected again until the map shows them
     return;
   }
   reporting_ = true;
@@ -464,6 +465,7 @@ void Placement::watch_nodes(const meta::Map& map) {
       health = {alive, now_};
     }
     const Duration timeout = alive ? options_.alive_after : options_.dead_after;
+    // The map disagrees with the heartbeats, and has done so for long enough.
     if (node.dead == alive && now_ - health.since >= timeout) {
       say(meta::SetNodeDead{node.id, !alive});
     }
@@ -471,8 +473,9 @@ void Placement::watch_nodes(const meta::Map& map) {
   evict(map);
 }
 
-// The map must show all nodes that are silent now, or a partition that has just begun would not
-// count. A new leader of group 0 measures the silence anew.
+// Evicts only when the map shows all currently silent nodes as dead. Otherwise a network partition
+// that has just begun would be overlooked. A new leader of group 0 measures the silence from the
+// start.
 void Placement::evict(const meta::Map& map) {
   const bool is_map_behind = std::ranges::any_of(map.nodes, [this](const meta::Node& node) {
     const bool is_watched =
@@ -491,7 +494,7 @@ void Placement::evict(const meta::Map& map) {
   }
 }
 
-// ---- words to the meta group -------------------------------------------------------------------
+// ---- commands to the meta group ----------------------------------------------------------------
 
 void Placement::say(const meta::Command& command) {
   if (!saying_) {
@@ -503,7 +506,7 @@ void Placement::say(const meta::Command& command) {
   }
 }
 
-// The next look says it again if it is still needed.
+// A failed command is only counted. A later pass sends it again if it is still needed.
 void Placement::note(const meta::Answer& answer) {
   if (!answer.ok()) {
     node_.note_retry("placement", answer.status());

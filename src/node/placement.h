@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Placement: moves replicas to where the meta group wants them.
 //
-// Every node runs one. It reads this node's own copy of the meta state, so it needs neither a
-// leader nor messages to know the goal, and does this node's part of it:
+// Every node runs a Placement. It reads the goal from the local replica of the meta state, so it
+// needs no leader and no messages for that, and does this node's part of the work:
 //
 //   as any node             peers and routes from the map; create and destroy replicas; announce
 //                           itself (ActivateNode) after joining; report changed addresses and sites
@@ -10,17 +10,17 @@
 //                           settled configurations and the own term to the meta group
 //   as group 0's leader     found the cluster (Bootstrap); report and evict nodes that are silent
 //
-// Placement looks at the groups every `reconcile_interval`. That costs nothing while nothing
-// changes: only groups that are led here and not yet as wanted (`restless_`) are examined. While
-// one step follows another (a node joins, and gets one replica after the other), it looks every
-// `hurry_interval`, but for at most a tenth of the time.
+// A reconcile pass runs every `reconcile_interval`. It is cheap while nothing changes, because it
+// examines only the groups that are led here and differ from the goal (`restless_`). During a
+// sequence of steps, as when a new node receives one replica after another, passes run every
+// `hurry_interval`, but use at most a tenth of the loop's time.
 //
 // Invariants:
-//   1. a replica is destroyed only after the plan has allowed it for destroy_after without a break;
-//   2. leadership moves for balance with few groups at a time (one in 128 of all per
-//      balance_interval and node), only to a peer that has caught up and whose node has all of its
-//      replicas, and away from a leader that has led for balance_after;
-//   3. at most one report and one other command of this node are on their way.
+//   1. A replica is destroyed only after the plan has continuously allowed it for destroy_after.
+//   2. Leader balancing moves few groups at a time (1/128 of all groups per balance_interval and
+//      node). The target must have caught up, its node must have all of its replicas, and the old
+//      leader must have led for balance_after.
+//   3. At most one report and one other meta command of this node are in flight.
 #pragma once
 
 #include <map>
@@ -43,24 +43,24 @@
 namespace quorate::node {
 
 struct PlacementOptions {
-  // The addresses at which others reach this node. Empty: those in the map.
+  // The addresses at which other nodes reach this node. If empty, those in the map are kept.
   meta::Addresses self;
   meta::Site site;
   Duration reconcile_interval = Duration::millis(100);
   Duration hurry_interval = Duration::millis(10);
-  // How long a node must be silent towards the leader of group 0 to count as dead, and how long it
-  // must answer to count as alive again.
+  // How long the leader of group 0 must miss a node's heartbeats to mark it dead, and how long it
+  // must receive them to mark it alive again.
   Duration dead_after = Duration::seconds(10);
   Duration alive_after = Duration::seconds(1);
-  // After so much silence its replicas are made again on other nodes. Zero: never.
+  // After this much silence, a node's replicas are recreated on other nodes. Zero means never.
   Duration evict_after = Duration::seconds(600);
   Duration balance_after = Duration::seconds(3);
   Duration balance_interval = Duration::millis(300);
   Duration destroy_after = Duration::seconds(5);
-  // Groups that move to or from one node at the same time: each copies a whole state over the
-  // network.
+  // The number of groups that may move to or from one node at a time. Each move copies a whole
+  // state over the network.
   uint32_t moves_per_node = 2;
-  // A removed node may exit after no group has needed it for so long.
+  // A removed node may exit once no group has needed it for this long.
   Duration dismissed_after = Duration::seconds(5);
 };
 
@@ -68,8 +68,8 @@ class Placement {
  public:
   using Done = UniqueFunction<void(meta::Answer)>;
 
-  // Sets the node's observer and routes. A node without group 0 gets an empty replica of it and
-  // waits until a member of the cluster adds it. `node` must outlive this.
+  // Sets the node's observer and routes. A node without group 0 creates an empty replica of it and
+  // waits until the cluster adds it as a member. `node` must outlive the Placement.
   Placement(Node& node, env::Clock& clock, env::Timer& timer, PlacementOptions options);
   ~Placement();
   Placement(const Placement&) = delete;
@@ -81,12 +81,12 @@ class Placement {
   [[nodiscard]] const meta::State* state() const;
   // Sends a command to the meta group, wherever its leader is.
   void propose(const meta::Command& command, Done done);
-  // The reason why a group that this node leads is not as wanted, or that it is as wanted.
+  // Explains why a group that this node leads differs from the goal, or returns kAsWanted.
   [[nodiscard]] meta::Reason reason(GroupId group) const;
   // True if this node does not belong to the cluster any more, according to its own copy of the map
   // or to another node.
   [[nodiscard]] bool removed() const;
-  // True if, in addition, no group needs its vote until other nodes have replaced it.
+  // True if the node is removed and no group needs its vote any more, so it may exit.
   [[nodiscard]] bool dismissed() const {
     return removed() && now_ - needed_at_ >= options_.dismissed_after;
   }
@@ -100,7 +100,7 @@ class Placement {
   struct Led {
     Term term;
     Instant since;
-    Index last_seen;  // end of the log at an earlier look
+    Index last_seen;  // end of the log at an earlier pass
     Instant seen_at;
     Instant balance_at;
     meta::Reason reason = meta::Reason::kAsWanted;
@@ -111,13 +111,14 @@ class Placement {
   };
 
   void reconcile();
-  // Something has changed, and a next step may follow from it soon.
+  // Shortens the interval between passes for a while, because further steps are likely.
   void hurry();
   void adopt(const meta::Map& map);
   void adopt_peers(const meta::Map& map);
   void keep_replicas(const meta::Map& map);
   void destroy_due(const meta::Map& map);
-  // Returns true if it transfers the group to balance the load.
+  // Takes the next step for a group led here. Returns true if that is a transfer to balance
+  // leaders.
   bool attend(const meta::Group& wanted, bool may_balance);
   void balance(const meta::Map& map);
   [[nodiscard]] meta::LeaderView view_of(const meta::Group& wanted, const Group& group,
@@ -143,7 +144,7 @@ class Placement {
   const PlacementOptions options_;
   env::TimerId reconcile_timer_ = env::TimerId::kNone;
   Instant now_;
-  Instant reconcile_at_;  // as armed
+  Instant reconcile_at_;  // when the timer fires
   Instant hurry_until_;
   Duration reconcile_took_;
 
@@ -151,14 +152,14 @@ class Placement {
   std::map<NodeId, std::string> addresses_;  // as given to the network
   std::vector<GroupId> turns_;
   std::set<GroupId> restless_;
-  std::set<GroupId> unbalanced_;  // led here, and another is to lead them
-  GroupId balanced_last_;         // of those; the next look goes on behind it
-  std::set<NodeId> arriving_;     // nodes that are still to get replicas
+  std::set<GroupId> unbalanced_;  // led here, but another node is preferred
+  GroupId balanced_last_;         // the next pass continues after this group
+  std::set<NodeId> arriving_;     // nodes that still wait for replicas
   std::map<GroupId, Led> led_;
-  std::map<GroupId, Instant> leaving_;  // may be destroyed, since when
+  std::map<GroupId, Instant> leaving_;  // replicas that may be destroyed, and since when
   std::map<NodeId, Health> health_;
   Instant next_balance_;
-  Instant needed_at_;  // by the cluster, or by a group of it
+  Instant needed_at_;  // when the cluster or a group last needed this node
   std::vector<meta::GroupReport> reports_;
   bool reporting_ = false;
   bool saying_ = false;

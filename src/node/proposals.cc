@@ -17,7 +17,7 @@ const Status kProposedLate(Code::kUnknownOutcome, "no answer from the group in t
 const Status kLateUnstarted(Code::kTimeout, "the group took no proposal in time");
 const Status kGone(Code::kUnknownOutcome, "the replica was shut down before the answer came");
 
-// Enough capacity to serve the next batches without allocating, not so much that one burst stays.
+// Spare vectors save allocations. The limits keep one burst from pinning its memory.
 constexpr size_t kSpareVectors = 8;
 constexpr size_t kSpareCapacityMax = 65'536;
 
@@ -103,15 +103,16 @@ void Proposals::proposed(Index index, Term term) {
   ASSERT(!taken_.empty());
   Flight flight{index, term, std::exchange(taken_payload_, {}), std::move(taken_)};
   taken_.clear();
+  // Retrying commands of an earlier term after this entry would reorder them.
   if (!flights_.empty() && flights_.front().term < term) {
     overtake();
   }
   for (const Pending& pending : flight.commands) {
     flight.earliest = std::min(flight.earliest, pending.deadline);
   }
-  // This node leads again, with a shorter log: another leader cut off our earlier proposals from
-  // here on. Nothing is committed in their place yet, and they may survive in a third log (figure
-  // 8), so their outcome is unknown.
+  // This node leads again with a shorter log: another leader truncated our earlier proposals from
+  // this index on. Nothing is committed in their place yet, and they may survive in a third node's
+  // log (Figure 8 of the Raft paper), so their outcome is unknown.
   std::vector<Pending> cut_off;
   while (!flights_.empty() && flights_.back().index >= index) {
     ASSERT(flights_.back().term < term, "a leader's entries rise");
@@ -210,8 +211,8 @@ bool Proposals::begin_apply(Index index, Term term) {
     }
     displaced_.push_back(std::move(flight));
   }
-  // A new leader's entry ends every longer log of an older term: what we proposed beyond it under
-  // that older term can never be committed.
+  // Terms in a log never decrease. Once an entry of a newer term is committed, our proposals of
+  // older terms at higher indexes can never be committed.
   while (!flights_.empty() && flights_.front().term < term) {
     displaced_.push_back(std::move(flights_.front()));
     flights_.erase(flights_.begin());
@@ -230,7 +231,7 @@ void Proposals::answer(size_t ordinal, const Status& status, std::string_view an
 }
 
 void Proposals::finish() {
-  // A payload that failed to decode has no answers; its commands are refused on all replicas.
+  // Commands are left without a response only if the payload could not be decoded.
   for (Pending& pending : applying_) {
     if (pending.done) {
       --pending_;
@@ -263,8 +264,8 @@ void Proposals::sweep(Instant now, bool is_speculating) {
   sweep_batches(now, is_speculating);
 }
 
-// Nothing was started for these commands. Those that still have time stay, because a batch may wait
-// for seconds behind a trial.
+// Fails the timed-out commands that were never proposed. The rest of their batch stays, because a
+// batch may wait for seconds behind a speculation.
 void Proposals::sweep_batches(Instant now, bool is_speculating) {
   const auto is_late = [now](const Pending& pending) { return pending.deadline <= now; };
   if (std::any_of(open_.begin(), open_.end(), is_late)) {
@@ -303,6 +304,7 @@ void Proposals::sweep(Flight& flight, Instant now, const Status& status) {
 }
 
 void Proposals::fail(std::vector<Pending>& commands, const Status& status) {
+  // Move the commands out first, because the callbacks may add new ones.
   std::vector<Pending> failed = std::move(commands);
   commands.clear();
   for (Pending& pending : failed) {

@@ -1,22 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
-// Proposals: the commands of one group between the request and its answer, on the replica that
-// accepted them as leader.
+// Proposals: tracks the commands of one group from request to response, on the replica that
+// accepted them as the leader.
 //
 //   add()  ->  open batch  ->  take_batch()/proposed()  ->  in flight  ->  answered by apply
 //
 // There is no batching window: the open batch is whatever arrived since the last one was taken. A
-// command that would make it too long for one entry begins another batch. An entry in flight ends
-// in exactly one of three ways, told apart by the (index, term) at which it was proposed:
-//   1. an entry of the same term is applied at its index: its commands get their answers;
-//   2. an entry of another term is applied there: the commands were not carried out, and are
-//      returned to be proposed again. If a later command of the group has left this node meanwhile,
-//      their order would change: they fail with kUnavailable, which is safe to retry;
-//   3. neither is known when a command times out, or a snapshot jumped over the index:
-//      kUnknownOutcome.
-// A command with kOwnSession is logged without a session: the three ways need none. It has that
-// session again when it is given back, and it is given back even if it was overtaken.
+// command that would make it too large for one entry starts another batch. An entry in flight has
+// exactly one of three outcomes, decided by the (index, term) at which it was proposed:
+//   1. An entry of the same term is applied at its index: the commands get their responses.
+//   2. An entry of another term is applied there: the commands were displaced, had no effect, and
+//      are given back to be proposed again. If a later command of the group has left this node
+//      meanwhile, that would reorder them, so they fail with kUnavailable, which is safe to retry.
+//   3. A command times out first, or a snapshot skips the index: kUnknownOutcome.
 //
-// Losing the leadership answers nothing by itself: the next leader may still commit the entry.
+// A command with kOwnSession is logged without a session, since the index already shows its
+// outcome. If it is displaced, it is given back with kOwnSession, even if it was overtaken.
+//
+// Losing the leadership completes no command, because the next leader may still commit the entry.
 #pragma once
 
 #include <cstdint>
@@ -47,53 +47,52 @@ class Proposals {
   }
   [[nodiscard]] size_t pending() const { return pending_; }
 
-  // The payload that take_batch() would take; nothing is added to it any more. REQUIRES:
-  // has_batch().
+  // Closes the oldest batch if it is still open, and returns its payload. REQUIRES: has_batch().
   [[nodiscard]] const Buffer& next_batch();
-  // True if that batch has a tried command.
+  // True if the oldest batch contains a speculative command.
   [[nodiscard]] bool next_is_speculative() const {
     return full_.empty() ? open_is_speculative_ : full_.front().is_speculative;
   }
-  // Makes the commands after the first `count` a batch of their own. REQUIRES: next_batch() was
-  // called.
+  // Splits the oldest batch after its first `count` commands. REQUIRES: next_batch() was called.
   void cut_next(size_t count);
-  // Takes the oldest batch's payload; it must be followed by proposed() or refused(). The entry may
-  // have replacements for its commands: the originals are given back if it is displaced.
+  // Takes the oldest batch's payload. proposed() or refused() must follow. The entry may contain
+  // replacements for speculative commands; if it is displaced, the originals are given back.
   [[nodiscard]] Buffer take_batch();
-  // The number of batches that were taken, or lost a command that timed out. It tells whether the
-  // next batch is still the same one.
+  // Increases whenever the oldest batch is taken or loses a command to a timeout. Callers use it to
+  // detect that the next batch has changed.
   [[nodiscard]] uint64_t batches_taken() const { return batches_taken_; }
   void proposed(Index index, Term term);
   void refused(const Status& status);
-  // Takes the batches apart: their commands are in no log, and may be proposed elsewhere. The views
-  // of a command are valid during the call.
+  // Passes all unproposed commands to `take_back`. They are in no log and may be proposed
+  // elsewhere. The views in a command are valid only during the call.
   using TakeBack = UniqueFunction<void(const state::BatchCommand&, state::Done, Instant deadline)>;
   void give_back(TakeBack take_back);
   // The same for the oldest batch alone. REQUIRES: next_batch() was called.
   void give_back_next(TakeBack take_back);
 
   // ---- outcomes ---------------------------------------------------------------------------------
-  // Entry (index, term) is being applied. Returns true if it was proposed here: then answer()
-  // follows for each of its commands in order, and finish() ends it. Entries that it displaced must
-  // be given back.
+  // Called before entry (index, term) is applied. Returns true if it was proposed here; the caller
+  // then calls answer() for each command in order, and finish(). In either case, the caller must
+  // give back the entries that were displaced.
   [[nodiscard]] bool begin_apply(Index index, Term term);
   [[nodiscard]] bool has_displaced() const { return !displaced_.empty(); }
-  // They go from the last to the first, so that each may be put before the one that came after it.
+  // Gives the commands back in reverse order, so that the receiver can push each to the front.
   void give_back_displaced(TakeBack take_back);
   // True if callers wait for commands in flight, which may still be given back.
   [[nodiscard]] bool outcome_open() const;
-  // A later command of the group leaves this node: commands in flight are not given back any more.
+  // Called when a later command of the group leaves this node. From then on, the commands in flight
+  // are not given back, because that would reorder them.
   void overtake();
   void answer(size_t ordinal, const Status& status, std::string_view answer, const state::Origin&);
   void finish();
-  // True between begin_apply() and finish(): an entry that is applied in parts has answers to come.
+  // True between begin_apply() and finish(), which may span several turns.
   [[nodiscard]] bool is_applying() const { return !applying_.empty(); }
-  // A snapshot replaced everything through `index`.
+  // Called when a snapshot has replaced the log through `index`.
   void jumped_over(Index index);
-  // Fails commands that have waited too long. Call it regularly. The oldest batch is left alone
-  // while it is being tried.
+  // Fails commands whose deadline has passed. Must be called regularly. The oldest batch is skipped
+  // while a speculation runs on it.
   void sweep(Instant now, bool is_speculating = false);
-  // The replica is removed, so no more outcomes will be known.
+  // Fails all commands, because the replica is being destroyed.
   void abandon();
 
  private:
@@ -114,7 +113,7 @@ class Proposals {
     Term term;
     Buffer payload;
     std::vector<Pending> commands;
-    Instant earliest = Instant::never();  // of those that still wait; never: nobody does
+    Instant earliest = Instant::never();  // earliest pending deadline; never() if none
     bool overtaken = false;
   };
 
@@ -140,14 +139,14 @@ class Proposals {
   state::BatchWriter batch_;
   std::vector<Pending> open_;
   bool open_is_speculative_ = false;
-  std::vector<Batch> full_;     // before the open one, the oldest first
+  std::vector<Batch> full_;     // closed batches, oldest first
   std::vector<Pending> taken_;  // between take_batch() and proposed()
   Buffer taken_payload_;        // likewise
   uint64_t batches_taken_ = 0;
-  std::vector<Flight> flights_;    // by rising index
-  std::vector<Flight> displaced_;  // by rising index, until they are given back
+  std::vector<Flight> flights_;    // sorted by index
+  std::vector<Flight> displaced_;  // sorted by index, until they are given back
   std::vector<Pending> applying_;
-  std::vector<std::vector<Pending>> spare_;  // emptied vectors, for their capacity
+  std::vector<std::vector<Pending>> spare_;  // empty vectors, kept for their capacity
   size_t pending_ = 0;
 };
 

@@ -8,12 +8,12 @@
 namespace quorate::node {
 namespace {
 
-constexpr Duration kServeTime = Duration::millis(3);  // for reads, in one turn
-// A read round without an answer is repeated after this time and some round trips. Raft itself
-// never retries one, so that an old answer can never serve a newer read.
+constexpr Duration kServeTime = Duration::millis(3);  // the time budget for reads per turn
+// A read round without a response is repeated after this time plus kReadRoundTrips round trips.
+// Raft never retries a round itself, so an old response can never serve a newer read.
 constexpr Duration kReadRoundTimeout = Duration::millis(200);
 constexpr int kReadRoundTrips = 4;
-// After so many rounds in vain, a follower's read is for the leader.
+// After this many unanswered rounds, a follower forwards the read to the leader.
 constexpr int kReadRoundsMax = 3;
 
 }  // namespace
@@ -47,7 +47,7 @@ state::LocalRead Queries::read_here(state::ServiceId service, state::ReadMode mo
     return {};
   }
   ++context_.counters.reads_local;
-  // A round begins before the bound is reached, so that steady readers never wait for one.
+  // Start a round well before the bound is reached, so that steady readers never wait for one.
   if (mode.consistency == state::Consistency::kBounded && *staleness > mode.bound / 2 &&
       reads_.renew_freshness(mode.bound, now)) {
     turn_.mark_dirty();
@@ -58,7 +58,7 @@ state::LocalRead Queries::read_here(state::ServiceId service, state::ReadMode mo
 void Queries::add(WaitingRead read, state::ReadMode mode) {
   const bool is_here = read_here(read.service, mode).machine != nullptr;
   if (is_here && context_.reads_took < kServeTime) {
-    Context& context = context_;  // the callback may end this group
+    Context& context = context_;  // the callback may destroy this group
     const Instant begun = context.clock.now();
     serve(read);
     context.reads_took = context.reads_took + (context.clock.now() - begun);
@@ -85,8 +85,8 @@ void Queries::add_to_round(WaitingRead read) {
   ++context_.counters.reads_by_round;
 }
 
-// Some reads may have been requested since this turn began, and the process may have been
-// suspended in between. So the lease must still be valid now.
+// The lease is checked at the current time, not at `turn_began`: reads may have arrived since then,
+// and the process may have been suspended in between.
 void Queries::ask_round(Instant turn_began) {
   if (!reads_.wants_round(turn_began)) {
     return;
@@ -94,7 +94,7 @@ void Queries::ask_round(Instant turn_began) {
   const Instant now = context_.clock.now();
   const uint64_t context = reads_.begin_round(now);
   if (!log_.raft().read(context, raft::ReadKind::kLeaseOrQuorum, now).ok()) {
-    reads_.round_failed(context);  // asked again at the next tick; late reads are told so
+    reads_.round_failed(context);  // the next tick retries, or times the reads out
   }
 }
 
@@ -106,7 +106,8 @@ void Queries::on_round(const raft::ReadReady& ready) {
   }
 }
 
-// Each read may copy megabytes, and one client can send thousands of them at once.
+// Serves reads within a time budget: each may copy megabytes, and a client can send thousands at
+// once.
 bool Queries::serve_granted() {
   if (!reads_.has_granted() || state_.is_rebuilding() || state_.is_halted() ||
       !state_.is_between_entries()) {

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Queries: decides whether one replica may serve a read now, and otherwise gets a read point for it
-// from raft (reads.h).
+// Queries: decides whether a replica may serve a read now, and otherwise obtains a read index for
+// it from Raft (reads.h).
 //
 //   linearizable   at once under the leader's lease, otherwise after a round
 //   follower       after the leader has sent its commit index
-//   bounded        at once if the last read point is fresh enough, otherwise after a round
+//   bounded        at once if the last read index is fresh enough, otherwise after a round
 //   eventual       at once, even in the middle of an entry
 #pragma once
 
@@ -44,24 +44,24 @@ class Queries {
   [[nodiscard]] state::LocalRead read_here(state::ServiceId service, state::ReadMode mode);
   // Serves the read now or in a later turn.
   void add(WaitingRead read, state::ReadMode mode);
-  // Serves it after the next round, even under a lease.
+  // Serves the read after the next round, even if the leader has a lease.
   void add_to_round(WaitingRead read);
 
   void ask_round(Instant turn_began);
   void on_round(const raft::ReadReady& ready);
-  // Serves the reads whose point is applied. True if some are left for the next turn.
+  // Serves the reads whose read index is applied. Returns true if some are left for the next turn.
   [[nodiscard]] bool serve_granted();
-  // Repeats lost rounds, and ends reads that have waited too long.
+  // Repeats lost rounds, and fails reads whose deadline has passed.
   void tick(Instant now);
   [[nodiscard]] std::vector<WaitingRead> take_all() { return reads_.take_all(); }
-  // The same for reads that Requests::hand_on() will get.
+  // Like take_all(), for reads that will go to Requests::hand_on(). Makes them uncacheable.
   [[nodiscard]] std::vector<WaitingRead> take_all_to_forward();
 
   [[nodiscard]] size_t pending() const { return reads_.pending(); }
   [[nodiscard]] bool has_granted() const { return reads_.has_granted(); }
 
  private:
-  // The staleness of a read of this replica; nothing if the mode needs a read point first.
+  // The staleness of a local read, or nothing if the mode requires a read index first.
   [[nodiscard]] std::optional<Duration> staleness_for(state::ReadMode mode, Instant now) const;
   void serve(WaitingRead& read);
 

@@ -55,7 +55,7 @@ void Reads::round_failed(uint64_t context) {
   }
   std::vector<WaitingRead> reads = std::move(round->reads);
   const auto next = rounds_.erase(round);
-  // A later round began after these reads, too. The older ones stay first.
+  // The next round also began after these reads, so it may serve them. Older reads stay in front.
   std::vector<WaitingRead>& later = next == rounds_.end() ? waiting_ : next->reads;
   move_all(later, reads);
   later = std::move(reads);
@@ -67,17 +67,18 @@ void Reads::round_granted(uint64_t context, Index index) {
     round = rounds_.begin();
   }
   if (round == rounds_.end()) {
-    return;  // a round that was given up; its reads were asked for anew
+    return;  // an abandoned round; its reads have moved to a later one
   }
   if (proven_.asked < round->begun) {
     proven_ = {round->begun, index};
   }
-  // The read points of one leader only grow. After a change of leader a smaller one may come, and
-  // it is always safe to wait for the larger of the two.
+  // The read indexes of one leader only grow, but a new leader may return a smaller one. Waiting
+  // for the larger of the two is always safe, and keeps granted_ sorted.
   if (!granted_.empty()) {
     index = std::max(index, granted_.back().index);
   }
   granted_.push_back({index, {}});
+  // The index is also valid for the reads of all earlier rounds.
   for (auto earlier = rounds_.begin(); earlier <= round; ++earlier) {
     move_all(earlier->reads, granted_.back().reads);
   }

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Reads: queries of one group that wait for the right to be answered.
+// Reads: the queries of one group that wait for a read index (Raft's ReadIndex protocol).
 //
-// A linearizable read needs two things in this order: a read point (an index that covers every
-// write answered before the read began, from the leader's lease, from a round of a quorum, or from
-// the leader on behalf of a follower), and the machine applied through it. One round serves every
-// read that was waiting when the round began; reads that come later wait for the next one, since a
-// point fetched before a read began may be too old for it. Rounds that take long overlap.
+// A linearizable read first needs a read index, which covers every write that completed before the
+// read began. It comes from the leader's lease, from a quorum round, or, on a follower, from the
+// leader. The read is served once that index is applied. One round serves all reads that were
+// waiting when it began. Later reads wait for the next round, because an index obtained before they
+// began may be too old. Slow rounds overlap.
 #pragma once
 
 #include <cstdint>
@@ -24,11 +24,10 @@ struct WaitingRead {
   state::Done done;
   Instant begun;
   Instant deadline;
-  NodeId keeper = {};  // of a fetch: the node that may keep the answer
+  NodeId keeper = {};  // for a fetch: the node that may cache the response
 };
 
-// The newest point that this replica knows how to prove: what was applied through `index` at any
-// time after `asked` is no staler than now - asked.
+// A bound on a replica's staleness: once `index` is applied, its state is at most now - asked old.
 struct Freshness {
   Instant asked;
   Index index;
@@ -36,37 +35,38 @@ struct Freshness {
 
 class Reads {
  public:
-  // Within a data center a round ends sooner, and the next one takes all reads that came meanwhile.
+  // A new round may overlap one that has been running this long. Within a data centre rounds finish
+  // sooner, and the next one batches all reads that arrived meanwhile.
   static constexpr Duration kOverlapAfter = Duration::millis(10);
 
   void add(WaitingRead read) { waiting_.push_back(std::move(read)); }
   [[nodiscard]] size_t pending() const;
 
-  // A read was served whose bound the freshness will soon exceed. True if a round is to renew it.
+  // Called when the staleness approaches a reader's `bound`. Returns true if a round is wanted.
   [[nodiscard]] bool renew_freshness(Duration bound, Instant now);
 
-  // If true, begin_round() gives the context to ask with.
+  // If true, call begin_round() and pass its result to Raft as the read context.
   [[nodiscard]] bool wants_round(Instant now) const {
     return (!waiting_.empty() || renews_) && (rounds_.empty() || now - begun_ >= kOverlapAfter);
   }
   [[nodiscard]] uint64_t begin_round(Instant now);
-  // The round could not be asked for or was refused: its reads wait again.
+  // The round could not be started or was rejected. Its reads wait for a later one.
   void round_failed(uint64_t context);
   void round_granted(uint64_t context, Index index);
-  // A round that gets no answer is given up, so that a lost message does not hang reads for ever.
+  // Abandons rounds older than `timeout`, so that a lost message does not block reads forever.
   void expire_round(Instant now, Duration timeout);
 
-  // Reads wait for their point to be applied.
+  // True if reads have a read index and wait to be served.
   [[nodiscard]] bool has_granted() const { return !granted_.empty(); }
-  // Reads whose point is applied.
+  // Removes and returns the reads whose read index is applied.
   [[nodiscard]] std::vector<WaitingRead> take_served(Index applied);
-  // It could be served now, and will be with the next ones that are.
+  // Queues a read that needs no round for the next take_served().
   void serve_later(WaitingRead read, Index applied);
-  // The last ones that were taken, for the next time.
+  // Returns reads from take_served() that were not served in this turn.
   void put_back(std::vector<WaitingRead> reads, Index applied);
-  // Reads that came before `then` and have no point yet.
+  // Removes and returns the reads that began before `then` and have no read index yet.
   [[nodiscard]] std::vector<WaitingRead> take_pointless(Instant then);
-  // Reads that have waited past their deadline.
+  // Removes and returns the reads whose deadline has passed.
   [[nodiscard]] std::vector<WaitingRead> take_late(Instant now);
   [[nodiscard]] std::vector<WaitingRead> take_all();
 
@@ -84,12 +84,12 @@ class Reads {
   };
 
   std::vector<WaitingRead> waiting_;
-  std::vector<Round> rounds_;  // under way, the oldest first
+  std::vector<Round> rounds_;  // in flight, oldest first
   uint64_t last_round_ = 0;
-  Instant begun_;  // the last round
+  Instant begun_;  // start of the latest round
   bool renews_ = false;
   std::vector<Granted> granted_;
-  Freshness proven_;  // newest granted point
+  Freshness proven_;  // from the newest granted round
 };
 
 }  // namespace quorate::node

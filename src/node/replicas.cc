@@ -16,20 +16,19 @@
 namespace quorate::node {
 namespace {
 
-// Bytes that may be in flight to one peer, of all groups together and of one of many: a tenth of a
-// second of an ordinary network, so that large values do not delay heartbeats until the leader is
-// deposed.
+// The limit on the bytes in flight to one peer, divided among all groups, and the minimum share of
+// a group. The total is 0.1 s of a gigabit link, so large values cannot delay heartbeats long
+// enough to depose a leader.
 constexpr size_t kLinkBytesMax = 12 * 1024 * 1024;
 constexpr size_t kGroupBytesMin = 256 * 1024;
 
-// In steps of priority: the intended leader of a new group may need a second try until all nodes
-// are up.
+// The head start of a new group's intended leader, in steps of election priority. It may need a
+// second attempt until all nodes are up.
 constexpr int kHeadStart = 4;
 
 constexpr Duration kMarksEvery = Duration::seconds(1);
 
-// A client that polls the state of the node now and then must not miss that a replica lost
-// something.
+// Long enough that a client that polls the node's status notices that a replica lost data.
 constexpr Duration kReplacedShown = Duration::seconds(10);
 
 }  // namespace
@@ -42,10 +41,10 @@ void Replicas::create(std::span<const GroupId> wanted) {
       missing.push_back(id);
     }
   }
-  // While the cluster is being founded, no replica can have been requested. Otherwise there may
-  // have been replicas of these groups here before, whose votes are forgotten. So these only vote
-  // when a leader has brought them up to date. If that cannot be recorded on disk, the caller tries
-  // again.
+  // No replica is created while the cluster is being founded. Later, this node may have had a
+  // replica of the group before, whose votes and log are forgotten. So a new replica is suspect,
+  // and votes only after a leader has brought it up to date. If the mark cannot be stored, the
+  // caller retries.
   if (parts_.founding.is_pending() || !parts_.storage.set_suspects(missing, true).ok()) {
     return;
   }
@@ -62,7 +61,7 @@ void Replicas::destroy(GroupId id) {
     return;
   }
   Group* const gone = slot.group.get();
-  // Other replicas can answer its reads. They are forwarded when this one cannot be found any more.
+  // Its reads are forwarded below, once find() no longer returns this replica.
   std::vector<WaitingRead> reads = gone->queries().take_all_to_forward();
   gone->abandon();
   gone->cache_gate().close(context_.now);
@@ -73,8 +72,8 @@ void Replicas::destroy(GroupId id) {
   parts_.host.on_destroyed(id, std::move(reads));
   parts_.storage.wal().remove_group(id);
   parts_.storage.snapshots().remove_group(id);
-  // Until the removal is durable a crash brings the replica back, and it must come back as the
-  // suspect that it was. So its mark goes last, with the next beat; a mark too many does no harm.
+  // Until the removal is durable, a crash brings the replica back, and a suspect must come back as
+  // a suspect. So the mark is cleared last, by trust_recovered(). A superfluous mark does no harm.
   parts_.storage.wal().flush([this, id, birth = slot.birth, alive = alive_](const Status& status) {
     if (*alive && status.ok()) {
       gone_.emplace_back(id, birth);
@@ -162,8 +161,7 @@ void Replicas::found(bool is_late) {
   }
 }
 
-// The intended leader stands for election before the others, so that leadership is spread from the
-// start.
+// The intended leader campaigns before the others, so that leaders are balanced from the start.
 void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId leader) {
   const bool ours = std::find(voters.begin(), voters.end(), context_.options.id) != voters.end();
   if (!ours || slots_[id.value()].group != nullptr) {
@@ -194,12 +192,13 @@ void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId
 
 // ---- suspects and replacements ------------------------------------------------------------------
 
-// Replicas that a leader has brought up to date vote from now on, also after a restart. The marks
-// of replicas whose removal is durable are removed too.
+// Durably clears the suspect mark of replicas that a leader has brought up to date, and of replicas
+// whose removal is durable.
 void Replicas::trust_recovered() {
   std::vector<GroupId> clean;
   for (const auto& [id, birth] : gone_) {
-    if (find(id) == nullptr && slots_[id.value()].birth == birth) {  // else its successor's mark
+    // else a successor owns the mark
+    if (find(id) == nullptr && slots_[id.value()].birth == birth) {
       clean.push_back(id);
     }
   }
@@ -212,7 +211,7 @@ void Replicas::trust_recovered() {
     }
   }
   if (!parts_.storage.set_suspects(clean, false).ok()) {
-    return;  // said again at the next beat
+    return;  // retried in the next heartbeat interval
   }
   gone_.clear();
   if (recovered.empty()) {
@@ -221,7 +220,8 @@ void Replicas::trust_recovered() {
   for (const auto& [id, birth] : recovered) {
     parts_.storage.wal().trust(id);
   }
-  // After this flush a restart would trust them, too, and their leaders may rely on them.
+  // Only after this flush would a restart trust these replicas, so only then may leaders rely on
+  // them.
   parts_.storage.wal().flush(
       [this, recovered = std::move(recovered), alive = alive_](const Status& status) {
         for (const auto& [id, birth] : recovered) {
@@ -232,10 +232,10 @@ void Replicas::trust_recovered() {
       });
 }
 
-// The data directory of this node, or those of others, was restored from an old copy, and the group
-// continued without entries that a majority had acknowledged. Only this replica still has them, and
-// it can neither follow nor lead. So it drops them and takes the state of the leader, as a new
-// replica does. This also means that it does not vote until then.
+// A data directory, here or on other nodes, was restored from an old copy, and the group continued
+// without entries that a majority had acknowledged. Only this replica still has them, so it can
+// neither follow nor lead. It is replaced by an empty, suspect replica, which receives the leader's
+// state.
 void Replicas::on_diverged(Group& group) {
   if (std::find(diverged_.begin(), diverged_.end(), group.id()) == diverged_.end()) {
     diverged_.push_back(group.id());
@@ -245,7 +245,7 @@ void Replicas::on_diverged(Group& group) {
 
 void Replicas::replace_diverged() {
   if (diverged_.empty()) {
-    return;  // as in nearly every turn
+    return;  // the common case
   }
   for (const GroupId id : std::exchange(diverged_, {})) {
     if (find(id) == nullptr) {
@@ -282,9 +282,9 @@ void Replicas::on_state_mark(NodeId from, GroupId id, std::string_view bytes) {
   }
 }
 
-// The marks are sent behind the entries that are on their way, in the order in which a follower
-// applies them. A follower whose state differs drops it, and does not vote until it has caught up.
-// So one follower is checked at a time, and none while the group would have no majority without it.
+// Marks use the ordered outbox, so they arrive after the entries that they refer to. A follower
+// whose state differs discards it, and does not vote until it has caught up. So only one follower
+// is checked at a time, and none if the group would lose its majority without it.
 void Replicas::send_state_marks() {
   if (context_.now < marks_at_) {
     return;
@@ -300,8 +300,8 @@ void Replicas::send_state_marks() {
       continue;
     }
     const raft::PeerView& next = peers[round % peers.size()];
-    size_t voters = 1;  // with the leader
-    size_t others = 1;  // that make a majority without the next one
+    size_t voters = 1;  // including the leader
+    size_t others = 1;  // usable voters other than `next`, including the leader
     for (const raft::PeerView& peer : peers) {
       voters += peer.learner ? 0 : 1;
       others += !peer.learner && peer.active && !peer.doubted && peer.node != next.node ? 1 : 0;
@@ -320,7 +320,7 @@ void Replicas::send_state_marks() {
 void Replicas::on_raft_message(NodeId from, GroupId id, const Buffer& bytes) {
   Group* const here = find(id);
   if (here == nullptr || parts_.founding.awaits_founders()) {
-    return;  // a replica that placement has not made yet, or has removed
+    return;  // placement has not created the replica yet, or has removed it
   }
   // The two most frequent messages are decoded without a raft::Message.
   raft::Acknowledgement answer;
@@ -345,7 +345,7 @@ void Replicas::on_raft_message(NodeId from, GroupId id, const Buffer& bytes) {
 }
 
 void Replicas::on_group_changed(Group& group) {
-  // This is also called for each step of an election and of a change of members.
+  // This also runs for each step of an election or membership change, so count only real changes.
   if (const NodeId leader = group.raft().leader(); !leader.none()) {
     const NodeId before = std::exchange(slots_[group.id().value()].leader, leader);
     context_.counters.leader_changes += !before.none() && before != leader ? 1 : 0;
@@ -364,8 +364,9 @@ void Replicas::on_link(NodeId peer, bool up) {
   for_each([&](Group& group) { group.on_link(peer, up, context_.now); });
 }
 
-// Quiet groups rely on the nodes' heartbeats instead of their leaders'. A peer that was lost, came
-// back or restarted may have missed something, or may not lead any more.
+// Quiet groups rely on the heartbeats between nodes instead of their leader's. A peer that was
+// lost, has returned or has restarted may have missed entries or lost its leadership, so wake those
+// groups.
 void Replicas::on_peer_changed(NodeId peer) {
   for_each([&](Group& group) {
     group.repeat_state_mark();
@@ -429,8 +430,8 @@ void Replicas::check_invariants() const {
 
 namespace {
 
-// By this file in the data directory, its owner accepts that damaged entries are lost which no
-// other node has. One start does so, and removes it.
+// By creating this file in the data directory, the operator accepts the loss of damaged entries
+// that no other node has. The next start drops them and removes the file.
 constexpr const char* kLossAccepted = "accept-loss";
 
 // The term of an entry that is in the log, or that was the last one before its start.
@@ -483,13 +484,13 @@ bool is_only_member(const raft::Config& config, NodeId node) {
   return config.voters == std::vector<NodeId>{node} && !config.joint() && config.learners.empty();
 }
 
-// False if there may be another node. Group 0 is loaded first, and has a replica on every node of a
-// small cluster.
+// False if the cluster may have another node. The caller passes group 0, which is loaded first and
+// has a replica on every node of a small cluster.
 bool is_only_member(const Group* group, NodeId node) {
   return group != nullptr && is_only_member(group->raft().config(), node);
 }
 
-// True if no other node may have what is in the log. A learner is still behind.
+// True if no other node is guaranteed to have the log. Learners do not count, since they may lag.
 bool is_only_voter(const raft::Config& config, const Options& options) {
   return config.voters.empty()
              ? options.initial.size() == 1
@@ -515,8 +516,8 @@ bool is_only_voter(const wal::RecoveredGroup& log, const wal::SnapshotStore& sna
   return is_only_voter(configs.newest(), options);
 }
 
-// Puts an entry without content in the place of each that is lost, in the groups that no other node
-// has. Returns these groups.
+// Replaces each lost entry with an empty one, in the groups where this node is the only voter.
+// Returns these groups.
 std::vector<GroupId> accept_losses(std::span<wal::RecoveredGroup> groups, Storage& storage,
                                    const Options& options) {
   wal::Wal& wal = storage.wal();
@@ -529,7 +530,7 @@ std::vector<GroupId> accept_losses(std::span<wal::RecoveredGroup> groups, Storag
     for (const wal::Hole& hole : std::exchange(log.holes, {})) {
       for (Index index = hole.first; index <= hole.last; ++index) {
         wal::Record empty{.index = index, .term = term_at(log, index), .at = {}, .payload = {}};
-        if (index == Index(1)) {  // says who the members are
+        if (index == Index(1)) {  // entry 1 must name the members
           const raft::ConfigChange founding{{{raft::ChangeKind::kAddVoter, options.id}}};
           empty.kind = static_cast<uint8_t>(raft::EntryKind::kConfig);
           empty.payload = Buffer::adopt(raft::encode(founding));
@@ -554,8 +555,8 @@ raft::HardState hard_state_of(const wal::State& state) {
   return {state.term, state.vote, state.commit};
 }
 
-// The file of a snapshot has checksums. So if its bytes are good and the machine refuses them,
-// another version has written them.
+// Snapshot files have checksums. So if the machine rejects an intact file, another version wrote
+// it, and the message says so.
 Status explained(const Status& refused, GroupId id, env::Disk& disk, const std::string& program) {
   if (refused.ok() || refused.code() == Code::kPreconditionFailed) {
     return refused;
@@ -570,7 +571,7 @@ Status explained(const Status& refused, GroupId id, env::Disk& disk, const std::
                         "version that wrote it, make a backup, and restore it into a new cluster");
 }
 
-// Makes replicas of the logs and the snapshots.
+// Creates replicas from the recovered logs and snapshots.
 class Loader {
  public:
   Loader(env::Disk& disk, const RecoveryParts& parts)
@@ -621,7 +622,7 @@ Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
     storage_.note("group " + std::to_string(group.value()) + " has a snapshot but no log");
     RETURN_IF_ERROR(load_group(log, &info));
   }
-  // A replica itself may find that something is missing, and the next start must know that, too.
+  // Raft may itself find that a replica lacks entries. Store that mark for the next start.
   std::vector<GroupId> suspects;
   std::string stuck;
   for (const GroupId id : replicas_.ids()) {
@@ -667,8 +668,8 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
     if (meta->index >= log.last || term_at(log, meta->index) != meta->term) {
       restored.last = meta->index;
       restored.terms = {{meta->index, meta->term}};
-      // The term of a lost entry may be a guess, and the entries that are dropped here were
-      // acknowledged.
+      // If the entry at the snapshot's index is lost, its term is only a guess, so the entries
+      // dropped here may be valid and acknowledged.
       restored.tail_suspect |= meta->index < log.last && is_lost(log, meta->index);
     }
     if (meta->index > log.compacted) {
@@ -684,8 +685,9 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
     storage_.note("group " + std::to_string(log.group.value()) +
                   " lost its snapshot and will be brought up to date by its leader");
     storage_.wal().remove_group(log.group);
-    // An older snapshot that remains would be taken for newer than the one that the leader sends.
+    // An old snapshot that stayed on disk could be mistaken for a newer one than the leader's.
     storage_.snapshots().remove_group(log.group);
+    // Keep the term and the vote, so that the replica never votes twice in one term.
     const wal::State kept = log.state;
     storage_.wal().append(log.group, &kept, {});
     restored.last = Index();
@@ -704,6 +706,8 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
   Stamp stamp;
   const Index index = restored.snapshot.index;
   const Status known = index.none() ? Status() : restore_machine(log.group, *machine, stamp);
+  // kPreconditionFailed means that a newer release wrote the snapshot. That halts only this
+  // replica; any other error fails the start.
   if (!known.ok() && known.code() != Code::kPreconditionFailed) {
     return known;
   }
@@ -712,7 +716,7 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
     group.halt("snapshot " + std::to_string(index.value()) + ": " + known.message());
   }
   if (group.raft().has_ready()) {
-    turns_.mark_dirty(group);  // an only voter stands at once
+    turns_.mark_dirty(group);  // a sole voter campaigns at once
   }
   return Status::success();
 }
@@ -750,7 +754,7 @@ Status recover(const World& world, const RecoveryParts& parts) {
   RETURN_IF_ERROR(storage.open_identity());
   wal::Options wal_options = parts.context.options.wal;
   wal_options.kinds_kept = {static_cast<uint8_t>(raft::EntryKind::kConfig)};
-  // The log asks this whenever it cannot read an entry, also long after the start.
+  // The WAL calls this whenever it cannot read an entry, also long after startup.
   wal_options.is_alone = [parts](GroupId id, const wal::RecoveredGroup* found) {
     if (found != nullptr) {
       return is_only_voter(*found, parts.storage.snapshots(), parts.context.options);
@@ -759,7 +763,7 @@ Status recover(const World& world, const RecoveryParts& parts) {
     const bool is_alone =
         replica != nullptr && is_only_voter(replica->raft().config(), parts.context.options);
     if (is_alone) {
-      parts.ticks.activate(*replica);  // if it is quiet: a snapshot may have to replace the entry
+      parts.ticks.activate(*replica);  // a snapshot may have to replace the entry
     }
     return is_alone;
   };
@@ -776,8 +780,8 @@ Status recover(const World& world, const RecoveryParts& parts) {
   if (!storage.identity().established) {
     return parts.founding.begin(opened->groups_unknown, parts.context.clock.now());
   }
-  // The process crashed between the removal of a replica and that of its mark. If the log has lost
-  // groups, the mark is all that is left of them.
+  // A mark without a replica means a crash between removing the replica and clearing its mark. But
+  // if the log has lost unknown groups, the mark may be their only trace, and must stay.
   for (const GroupId id : storage.identity().suspects) {
     if (parts.replicas.find(id) == nullptr && !opened->groups_unknown) {
       parts.replicas.note_gone(id);

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Replicas: the groups that this node holds. It creates, replaces and destroys them, and passes
-// the events of the node on to them.
+// Replicas: the groups that this node holds. It creates, replaces and destroys them, and dispatches
+// the node's events to them. recover() creates them from the data directory at startup.
 //
-// A replica may be destroyed, and another one of the same group created, while a flush is under
-// way. So a replica has a birth, which is unique in the process, and callbacks find it by that.
+// A replica may be destroyed, and another one of the same group created, while a flush is in
+// progress. So each replica has a `birth` number, unique in the process, by which callbacks find
+// it.
 #pragma once
 
 #include <algorithm>
@@ -34,7 +35,7 @@ class Replicas final : public Founding::Site, public Group::Owner {
                                                             ReplicaState state) = 0;
     // The role, leader, term or configuration of the group has changed.
     virtual void on_role_changed(GroupId id) = 0;
-    // The replica cannot be found any more. Other replicas can answer the `reads` that it had.
+    // The replica was destroyed. Its pending `reads` should be forwarded to other replicas.
     virtual void on_destroyed(GroupId id, std::vector<WaitingRead> reads) = 0;
     // The group was founded after the node had begun to serve.
     virtual void on_founded_late(GroupId id) = 0;
@@ -60,7 +61,7 @@ class Replicas final : public Founding::Site, public Group::Owner {
 
   // ---- for placement ----------------------------------------------------------------------------
   // Creates empty replicas that wait for a leader to send them the log. Existing ones are left
-  // alone. Each call waits for the disk, so create many groups by one call.
+  // alone. Each call blocks on a disk sync, so create many groups in one call.
   void create(std::span<const GroupId> wanted);
   void create(GroupId id) { create({&id, 1}); }
   // Removes the replica and all of its files.
@@ -75,7 +76,7 @@ class Replicas final : public Founding::Site, public Group::Owner {
   [[nodiscard]] std::unique_ptr<state::GroupMachine> new_machine(GroupId id) const {
     return std::make_unique<state::GroupMachine>(parts_.registry, id);
   }
-  // The removal of the replica is durable, so its mark as a suspect may go.
+  // Records that the replica's removal is durable, so that its suspect mark can be cleared.
   void note_gone(GroupId id) { gone_.emplace_back(id, slots_[id.value()].birth); }
 
   // ---- events of the node -----------------------------------------------------------------------
@@ -85,9 +86,9 @@ class Replicas final : public Founding::Site, public Group::Owner {
   void on_peer_changed(NodeId peer);
   // Adapts the timeouts of the group to the distance of its members.
   void retime(Group& group);
-  // Called at the begin of a turn, when no group is at work.
+  // Called at the start of a turn, when no group is running.
   void replace_diverged();
-  // These two are called with each beat.
+  // Both are called once per heartbeat interval.
   void send_state_marks();
   void trust_recovered();
 
@@ -111,17 +112,18 @@ class Replicas final : public Founding::Site, public Group::Owner {
   [[nodiscard]] std::vector<GroupId> ids() const;
   // The number of groups that this node leads.
   [[nodiscard]] size_t led() const;
-  // The term in which this node leads the group; none if it does not.
+  // The term in which this node leads the group, or zero if it does not.
   [[nodiscard]] Term term_led(GroupId id) const {
     const Group* const here = find(id);
     return here != nullptr && here->leads() ? here->raft().term() : Term();
   }
-  // Groups whose replica here is halted, with the reason.
+  // The groups whose local replica is halted, with the reason.
   [[nodiscard]] const std::map<GroupId, std::string>& halted() const { return halted_; }
-  // Groups here without a known leader, and since when; the instant is zero if they never had one.
+  // The local groups without a known leader, and since when. The time is zero if they never had
+  // one.
   [[nodiscard]] const std::map<GroupId, Instant>& leaderless() const { return leaderless_; }
-  // Groups whose replica here was replaced because it had diverged. They are listed until the
-  // replica has caught up, and for ten seconds at least.
+  // The groups whose local replica was replaced because it had diverged. They are listed until the
+  // new replica has caught up, and for at least ten seconds.
   [[nodiscard]] std::vector<GroupId> replaced() const;
   // For tests and simulation: aborts if an invariant of any replica does not hold.
   void check_invariants() const;
@@ -129,8 +131,8 @@ class Replicas final : public Founding::Site, public Group::Owner {
  private:
   struct Slot {
     std::unique_ptr<Group> group;
-    uint64_t birth = 0;  // of the last replica, also when that is destroyed
-    NodeId leader = {};  // the last one that was known
+    uint64_t birth = 0;  // of the latest replica, even after it is destroyed
+    NodeId leader = {};  // the last known leader
   };
 
   // Group::Owner
@@ -151,27 +153,26 @@ class Replicas final : public Founding::Site, public Group::Owner {
   const Parts parts_;
   std::vector<Slot> slots_;  // by group number
   uint64_t births_ = 0;
-  // Groups that were removed for good, each with the birth that was removed. They may still be
-  // marked as suspect.
+  // The (group, birth) of replicas whose removal is durable, but whose suspect mark may remain.
   std::vector<std::pair<GroupId, uint64_t>> gone_;
-  std::vector<GroupId> diverged_;  // replaced at the begin of the next turn
+  std::vector<GroupId> diverged_;  // replaced at the start of the next turn
   std::map<GroupId, Instant> leaderless_;
-  std::map<GroupId, Instant> replaced_;  // when last
+  std::map<GroupId, Instant> replaced_;  // the time of the last replacement
   std::map<GroupId, std::string> halted_;
   Instant marks_at_;  // when the state marks are due again
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 
-// Recovery: from a data directory to running replicas.
+// Recovery creates the replicas from a data directory.
 //
-// Per group two things are on disk: the newest snapshot and the log. Four cases:
-//   snapshot at or above the log's start      restore it; the log goes on from there
-//   snapshot above the log's end, or of       the crash came between installing and compacting:
-//   another term than the log's entry there   the log is emptied and begins after the snapshot
+// Each group has a newest snapshot and a log on disk. There are four cases:
+//   snapshot at or after the log's start      restore it, and continue with the log
+//   snapshot beyond the log's end, or its     the node crashed between installing and compacting:
+//   term differs from the log's entry there   the log is emptied and begins after the snapshot
 //   no snapshot, log from index 1             the machine starts empty and the log rebuilds it
 //   no usable snapshot, log begins later      the state is lost: the replica starts empty, keeps
-//                                             its vote, and neither votes nor stands until a leader
-//                                             has brought it up to date
+//                                             its vote, and is suspect until a leader has brought
+//                                             it up to date
 
 class Replicas;
 class Turns;

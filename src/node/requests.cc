@@ -62,8 +62,8 @@ void Requests::pass(std::unique_ptr<Forwarded> request) {
   forward(std::move(request));
 }
 
-// A command must not overtake those that wait in the forwarder. Commands with kOwnSession keep no
-// order.
+// A command must not overtake those that wait in the forwarder. Commands with kOwnSession are
+// unordered, so they may.
 Group* Requests::taker_of(const state::Command& command) const {
   Group* const here = replicas_.find(command.group);
   const bool takes = here != nullptr && here->leads() && failure_.ok() &&
@@ -73,8 +73,11 @@ Group* Requests::taker_of(const state::Command& command) const {
 
 void Requests::forward(std::unique_ptr<Forwarded> command) {
   context_.counters.forwarded += command->asked_by.none() ? 1 : 0;
-  command->session == state::kOwnSession ? repeater_.start(std::move(command))
-                                         : forwarder_.start(std::move(command));
+  if (command->session == state::kOwnSession) {
+    repeater_.start(std::move(command));
+  } else {
+    forwarder_.start(std::move(command));
+  }
 }
 
 Term Requests::term_led(GroupId id) const { return replicas_.term_led(id); }
@@ -88,7 +91,7 @@ void Requests::read(ForwardKind kind, const state::Query& query, state::Done don
 void Requests::take_back(GroupId id, const state::BatchCommand& command, state::Done done,
                          TakenBack how) {
   const bool is_own = command.session == state::kOwnSession;
-  // Only the node that owns the session may repeat such a command (repeater.h).
+  // Only the node that owns the session may retry such a command (Repeater in forward.h).
   if (!is_own && !command.session.none()) {
     done(Status(Code::kNotLeader, "this node does not lead the group any more"), {},
          {id, {}, {}, context_.options.id});
@@ -104,8 +107,11 @@ void Requests::take_back(GroupId id, const state::BatchCommand& command, state::
                              command.key,
                              command.level},
                             how.deadline, std::move(done));
-  is_own ? repeater_.start(std::move(request))
-         : forwarder_.take_back(std::move(request), how.first);
+  if (is_own) {
+    repeater_.start(std::move(request));
+  } else {
+    forwarder_.take_back(std::move(request), how.first);
+  }
 }
 
 void Requests::hand_on(GroupId id, WaitingRead waiting) {
@@ -125,7 +131,8 @@ state::LocalRead Requests::peek(GroupId id, state::ServiceId service, bool must_
   return here == nullptr ? state::LocalRead{} : here->state().peek(service, must_rest);
 }
 
-// A replica that never had a leader in this process may not have replayed its log.
+// Reads are not downgraded on a replica that has had no leader since the process started, because
+// it may not have replayed its log.
 state::ReadMode Requests::mode_of(GroupId id, state::ServiceId service,
                                   state::ReadMode asked) const {
   constexpr Duration kElectionsTake = Duration::seconds(2);
@@ -157,11 +164,11 @@ bool Requests::serve_here(Forwarded& request) {
                        request.deadline);
     return true;
   }
-  // The setting only holds for this node's own clients.
+  // Options::minority_reads applies only to this node's own clients.
   if (request.kind == ForwardKind::kQuery && request.asked_by.none()) {
     request.mode = mode_of(request.group, request.service, request.mode);
   }
-  // Another replica's linearizable answer needs the leader either way: let the leader answer.
+  // A linearizable read on a follower would need a round trip to the leader anyway, so forward it.
   const bool is_beat = request.kind == ForwardKind::kHeartbeat;
   if ((is_beat || request.mode.consistency == state::Consistency::kLinearizable) &&
       !here->leads()) {
@@ -203,8 +210,9 @@ NodeId Requests::leader_of(GroupId id) {
 }
 
 std::vector<NodeId> Requests::holders_of(GroupId id) {
-  // Every replica can name the leader. A replica here that is still empty, or that the group has
-  // let go, knows less than the map, which every node has. A founder may not even know the groups.
+  // Any replica can name the leader. The local one may be empty or removed from its group, so add
+  // the nodes from the placement map. If neither knows any, try all peers, unless the cluster is
+  // not founded yet.
   const Group* const here = replicas_.find(id);
   std::vector<NodeId> holders;
   if (here != nullptr) {
@@ -218,7 +226,7 @@ std::vector<NodeId> Requests::holders_of(GroupId id) {
   return holders.empty() && !founding_.is_pending() ? peers_.all() : holders;
 }
 
-// The first holder is the leader, as far as this node knows.
+// The first holder is the presumed leader. Another one must be less than half as far away.
 NodeId Requests::nearer_holder_of(GroupId id) {
   const std::vector<NodeId> holders =
       round_trip() > Duration() ? holders_of(id) : std::vector<NodeId>();
@@ -293,7 +301,7 @@ void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer a
   peers_.note_partner(from);
   Forwarded& request = *decoded;
   request.asked_by = from;
-  // Shared by the two ways in which it can be answered; exactly one of them happens.
+  // Shared by the two paths that can respond. Exactly one of them does.
   auto reply = std::make_shared<rpc::Calls::Answer>(std::move(answer));
   const GroupId id = request.group;
   request.done = [reply](const Status& status, std::string_view bytes_out,
@@ -303,7 +311,7 @@ void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer a
   if (request.kind == ForwardKind::kCommand && pacer_.try_defer(request)) {
     return;
   }
-  // A request travels one hop. Its sender tries the leader that is named here.
+  // A request is forwarded only once. The sender retries at the leader that is named here.
   if (!serve_here(request)) {
     const state::Origin origin{id, {}, {}, context_.options.id};
     (*reply)(encode_answer({Status(Code::kNotLeader, "this node does not lead the group"),

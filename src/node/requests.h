@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Requests: the way of a command or query to the replica that can serve it, here or on another
-// node.
+// Requests: routes each command or query to a replica that can serve it, on this node or another.
 //
 //   a client of this node --\                  /--> this node can serve it: its Group
 //                            >---> Pacer -----+---> a command with kOwnSession: Repeater
@@ -27,23 +26,23 @@
 
 namespace quorate::node {
 
-// Notices: how a node learns that a group of which it has no replica has applied an entry.
+// Notifications: tells a node that a group has applied an entry, if it has no replica of the group.
 //
-// A query may ask for a notice (ReadMode::wants_notification). The node that serves it remembers
-// the sender, and sends one notice after the next entry of the group. The sender then notifies its
-// listeners, as if a replica of its own had applied that entry.
+// A query may ask for a notification (ReadMode::wants_notification). The node that serves it
+// records the sender, and sends one notification after the group's next entry. The sender then
+// notifies its listeners, as if a local replica had applied that entry.
 //
-//   sender                                   holder of a replica
-//   expect(group)    ------- query ------->  promise(group, sender)
-//   take(group)      <------ notice -------  on_applied(group)
+//   sender                                          node with a replica
+//   expect(group)           ------- query ------->  promise(group, sender)
+//   on_notification(group)  <--- notification ----  on_applied(group)
 //
-// The promise is made before the query is served, so no entry falls between the two. It lives in
-// memory, and is lost with its node. So a link that breaks counts as a notice for all groups.
+// The promise is recorded before the query is served, so no entry is missed in between. It is kept
+// only in memory and lost with its node, so a broken link counts as a notification for all groups.
 class Notifications final : private state::AppliedListener {
  public:
   using Send = UniqueFunction<void(NodeId peer, GroupId group)>;
 
-  // `listeners` must not be notified after this object has ended.
+  // `listeners` must not notify after this object is destroyed.
   Notifications(Listeners& listeners, Send send) : listeners_(listeners), send_(std::move(send)) {}
 
   void promise(GroupId group, NodeId peer) {
@@ -77,7 +76,7 @@ class Notifications final : private state::AppliedListener {
   Listeners& listeners_;
   Send send_;
   std::map<GroupId, std::set<NodeId>> promised_;
-  // A group stays in this set: several queries, and so several notices, may be under way.
+  // Groups are never removed, because several queries and notifications may be in flight.
   std::set<GroupId> expected_;
   bool is_listening_ = false;
 };
@@ -112,26 +111,25 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
                                            state::ReadMode mode);
 
   // ---- from its groups --------------------------------------------------------------------------
-  // The term in which this node leads the group; none if it does not.
+  // The term in which this node leads the group, or zero if it does not.
   [[nodiscard]] Term term_led(GroupId id) const;
-  // Forwards a command to the group's leader. This node accepted it while it led the group, and it
-  // is in no log or will never be committed. `first`: it goes before those that came back already.
+  // Forwards a command that this node accepted as the leader, and that is in no log or can never be
+  // committed. With `first`, it goes ahead of the commands that were taken back earlier.
   struct TakenBack {
     Instant deadline;
     bool first = false;
   };
   void take_back(GroupId id, const state::BatchCommand& command, state::Done done, TakenBack how);
-  // Forwards a read to the leader, because this replica cannot get a read point, for example
+  // Forwards a read to the leader, because the local replica cannot get a read index, for example
   // because it was removed.
   void hand_on(GroupId id, WaitingRead waiting);
-  // The group now knows the outcomes of the commands that it had in flight when it lost the
-  // leadership.
+  // Called when a former leader knows the outcomes of all commands that it had in flight.
   void outcome_known(GroupId id) { forwarder_.go_on(id); }
 
   // ---- questions about a node -------------------------------------------------------------------
-  // A question to another node itself, and not to a group. The caller defines the meaning of the
-  // bytes. `done` is called once, never inside the call, with kUnavailable if the peer has no
-  // handler for questions.
+  // Sends a question to another node itself rather than to a group. The caller defines the meaning
+  // of the bytes. `done` is called once and asynchronously, with kUnavailable if the peer has no
+  // handler.
   using Told = UniqueFunction<void(const Status&, std::string_view answer)>;
   void ask(NodeId peer, std::string_view question, Duration timeout, Told done);
   void set_answerer(UniqueFunction<std::string(std::string_view question)> answerer) {
@@ -153,7 +151,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
     forwarder_.tick(context_.now);
     repeater_.tick(context_.now);
   }
-  // Ends the requests that wait for a leader.
+  // Fails the requests that wait for a leader.
   void refuse_waiting(const Status& status) {
     forwarder_.refuse_all(status);
     repeater_.refuse_waiting(status);
@@ -180,12 +178,12 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
                                       bool must_rest) override;
   void pass(std::unique_ptr<Forwarded> request) override;
 
-  // The group of the command if it may be proposed here and now; else null.
+  // The command's group if the command may be proposed on this node now, otherwise null.
   [[nodiscard]] Group* taker_of(const state::Command& command) const;
   void on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer);
   void forward(std::unique_ptr<Forwarded> command);
   void send_notification(NodeId peer, GroupId id);
-  // The mode in which the replica here serves a read: see Options::minority_reads.
+  // The consistency with which the local replica serves a read; see Options::minority_reads.
   [[nodiscard]] state::ReadMode mode_of(GroupId id, state::ServiceId service,
                                         state::ReadMode asked) const;
 

@@ -15,11 +15,11 @@ namespace {
 constexpr size_t kStampBytes = 8;
 constexpr int kRestoreAttempts = 3;
 
-// Peers send a lost entry within some round trips if they can.
+// Peers that have a lost entry send it within a few round trips.
 constexpr Duration kRepairTimeout = Duration::seconds(1);
 
-// A snapshot is taken when replaying the log at a restart would take this much longer than
-// restoring the snapshot, at so many bytes per millisecond.
+// A snapshot is taken when replaying the log at a restart would take kReplayTime longer than
+// restoring a snapshot at kRestoredPerMilli bytes per millisecond.
 constexpr Duration kReplayTime = Duration::millis(500);
 constexpr uint64_t kRestoredPerMilli = 200'000;
 
@@ -59,7 +59,7 @@ void SnapshotTaker::tick(Instant now) {
   }
   const uint64_t bytes = storage_.wal().bytes_of(log_.id());
   if (bytes < context_.options.snapshot_log_bytes && state_.replay_time() < kReplayTime) {
-    return;  // as nearly always, and without a look at the machine, which is far from the caches
+    return;  // the common case; avoids a CPU cache miss on the machine
   }
   const uint64_t machine_bytes = state_bytes();
   const bool is_long = bytes >= context_.options.snapshot_log_bytes &&
@@ -84,7 +84,7 @@ bool SnapshotTaker::hole_stays(Instant now) {
   return now - hole_seen_ >= kRepairTimeout;
 }
 
-// A machine may keep most of its bytes in files, but its last image has them all.
+// A machine may have spilled most of its data to files, but its last snapshot contains all of it.
 uint64_t SnapshotTaker::state_bytes() const {
   const uint64_t in_memory = state_.machine().memory_bytes();
   for (const wal::SnapshotInfo& info : storage_.snapshots().list()) {
@@ -121,8 +121,8 @@ void SnapshotTaker::start() {
   step();
 }
 
-// No client waits for a snapshot, but clients wait for the processor and the disk. So after each
-// piece the snapshot pauses for as long as the piece took.
+// A snapshot competes with clients for the CPU and the disk. So after each piece it pauses for as
+// long as the piece took.
 void SnapshotTaker::step() {
   const Instant begin = context_.clock.now();
   const bool more = source_->next(context_.options.snapshot_step_bytes, chunk_);
@@ -165,7 +165,8 @@ void SnapshotTaker::finished(Status status) {
   turn_.mark_dirty();
 }
 
-// The log stays as it is; the next attempt comes with its next growth. The disk may be full.
+// The log is kept, and a later tick tries again. The disk may be full, so free the spare WAL
+// segments.
 void SnapshotTaker::failed(const Status& status) {
   context_.retries.note("snapshot", status);
   storage_.wal().give_back_spares();
@@ -195,10 +196,11 @@ void SnapshotTaker::release_log() {
   releasable_.reset();
 }
 
-// A follower that is behind should get entries, not a whole snapshot, and one that gets a snapshot
-// needs the log behind it. When that transfer begins, the log may be as long as the state. It grows
-// by less than that during the transfer, and again while the follower gets it, if the link is
-// faster than the writers. If it is not, the follower must not hold the log for ever.
+// A lagging follower should get entries rather than a snapshot, and a follower that receives a
+// snapshot needs the log after it. That log may be as large as the state when the transfer begins.
+// If the link is faster than the writers, it grows by less than that during the transfer, and again
+// while the follower catches up: three times the state in all. A slower follower must not pin the
+// log forever.
 bool SnapshotTaker::is_log_needed() const {
   constexpr uint64_t kStatesKept = 3;
   const bool is_behind = std::ranges::any_of(log_.raft().peers(), [this](const auto& peer) {
@@ -260,7 +262,7 @@ SnapshotInstaller::~SnapshotInstaller() { *alive_ = false; }
 
 void SnapshotInstaller::store(raft::SnapshotWrite&& write) {
   if (busy()) {
-    return;  // the leader asks again; this replica already has a whole snapshot in hand
+    return;  // a complete snapshot is being installed; the leader will retry
   }
   if (goes_on(write)) {
     return;
@@ -283,7 +285,8 @@ void SnapshotInstaller::set_finishing(bool finishing) {
   state_.set_rebuilding(busy());
 }
 
-// The part of the snapshot that an earlier process had received is still there.
+// Resumes an interrupted transfer: if part of this snapshot is already on disk, tells the leader to
+// continue after it, and returns true.
 bool SnapshotInstaller::goes_on(const raft::SnapshotWrite& first) {
   const raft::SnapshotMeta& meta = first.snapshot;
   if (first.offset != 0 || first.last || storing_) {
@@ -355,8 +358,8 @@ bool SnapshotInstaller::begin_restore(const raft::SnapshotMeta& meta) {
 void SnapshotInstaller::step() {
   Result<std::string> piece = reader_->read(offset_, context_.options.snapshot_step_bytes);
   if (!piece.ok()) {
-    // The file may have been replaced under its name by an equal one. Then that one is read, from
-    // its start.
+    // The file may have been replaced by an identical one of the same name. Reopen it and start
+    // over.
     if (++attempts_ < kRestoreAttempts && begin_restore(meta_)) {
       return;
     }
@@ -389,8 +392,8 @@ void SnapshotInstaller::step() {
   });
 }
 
-// Complete files were verified before, so a snapshot that the machine cannot load is of a newer
-// release. The log after it is stored all the same.
+// The file's checksum was verified, so a snapshot that the machine cannot load comes from a newer
+// release. The replica halts, but still stores the log after the snapshot.
 void SnapshotInstaller::finish(const Status& restored) {
   ASSERT(stamp_bytes_.size() == kStampBytes, "the snapshot ends before its stamp");
   reader_.reset();

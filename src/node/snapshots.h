@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// The three jobs around snapshots of one group, each in small steps between turns of the loop so
-// that neighbours never wait for more than one step.
+// The three snapshot jobs of a group. Each works in small steps between turns of the loop, so other
+// groups never wait for more than one step.
 //
-//   SnapshotTaker      freezes the machine, writes the image, then lets the log before it go
+//   SnapshotTaker      freezes the machine, writes the image, then compacts the log
 //   SnapshotSender     reads pieces of the newest snapshot for followers that need one
 //   SnapshotInstaller  stores pieces that arrive, then restores the machine from the whole
 //
-// The body of a snapshot is 8 bytes of the group's stamp, then the machine's image.
+// The body of a snapshot is the group's timestamp (8 bytes), followed by the machine's image.
 #pragma once
 
 #include <map>
@@ -50,11 +50,11 @@ class SnapshotTaker : private SnapshotJob {
       : SnapshotJob(job), sender_(sender) {}
   ~SnapshotTaker();
   [[nodiscard]] bool busy() const { return source_ != nullptr; }
-  // Starts unless one is under way, or the node already writes another group's.
+  // Starts a snapshot, unless this node is already writing one for any group.
   void start();
-  // Gives up an image under way, because the machine is about to be replaced.
+  // Aborts the snapshot in progress, because the machine is about to be replaced.
   void abandon() { stop(); }
-  // Drops the log that nobody needs any more, and starts a snapshot if one is due.
+  // Compacts the log if possible, and starts a snapshot if one is due.
   void tick(Instant now);
 
  private:
@@ -70,15 +70,15 @@ class SnapshotTaker : private SnapshotJob {
   // The size of the state, in memory or as a snapshot, whichever is larger.
   [[nodiscard]] uint64_t state_bytes() const;
 
-  Instant hole_seen_ = Instant::never();  // an applied entry is lost since then
+  Instant hole_seen_ = Instant::never();  // when an applied entry was found unreadable
   SnapshotSender& sender_;
   raft::SnapshotMeta meta_;
   std::unique_ptr<state::SnapshotSource> source_;
   std::unique_ptr<wal::SnapshotWriter> writer_;
   std::string chunk_;
-  uint64_t run_ = 0;  // what still comes for one that was given up is not for the next
+  uint64_t run_ = 0;  // identifies the attempt, so that stale callbacks are ignored
   std::optional<raft::SnapshotMeta> releasable_;
-  uint64_t state_bytes_ = 0;  // when that was taken
+  uint64_t state_bytes_ = 0;  // the size of the state at the last snapshot
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 
@@ -87,12 +87,12 @@ class SnapshotSender : private SnapshotJob {
   SnapshotSender(const SnapshotJob& job, SnapshotTaker& taker) : SnapshotJob(job), taker_(taker) {}
   void serve(const raft::SnapshotRead& read, Instant now);
   void drop(NodeId peer) { readers_.erase(peer); }
-  // Readers that no follower asks any more: each keeps its file on the disk.
+  // Closes the readers that no follower uses any more, because each keeps its file on disk.
   void drop_idle();
 
  private:
   SnapshotTaker& taker_;
-  // A handful at most: one per follower that is being caught up.
+  // One reader per follower that is receiving a snapshot.
   std::map<NodeId, std::unique_ptr<wal::SnapshotReader>> readers_;
 };
 
@@ -116,24 +116,24 @@ class SnapshotInstaller : private SnapshotJob {
   void store(raft::SnapshotWrite&& write);
 
  private:
-  // The state knows this as is_rebuilding(). It stays true if the disk cannot be read, which fails
-  // the node.
+  // Mirrored in GroupState::is_rebuilding(). It stays true after a read error, which fails the
+  // node.
   [[nodiscard]] bool busy() const { return finishing_ || reader_ != nullptr; }
   void set_finishing(bool finishing);
   [[nodiscard]] bool goes_on(const raft::SnapshotWrite& first);
   void stored(const raft::SnapshotWrite& write, const Status& status);
   void finish_store(const raft::SnapshotWrite& last);
-  // False if the snapshot is not there any more.
+  // Returns false if the snapshot no longer exists.
   [[nodiscard]] bool begin_restore(const raft::SnapshotMeta& meta);
   void step();
-  // `restored`: whether the machine could take it.
+  // `restored` says whether the machine could load the snapshot.
   void finish(const Status& restored);
 
   SnapshotTaker& taker_;
   Owner& owner_;
   std::unique_ptr<wal::SnapshotReader> reader_;
-  bool storing_ = false;    // a piece is on its way to the disk
-  bool finishing_ = false;  // ... which is the last one
+  bool storing_ = false;    // a piece is being written
+  bool finishing_ = false;  // the last piece is being written
   int attempts_ = 0;
   uint64_t offset_ = 0;
   raft::SnapshotMeta meta_;

@@ -20,6 +20,7 @@ void Speculation::run(state::Yielder* yielder) {
   state::BatchCommand command;
   bool goes_on = true;
   for (size_t ordinal = 0; goes_on && reader.next(command); ++ordinal) {
+    // A command that cannot affect any speculative one is copied into the entry without running it.
     if (ordinal >= speculative.commands ||
         (speculative.services & service_bit(command.service)) == 0) {
       goes_on = add(command);
@@ -30,7 +31,7 @@ void Speculation::run(state::Yielder* yielder) {
     } else if (goes_on = add(command); goes_on) {
       (void)speculate(command);
     }
-    // Short commands never breathe, and a batch may have thousands of them.
+    // Short commands never yield, and a batch may have thousands of them, so yield here.
     goes_on = goes_on && (ordinal + 1 == speculative.commands || maybe_yield());
   }
   machine_.end_speculation(pauses_);

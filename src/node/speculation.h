@@ -1,16 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// Trial: the leader runs a batch that has tried commands (state/machine.h) before it proposes it.
+// Speculation: the leader runs a batch with speculative commands (state/machine.h), such as
+// scripts, before it proposes it. It undoes the changes, and logs their effects instead of the
+// commands.
 //
-//   the batch   tried tried | plain tried plain | tried ...
-//               answers()   | entry()           | the next batch
+//   the batch   spec spec      | plain spec plain | spec ...
+//               take_answers() | entry()          | the next batch
 //
-// The first commands are answered as reads for as long as they are tried and change nothing. The
-// entry has the next ones, each tried one replaced. It ends early if it is full, or if the trial
-// has taken so long that others should have a turn.
+// Leading speculative commands that change nothing are answered as reads. The following commands
+// form the entry, with each speculative one replaced by its effects. The entry ends early if it is
+// full, or if the speculation has run for kLongEnough.
 //
-//   1. The machine is at the end of the leader's log, and is the same after the trial.
-//   2. The entry is only valid at the index and with the stamp of apply_context(), in term().
-//   3. The entry has no tried command.
+//   1. The machine has applied the leader's whole log, and is unchanged afterwards.
+//   2. The entry is valid only in term(), at the index and timestamp of apply_context().
+//   3. The entry contains no speculative command.
 #pragma once
 
 #include <cstddef>
@@ -30,7 +32,7 @@ namespace quorate::node {
 
 class Speculation final : public state::LongWork, private state::Yielder {
  public:
-  // After this time no further tried command begins.
+  // After this time, no further speculative command is started.
   static constexpr Duration kLongEnough = Duration::millis(100);
 
   struct Subject {
@@ -39,16 +41,17 @@ class Speculation final : public state::LongWork, private state::Yielder {
     Term term;
   };
 
-  // The references must outlive it.
+  // The references must outlive the Speculation.
   Speculation(Subject subject, state::GroupMachine& machine, const env::Clock& clock,
               Counters& counters)
       : subject_(std::move(subject)), machine_(machine), clock_(clock), counters_(counters) {}
 
-  // Before: `yielder` is not null.
+  // REQUIRES: `yielder` is not null.
   void run(state::Yielder* yielder) override;
-  // Stops the tried command that is running, as its time limit would. False if there is none.
+  // Aborts the running speculative command, as its time limit would. Returns false if there is
+  // none.
   [[nodiscard]] bool stop_command();
-  // The trial ends as soon as it can, and its results must not be used.
+  // Ends the speculation as soon as possible. Its results must not be used.
   void cancel() { is_cancelled_ = true; }
 
   [[nodiscard]] const state::ApplyContext& apply_context() const { return subject_.apply_context; }
@@ -56,7 +59,7 @@ class Speculation final : public state::LongWork, private state::Yielder {
   [[nodiscard]] bool is_cancelled() const { return is_cancelled_; }
   [[nodiscard]] bool is_over() const { return is_over_; }
 
-  // The results, once it is over. The entry may be empty.
+  // The results, valid once is_over(). The entry may be empty.
   [[nodiscard]] std::vector<std::string> take_answers() { return std::move(answers_); }
   [[nodiscard]] const Buffer& entry() const { return entry_; }
   [[nodiscard]] size_t entry_commands() const { return entry_commands_; }
@@ -64,12 +67,12 @@ class Speculation final : public state::LongWork, private state::Yielder {
  private:
   // The part of the batch that is run.
   struct Extent {
-    size_t commands = 0;    // through the last tried one
-    uint32_t services = 0;  // a bit for each that has a tried command
+    size_t commands = 0;    // up to and including the last speculative command
+    uint32_t services = 0;  // a bit for each service with a speculative command
   };
 
   [[nodiscard]] Extent extent() const;
-  // These return false if the entry ends: with this command, or before it.
+  // Both return false if the entry ends with this command or before it.
   [[nodiscard]] bool run_speculative(state::BatchCommand command);
   [[nodiscard]] bool add(const state::BatchCommand& command);
   [[nodiscard]] state::SpeculationResult speculate(const state::BatchCommand& command);
@@ -81,8 +84,8 @@ class Speculation final : public state::LongWork, private state::Yielder {
   Counters& counters_;
   state::Yielder* pauses_ = nullptr;
   Instant begun_;
-  Instant command_ends_ = Instant::never();  // never: no tried command is running
-  bool is_stopped_ = false;                  // that command
+  Instant command_ends_ = Instant::never();  // never() if no speculative command runs
+  bool is_stopped_ = false;                  // the running command must abort
   bool is_cancelled_ = false;
   bool is_over_ = false;
 

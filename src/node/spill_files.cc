@@ -46,7 +46,7 @@ class SpillFiles::Area final : public state::SpillArea {
 
   void remove_file(uint64_t number) override {
     if (open_.erase(number) != 0 && !files_.has_ended_) {
-      (void)files_.disk_.remove(path_of(number));  // else the next start does
+      (void)files_.disk_.remove(path_of(number));  // on failure, the next start removes it
     }
   }
 
@@ -67,7 +67,7 @@ class SpillFiles::Area final : public state::SpillArea {
     return kDirectory + "/" + std::to_string(number_) + "-" + std::to_string(number);
   }
 
-  // Null if the disk refuses.
+  // Returns null on a disk error.
   env::File* open(uint64_t address) {
     const uint64_t number = address / kFileBytes;
     const auto found = open_.find(number);
@@ -87,7 +87,7 @@ class SpillFiles::Area final : public state::SpillArea {
   std::map<uint64_t, std::unique_ptr<env::File>> open_;
 };
 
-// A file that cannot be removed wastes its room, and its old bytes are never read.
+// Errors are ignored: a file that cannot be removed wastes space, but its old bytes are never read.
 SpillFiles::SpillFiles(env::Disk& disk, uint64_t memory_bytes_max)
     : disk_(disk), budget_{.bytes_max = memory_bytes_max} {
   const Result<std::vector<std::string>> root = disk_.list("");

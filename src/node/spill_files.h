@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // SpillFiles: the files that hold the spilled data of a node's machines (state/spill.h).
 //
-//   spill/<area>-<file>    <file> has that part of the address space, with holes where no data is
+//   spill/<area>-<file>    one range of an area's address space, as a sparse file
 //
-// An area belongs to one machine; its number is never used again in the process. All files that an
-// earlier process left are removed at the start.
+// An area belongs to one state machine, and its number is never reused within the process. Files
+// left by an earlier process are removed at startup.
 #pragma once
 
 #include <map>
@@ -19,15 +19,15 @@ namespace quorate::node {
 
 class SpillFiles final : public state::SpillDisk {
  public:
-  // The memory that all machines together may use for data that could be in files.
+  // The memory that all machines together may use for data that could be spilled.
   static constexpr uint64_t kMemoryBytesMax = 64 * 1024 * 1024;
   // Removes the files of an earlier process.
   explicit SpillFiles(env::Disk& disk, uint64_t memory_bytes_max = kMemoryBytesMax);
 
-  // The status of a file that did not return the bytes written to it: the process must end. The
-  // next process gets them from the log and from snapshots.
+  // An error if a file did not return the bytes that were written to it. The process must then
+  // exit; the next one rebuilds the data from the log and the snapshots.
   [[nodiscard]] const Status& damage() const { return damage_; }
-  // The process ends. The files stay, and the next one removes them, as after a crash.
+  // Called at shutdown. The files stay, and the next process removes them, as after a crash.
   void end() { has_ended_ = true; }
 
   [[nodiscard]] std::unique_ptr<state::SpillArea> open_area() override;

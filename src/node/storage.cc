@@ -18,7 +18,7 @@ struct Copy {
   const char* name_new;
 };
 
-// In the order in which they are written: the first that can be read is the newest.
+// In the order in which they are written, so the first readable copy is the newest.
 constexpr Copy kCopies[] = {{"identity", "identity.new"}, {"identity.copy", "identity.copy.new"}};
 constexpr uint32_t kMagic = 0x51524944;  // "DIRQ"
 constexpr uint8_t kIdentityVersion = 10;
@@ -85,7 +85,7 @@ Result<Identity> decode_identity(std::string_view bytes) {
 
 namespace {
 
-// One copy as it lies on disk; nothing if there is no such file.
+// Returns the raw bytes of one copy, or nothing if the file does not exist.
 Result<std::optional<std::string>> read_copy(env::Disk& disk, const Copy& copy) {
   const Result<std::vector<std::string>> names = disk.list("");
   RETURN_IF_ERROR(names);
@@ -103,6 +103,7 @@ Result<std::optional<std::string>> read_copy(env::Disk& disk, const Copy& copy) 
   return std::optional<std::string>(std::move(bytes));
 }
 
+// Replaces the file atomically: write and sync a temporary file, rename it, sync the directory.
 Status write_copy(env::Disk& disk, const Copy& copy, const std::string& bytes) {
   {
     Result<std::unique_ptr<env::File>> file = disk.open(copy.name_new, env::OpenMode::kCreate);
@@ -167,7 +168,7 @@ std::string load_program(env::Disk& disk) {
   std::string text(kProgramBytesMax, '\0');
   const Result<size_t> read = file.ok() ? (*file)->read(0, text) : Result<size_t>(0);
   text.resize(read.ok() ? *read : 0);
-  return text.substr(0, text.find('\n'));  // what follows may be left of a longer text
+  return text.substr(0, text.find('\n'));  // the rest may be left over from a longer text
 }
 
 void store_program(env::Disk& disk, const std::string& program) {
@@ -221,7 +222,7 @@ Status Storage::open_identity() {
   return Status::success();
 }
 
-// The snapshots come first: while the log is read, it asks for the members of damaged groups.
+// The snapshots are opened first, because WAL recovery asks for the members of damaged groups.
 Result<wal::Wal::Opened> Storage::open_log(env::Clock& clock, const wal::Options& options) {
   Result<std::unique_ptr<wal::SnapshotStore>> store =
       wal::SnapshotStore::open(disk_, context_.options.snapshot_directory);

@@ -23,22 +23,22 @@
 
 namespace quorate::node {
 
-// Identity: who this data directory belongs to, in a small checksummed file and its copy: a node
-// that cannot read it cannot start, so one flipped bit must not be enough. Loading mends what is
-// damaged.
+// Identity: the cluster and node that own a data directory. It is stored in two small files with
+// checksums, because a node cannot start without it and must survive a flipped bit. Loading repairs
+// a damaged copy.
 //
-// A directory is newborn until the first log entries of its groups are durable, then established.
-// A newborn node has never voted, so a start that was cut short may begin again; an established one
-// never takes its groups from the options again, since replicas may have moved since.
+// A directory becomes established when the first log entries of its groups are durable. Until then
+// the node has never voted, so an interrupted start may begin again. An established node never
+// takes its groups from the options, because replicas may have moved.
 
 struct Identity {
   uint64_t cluster_id = 0;
   NodeId node;
   uint32_t groups = 0;
-  uint32_t partitions = 0;  // of the default keyspace: it lives in the groups 1 to this one
+  uint32_t partitions = 0;  // the default keyspace lives in groups 1 to `partitions`
   bool established = false;
-  // Replicas here that may lack what an earlier replica in their place had acknowledged: they vote
-  // only when a leader has brought them up to date, whatever restarts come in between. Sorted.
+  // The sorted list of local replicas that may lack entries that they, or a predecessor,
+  // acknowledged. They vote only after a leader has brought them up to date, even across restarts.
   std::vector<GroupId> suspects;
   bool operator==(const Identity&) const = default;
 };
@@ -46,31 +46,30 @@ struct Identity {
 [[nodiscard]] std::string encode(const Identity& identity);
 [[nodiscard]] Result<Identity> decode_identity(std::string_view bytes);
 
-// Nothing if the directory is new. Fails if no copy is good: with kCorrupted if all are damaged,
-// otherwise with the error of the disk.
+// Returns nothing if the directory is new. Fails if no copy is usable: with kCorrupted if all are
+// damaged, otherwise with the disk's error.
 [[nodiscard]] Result<std::optional<Identity>> load_identity(env::Disk& disk);
 // Durable when it returns.
 [[nodiscard]] Status store_identity(env::Disk& disk, const Identity& identity);
 
-// The version of the program that used the directory last, for error messages. Empty if it is not
-// known. Harmless if it cannot be stored.
+// The version of the program that last used the directory, or empty if unknown. It is used only in
+// error messages, so write errors are ignored.
 [[nodiscard]] std::string load_program(env::Disk& disk);
 void store_program(env::Disk& disk, const std::string& program);
 
-// ClockFile: lets a process continue with the time of the one before it, if the machine has not
-// rebooted since. Then the monotonic clock has measured the time between the two, even if the wall
-// clock was changed.
+// ClockFile: lets a process continue with the cluster time of its predecessor, unless the machine
+// has rebooted. The monotonic clock measures the time between the two, even if the wall clock was
+// changed.
 //
 // The file is not synced, so it is useless after a crash of the machine.
 class ClockFile {
  public:
-  // `boot` identifies the run of the monotonic clock. If it is 0, it is unknown, and no time is
-  // stored.
+  // `boot` identifies the current boot of the machine. If it is 0 (unknown), no time is stored.
   ClockFile(env::Disk& disk, uint64_t boot) : disk_(disk), boot_(boot) {}
 
-  // The time of the last process minus the monotonic clock.
+  // The cluster time minus the monotonic clock, as the previous process saved it.
   [[nodiscard]] std::optional<Duration> load();
-  // Writes it if it has changed by more than a tenth of a second. Harmless if that fails.
+  // Writes the offset if it has changed by 0.1 s or more. Errors are ignored.
   void save(Duration offset);
 
  private:
@@ -90,10 +89,10 @@ class Storage {
   // Opens the snapshots and then the log, and returns what it found in the log.
   [[nodiscard]] Result<wal::Wal::Opened> open_log(env::Clock& clock, const wal::Options& options);
 
-  // These change the identity only if that is durable, and write only if something changes.
+  // Both write the identity if it changes, and update it in memory only once it is durable.
   [[nodiscard]] Status set_size(uint32_t groups, uint32_t partitions);
   [[nodiscard]] Status set_suspects(std::span<const GroupId> ids, bool suspect);
-  // The first entries of the groups are durable.
+  // Durably records that the first entries of the groups are on disk.
   [[nodiscard]] Status establish();
   // The same in memory; the next change of the identity writes it.
   void establish_later() { identity_.established = true; }
@@ -103,7 +102,7 @@ class Storage {
   // Only one snapshot is written at a time on a node. These acquire and release the right to do so.
   [[nodiscard]] bool begin_snapshot() { return !std::exchange(is_snapshotting_, true); }
   void end_snapshot() { is_snapshotting_ = false; }
-  // The disk fails in a way that this node cannot survive. The first reason is kept.
+  // Reports a disk error that this node cannot survive. Only the first error is kept.
   void fail(const Status& status);
   // Records something unusual about this start, for the operator.
   void note(std::string text) { notes_.push_back(std::move(text)); }

@@ -40,7 +40,7 @@ void Ticks::arm(bool is_idle) {
   tick_at_ = context_.clock.now() + context_.options.tick;
   if (active_.empty() && is_idle) {
     tick_at_ = std::max(tick_at_, beat_at_);
-    ticked_at_ = tick_at_ - context_.options.tick;  // so that the long pause is no stall
+    ticked_at_ = tick_at_ - context_.options.tick;  // the long pause is not a stall
   }
   timer_ = context_.timer.start(tick_at_, [this] {
     timer_ = env::TimerId::kNone;
@@ -48,10 +48,10 @@ void Ticks::arm(bool is_idle) {
   });
 }
 
-// After a stall of this process the messages of leaders and followers still lie in the sockets. If
-// the clock were checked first, it would depose leaders that never went silent, in thousands of
-// groups at once. So the input is read before any leader is given up. Two ticks in a row are never
-// skipped, or a starved node would get none.
+// After a stall of this process, the messages of leaders and followers are still in the socket
+// buffers. Checking timeouts first would depose healthy leaders, in thousands of groups at once. So
+// one tick is skipped, to read the input first. Two ticks in a row are never skipped, or a starved
+// node would get none.
 bool Ticks::begin() {
   stall_seen_ = context_.now - ticked_at_ > kStall && !stall_seen_;
   ticked_at_ = context_.now;
@@ -66,8 +66,8 @@ void Ticks::tick_groups() {
       continue;
     }
     Ticked& group = *active_[i].group;
-    // The group's turn may send something that makes the tick's message unnecessary: an append
-    // replaces a heartbeat, or the notice of a commit index.
+    // Defer the tick until after the group's work: an append may make the tick's heartbeat or
+    // commit message unnecessary.
     if (group.dirty) {
       group.tick_due = true;
       ++i;
@@ -75,7 +75,7 @@ void Ticks::tick_groups() {
     }
     group.tick(context_.now);
     if (!group.dirty && !group.wants_ticks()) {
-      deactivate(group);  // the last one takes its place, and is next
+      deactivate(group);  // moves the last group to index i
       continue;
     }
     if (!group.dirty) {

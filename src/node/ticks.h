@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Ticks: the one timer of a node, and the list of groups that need it.
 //
-// A quiet group is in no list, and an active one says when it wants its next tick. So thousands of
-// idle groups cost nothing. If all are quiet, the timer only fires for the beat: the heartbeats
-// between nodes.
+// A quiet group is not in the list, and an active one says when it needs its next tick. So
+// thousands of idle groups cost nothing. If all groups are quiet, the timer fires only for the
+// heartbeats between nodes (the "beat").
 #pragma once
 
 #include <cstdint>
@@ -16,7 +16,7 @@
 
 namespace quorate::node {
 
-// A group, as far as time is concerned.
+// The interface of a group to Ticks.
 class Ticked {
  public:
   virtual ~Ticked() = default;
@@ -28,12 +28,12 @@ class Ticked {
   [[nodiscard]] bool gets_ticks() const { return place_ != kNoPlace; }
 
   bool dirty = false;     // it has work in the coming turn; Turns sets it
-  bool tick_due = false;  // Turns owes it a tick after that work
+  bool tick_due = false;  // Turns must tick it after that work
 
  private:
   friend class Ticks;
   static constexpr uint32_t kNoPlace = UINT32_MAX;
-  uint32_t place_ = kNoPlace;  // in the list of Ticks
+  uint32_t place_ = kNoPlace;  // its index in Ticks::active_
 };
 
 class Ticks {
@@ -41,7 +41,7 @@ class Ticks {
   // A tick that comes this late shows that the process was suspended or starved.
   static constexpr Duration kStall = Duration::millis(50);
 
-  // `fired` must end with arm().
+  // `fired` must call arm() before it returns.
   Ticks(Context& context, UniqueFunction<void()> fired)
       : context_(context), fired_(std::move(fired)) {}
   ~Ticks() { context_.timer.cancel(timer_); }
@@ -51,12 +51,13 @@ class Ticks {
   // The group gets the next tick, and further ones for as long as it wants them.
   void activate(Ticked& group);
   void deactivate(Ticked& group);
-  // The group has finished its work, and is asked for the time of its next tick.
+  // Schedules the group's next tick, after it has finished its work.
   void await(Ticked& group);
 
-  // Starts the timer. `is_idle`: nothing besides the groups needs a tick before the next beat.
+  // Starts the timer. `is_idle` is true if nothing but the groups needs a tick before the next
+  // beat.
   void arm(bool is_idle);
-  // Begins a tick. False if it must be skipped, because the process has stood still.
+  // Begins a tick. Returns false if the tick must be skipped because the process has stalled.
   [[nodiscard]] bool begin();
   void tick_groups();
   // True once in each heartbeat interval.
@@ -65,7 +66,7 @@ class Ticks {
  private:
   struct Active {
     Ticked* group;
-    Instant next;  // not to be looked at before
+    Instant next;  // no tick is needed before this time
   };
 
   Context& context_;
@@ -73,8 +74,8 @@ class Ticks {
   std::vector<Active> active_;
   Instant beat_at_;
   Instant ticked_at_;
-  Instant tick_at_;          // when the next one is due
-  bool stall_seen_ = false;  // at the last tick, which was therefore skipped
+  Instant tick_at_;          // when the next tick is due
+  bool stall_seen_ = false;  // the last tick saw a stall and was skipped
   env::TimerId timer_ = env::TimerId::kNone;
 };
 

@@ -11,9 +11,9 @@ namespace {
 // A follower spreads the applying of committed entries over this many turns.
 constexpr size_t kTurnsToFollow = 16;
 
-// Thousands of groups do not fit into the processor's caches, so the memory of the next groups is
-// prefetched while this one works. apply_committed() follows longer chains of pointers: each of the
-// next groups advances by one step of its chain.
+// Thousands of groups do not fit into the CPU caches, so the next groups are prefetched while this
+// one works. apply_committed() follows long pointer chains, so the prefetch is pipelined: each of
+// the next groups advances one step along its chain.
 void prefetch_for_apply(const std::vector<Group*>& groups, size_t i) {
   if (groups.size() < kWorthFetching) {
     return;
@@ -61,7 +61,8 @@ void Turns::note_restored(Group& group) {
   mark_dirty(group);
 }
 
-// A loop may be running over one of the last three lists, so they keep their length.
+// A loop may be iterating over one of the last three lists, so their entries are set to null
+// instead of being erased.
 void Turns::forget(Group& group) {
   std::erase(dirty_, &group);
   parts_.ticks.deactivate(group);
@@ -71,9 +72,8 @@ void Turns::forget(Group& group) {
   }
 }
 
-// If the dirty groups are too many for the caches, they are
-// taken in blocks that fit, and each block is finished as far as possible. If they are fewer, work
-// that peers wait for comes first.
+// If the dirty groups are too many for the CPU caches, they are processed in blocks, and each block
+// is taken as far as possible. Otherwise the work that peers wait for comes first.
 void Turns::advance(bool crowded) {
   crowded_ = crowded;
   turning_.swap(dirty_);
@@ -96,7 +96,7 @@ void Turns::work(size_t begin, size_t end) {
     prefetch_for_work(turning_.size(), i, [this](size_t n) { return turning_[n]; });
     Group* const group = turning_[i];
     if (group == nullptr) {
-      continue;  // destroyed by a neighbour's callback
+      continue;  // destroyed by another group's callback
     }
     group->dirty = false;
     group->work(context_.now);
@@ -118,16 +118,16 @@ void Turns::work(size_t begin, size_t end) {
 }
 
 void Turns::apply_committed() {
-  // Peers wait for frames and for this disk; applying only delays this node's own callers.
+  // Send and flush first: peers wait for that, while only this node's callers wait for applying.
   const bool awaited = !crowded_ && parts_.owner.send_and_flush();
-  // No client waits for a follower to apply. So it applies a little in each turn, between looks at
-  // the sockets and the disk, and after all work that somebody waits for.
+  // No client waits for a follower to apply. So followers apply only a few groups per turn, and the
+  // loop polls the sockets and the disk in between.
   size_t followed = crowded_ ? settling_.size() : 1 + settling_.size() / kTurnsToFollow;
   for (size_t i = 0; i < settling_.size() && parts_.failure.ok(); ++i) {
     Group* const group = settling_[i];
     prefetch_for_apply(settling_, i);
     if (group == nullptr) {
-      continue;  // destroyed by a neighbour's callback
+      continue;  // destroyed by another group's callback
     }
     if ((awaited && group->may_settle_later()) || (followed == 0 && !group->leads())) {
       mark_dirty(*group);
@@ -150,7 +150,8 @@ void Turns::apply_committed() {
   settling_.clear();
 }
 
-// The clients of this block have their answers, and send new requests.
+// The callbacks of this block may have submitted new requests. Propose them while the groups are
+// still in the CPU caches.
 void Turns::go_on() {
   again_.swap(dirty_);
   for (size_t i = 0; i < again_.size() && parts_.failure.ok(); ++i) {
@@ -161,7 +162,11 @@ void Turns::go_on() {
     group->dirty = false;
     group->work(context_.now);
     if (again_[i] != nullptr) {
-      group->wants_settle(context_.now) ? mark_dirty(*group) : parts_.ticks.await(*group);
+      if (group->wants_settle(context_.now)) {
+        mark_dirty(*group);
+      } else {
+        parts_.ticks.await(*group);
+      }
     }
   }
   again_.clear();
@@ -183,7 +188,7 @@ void Turns::release_held() {
   }
   const Instant now = context_.clock.now();
   if (parts_.flushes.is_worth_waiting_for(now)) {
-    return;  // its end calls this again, or the next beat
+    return;  // called again after the flush, or with the next beat
   }
   if (!rounds_.will_hold(now)) {
     for (Group* const group : held_) {

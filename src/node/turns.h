@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Turns: decides which groups work and apply in a turn of the loop, and in which order.
 //
-//   mark_dirty() --> dirty --> work() --> frames and flush --> apply_committed() --> waits for a
-//   tick
+//   mark_dirty() --> dirty --> work() --> frames and flush --> apply_committed() --> next tick
 //                      ^          \--> hold(): its proposals wait for a flush or a round to end
 //                      +------------------/
 //
@@ -12,8 +11,8 @@
 // There is no batching window. A batch is whatever arrived while the last sync ran and, if rounds
 // of replication are short, while the last round ran (Rounds).
 //
-// A caller's callback may destroy any group in the middle of a turn. So forget() must be called for
-// it, and each loop here looks at its list again after a callback.
+// A caller's callback may destroy any group in the middle of a turn. forget() must be called for
+// that group, and each loop here checks its list again after a callback.
 #pragma once
 
 #include <algorithm>
@@ -43,23 +42,23 @@ namespace quorate::node {
 //   add() --> waits for the next flush --> begin() --> covered() --> the disk --> end(), clear()
 //
 // One flush runs at a time. It covers only what was added before it began, because later entries
-// are not in its write. This is a pure machine: time enters as data.
+// are not part of its write. The class is pure: the caller passes in the time.
 
 class Flushes {
  public:
-  // Proposals that come during a flush wait for its end, so that the next one has many of them.
-  // They wait no longer than this: the disks of a majority may be faster than this one.
+  // Proposals that arrive during a flush wait for its end, to form a larger batch (group commit).
+  // They wait no longer than this, because the disks of a majority may be faster than ours.
   static constexpr Duration kWorthWaiting = Duration::millis(100);
   // A disk that has not finished a flush after this time counts as hung.
   static constexpr Duration kHangs = Duration::seconds(1);
 
   struct Waiting {
     GroupId group;
-    uint64_t birth = 0;  // which replica of that group, should it have been replaced
+    uint64_t birth = 0;  // identifies the replica, in case it is replaced
     raft::PersistPoint point = {};
-    NodeId leader = {};  // that gets the answer; none: there is no answer
+    NodeId leader = {};  // the receiver of `answer`; zero if there is none
     raft::Acknowledgement answer = {};
-    size_t messages = 0;  // the next so many of the flush's messages are its
+    size_t messages = 0;  // the number of its messages in Flush::messages
   };
   struct Flush {
     std::vector<Waiting> groups;
@@ -68,7 +67,7 @@ class Flushes {
 
   // The group waits for everything that has been appended to the log until now.
   void add(const Waiting& waiting) { next_.groups.push_back(waiting); }
-  // The same with messages that may only be sent then. Takes them out of `after`.
+  // The same, with messages that may only be sent after the flush. Moves them out of `after`.
   void add(Waiting waiting, std::vector<raft::Message>& after) {
     waiting.messages = after.size();
     add(waiting);
@@ -94,7 +93,7 @@ class Flushes {
   [[nodiscard]] bool is_worth_waiting_for(Instant now) const {
     return began_.has_value() && now - *began_ < kWorthWaiting;
   }
-  // True if the disk hangs, and `matters` for one of the groups that wait.
+  // True if the disk hangs and `matters` returns true for one of the waiting groups.
   template <class Matters>
   [[nodiscard]] bool hangs(Instant now, const Matters& matters) const {
     return began_.has_value() && now - *began_ >= kHangs &&
@@ -105,24 +104,24 @@ class Flushes {
  private:
   Flush next_;
   Flush covered_;
-  std::optional<Instant> began_;  // of the flush under way
+  std::optional<Instant> began_;  // start of the flush in progress
 };
 
 // Listeners: the parts of the program that are notified when a group has applied entries, when its
 // role changes, and when the node learns the size of its cluster.
 //
-// The first two are collected during a turn and reported at its end. So a listener never runs in
-// the middle of a group's work, and its commands go into the next turn.
+// The first two kinds of event are collected during a turn and reported at its end. So a listener
+// never runs in the middle of a group's work, and its commands go into the next turn.
 
 class Listeners {
  public:
   void add(state::AppliedListener& listener) { listeners_.push_back(&listener); }
   void remove(state::AppliedListener& listener) { std::erase(listeners_, &listener); }
   // The observer is called after each turn in which the role, leader or configuration of a group
-  // changed. Changes are kept until there is one.
+  // changed. Changes are queued until an observer is set.
   void set_observer(UniqueFunction<void(GroupId)> observer) { observer_ = std::move(observer); }
-  // Registers a function that is called whenever the node learns from its cluster how many groups
-  // and partitions that has. `owner` names it for forget_size().
+  // Registers a function that is called when the node learns its cluster's numbers of groups and
+  // partitions. `owner` is the key for forget_size().
   void on_size(const void* owner, UniqueFunction<void()> changed) {
     size_listeners_[owner] = std::move(changed);
   }
@@ -135,7 +134,7 @@ class Listeners {
   }
   void note_changed(GroupId id) { changed_.push_back(id); }
 
-  // Reports what was noted. A group that `is_occupied` cannot be read now, and is kept for later.
+  // Reports the collected events. An occupied group cannot be read now, so it is reported later.
   template <class IsOccupied>
   void notify(const IsOccupied& is_occupied) {
     reported_.clear();
@@ -165,7 +164,7 @@ class Listeners {
  private:
   std::vector<state::AppliedListener*> listeners_;
   std::vector<GroupId> applied_;
-  std::vector<GroupId> reported_;  // swapped with it, so that no turn allocates
+  std::vector<GroupId> reported_;  // swapped with applied_, to avoid allocations
   UniqueFunction<void(GroupId)> observer_;
   std::vector<GroupId> changed_;
   std::map<const void*, UniqueFunction<void()>> size_listeners_;
@@ -173,11 +172,11 @@ class Listeners {
 
 // Rounds: decides when the groups of a node propose their waiting commands.
 //
-// A round of replication costs the same syncs, frames and wake-ups on every replica whether it
-// carries one command or a thousand. If rounds are short, it pays to collect the commands that
-// arrive during a round for the next one: all groups of the node wait for its end together, so that
-// their next entries share one frame and one sync everywhere. If rounds are long (a distant
-// replica, a slow disk), waiting would cost more than it saves, and rounds overlap.
+// A replication round costs the same syncs, frames and wake-ups whether it carries one command or a
+// thousand. If rounds are short, it pays to batch the commands that arrive during a round: all
+// groups of the node wait for its end, so that their next entries share one frame and one sync on
+// every node. If rounds are long (a distant replica, a slow disk), waiting would cost more than it
+// saves, so rounds overlap.
 //
 //   turn n      groups 1, 2, 5 propose      the round begins, with three members
 //   ...         commands for 2 and 7        wait
@@ -187,13 +186,13 @@ class Listeners {
 // A group without a quorum never ends its round: after kWorthWaiting the others continue without
 // it.
 //
-// This is a pure machine: time enters as data.
+// The class is pure: the caller passes in the time.
 class Rounds {
  public:
   // A few times the duration of a round with the network and disks of one data center.
   static constexpr Duration kWorthWaiting = Duration::millis(1);
 
-  // A turn of the node begins: proposals that joined until now are on their way.
+  // Called at the start of each turn. No further group can join the round of the previous turn.
   void begin_turn(Instant now) {
     now_ = now;
     gathering_ = false;
@@ -217,7 +216,7 @@ class Rounds {
     }
     if (!gathering_) {
       if (members_ > 0) {
-        took(now_ - began_);  // given up
+        took(now_ - began_);  // the previous round timed out
       }
       gathering_ = true;
       members_ = 0;
@@ -227,7 +226,7 @@ class Rounds {
     ++members_;
     return number_;
   }
-  // The member's proposal was applied, or never will be.
+  // Called when a member's proposal has been applied, or never will be.
   void leave(uint64_t number) {
     if (number == number_ && members_ > 0 && --members_ == 0) {
       took(now_ - began_);
@@ -245,12 +244,12 @@ class Rounds {
   }
 
   uint64_t number_ = 0;
-  size_t members_ = 0;       // that have not left
+  size_t members_ = 0;       // groups that have not left the round
   bool gathering_ = false;   // the round began in this turn
-  bool just_ended_ = false;  // ... or ended in it
+  bool just_ended_ = false;  // a round ended in this turn
   Instant now_;
   Instant began_;
-  Duration usual_;  // of recent rounds, smoothed
+  Duration usual_;  // moving average of the duration of rounds
 };
 
 class Group;
@@ -261,7 +260,7 @@ class Turns {
    public:
     // Called by the loop after schedule(), when it has read the available input.
     virtual void turn() = 0;
-    // Sends the frames and begins a flush. True if other nodes wait for any of that.
+    // Sends the frames and starts a flush. Returns true if there was anything to send or to write.
     virtual bool send_and_flush() = 0;
 
    protected:
@@ -280,11 +279,11 @@ class Turns {
   Turns(const Turns&) = delete;
   Turns& operator=(const Turns&) = delete;
 
-  // Asks the loop for a turn, unless one is coming.
+  // Asks the loop for a turn, unless one is already scheduled.
   void schedule();
-  // The group gets its work() in this turn or, if called after its turn's work, in the next.
+  // Schedules the group's work(): in this turn or, if that has already run, in the next.
   void mark_dirty(Group& group);
-  // The same for a group whose state was replaced between two turns; the listeners hear of it.
+  // Like mark_dirty(), for a group that was restored from a snapshot. Also notifies the listeners.
   void note_restored(Group& group);
   // Removes the group from all lists.
   void forget(Group& group);
@@ -294,11 +293,11 @@ class Turns {
   // True if the group's proposals should wait, to make a larger batch. The group then gets its
   // work() as soon as they need not wait any more.
   [[nodiscard]] bool hold(Group& group);
-  // Called whenever a reason to hold may have ended: after a turn, after a flush, with each beat.
+  // Releases the held groups if possible. Called after each turn, flush and heartbeat interval.
   void release_held();
   [[nodiscard]] Rounds& rounds() { return rounds_; }
 
-  // True if the dirty groups, and so many more, are too many for the processor's caches.
+  // True if the dirty groups, plus `more`, are too many for the CPU caches.
   [[nodiscard]] bool is_crowded(size_t more = 0) const {
     return dirty_.size() + more >= context_.options.crowd;
   }
@@ -311,18 +310,18 @@ class Turns {
   Context& context_;
   const Parts parts_;
   std::vector<Group*> dirty_;     // get their work() in the next turn
-  std::vector<Group*> turning_;   // whose turn it is now; null where destroyed meanwhile
-  std::vector<Group*> settling_;  // likewise, of those that have something to settle
-  std::vector<Group*> again_;     // likewise, of those that go on at once
+  std::vector<Group*> turning_;   // groups of the current turn; null if destroyed
+  std::vector<Group*> settling_;  // likewise, those that need apply_committed()
+  std::vector<Group*> again_;     // likewise, those that go_on() is processing
   std::vector<Group*> held_;      // their proposals wait for a flush or a round to end
   Rounds rounds_;
   bool is_scheduled_ = false;
-  bool crowded_ = false;  // advance() works on a crowd
+  bool crowded_ = false;  // advance() is working in blocks
   env::TimerId hold_timer_ = env::TimerId::kNone;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 
-// The place of one group in the turns. With it, the parts of a group need not know the group.
+// A group's handle to Turns. With it, the parts of a group need not know the Group class.
 class GroupTurn {
  public:
   GroupTurn(Turns& turns, Group& group) : turns_(turns), group_(group) {}

@@ -16,7 +16,7 @@ void Writes::add(const state::Command& command, state::Done&& done, Instant dead
          state_.origin());
     return;
   }
-  // A member that does not know the command would halt at it.
+  // A member whose release does not know the command would halt when it applies the entry.
   if (command.level != 0 && command.level > peers_.level_of(log_.raft().config()) &&
       !MUTANT(newer_commands_need_one_node)) {
     done(Status(Code::kPreconditionFailed,
@@ -35,7 +35,8 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
   if (speculation_ != nullptr) {
     advance_speculation();
     if (speculation_ == nullptr) {
-      // Reads have a turn before the next trial, and commands that became late in this one end.
+      // Let reads run before the next speculation, and fail the commands that timed out during this
+      // one.
       return sweep(now);
     }
   }
@@ -50,8 +51,9 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
     return;
   }
   if (log_.raft().transferring()) {
-    return;  // it ends soon, in either way, and then the group is dirty
+    return;  // the group is marked dirty when the transfer succeeds or fails
   }
+  // A small batch waits for the current flush or round, to collect more commands.
   if (proposals_.batch_bytes() < limits::kBatchBytesTarget && turn_.hold()) {
     return;
   }
@@ -72,7 +74,7 @@ bool Writes::propose_next(const Expiry& expiry, Instant now) {
       return false;
     }
   }
-  // The trial goes on in the next turn, or cannot begin before the log is applied.
+  // The speculation continues in the next turn, or cannot begin until the whole log is applied.
   if (speculation_ != nullptr ? !speculation_->is_over() : proposals_.next_is_speculative()) {
     return false;
   }
@@ -108,8 +110,8 @@ void Writes::propose_due(Expiry& expiry, Instant now) {
   if (!expiry.may_check(now) || !log_.leads() || state_.applied() < log_.commit()) {
     return;
   }
-  // An entry of a trial must follow the state that it was tried on. While both have work, they take
-  // turns.
+  // A speculation's entry must directly follow the state on which it ran, so no expiry command may
+  // come between. If both have work, they alternate.
   if (speculation_ != nullptr ||
       (proposals_.next_is_speculative() && due_went_first_ && expiry.command().empty())) {
     return;
@@ -135,8 +137,9 @@ void Writes::propose_due(Expiry& expiry, Instant now) {
   }
 }
 
-// A batch that loses a command has to ask the gate again, or be tried again. The number of pending
-// commands does not show this, because a client that is refused may send its next one at once.
+// A batch that loses a command must pass the gate again, or repeat its speculation. The number of
+// pending commands would not show this, because a rejected client may send its next command at
+// once.
 void Writes::sweep(Instant now) {
   const uint64_t taken = proposals_.batches_taken();
   proposals_.sweep(now, speculation_ != nullptr && !speculation_->is_over());
@@ -179,9 +182,9 @@ void Writes::leave_round() {
   }
 }
 
-// ---- trials -------------------------------------------------------------------------------------
+// ---- speculation --------------------------------------------------------------------------------
 
-// Later batches wait behind this one, so the log is applied after one round.
+// Later batches wait behind this one, so the whole log is applied after one replication round.
 bool Writes::may_begin_speculation(const Expiry& expiry) const {
   return proposals_.next_is_speculative() && speculation_ == nullptr && log_.leads() &&
          !log_.raft().transferring() && state_.is_whole() && expiry.command().empty() &&
@@ -189,7 +192,7 @@ bool Writes::may_begin_speculation(const Expiry& expiry) const {
 }
 
 void Writes::advance_speculation() {
-  // A change of the members may have taken the entry's place in the log.
+  // A membership change may have taken the index that was intended for the entry.
   if (!log_.leads() || log_.raft().term() != speculation_->term() ||
       log_.raft().last_index().next() != speculation_->apply_context().index) {
     speculation_->cancel();
@@ -208,7 +211,8 @@ void Writes::advance_speculation() {
   }
 }
 
-// Leaves the commands of the trial's entry as the next batch.
+// Responds to the read-only commands at the front, and leaves exactly the commands of the
+// speculation's entry as the next batch.
 void Writes::answer_speculative() {
   std::vector<std::string> answers = speculation_->take_answers();
   proposals_.cut_next(answers.size() + speculation_->entry_commands());
@@ -228,8 +232,9 @@ void Writes::answer_speculative() {
       });
 }
 
-// The answer is valid if a quorum confirms that this replica still leads. A query for nothing waits
-// for that. It may be handed on to another leader, and so may outlive this replica.
+// Without a lease, the result is valid only if a quorum confirms that this replica still leads. An
+// empty query waits for that. The query may be forwarded to another leader, so its callback may
+// outlive this replica. If the term has changed, the command runs again.
 void Writes::answer_after_round(const state::BatchCommand& command, std::string answer,
                                 state::Done done, Instant deadline) {
   WaitingRead read{
@@ -250,7 +255,7 @@ void Writes::answer_after_round(const state::BatchCommand& command, std::string 
   queries_.add_to_round(std::move(read));
 }
 
-// REQUIRES: there is no trial, or it is over.
+// REQUIRES: there is no speculation, or it is over.
 void Writes::drop_speculation() {
   speculation_.reset();
   gate_.passed(CacheGate::EntrySource::kBatch, Status(Code::kUnavailable, "the batch has changed"));

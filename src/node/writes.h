@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Writes: how the commands of one group become entries on its leader, and how their callers get the
-// answers (proposals.h).
+// Writes: turns the commands of one group into entries on its leader, and returns the results to
+// their callers (proposals.h).
 //
-//   batch --> has a tried command? --> the log is applied --> trial --> cache gate --> raft
-//                        \-- no -----------------------------------------^  ^
-//   expiry command ---------------------------------------------------------/
+//   batch --> speculative? --> wait until the log is applied --> speculate --> cache gate --> Raft
+//                  \-- no -----------------------------------------------------^  ^
+//   expiry command ---------------------------------------------------------------/
 #pragma once
 
 #include <memory>
@@ -47,18 +47,18 @@ class Writes final : private state::AnswerSink {
         proposals_(parts.log.id(), context.options.id) {}
 
   // ---- proposing --------------------------------------------------------------------------------
-  // The command joins the open batch.
+  // Adds the command to the open batch.
   void add(const state::Command& command, state::Done&& done, Instant deadline);
   // Proposes the batches that need not wait.
   void propose_batches(const Expiry& expiry, Instant now);
-  // Proposes a command for what is due, if there is anything.
+  // Proposes an expiry command if anything has expired.
   void propose_due(Expiry& expiry, Instant now);
-  // Ends the commands that have waited too long.
+  // Fails the commands whose deadline has passed.
   void sweep(Instant now);
 
   // ---- applying ---------------------------------------------------------------------------------
-  // Called before each part of an entry. Returns the sink for its answers if it was proposed here;
-  // then end_entry() must follow its last part.
+  // Called before each part of an entry is applied. Returns the sink for the results if the entry
+  // was proposed here; end_entry() must then follow its last part.
   [[nodiscard]] state::AnswerSink* begin_entry(const raft::Entry& entry);
   void end_entry();
   // The group leaves the node's round (turns.h) when its entry is applied, or never will be.
@@ -69,18 +69,18 @@ class Writes final : private state::AnswerSink {
   // The replica was the leader, and does not know yet whether its last proposals are committed.
   [[nodiscard]] bool outcome_open() const { return !log_.leads() && proposals_.outcome_open(); }
 
-  // ---- trials -----------------------------------------------------------------------------------
+  // ---- speculation ------------------------------------------------------------------------------
   [[nodiscard]] bool may_begin_speculation(const Expiry& expiry) const;
-  // The trial of the next batch, until its entry is proposed; else null.
+  // The speculation on the next batch, until its entry is proposed. Otherwise null.
   [[nodiscard]] Speculation* speculation() const { return speculation_.get(); }
-  // REQUIRES: the state has stopped its work.
+  // REQUIRES: GroupState::stop() has been called.
   void forget_speculation() { speculation_.reset(); }
 
  private:
   void on_answer(size_t ordinal, const Status& status, std::string_view answer) override;
   // False if the next batch has to wait.
   [[nodiscard]] bool propose_next(const Expiry& expiry, Instant now);
-  // Lets the trial run for a slice, and drops it if nothing is left of it to propose.
+  // Runs the speculation for one slice, and drops it if it leaves nothing to propose.
   void advance_speculation();
   void answer_speculative();
   void answer_after_round(const state::BatchCommand& command, std::string answer, state::Done done,
@@ -97,9 +97,9 @@ class Writes final : private state::AnswerSink {
   Queries& queries_;
   Proposals proposals_;
   std::unique_ptr<Speculation> speculation_;
-  bool due_went_first_ = false;  // an expiry command has been proposed since the last trial
-  uint64_t round_ = 0;           // of the node that this group is a member of; zero: none
-  Index round_end_;              // ... until this is applied
+  bool due_went_first_ = false;  // an expiry command was proposed since the last speculation
+  uint64_t round_ = 0;           // the round that this group has joined, or zero
+  Index round_end_;              // the group leaves the round when this index is applied
 };
 
 }  // namespace quorate::node
