@@ -44,8 +44,8 @@ void Caching::read(const coherence::Read& read, state::Done done) {
     return;
   }
   if (readers_.size() >= limits::kPendingRequestsMax) {
-    done(Status(Code::kResourceExhausted, "too many reads wait for their leaders"), {},
-         state::Origin{group, {}, {}, settings_.self});
+    done(Status(Code::kResourceExhausted, "too many reads are waiting for a leader; retry later"),
+         {}, state::Origin{group, {}, {}, settings_.self});
     return;
   }
   const coherence::Holder::ReaderId id = next_reader_++;

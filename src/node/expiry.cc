@@ -67,7 +67,8 @@ void Expiry::hear(const WaitingRead& beat, Instant now) {
 
 void Expiry::keep(WaitingRead beat) {
   if (beats_.size() >= limits::kPendingRequestsMax) {
-    beat.done(Status(Code::kResourceExhausted, "too many heartbeats wait"), {}, state_.origin());
+    beat.done(Status(Code::kResourceExhausted, "too many heartbeats are waiting; retry later"), {},
+              state_.origin());
   } else {
     beats_.push_back(std::move(beat));
   }
@@ -75,7 +76,9 @@ void Expiry::keep(WaitingRead beat) {
 
 void Expiry::refuse_beats() {
   for (WaitingRead& beat : take_beats()) {
-    beat.done(Status(Code::kUnavailable, "the leader changed, or is late"), {}, state_.origin());
+    beat.done(Status(Code::kUnavailable,
+                     "the heartbeat was not confirmed: the leader changed or timed out"),
+              {}, state_.origin());
   }
 }
 

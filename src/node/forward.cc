@@ -27,7 +27,8 @@ constexpr uint32_t kImmediateRetries = 3;
 // slow replication.
 constexpr Duration kStrayTimeout = Duration::millis(50);
 
-const Status kPassed(Code::kUnavailable, "later commands went to another leader meanwhile");
+const Status kPassed(Code::kUnavailable,
+                     "not applied: later commands have already gone to another leader");
 
 // Long enough for an election and a replication round. It also bounds the wait for an open outcome,
 // because this node learns in about the same time what a new leader has committed.
@@ -146,7 +147,7 @@ Result<Forwarded> decode_request(std::string_view bytes, Instant now) {
                     consistency <= static_cast<uint8_t>(state::Consistency::kEventual) &&
                     bound <= uint64_t{kMicrosMax} && left <= uint64_t{kMicrosMax};
   if (!reader.done() || !sane) {
-    return Status(Code::kCorrupted, "a forwarded request cannot be read");
+    return Status(Code::kCorrupted, "cannot decode a forwarded request");
   }
   request.key = state::CommandKey::from_bytes(key);
   request.mode.bound = Duration::micros(static_cast<int64_t>(bound));
@@ -185,7 +186,7 @@ Result<ForwardAnswer> decode_answer(std::string_view bytes) {
   answer.origin.node = reader.id<NodeId>();
   answer.answer = reader.bytes();
   if (!reader.done() || !version_known || !code.has_value() || reason >= reason_table().size()) {
-    return Status(Code::kCorrupted, "the answer to a forwarded request cannot be read");
+    return Status(Code::kCorrupted, "cannot decode the response to a forwarded request");
   }
   if (*code != Code::kOk) {
     answer.status = Status(*code, std::move(message), static_cast<Reason>(reason));
@@ -633,7 +634,8 @@ void Repeater::doubt(uint32_t number, bool is_target_lost) {
   if (slot.leaders_lost > 1 && registry_.has(request.service) &&
       registry_.empty(request.service).effort_of(state::without_routing(request.body)) ==
           state::Effort::kSpeculative) {
-    return refuse(number, Status(Code::kUnknownOutcome, "two leaders were lost while it ran"));
+    return refuse(
+        number, Status(Code::kUnknownOutcome, "two leaders failed while the command was running"));
   }
   ++counters_.repeated;
 }

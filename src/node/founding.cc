@@ -37,8 +37,8 @@ Status Founding::begin(bool groups_unknown, Instant now) {
   // Log damage may have erased a whole group, and there is no other node that could tell.
   if (groups_unknown) {
     return Status(Code::kCorrupted,
-                  "the directory does not say that its cluster has lived, but its log has lost "
-                  "groups that it cannot name: restore a backup, or empty the directory if it was "
+                  "the data directory is not marked as established, and its log has lost "
+                  "unknown groups: restore a backup, or empty the directory if it was "
                   "never in use");
   }
   found();
@@ -97,7 +97,7 @@ void Founding::on_stage(NodeId from, std::string_view bytes) {
   // Any node that has lived is believed, not only founders: they may all have been replaced since.
   if (lived) {
     storage_.note(
-        "the data directory is new, but its cluster has lived: rebuilding from the others");
+        "the data directory is new, but its cluster has already run: rebuilding from other nodes");
     is_pending_ = false;  // join() cannot create a replica while pending
     storage_.establish_later();
     has_lived_ = site_.join();  // placement requests the other groups when group 0 lists them

@@ -102,8 +102,9 @@ void Group::query(WaitingRead read, state::ReadMode mode) {
     const bool was_running =
         writes_.speculation() != nullptr && writes_.speculation()->stop_command();
     std::string answer;
-    state::encode_status(was_running ? Status() : Status(Code::kNotFound, "nothing is being tried"),
-                         answer);
+    state::encode_status(
+        was_running ? Status() : Status(Code::kNotFound, "no speculative command is running"),
+        answer);
     return read.done(Status(), answer, state_.origin());
   }
   queries_.add(std::move(read), mode);

@@ -149,7 +149,7 @@ HomeCalls::Step HomeCalls::serve(GroupId id, Group& group, Queue::iterator at, b
   const HomeRequest& request = at->request;
   Step step = Step::kServed;
   if (at->call.deadline <= now) {
-    at->status = Status(Code::kTimeout, "the home of the key was not ready in time");
+    at->status = Status(Code::kTimeout, "the home node of the key was not ready in time");
   } else if (at->status =
                  store_.refusal(id, request, ports_.place_of(id, request.region), ports_.wall());
              !at->status.ok()) {

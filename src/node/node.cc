@@ -21,7 +21,7 @@ uint64_t incarnation_at(const env::Clock& clock) {
 
 Result<std::unique_ptr<Node>> Node::open(const World& world, const Options& options) {
   if (options.id.none()) {
-    return Status(Code::kInvalidArgument, "a node needs an id above zero");
+    return Status(Code::kInvalidArgument, "the node id must be greater than zero");
   }
   if (options.groups == 0 || options.groups > kSlots) {
     return Status(Code::kInvalidArgument,
@@ -337,8 +337,8 @@ void Node::on_resized() {
   listeners_.notify_of_size();
   // The waiting requests were routed with the old number of groups. None has left this node, so it
   // is safe to reject them.
-  requests_.refuse_waiting(
-      Status(Code::kUnavailable, "this node has only now learned how many groups its cluster has"));
+  requests_.refuse_waiting(Status(
+      Code::kUnavailable, "this node has just learned the cluster's number of groups; retry"));
 }
 
 // ---- local reads --------------------------------------------------------------------------------

@@ -218,7 +218,7 @@ bool GroupGate::serve_from_memory(Forwarded& request) {
 Result<bool> GroupGate::prepare_transfer(NodeId target, Instant now) {
   const Handover::Step step = handover_.begin(caching_.store(), group_.id(), target, now);
   if (step == Handover::Step::kRefused) {
-    return Status(Code::kUnavailable, "cached values cannot be saved now");
+    return Status(Code::kUnavailable, "cached values cannot be written back to their store now");
   }
   return step == Handover::Step::kReady;
 }

@@ -322,7 +322,7 @@ TEST_F(OneNode, requests_wait_until_the_number_of_groups_is_known_and_are_then_r
   EXPECT_EQ(seen, std::vector<std::string>());
   hear_of_cluster(true, 3, 5);
   const std::string refusal =
-      "unavailable: this node has only now learned how many groups its cluster has";
+      "unavailable: this node has just learned the cluster's number of groups; retry";
   EXPECT_EQ(seen, (std::vector<std::string>{"5 groups", refusal, refusal}))
       << "a request that had been sent to node 2 would be answered for the wrong group";
   node_->listeners().forget_size(this);

@@ -23,8 +23,7 @@ constexpr uint64_t kPartBytes = 64 * 1024;
 
 const Status kFull(Code::kResourceExhausted, "too many large commands wait at this node",
                    Reason::kOverloaded);
-const Status kLate(Code::kTimeout,
-                   "other large commands were before this one for too long; nothing changed",
+const Status kLate(Code::kTimeout, "waited too long behind other large commands; nothing changed",
                    Reason::kOverloaded);
 
 bool share_a_line(const TouchedKeys& one, const TouchedKeys& other) {

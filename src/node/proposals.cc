@@ -10,12 +10,14 @@
 namespace quorate::node {
 namespace {
 
-const Status kDisplaced(Code::kUnavailable, "another leader's entry took this one's place");
-const Status kCutOff(Code::kUnknownOutcome, "another leader cut this entry off, and lost office");
-const Status kJumped(Code::kUnknownOutcome, "a snapshot replaced the log before the answer came");
+const Status kDisplaced(Code::kUnavailable, "not applied: another leader overwrote the log entry");
+const Status kCutOff(Code::kUnknownOutcome,
+                     "the leader changed twice before the entry was committed");
+const Status kJumped(Code::kUnknownOutcome,
+                     "a snapshot replaced the log before the result was known");
 const Status kProposedLate(Code::kUnknownOutcome, "no answer from the group in time");
-const Status kLateUnstarted(Code::kTimeout, "the group took no proposal in time");
-const Status kGone(Code::kUnknownOutcome, "the replica was shut down before the answer came");
+const Status kLateUnstarted(Code::kTimeout, "the command could not be proposed in time");
+const Status kGone(Code::kUnknownOutcome, "the replica was shut down before the result was known");
 
 // Spare vectors save allocations. The limits keep one burst from pinning its memory.
 constexpr size_t kSpareVectors = 8;
@@ -115,7 +117,7 @@ void Proposals::proposed(Index index, Term term) {
   // log (Figure 8 of the Raft paper), so their outcome is unknown.
   std::vector<Pending> cut_off;
   while (!flights_.empty() && flights_.back().index >= index) {
-    ASSERT(flights_.back().term < term, "a leader's entries rise");
+    ASSERT(flights_.back().term < term, "the indexes of one leader's entries increase");
     std::vector<Pending>& commands = flights_.back().commands;
     std::move(commands.begin(), commands.end(), std::back_inserter(cut_off));
     flights_.pop_back();

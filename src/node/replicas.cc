@@ -737,7 +737,7 @@ Status Loader::restore_machine(GroupId id, state::GroupMachine& machine, Stamp& 
     std::string_view rest = *piece;
     if (offset == 0) {
       if (rest.size() < kStampBytes) {
-        return Status(Code::kCorrupted, "a snapshot ends before its stamp");
+        return Status(Code::kCorrupted, "a snapshot ends before its timestamp");
       }
       stamp = Reader(rest).stamp();
       rest.remove_prefix(kStampBytes);

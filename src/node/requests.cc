@@ -281,7 +281,9 @@ void Requests::ask(NodeId peer, std::string_view question, Duration timeout, Tol
 
 void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer) {
   if (const std::optional<std::string_view> question = decode_question(bytes)) {
-    const Status status = answerer_ ? Status() : Status(Code::kUnavailable, "nobody answers here");
+    const Status status =
+        answerer_ ? Status()
+                  : Status(Code::kUnavailable, "this node has no handler for the request");
     const std::string told = answerer_ ? answerer_(*question) : "";
     answer(encode_answer({status, {}, {}, told}));
     return;
