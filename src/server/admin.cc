@@ -30,7 +30,7 @@ void CatchUp::doubt(const std::vector<GroupId>& groups, Instant due) {
 }
 
 size_t CatchUp::behind(Instant now) {
-  // A leader is level, and no group needs a replica that does not vote.
+  // A leader is always up to date, and no quorum needs a learner.
   std::erase_if(doubts_, [this](const auto& each) {
     const auto& [id, doubt] = each;
     const node::Group* const here = std::as_const(node_).group(id);
@@ -92,9 +92,8 @@ http::PeerStatus peer_status(const raft::PeerView& peer, Index last) {
   return status;
 }
 
-// Adds the data that only a replica of the group has. A replica that does not vote yet, or no
-// longer, may know no leader, which says nothing about the group. Then the data of the cluster's
-// map stays.
+// Adds the fields that only a replica of the group knows. A replica that is not a voter may know no
+// leader even though the group has one. In that case the values from the cluster map are kept.
 void add_replica(const node::Group& group, NodeId self, http::GroupStatus& status) {
   const node::GroupView view = group.view();
   const auto names_self = [self](const std::vector<NodeId>& nodes) {
@@ -153,7 +152,7 @@ void NodeAdmin::note_certificate() {
   certificate_end_ = end_of_certificate(parts_.config.tls_certificate);
 }
 
-// The node forgets this at a restart. The alert relies on the history of the metric.
+// The value is lost at a restart. The alert relies on the history of the metric.
 void NodeAdmin::note_backup() {
   set_gauge(parts_.metrics, "quorate_backup_completed_seconds",
             "When the last backup through this node was completed, in seconds since 1970.",
@@ -188,7 +187,7 @@ std::string NodeAdmin::leader_http(GroupId group) {
 
 void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
   const meta::Map* known = map();
-  if (known == nullptr) {  // not bootstrapped yet: those it was configured with
+  if (known == nullptr) {  // not bootstrapped yet: list the configured nodes
     for (const ClusterNode& node : parts_.config.cluster_nodes) {
       http::NodeStatus row;
       row.id = NodeId(node.id);
@@ -241,7 +240,8 @@ void NodeAdmin::list_groups(http::ClusterStatus& status) const {
     if (const node::Group* here = parts_.node.group(row.id)) {
       add_replica(*here, parts_.node.id(), row);
     }
-    // An idle group does not notice that its leader or another member has failed.
+    // A quiet group does not notice that its leader or its majority has failed, so check the
+    // heartbeats between nodes.
     const auto answers = [this](NodeId node) { return parts_.node.peers().is_alive(node); };
     const auto alive =
         static_cast<size_t>(std::count_if(row.voters.begin(), row.voters.end(), answers));
@@ -299,7 +299,8 @@ void NodeAdmin::add_warnings(const meta::Map& known, http::ClusterStatus& status
   }
 }
 
-// A lease is renewed with each heartbeat, and counts from the sending of that.
+// A lease counts from the moment a heartbeat is sent. So it must cover a round trip plus the
+// interval until the next heartbeat.
 bool NodeAdmin::is_lease_short() const {
   const Config& config = parts_.config;
   const Duration distance = parts_.node.round_trip();
@@ -332,7 +333,7 @@ std::string NodeAdmin::unready(NodeId peer, Instant since) const {
 }
 
 void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
-  // A peer that has restarted may have lost its data, whatever it said before.
+  // A new link may mean that a peer has restarted and lost data, so ignore older reports.
   if (const uint64_t links = parts_.net.counters().links_up; links != links_seen_) {
     links_seen_ = links;
     links_changed_at_ = parts_.clock.now();
@@ -345,9 +346,9 @@ void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
   find_must_run(status);
 }
 
-// A replica that is being moved here or away knows no leader for a while. Requests for its group
-// are forwarded meanwhile, so this is no reason to take the node out of service. The map shows
-// whether the node is a member, and without the meta group there is no map.
+// A replica that is being moved to or from this node knows no leader for a while. Requests for its
+// group are forwarded meanwhile, so the node stays ready. The meta group always counts, because
+// without it there is no map that shows membership.
 bool NodeAdmin::is_member(const meta::Map& known, GroupId group) const {
   const meta::Group* entry = known.group(group);
   return entry == nullptr || group == meta::kMetaGroup || entry->reported.term.none() ||
@@ -388,7 +389,7 @@ bool NodeAdmin::ready(std::string& why) {
   if (serves(why)) {
     return true;
   }
-  // If the node's peers refuse it, this is the cause of most other problems.
+  // If peers reject this node as a duplicate, report that: it causes most other problems.
   if (const std::string other = parts_.net.other_process(); !other.empty()) {
     why = "node " + std::to_string(parts_.config.node) + " runs already, as another process at " +
           other + "; one of the two has to stop, or to get a number of its own";
@@ -398,7 +399,7 @@ bool NodeAdmin::ready(std::string& why) {
 
 bool NodeAdmin::serves(std::string& why) {
   const meta::Map* known = map();
-  if (known == nullptr) {  // leaders may be elected, but whatever names an object is refused
+  if (known == nullptr) {  // without the map, requests that name an object fail
     const node::Group* const catalogue = parts_.node.group(meta::kMetaGroup);
     if (catalogue != nullptr && catalogue->raft().suspect()) {
       why =
@@ -419,9 +420,9 @@ bool NodeAdmin::serves(std::string& why) {
     why = "this node has no replica yet";
     return false;
   }
-  // While a leader moves or is elected, a group has none for a moment, and requests wait. This is
-  // no reason to take the node out of service and back. It only counts if it lasts, or if there has
-  // never been a leader.
+  // During an election or a transfer a group briefly has no leader, and requests wait. Readiness
+  // should not flap for that. A missing leader counts only if it lasts, or if the group never had
+  // one.
   const Instant now = parts_.clock.now();
   const Duration grace = kLeaderlessGrace + parts_.node.round_trip() * 8;
   for (const auto& [id, since] : parts_.node.replicas().leaderless()) {
@@ -437,15 +438,16 @@ bool NodeAdmin::serves(std::string& why) {
   return is_level(*known, why);
 }
 
-// If the next node stopped while this one lacks data, their groups would have no majority. A node
-// that has lost data does not even vote until a leader has sent it again.
+// In a rolling restart, stopping the next node while this one lacks data would cost their groups
+// the majority. A node that has lost data does not even vote until a leader has sent it again.
 bool NodeAdmin::is_level(const meta::Map& known, std::string& why) {
   const Instant now = parts_.clock.now();
   if (!std::exchange(has_served_, true)) {
     catch_up_.doubt(parts_.node.group_ids(), now);
   }
   size_t lacking = 0;
-  // Later replicas come by moves, during which their groups have all their votes elsewhere.
+  // Checked only until the first rebuild is complete. Later replicas arrive by moves, during which
+  // their groups keep all their voters elsewhere.
   for (uint32_t number = 0; !is_rebuilt_ && number < known.groups.size(); ++number) {
     const node::Group* const here = parts_.node.group(GroupId(number));
     const bool is_named = meta::names(known.groups[number].reported.members, parts_.node.id());
@@ -462,7 +464,7 @@ bool NodeAdmin::is_level(const meta::Map& known, std::string& why) {
   return lacking == 0;
 }
 
-// ---- verbs -------------------------------------------------------------------------------------
+// ---- administrative commands -------------------------------------------------------------------
 
 void NodeAdmin::command(const meta::Command& command, Done done) {
   parts_.placement.propose(
@@ -525,10 +527,11 @@ void NodeAdmin::set_leader_zones(std::vector<std::string> zones, Done done) {
   command(meta::SetLeaderZones{std::move(zones)}, std::move(done));
 }
 
-// The metrics of a node.
+// ---- metrics -----------------------------------------------------------------------------------
+
 namespace {
 
-// A follower that is late under load gets so long to reach what its leader had.
+// A follower that lags under load has this long to catch up before the node becomes unready.
 constexpr Duration kBehindGrace = Duration::seconds(5);
 
 void collect_net(const os::Net::Counters& net, Metrics& metrics) {
@@ -608,8 +611,7 @@ void NodeAdmin::collect() {
       .set((parts_.clock.now() - begun_).millis() / 1'000);
 }
 
-// Metrics of damage that disks or memory have caused. Each node reports the groups that it leads,
-// so that the sum over all nodes is that of the cluster.
+// Metrics for damage caused by disk or memory errors, and for failed background work.
 void NodeAdmin::collect_damage() {
   Metrics& metrics = parts_.metrics;
   const node::Counters& node = parts_.node.counters();
@@ -654,7 +656,7 @@ void NodeAdmin::collect_layout() {
 }
 
 void NodeAdmin::update_lag() {
-  if (view_ != nullptr) {  // what leaders say is a second old, so it is only a reason to look
+  if (view_ != nullptr) {  // the leaders' reports are a second old, so verify them
     const std::set<GroupId> behind = view_->behind_of(parts_.node.id());
     catch_up_.doubt({behind.begin(), behind.end()}, parts_.clock.now() + kBehindGrace);
   }
@@ -712,7 +714,7 @@ const Metrics& NodeAdmin::metrics() {
   return shown_;
 }
 
-// A process that does not answer is left out, as if it could not be scraped.
+// A process that does not respond is left out, as if it could not be scraped.
 void NodeAdmin::write_all_metrics(UniqueFunction<void(std::string)> done) {
   const std::vector<NodeId> siblings = siblings_of(parts_.config);
   if (siblings.empty()) {

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// NodeAdmin: the cluster pages' view of a node. It sends their verbs as commands to the meta group.
+// NodeAdmin: implements the /cluster API on a node. It reports status, readiness and metrics, and
+// turns administrative requests into commands to the meta group.
 #pragma once
 
 #include <map>
@@ -26,23 +27,23 @@
 
 namespace quorate::server {
 
-// CatchUp: finds out whether the replicas of this node have all that their leaders had a moment
-// ago. A replica that is far behind votes, but its group cannot commit with it until it is level.
+// CatchUp: checks whether the local replicas have caught up with their leaders. A replica that lags
+// far behind can vote, but cannot help its group commit new entries.
 //
-// A follower does not know how far its leader is. So the node asks each leader, by an empty read,
-// and then waits until its own replica has applied as much.
+// A follower does not know the leader's position. So the node sends an empty read to each leader,
+// and waits until the local replica has applied the index in the response.
 
 class CatchUp {
  public:
-  // `node` must outlive it.
+  // `node` must outlive this object.
   explicit CatchUp(node::Node& node) : node_(node) {}
   ~CatchUp() { *alive_ = false; }
   CatchUp(const CatchUp&) = delete;
   CatchUp& operator=(const CatchUp&) = delete;
 
-  // These groups count as behind from `due` on, until they are shown to be level.
+  // Starts a check of these groups. From `due` on, they count as behind until they have caught up.
   void doubt(const std::vector<GroupId>& groups, Instant due);
-  // Continues, and returns the number of groups that count as behind.
+  // Advances the checks, and returns the number of groups that count as behind.
   [[nodiscard]] size_t behind(Instant now);
 
  private:
@@ -61,7 +62,7 @@ class CatchUp {
 
 class NodeAdmin final : public http::Admin {
  public:
-  // The parts that it reads; all must outlive it.
+  // All parts must outlive the NodeAdmin.
   struct Parts {
     const Config& config;
     const env::Clock& clock;
@@ -85,11 +86,11 @@ class NodeAdmin final : public http::Admin {
   void note_backup() override;
   // The identity of the cluster; empty while this node does not know it.
   [[nodiscard]] std::string identity() const;
-  // Sets the source of what other nodes say of themselves; it must outlive every later call.
+  // Sets the source of the other nodes' reports. It must outlive every later call.
   void set_view(const ClusterView& view) { view_ = &view; }
-  // The node has loaded its certificate again.
+  // Called after the node has reloaded its certificate.
   void note_certificate();
-  // Updates for how long followers have been behind. Must be called about once a second.
+  // Updates the replication lag of followers. Must be called about once a second.
   void update_lag();
   [[nodiscard]] const LagWatch& lag() const { return lag_; }
   // From now on the node reports that it is not ready, so that load balancers send it no new
@@ -105,15 +106,15 @@ class NodeAdmin final : public http::Admin {
   void set_leader_zones(std::vector<std::string> zones, Done done) override;
 
  private:
-  // Like ready(), but without the reasons that lie in this process alone.
+  // The part of ready() that checks the cluster map, the leaders and the local replicas.
   [[nodiscard]] bool serves(std::string& why);
   [[nodiscard]] bool is_level(const meta::Map& known, std::string& why);
   void judge_nodes(http::ClusterStatus& status);
-  // Why the peer is not ready, by what it has said after `since`; empty if it is.
+  // Why the peer is not ready, according to a report received after `since`. Empty if it is ready.
   [[nodiscard]] std::string unready(NodeId peer, Instant since) const;
   void add_warnings(const meta::Map& known, http::ClusterStatus& status) const;
   [[nodiscard]] bool is_lease_short() const;
-  // Null while this node has no copy of the meta group, or that is not bootstrapped yet.
+  // Null while this node has no replica of the meta group, or the cluster is not bootstrapped.
   [[nodiscard]] const meta::Map* map() const { return parts_.placement.map(); }
   [[nodiscard]] NodeId leader_of(GroupId group) const;
   [[nodiscard]] bool is_member(const meta::Map& known, GroupId group) const;
@@ -127,7 +128,7 @@ class NodeAdmin final : public http::Admin {
 
   Parts parts_;
   const Instant begun_;
-  // The end of the certificate that the node has loaded. The file may have been replaced since.
+  // The expiry time of the loaded certificate. The file may have been replaced since.
   Result<Stamp> certificate_end_;
   bool stopping_ = false;
   bool is_rebuilt_ = false;
@@ -137,7 +138,7 @@ class NodeAdmin final : public http::Admin {
   uint64_t links_seen_ = 0;
   Instant links_changed_at_;
   LagWatch lag_;
-  Metrics shown_;  // those of the node, and of objects that come and go
+  Metrics shown_;  // the node's metrics plus those of short-lived objects
 };
 
 }  // namespace quorate::server

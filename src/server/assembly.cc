@@ -38,8 +38,8 @@
 namespace quorate::server {
 namespace {
 
-// Identifies the run of the machine's monotonic clock: the same for all processes until a reboot, 0
-// if it is unknown. A container may have a clock of its own.
+// Identifies the epoch of the monotonic clock: the same for all processes until a reboot, or 0 if
+// unknown. A container may have its own time namespace, so its offsets are included.
 uint64_t boot_number() {
   std::ifstream boot("/proc/sys/kernel/random/boot_id");
   std::ifstream offsets("/proc/self/timens_offsets");
@@ -73,8 +73,8 @@ std::string advertised(const std::optional<Address>& told, const Address& listen
   return told ? told->text() : Address{listen.host, port}.text();
 }
 
-// The certificate that the listeners show to clients, and the authority whose certificates they
-// require.
+// The certificate that the listeners present to clients, and the CA that must have signed client
+// certificates if those are required.
 listener::TlsFiles client_tls(const Config& config) {
   const bool required = config.tls_clients == "required";
   return {config.tls_certificate, config.tls_key, required ? config.tls_authority : ""};
@@ -85,8 +85,8 @@ uint64_t memory_limit(const Config& config) {
          config.processes;
 }
 
-// The nodes of an older cluster connect to this one again at least every second, and need up to
-// another one for that.
+// The nodes of an existing cluster reconnect to this one at least every second, and a connection
+// attempt may take another second.
 constexpr Duration kLoneFounderListens = Duration::millis(2'500);
 
 std::vector<node::Peer> initial_nodes(const Config& config) {
@@ -107,8 +107,8 @@ node::Options node_options(const Config& config) {
   node::Options options;
   options.id = NodeId(config.node);
   options.initial = initial_nodes(config);
-  // Nodes of one machine are for trying things out. They should not wait, and if their directories
-  // are lost, then probably all at once.
+  // Nodes on the loopback interface are for experiments. They should start without delay, and would
+  // probably lose all their directories at once anyway.
   if (!config.raft_advertise.value_or(config.raft_listen).is_loopback()) {
     options.lone_founder_listens = kLoneFounderListens;
   }
@@ -159,7 +159,7 @@ Result<std::unique_ptr<Assembly>> Assembly::open(const Config& config, const Log
 }
 
 Assembly::~Assembly() {
-  // Connections hold answers that refer to the node, so they are closed first.
+  // Connections hold pending responses that refer to the node, so they are closed first.
   http_.reset();
   resp_.reset();
   if (spill_ != nullptr) {
@@ -286,8 +286,8 @@ void Assembly::sync_audit() {
   loop_->start(clock_.now() + kAuditSyncInterval, [this] { sync_audit(); });
 }
 
-// Answers leave together with the frames to other nodes: after the disk has its orders, and before
-// the loop waits for it.
+// Responses are sent together with the frames to other nodes: after the disk writes are submitted,
+// and before the loop waits for them.
 UniqueFunction<void(UniqueFunction<void()>)> Assembly::at_end_of_turn() {
   return [this](UniqueFunction<void()> callback) {
     loop_->defer(os::Loop::Phase::kSend, std::move(callback));
@@ -308,11 +308,11 @@ Status Assembly::open_http() {
   if (config_.http_idle_timeout > Duration()) {
     options.idle_timeout = config_.http_idle_timeout;
   } else {
-    options.idle_timeout = Duration::seconds(10LL * 366 * 86'400);  // "never" to every timer
+    options.idle_timeout = Duration::seconds(10LL * 366 * 86'400);  // in effect, never
   }
   options.gate = gate_.get();
   options.identity = [this] { return admin_->identity(); };
-  if (gate_ == nullptr && !config_.tls()) {  // else a page gets in by neither name
+  if (gate_ == nullptr && !config_.tls()) {  // else auth or TLS defeats DNS rebinding
     options.hosts.emplace(host_names(config_));
   }
   http_ = std::make_unique<http::Server>(loop_->context(), clock_, router_, options, &metrics_);
@@ -337,7 +337,7 @@ std::string Assembly::resp_address() const {
 
 Status Assembly::open_resp() {
   resp::Frontend::Options options;
-  // A command that names a client of another process must not find one here.
+  // Keep client ids disjoint between processes, so that a command never hits the wrong client.
   options.server.id_base = config_.processes > 1 ? resp::kIdsPerNode * config_.node : 0;
   options.server.connections_max = config_.resp_connections_max;
   options.server.idle_timeout = config_.resp_idle_timeout;
@@ -372,16 +372,16 @@ Status Assembly::open_resp() {
   return Status::success();
 }
 
-// Logs when the node becomes ready or stops being so. A scrape sees that too, but not the exact
-// time.
+// The periodic housekeeping of the server. It also logs readiness changes, whose exact time a
+// metrics scrape would not show.
 void Assembly::watch() {
   if (options_.ends_by_itself && !failure().ok()) {
-    loop_->stop();  // who runs it says why
+    loop_->stop();  // the caller of run() reports the failure
     return;
   }
   std::string why;
   const bool ready = admin_->ready(why);
-  if (!stopping_) {  // that it stops is said once
+  if (!stopping_) {  // stop() has already logged the shutdown
     tell_ready(ready, why);
   }
   if (options_.ends_by_itself && !stopping_ && placement_->dismissed()) {
@@ -405,7 +405,7 @@ void Assembly::watch() {
   loop_->start(now + kWatchInterval, [this] { watch(); });
 }
 
-// A reason that only holds for a moment during startup is not logged; a lasting one is.
+// Logs changes of readiness. A reason for being unready is logged during startup only if it lasts.
 void Assembly::tell_ready(bool ready, const std::string& why) {
   const Instant now = clock_.now();
   // The progress of a rebuild is part of the reason, and is logged every few seconds.
@@ -427,7 +427,7 @@ void Assembly::tell_ready(bool ready, const std::string& why) {
   }
 }
 
-// Refused connections show wrong settings of this node or another one, so they are logged.
+// Refused connections indicate a misconfiguration of this node or another one, so they are logged.
 void Assembly::tell_refusals(Instant now) {
   const os::Net::Counters& net = net_->counters();
   const uint64_t refused = net.refused_hello + net.refused_tls + net.refused_twins;
@@ -503,8 +503,8 @@ bool Assembly::can_hand_over() const {
   return false;
 }
 
-// Waits until others lead, while this node still forwards requests; then closes the connections of
-// clients.
+// Waits until other nodes have taken over the leaderships, and then closes the client connections.
+// The node still forwards requests meanwhile.
 void Assembly::finish_stop(Instant deadline) {
   // Values that only this node has are saved first, because the next leader would not have them.
   const bool is_saving = !caches_->is_saved() && clock_.now() < save_until_;
@@ -528,8 +528,7 @@ void Assembly::finish_stop(Instant deadline) {
   drain_frontends(end);
 }
 
-// While the node waits for its clients, leaderships that it gave away might return to balance the
-// load.
+// While the node drains its clients, leader balancing may move leaderships back to it.
 void Assembly::keep_leading_nothing() {
   if (hands_over_ && can_hand_over()) {
     node_->replicas().give_up_leadership();

@@ -53,35 +53,36 @@ class RespTopology;
 class Assembly {
  public:
   struct Options {
-    bool http = true;  // an embedded node may do without
+    bool http = true;  // an embedded node may turn it off
     bool resp = true;
     // If true, run() returns when the node has failed or was removed from the cluster. Otherwise
     // the process stays, and reports why it does not serve.
     bool ends_by_itself = false;
-    bool owns_heap = false;  // the process is only this node, which may return freed memory
+    bool owns_heap = false;  // the process runs only this node, so it may trim the heap
     coherence::Exclusion* shared_cache = nullptr;  // see node::CacheOptions
   };
 
-  // `log` must outlive it.
+  // `log` must outlive the Assembly.
   [[nodiscard]] static Result<std::unique_ptr<Assembly>> open(const Config& config, const Log& log,
                                                               const Options& options);
   ~Assembly();
   Assembly(const Assembly&) = delete;
   Assembly& operator=(const Assembly&) = delete;
 
-  // Turns the loop until stop() has done its work, or loop().stop(); see also Options.
+  // Runs the event loop until stop() has finished or loop().stop() is called; see also Options.
   void run() { loop_->run(); }
   enum class Others { kGoOn, kStopToo };
-  // Hands leaderships over, unless the others stop at the same time, finishes requests under way,
-  // then ends run(). At most Config::stop_timeout; called again, at once.
+  // Shuts down gracefully: transfers leaderships (unless the other nodes stop too), finishes
+  // requests in progress, and then ends run(). Takes at most Config::stop_timeout. A second call
+  // stops at once.
   void stop(Others others = Others::kGoOn);
-  // Reads the certificate, its key and the authority again. Open connections stay. After a failure
-  // the node goes on with the old ones.
+  // Reloads the certificate, its key and the CA certificate. Open connections stay. On failure the
+  // node keeps the old ones.
   [[nodiscard]] Status reload_certificates();
 
   [[nodiscard]] os::Loop& loop() { return *loop_; }
   [[nodiscard]] node::Node& node() { return *node_; }
-  // The disk did something that the process must not outlive.
+  // A disk error after which the process must exit, or success.
   [[nodiscard]] const Status& failure() const {
     return node_->failure().ok() ? spill_->damage() : node_->failure();
   }
@@ -89,11 +90,11 @@ class Assembly {
   [[nodiscard]] kv::Api& kv() { return *kv_; }
   [[nodiscard]] kv::Keyspaces& keyspaces() { return *keyspaces_; }
   [[nodiscard]] Services& services() { return *services_; }
-  // hit() on any thread, if the options have a shared cache.
+  // Its hit() may be called from any thread if Options::shared_cache is set.
   [[nodiscard]] coherence::Front& cache_memory() { return node_->cache(); }
   [[nodiscard]] NodeAdmin& admin() { return *admin_; }
   [[nodiscard]] const Config& config() const { return config_; }
-  // The ports in use; they differ from the configuration where that says 0.
+  // The ports in use. They differ from the configuration if that specifies port 0.
   [[nodiscard]] uint16_t http_port() const { return http_port_; }
   [[nodiscard]] uint16_t resp_port() const { return resp_port_; }
 
@@ -128,7 +129,7 @@ class Assembly {
   std::unique_ptr<os::Loop> loop_;
   std::unique_ptr<os::Disk> disk_;
   std::unique_ptr<os::Net> net_;
-  std::unique_ptr<rpc::PackingNet> packing_;  // how the node reaches net_
+  std::unique_ptr<rpc::PackingNet> packing_;  // wraps net_ with compression
   std::unique_ptr<node::SpillFiles> spill_;
   state::Registry registry_;
   std::unique_ptr<node::Node> node_;
@@ -139,13 +140,13 @@ class Assembly {
   std::unique_ptr<NodeAdmin> admin_;
   std::unique_ptr<Console> console_;
   std::unique_ptr<PasswordWorker> passwords_;
-  std::unique_ptr<Audit> audit_;  // this and the gate: where access is controlled
+  std::unique_ptr<Audit> audit_;  // null without access control, as is gate_
   std::unique_ptr<NodeGate> gate_;
   std::unique_ptr<NodeAccess> access_;
   std::unique_ptr<kv::Api> kv_;
   std::unique_ptr<KeyGroups> key_groups_;  // tells kv_ where the keys are
   std::unique_ptr<kv::Keyspaces> keyspaces_;
-  std::shared_ptr<listener::Tls> tls_;  // for clients; null: in the clear
+  std::shared_ptr<listener::Tls> tls_;  // for clients; null without TLS
   http::Router router_;
   std::unique_ptr<http::Server> http_;
   uint16_t http_port_ = 0;
@@ -153,15 +154,15 @@ class Assembly {
   std::unique_ptr<resp::Frontend> resp_;
   uint16_t resp_port_ = 0;
   Chronicle chronicle_{log_};
-  bool ready_ = false;       // as told last
-  std::string why_ = "new";  // ... or about to be told; empty: it is ready
+  bool ready_ = false;       // as last logged
+  std::string why_ = "new";  // the reason for being unready; empty if ready
   Instant why_since_;
   bool is_told_ = false;
-  Instant lag_at_;  // when followers are looked at next
+  Instant lag_at_;  // next update of the replication lag
   uint64_t refusals_told_ = 0;
   uint64_t lost_writes_told_ = 0;
-  uint64_t diverged_told_ = 0;  // replicas, as far as the log says
-  Instant refusals_at_;         // when they may be told again
+  uint64_t diverged_told_ = 0;  // diverged replicas already logged
+  Instant refusals_at_;         // earliest time to log refused links again
   bool stopping_ = false;
   bool hands_over_ = false;
   Instant save_until_;

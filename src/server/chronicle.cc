@@ -61,7 +61,7 @@ void Chronicle::check_leaders(const http::ClusterStatus& status) {
   }
 }
 
-// While replicas move, the warnings change with each look. Only those that stay are logged.
+// While replicas move, the warnings change with each poll. Only stable ones are logged.
 void Chronicle::check_warnings(const http::ClusterStatus& status) {
   constexpr int kStablePolls = 5;
   std::map<std::string, int> seen;

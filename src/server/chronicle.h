@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Chronicle: writes to the log what has changed in the cluster, as this node sees it: peers that
-// die or return, members, leaders, snapshots that arrive, and work in the background that fails.
+// Chronicle: logs changes in the cluster as this node sees them: peers that die or return,
+// membership, leaders, installed snapshots, and failed background work.
 //
-// It compares with its last look, so a change that is undone in between is not logged.
+// It compares each status with the previous one, so a change that is undone in between is not
+// logged.
 #pragma once
 
 #include <cstdint>
@@ -18,10 +19,10 @@ namespace quorate::server {
 
 class Chronicle {
  public:
-  // The same kind of failure is logged at most so often.
+  // The minimum interval between log lines for the same kind of failure.
   static constexpr Duration kBetweenRetries = Duration::seconds(10);
 
-  // `log` must outlive it.
+  // `log` must outlive this object.
   explicit Chronicle(const Log& log) : log_(log) {}
 
   void observe(const http::ClusterStatus& status);
@@ -44,7 +45,7 @@ class Chronicle {
   const Log& log_;
   std::map<NodeId, Peer> peers_;
   std::map<GroupId, NodeId> leaders_;
-  std::map<std::string, int> warnings_;  // seen in so many looks in a row
+  std::map<std::string, int> warnings_;  // consecutive polls that showed each
   std::map<std::string_view, Told> retries_;
   uint64_t snapshots_installed_ = 0;
 };

@@ -24,7 +24,7 @@ int wrong_usage(const std::string& command, const std::string& text) {
   return kExitUsage;
 }
 
-// quorate audit: looks at audit logs, without a server.
+// quorate audit: verifies audit logs offline.
 namespace {
 
 constexpr std::string_view kAuditHelp = R"(quorate audit verify [FLAGS] DATA|FILE...
@@ -119,7 +119,7 @@ int audit_main(const Words& words) {
   return 0;
 }
 
-// quorate certs: the cluster's own certificates.
+// quorate certs: creates and lists the cluster's certificates.
 namespace {
 
 constexpr std::string_view kCertsHelp = R"(quorate certs COMMAND
@@ -151,7 +151,7 @@ bool is_number(const std::string& text) {
   return error == std::errc() && end == text.data() + text.size() && number > 0;
 }
 
-// It becomes a file's name.
+// The name becomes part of a file name, so only safe characters are allowed.
 bool is_name(const std::string& text) {
   return text.size() <= 64 && !text.empty() && text[0] != '.' &&
          text.find_first_not_of(

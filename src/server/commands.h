@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands of the binary that start servers or speak of their configuration. Each takes the
-// words behind its name and gives the exit code.
+// The subcommands that run or configure a server. Each takes the arguments after its name and
+// returns the exit code.
 #pragma once
 
 #include <string>
@@ -13,11 +13,11 @@ namespace quorate::server {
 
 using Words = std::vector<std::string>;
 
-// The exit codes of a server for its supervisor; the units of deploy/ use them.
-inline constexpr int kExitStopped = 0;  // it was told to, or was removed from its cluster
-inline constexpr int kExitFailed = 1;   // a full disk, a port in use: starting it again may help
-inline constexpr int kExitUsage = 2;    // its settings are wrong
-inline constexpr int kExitRefused = 3;  // its data or its cluster: only a person can help
+// The exit codes of a server. The service units in deploy/ depend on them.
+inline constexpr int kExitStopped = 0;  // stopped on request, or removed from its cluster
+inline constexpr int kExitFailed = 1;   // a full disk, a port in use: a restart may help
+inline constexpr int kExitUsage = 2;    // invalid settings
+inline constexpr int kExitRefused = 3;  // rejected by its data or cluster: needs an operator
 
 [[nodiscard]] int server_main(const Words& words);
 [[nodiscard]] int dev_main(const Words& words);
@@ -25,11 +25,11 @@ inline constexpr int kExitRefused = 3;  // its data or its cluster: only a perso
 [[nodiscard]] int certs_main(const Words& words);
 [[nodiscard]] int audit_main(const Words& words);
 
-// Both say on standard error what is wrong, and give the exit code.
+// Both print the error to standard error, and return the exit code.
 int failed(const Status& status);
 int wrong_usage(const std::string& command, const std::string& text);
 
-// The file named by --config (taken out of the words), the environment, and the other words.
+// Collects the file named by --config, the environment, and the remaining arguments.
 [[nodiscard]] Result<ConfigSources> read_sources(Words words);
 
 }  // namespace quorate::server

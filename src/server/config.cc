@@ -37,7 +37,7 @@ class Parser {
   }
 
  private:
-  // The part of the file to skip after an error, because it cannot be read without the faulty part.
+  // How much to skip after an error: the rest of the line, of the list, or of the section.
   enum class Within : uint8_t { kLine, kList, kSection };
 
   [[nodiscard]] std::string origin() const {
@@ -54,8 +54,8 @@ class Parser {
                                                      : wrong("unexpected text after the value");
   }
 
-  // Skips to the next statement: the next line; after a list the next line that is no part of one;
-  // after a section without a name the next section.
+  // Error recovery: skips to the next line, past the rest of a broken list, or, after a section
+  // without a name, to the next section.
   void pass_over() {
     do {
       at_ = std::min(text_.find('\n', at_), text_.size());
@@ -204,7 +204,7 @@ class Parser {
   size_t at_ = 0;
   int line_ = 1;
   std::string section_;
-  std::string name_;  // of the setting at hand
+  std::string name_;  // of the setting being parsed
   Within within_ = Within::kLine;
   ParsedFile out_;
 };
@@ -289,7 +289,7 @@ class Collector {
                        [&flag](const ConfigKey& each) { return flag_of(each.name) == flag; });
       if (key == config_keys().end()) {
         unknown_flag(flag);
-        // The next word is the value of the unknown flag and not another mistake.
+        // Skip the unknown flag's value, so that it is not reported as a second error.
         i += !value && i + 1 < arguments.size() && !arguments[i + 1].starts_with("--") ? 1 : 0;
         continue;
       }
@@ -373,13 +373,12 @@ Collector collect(const ConfigSources& sources) {
   return collector;
 }
 
-// An address that stands for every interface of this machine: valid to listen on, but not to
-// connect to.
+// True for a wildcard address, on which a node can listen but to which nobody can connect.
 bool is_any(const Address& address) {
   return address.host == "0.0.0.0" || address.host == "::" || address.host == "[::]";
 }
 
-// `left` stands for so many ports in a row.
+// True if `right` falls into the range of `ports` consecutive ports that starts at `left`.
 bool collide(const Address& left, uint32_t ports, const Address& right) {
   return right.port >= left.port && right.port < left.port + ports && left.port != 0 &&
          (left.host == right.host || is_any(left) || is_any(right));
@@ -614,7 +613,7 @@ std::vector<std::string> doubts_about(const Config& config) {
 
 std::vector<std::string> doubts_about_variables(const std::vector<std::string>& variables) {
   constexpr std::string_view kOurs = "QUORATE_";
-  // These variables belong to the command line and to the programs that it starts.
+  // Besides the settings, these variables are used by the CLI and the programs that it starts.
   std::vector<std::string> names = {"QUORATE_NODES",      "QUORATE_TOKEN",     "QUORATE_USER",
                                     "QUORATE_PASSWORD",   "QUORATE_LOCK_NAME", "QUORATE_LOCK_TOKEN",
                                     "QUORATE_LOCK_OWNER", "QUORATE_JOBS"};

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Config: the settings of a server, from four sources. The later ones win: defaults, the file, the
-// environment (QUORATE_HTTP_LISTEN), flags (--http-listen).
+// Config: the settings of a server. They come from four sources, in increasing priority: defaults,
+// the file, the environment (QUORATE_HTTP_LISTEN), and flags (--http-listen).
 //
-// One table (config_keys()) names each key with its default, its help and the function that reads
-// it. The parser, the environment, the flags, `quorate config` and docs/guide/config.md are all
-// generated from it. An invalid value is refused with its origin; an unknown key is refused with
-// the key that was probably meant.
+// One table (config_keys()) lists each key with its default, its help text and its parser.
+// Environment variables, flags, `quorate config` and docs/guide/config.md are all derived from it.
+// The error for an invalid value names its origin, and the error for an unknown key suggests the
+// closest one.
 #pragma once
 
 #include <cstdint>
@@ -21,18 +21,18 @@
 
 namespace quorate::server {
 
-// Parses the text of the configuration file; config.h defines the keys.
+// The syntax of the configuration file:
 //
 //   # a comment
 //   [http]                                   the section goes before its keys: http.listen
 //   listen = "0.0.0.0:8001"                  quotes around text; \" \\ \n \t inside
-//   connections_max = 20000                  numbers and true/false stand bare
+//   connections_max = 20000                  numbers and true/false have no quotes
 //   [cluster]
 //   nodes = ["1=10.0.0.1:9001",              a list may span lines
 //            "2=10.0.0.2:9001"]
 //
-// This is a subset of TOML: every such file is valid TOML, and a line that is not understood is an
-// error, never skipped. Reading continues after it, so that all errors are reported at once.
+// This is a subset of TOML. A line that is not understood is an error, and is never skipped
+// silently. Parsing continues after an error, so that all errors are reported at once.
 
 struct Setting {
   std::string name;                 // with its section: "http.listen"
@@ -44,7 +44,7 @@ struct Setting {
 struct FileProblem {
   std::string origin;
   std::string text;
-  std::string name;  // of the setting that it leaves without a value; may be empty
+  std::string name;  // the affected setting; may be empty
 };
 
 struct ParsedFile {
@@ -52,7 +52,7 @@ struct ParsedFile {
   std::vector<FileProblem> problems;
 };
 
-// `file` is its name, for the origins.
+// `file` is the file's name, used only for the origins.
 [[nodiscard]] ParsedFile parse_config_file(std::string_view text, std::string_view file);
 
 enum class LogLevel : uint8_t { kInfo, kWarning, kError };
@@ -91,12 +91,12 @@ struct Config {
 
   Address http_listen{"127.0.0.1", 8001};
   std::optional<Address> http_advertise;
-  std::vector<std::string> http_hosts;  // besides those that host_names() finds
-  uint64_t http_connections_max = 0;    // set by its default in the table, as all numbers are
+  std::vector<std::string> http_hosts;  // in addition to the configured addresses
+  uint64_t http_connections_max = 0;    // the real defaults are in config_keys()
   Duration http_idle_timeout;
   std::string http_page;
 
-  std::optional<Address> resp_listen;  // none: not served
+  std::optional<Address> resp_listen;  // not set: the Redis protocol is off
   std::optional<Address> resp_advertise;
   uint64_t resp_connections_max = 0;
   Duration resp_idle_timeout;
@@ -113,7 +113,7 @@ struct Config {
   std::vector<Address> cluster_join;
   Duration cluster_replace_after;
 
-  std::string tls_directory;  // as `quorate certs` fills it; or each file by itself:
+  std::string tls_directory;  // written by `quorate certs`; or name each file below
   std::string tls_authority;
   std::string tls_certificate;
   std::string tls_key;
@@ -147,7 +147,7 @@ struct Config {
 struct ConfigKey {
   std::string_view name;      // "http.listen"
   std::string_view type;      // for people: "address", "duration", ...
-  std::string_view fallback;  // the default, as it would be written without quotes
+  std::string_view fallback;  // the default value, without quotes
   std::string_view help;
   Status (*set)(Config& config, const std::vector<std::string>& values);
   bool list = false;
@@ -155,7 +155,7 @@ struct ConfigKey {
 
 [[nodiscard]] std::span<const ConfigKey> config_keys();
 [[nodiscard]] const ConfigKey* find_config_key(std::string_view name);
-// "QUORATE_HTTP_LISTEN" and "--http-listen" of "http.listen".
+// Both derive from a key's name: "http.listen" gives "QUORATE_HTTP_LISTEN" and "--http-listen".
 [[nodiscard]] std::string variable_of(std::string_view name);
 [[nodiscard]] std::string flag_of(std::string_view name);
 
@@ -164,21 +164,21 @@ struct ConfigSources {
   std::string file_name;
   std::function<std::optional<std::string>(const std::string&)> environment;  // may be empty
   std::vector<std::string> arguments;       // "--http-listen", "x:1" or "--http-listen=x:1"
-  std::vector<std::string> variables = {};  // the names of all there are
-  std::string host_name = {};               // of this machine: where a node that is alone is found
+  std::vector<std::string> variables = {};  // the names of all environment variables
+  std::string host_name = {};               // advertised by a single-node cluster
 };
 
 // Reports all errors at once, one per line.
 [[nodiscard]] Result<Config> load_config(const ConfigSources& sources);
 
-// The host names that a request to a node without access control may have (http/hosts.h):
-// http.hosts, and the configured addresses of this node and the others of its cluster.
+// The Host headers that a node without access control accepts (http/hosts.h): http.hosts, and the
+// configured addresses of this node and its peers.
 [[nodiscard]] std::vector<std::string> host_names(const Config& config);
 
-// Warnings about settings that are valid but probably a mistake, a sentence each: for `quorate
-// config check`, and for the log of a node that starts with them.
+// Warnings about settings that are valid but probably a mistake, one sentence each. They are shown
+// by `quorate config check` and logged at startup.
 [[nodiscard]] std::vector<std::string> doubts_about(const Config& config);
-// Warnings about variables that look like a setting but are none.
+// Warnings about environment variables that look like a misspelled setting.
 [[nodiscard]] std::vector<std::string> doubts_about_variables(
     const std::vector<std::string>& variables);
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The table of keys, and the readers of their types.
+// The table of configuration keys, and the parsers of their types.
 #include <algorithm>
 #include <array>
 #include <cctype>
@@ -34,7 +34,7 @@ struct Suffix {
   uint64_t factor;
 };
 
-// The longest suffix that fits; the number before it.
+// Parses a number followed by one of the unit suffixes, and returns it multiplied by the unit.
 Result<uint64_t> read_scaled(std::string_view text, std::span<const Suffix> suffixes,
                              const char* expected) {
   for (const Suffix& suffix : suffixes) {
@@ -142,7 +142,7 @@ Status one_of(const std::string& value, std::initializer_list<std::string_view> 
   return wrong("must be one of " + list);
 }
 
-// These names appear in tables, in labels of metrics, and in lists with commas.
+// These names appear in tables, metric labels and comma-separated lists, so they must be plain.
 template <std::string Config::*field>
 Status name(Config& config, const Values& values) {
   const bool is_plain = std::ranges::all_of(values[0], [](unsigned char c) {
@@ -216,7 +216,7 @@ Status set_join(Config& config, const Values& values) {
   return Status::success();
 }
 
-// The single timings come after the preset in the table, so that they can correct it.
+// The individual timings come after the preset in the table, so that they override it.
 Status set_preset(Config& config, const Values& values) {
   const std::string& name = values[0];
   RETURN_IF_ERROR(one_of(name, {"development", "testing", "production", "continent", "global"}));

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Hazards: zones and hosts whose failure would stop groups.
+// Hazards: finds the zones and hosts whose failure would cost groups their majority.
 //
-// One zone for all nodes is no hazard that an operator must be told of, and neither is a group that
-// has too few voters to lose any.
+// A zone or host that contains all nodes is not reported, and neither is a group that has too few
+// voters to survive any failure.
 #pragma once
 
 #include <map>
@@ -27,13 +27,12 @@ struct Hazard {
 // "1,4,7", or "1,2,3,4,5,6,7,8 and 90 more".
 [[nodiscard]] std::string list_of_groups(const std::vector<GroupId>& groups);
 
-// A node may stop if every group keeps a majority of ready voters without its host.
-
-// Sets NodeStatus::must_run, from `ready` and the voters of the groups. It holds for one host at a
-// time.
+// Sets NodeStatus::must_run for each node that must not be stopped. A node may stop if every group
+// keeps a majority of ready voters without the node's host. The result assumes that only one host
+// stops at a time.
 inline void find_must_run(http::ClusterStatus& status) {
   std::map<NodeId, bool> is_ready;
-  std::map<NodeId, NodeId> host_of;  // by its first node
+  std::map<NodeId, NodeId> host_of;  // a host is identified by its first node
   std::map<std::pair<std::string, std::string>, NodeId> hosts;
   for (const http::NodeStatus& node : status.nodes) {
     is_ready[node.id] = node.ready;
@@ -41,7 +40,7 @@ inline void find_must_run(http::ClusterStatus& status) {
                            ? node.id
                            : hosts.try_emplace({node.zone, node.host}, node.id).first->second;
   }
-  std::map<NodeId, size_t> needed_by;  // so many groups
+  std::map<NodeId, size_t> needed_by;  // number of groups that need each host
   for (const http::GroupStatus& group : status.groups) {
     std::map<NodeId, size_t> ready_on;
     size_t ready = 0;

@@ -39,7 +39,7 @@ std::string own_raft_address(const Config& config) {
   return config.raft_advertise.value_or(config.raft_listen).text();
 }
 
-// This very node was announced before: by a person, or by a start that was cut short.
+// True if this node is already registered, by an operator or by an interrupted start.
 bool is_announced(const json::object& status, const Config& config) {
   const json::value* const nodes = status.if_contains("nodes");
   if (nodes == nullptr || !nodes->is_array()) {
@@ -83,7 +83,8 @@ Result<json::object> learn(const client::Answer& answer, Config& config) {
                                               std::to_string(config.cluster_id));
   }
   config.cluster_id = id;
-  config.cluster_groups = static_cast<uint32_t>(groups->get_array().size() - 1);  // less the meta
+  // The list includes the meta group.
+  config.cluster_groups = static_cast<uint32_t>(groups->get_array().size() - 1);
   const json::value* partitions = body.get_object().if_contains("partitions");
   if (partitions == nullptr || !partitions->is_int64() || partitions->get_int64() < 1 ||
       partitions->get_int64() > int64_t{config.cluster_groups}) {
@@ -119,7 +120,7 @@ Status join_cluster(Config& config, const Log& log) {
   const json::object self = {{"id", config.node},
                              {"raft", own_raft_address(config)},
                              {"http", config.http_advertise.value_or(config.http_listen).text()}};
-  // The meta group gives the same address the same number, so that a repetition is harmless.
+  // A retry is harmless, because the meta group gives the same address the same id.
   const Result<client::Answer> added = client.call({.method = "POST",
                                                     .target = "/cluster/nodes",
                                                     .body = json::serialize(self),

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Join: how a new node becomes part of a cluster that runs: it asks one of its nodes by HTTP what
-// the cluster is like, and announces itself. The cluster then brings it the meta group, and its
-// share of the others once it has caught up.
+// Join: adds a new node to a running cluster. The node fetches the cluster's parameters from a
+// member over HTTP, and registers itself. The cluster then sends it the meta group and, once that
+// has caught up, its share of the other groups.
 #pragma once
 
 #include "base/status.h"
@@ -10,8 +10,8 @@
 
 namespace quorate::server {
 
-// Blocking. Fills in what only the cluster knows (its id and number of groups). Harmless if the
-// node was announced before; does nothing if its data directory has a log already.
+// Blocks until the node is registered, and fills in the cluster's id and number of groups. It is
+// idempotent, and does nothing if the data directory already has a log.
 [[nodiscard]] Status join_cluster(Config& config, const Log& log);
 
 }  // namespace quorate::server

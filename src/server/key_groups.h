@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// KeyGroups: tells an Api in which groups the keys of the default keyspace are. A node with a new
-// directory learns it from its peers, and sends no request to another node before.
+// KeyGroups: tells a kv::Api which groups hold the default keyspace. A node with a new directory
+// learns this from its peers, and forwards no request until then.
 #pragma once
 
 #include <vector>
@@ -12,7 +12,7 @@ namespace quorate::server {
 
 class KeyGroups {
  public:
-  // Both must outlive it.
+  // Both must outlive this object.
   KeyGroups(node::Node& node, kv::Api& kv) : node_(node), kv_(kv) {
     define();
     node_.listeners().on_size(this, [this] { define(); });

@@ -77,7 +77,7 @@ Log::Sink standard_error_sink() {
     while (!line.empty()) {
       const ssize_t n = ::write(STDERR_FILENO, line.data(), line.size());
       if (n <= 0) {
-        return;  // nobody is left to tell
+        return;  // there is nowhere to report the error
       }
       line.remove_prefix(static_cast<size_t>(n));
     }

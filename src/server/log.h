@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// Log: one line per event, for people and for programs:
+// Log: the server's log, with one line per event, readable by people and programs:
 //
 //   2026-01-31T12:00:00.123456Z info  leader group=3 node=2 term=7 why="election won"
 //
-// Time, level, the event's name, then fields. A value is quoted if it is not one plain word. No
-// secret is ever a field: values of keys, tokens and certificates' contents are not logged.
-// One Log per process, used on one thread; a line is one write, so that lines of several processes
-// on one terminal do not mix.
+// A line has the time, the level, the event's name, and fields. A value is quoted unless it is one
+// plain word. Secrets are never logged: no values of keys, tokens or certificate contents. Each
+// process has one Log, used on one thread. A line is written with a single write(), so that the
+// lines of several processes do not interleave.
 #pragma once
 
 #include <concepts>
@@ -39,7 +39,7 @@ class Log {
  public:
   using Sink = std::function<void(std::string_view line)>;
 
-  // Lines go to `sink`, with their line feed. The clock must outlive it.
+  // `sink` receives each line with its line feed. The clock must outlive the Log.
   Log(const env::Clock& clock, LogLevel level, Sink sink);
 
   void info(std::string_view event, std::initializer_list<Field> fields = {}) const {

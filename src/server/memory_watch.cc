@@ -10,16 +10,16 @@
 namespace quorate::server {
 namespace {
 
-// Less is soon used again.
+// Smaller amounts are not worth returning, because they will soon be reused.
 constexpr uint64_t kReturnedBytesMin = 32 * 1024 * 1024;
 
-// A look visits every group, so thousands of them are looked at less often.
+// A poll visits every group, so its interval grows with their number.
 constexpr Duration kPausePerGroup = Duration::micros(250);
 
 }  // namespace
 
-// The resident size of the process does not show how much memory is left, because the heap keeps
-// some of what was freed. The size of the state does.
+// The limit applies to the size of the state and not to the resident size of the process, because
+// the heap retains some freed memory.
 void MemoryWatch::poll(Instant now) {
   if (now < next_check_at_) {
     return;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // MemoryWatch: keeps the state of a node within its limit, and returns freed memory to the system.
 //
-// While the state is larger than the limit, commands that need more memory are refused. A service
-// that holds little is exempt, so that the backlog of a queue stops neither locks nor small keys.
+// While the state exceeds the limit, commands that need more memory are rejected. A service that
+// uses little memory is exempt, so that a queue's backlog blocks neither locks nor small keys.
 #pragma once
 
 #include <array>
@@ -18,7 +18,7 @@ namespace quorate::server {
 
 class MemoryWatch {
  public:
-  // A service may always grow to this part of the limit.
+  // A service may always grow to 1/kReservedParts of the limit.
   static constexpr uint64_t kReservedParts = 16;
 
   struct Parts {
@@ -26,7 +26,8 @@ class MemoryWatch {
     Metrics& metrics;
     const Log& log;
   };
-  // All parts must outlive it. `returns_memory` is false in a library: the heap is its program's.
+  // All parts must outlive this object. `returns_memory` is false in a library, because the heap
+  // belongs to the host program.
   MemoryWatch(const Parts& parts, uint64_t bytes_max, bool returns_memory)
       : parts_(parts), bytes_max_(bytes_max), returns_memory_(returns_memory) {}
 
@@ -44,7 +45,7 @@ class MemoryWatch {
   const uint64_t bytes_max_;
   const bool returns_memory_;
   node::Node::ServiceSet refused_;
-  uint64_t peak_ = 0;  // since memory was last returned
+  uint64_t peak_ = 0;  // largest state since memory was last returned
   std::optional<os::HeapSweep> sweep_;
   Instant next_check_at_;
 };

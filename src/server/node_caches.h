@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// NodeCaches: connects the caches of a node with its memory, with the other nodes, and with the
-// Redis servers behind their regions.
+// NodeCaches: connects the cache service to this node's memory, to the other nodes, and to the
+// Redis servers that back its regions. The file also collects cache usage and metrics.
 #pragma once
 
 #include <cstdint>
@@ -19,14 +19,13 @@
 
 namespace quorate::server {
 
-// Collects the usage of a cache region from all nodes: each node only knows its own memory, so the
-// node that a client asks has to ask the others.
+// Each node knows only its own memory, so the usage of a region is collected from all nodes.
 
-// The first byte of the question; the others are in server/console/sample.h.
+// The first byte of the usage request. The other kinds are in server/console/sample.h.
 inline constexpr uint8_t kAsksForCache = 4;
-// Answers the question of another node.
+// Responds to the usage request of another node.
 [[nodiscard]] std::string answer_usage(const node::Node& node, std::string_view question);
-// The node's own usage and those of the peers that answer, by their numbers.
+// Passes `done` the usage of this node and of the peers that respond, sorted by node id.
 void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::KeyspaceId region,
                    service::cache::Caches::Usages done);
 
@@ -36,7 +35,7 @@ void collect_cache(const coherence::Front& front, Metrics& metrics);
 
 class NodeCaches {
  public:
-  // `peers` returns the other nodes that are alive. All must outlive it.
+  // `peers` returns the other nodes that are alive. The references must outlive this object.
   NodeCaches(service::cache::Caches& caches, node::Node& node, const RedisLink::World& world,
              std::function<std::vector<NodeId>()> peers);
 

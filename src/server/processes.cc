@@ -22,7 +22,8 @@ namespace quorate::server {
 namespace {
 
 constexpr Duration kRestartPause = Duration::seconds(1);
-// If the first process fails so soon, a port is in use, and the user should see that at once.
+// If the first process fails this early, a port is probably in use. The supervisor then exits
+// instead of restarting it, so that the user sees the error.
 constexpr Duration kStartupPeriod = Duration::seconds(2);
 
 std::string removal_mark(const Config& process) { return process.data + "/removed"; }
@@ -32,7 +33,8 @@ bool exists(const std::string& path) {
   return std::filesystem::exists(path, ignored);
 }
 
-// The kernel would also let the processes share their ports with those of another server.
+// With SO_REUSEPORT, the processes would silently share their ports with another server, so check
+// first that the ports are free.
 Status check_ports(const Config& machine) {
   for (const Address& address :
        {machine.http_listen, machine.resp_listen.value_or(machine.http_listen)}) {
@@ -50,7 +52,7 @@ class Supervisor {
     for (const int signal : {SIGTERM, SIGINT, SIGUSR1, SIGHUP, SIGCHLD}) {
       sigaddset(&awaited_, signal);
     }
-    std::signal(SIGCHLD, SIG_DFL);  // if it were ignored, no child could be waited for
+    std::signal(SIGCHLD, SIG_DFL);  // waitpid() fails if SIGCHLD is ignored
     sigprocmask(SIG_BLOCK, &awaited_, &usual_);
   }
 
@@ -92,11 +94,13 @@ class Supervisor {
       children_[process] = {pid, pid > 0 ? std::nullopt : std::optional(later())};
       return;
     }
-    // Ctrl-C must reach it only once, because a second signal stops it without a hand-over.
+    // The child gets its own process group, so that Ctrl-C reaches it only once, through the
+    // supervisor. A second signal would stop it without transferring its leaderships.
     setpgid(0, 0);
     prctl(PR_SET_PDEATHSIG, SIGKILL);
-    std::signal(SIGHUP, SIG_IGN);  // until it has a certificate that it could reload
+    std::signal(SIGHUP, SIG_IGN);  // until it has a certificate to reload
     sigprocmask(SIG_SETMASK, &usual_, nullptr);
+    // The supervisor may have died before prctl() took effect.
     _exit(getppid() == supervisor ? serve_(config_of_process(machine_, process)) : kExitFailed);
   }
 
@@ -227,9 +231,9 @@ int supervise(const Config& machine, const Log& log, const std::function<int(Con
   return Supervisor(machine, log, serve).run();
 }
 
-// The series of a family must stand together, behind its lines HELP and TYPE.
+// Prometheus requires the series of a family to be adjacent, after its HELP and TYPE lines.
 std::string join_metrics(const std::vector<MetricsOfNode>& all) {
-  std::map<std::string, std::string> families;  // by the line HELP
+  std::map<std::string, std::string> families;  // keyed by the HELP line
   for (const auto& [node, text] : all) {
     const std::string label = "node=\"" + std::to_string(node.value()) + "\"";
     std::istringstream lines(text);

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// Several processes on one machine, from one configuration.
+// Runs several server processes on one machine, from one configuration.
 //
 //   quorate server --node 2 --processes 3     the supervisor: starts them, and passes signals on
 //     node 2       data/                      raft port       founds or joins, as configured
 //     node 1002    data/process-1             raft port + 1   joins by the shared HTTP port
 //     node 2002    data/process-2             raft port + 2
 //
-// Each is an ordinary node. They have one host, so a group has a replica on only one of them.
+// Each process is an ordinary node. They share a host name, so a group has at most one replica
+// among them.
 #pragma once
 
 #include <functional>
@@ -27,11 +28,11 @@ namespace quorate::server {
 
 // Logs that the node was removed. The supervisor will not start it again.
 void note_removal(const Config& process, const Log& log);
-// Fails if the data directory has a process that these settings would not run.
+// Fails if the data directory contains the data of a process that these settings would not run.
 [[nodiscard]] Status check_process_directories(const Config& machine);
 
-// Calls `serve` in a child for each process, and again when that has died. Returns the exit code.
-// REQUIRES: this process has no other thread.
+// Forks a child for each process, which calls `serve`, and restarts children that die. Returns the
+// exit code. REQUIRES: this process has no other thread.
 [[nodiscard]] int supervise(const Config& machine, const Log& log,
                             const std::function<int(Config)>& serve);
 
@@ -39,7 +40,7 @@ struct MetricsOfNode {
   NodeId node;
   std::string text;
 };
-// One text for Prometheus, in which each series has the label `node`.
+// Merges the texts into one for Prometheus, adding the label `node` to each series.
 [[nodiscard]] std::string join_metrics(const std::vector<MetricsOfNode>& all);
 
 }  // namespace quorate::server

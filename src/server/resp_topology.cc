@@ -81,7 +81,7 @@ bool RespTopology::leads(GroupId id) {
   return group != nullptr && group->leads();
 }
 
-// An older release answers a question that it does not know with something else.
+// An older release responds to an unknown request with other data, so the prefix is checked.
 void RespTopology::ask_for_clients(NodeId node, UniqueFunction<void(std::string_view)> done) {
   node_.requests().ask(
       node, std::string(1, static_cast<char>(kAsksForClients)), Duration::seconds(1),
@@ -105,6 +105,7 @@ void RespTopology::ask_for_cursor(uint64_t cursor, UniqueFunction<void(std::stri
     node_.requests().ask(
         sibling, question, Duration::seconds(5),
         [search](const Status&, std::string_view position) {
+          // Finish with the first sibling that knows the cursor, or after the last response.
           if (search->awaited != 0 && (--search->awaited == 0 || !position.empty())) {
             search->awaited = 0;
             search->done(position);
@@ -113,9 +114,10 @@ void RespTopology::ask_for_cursor(uint64_t cursor, UniqueFunction<void(std::stri
   }
 }
 
-std::string answer_for(resp::Frontend& face, std::string_view question) {
+std::string answer_for(resp::Frontend& frontend, std::string_view question) {
   Reader reader(question);
-  return reader.u8() == kAsksForClients ? face.list_clients() : face.find_cursor(reader.u64());
+  return reader.u8() == kAsksForClients ? frontend.list_clients()
+                                        : frontend.find_cursor(reader.u64());
 }
 
 }  // namespace quorate::server

@@ -15,7 +15,7 @@ namespace quorate::server {
 
 class RespTopology final : public resp::Topology {
  public:
-  // Both must outlive it. `self`: where Redis clients find this node.
+  // The references must outlive this object. `self` is this node's address for Redis clients.
   RespTopology(node::Node& node, node::Placement& placement, std::string self,
                std::vector<NodeId> siblings)
       : node_(node),
@@ -37,7 +37,7 @@ class RespTopology final : public resp::Topology {
   const std::vector<NodeId> siblings_;
 };
 
-// Answers the questions that the RespTopology of another node asks.
-[[nodiscard]] std::string answer_for(resp::Frontend& face, std::string_view question);
+// Responds to the requests that the RespTopology of another node sends.
+[[nodiscard]] std::string answer_for(resp::Frontend& frontend, std::string_view question);
 
 }  // namespace quorate::server

@@ -83,7 +83,7 @@ int wrong_settings(const std::string& text) {
 class PidFile {
  public:
   explicit PidFile(std::string path) : path_(std::move(path)) {}
-  // A script may wait for this file for ever, so a failure to write it must be reported.
+  // A script may wait for this file forever, so a failure to write it must be reported.
   [[nodiscard]] Status write() {
     if (path_.empty()) {
       return Status::success();
@@ -116,8 +116,7 @@ void raise_descriptor_limit() {
   }
 }
 
-// Errors that another start would not fix have an exit code of their own, so that no supervisor
-// retries.
+// Errors that a restart would not fix have their own exit code, so that supervisors do not retry.
 int exit_code_of(const Status& status) {
   switch (status.code()) {
     case Code::kCorrupted:
@@ -128,7 +127,7 @@ int exit_code_of(const Status& status) {
   }
 }
 
-// Several processes write to one log, so each line says whose it is.
+// Several processes share one log, so each line names its process.
 Log::Sink sink_of(const Config& config) {
   if (config.processes == 1) {
     return standard_error_sink();
@@ -162,11 +161,13 @@ int run(Config config, const std::vector<std::string>& doubts) {
     return 1;
   }
   const os::Signals signals(assembly.loop(), {SIGTERM, SIGINT, SIGUSR1, SIGHUP}, [&](int signal) {
-    if (signal == SIGHUP) {  // hooks that renew certificates send it
+    if (signal == SIGHUP) {  // sent by certificate renewal hooks
       const Status reloaded = assembly.reload_certificates();
-      reloaded.ok()
-          ? log.info("reload", {{"certificate", config.tls_certificate}})
-          : log.warning("reload", {{"what", "nothing was reloaded"}, {"why", reloaded.message()}});
+      if (reloaded.ok()) {
+        log.info("reload", {{"certificate", config.tls_certificate}});
+      } else {
+        log.warning("reload", {{"what", "nothing was reloaded"}, {"why", reloaded.message()}});
+      }
       return;
     }
     assembly.stop(signal == SIGUSR1 ? Assembly::Others::kStopToo : Assembly::Others::kGoOn);
@@ -277,7 +278,7 @@ int server_main(const Words& words) {
   os::keep_freed_memory();
   os::ignore_broken_pipes();
   raise_descriptor_limit();
-  ::umask(S_IRWXG | S_IRWXO);  // whoever reads a log or a snapshot reads what is stored
+  ::umask(S_IRWXG | S_IRWXO);  // the log and the snapshots contain all stored data
   const std::vector<std::string> doubts = doubts_of(*config, *sources);
   return config->processes > 1 ? run_processes(*config, doubts) : run(*config, doubts);
 }

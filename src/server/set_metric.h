@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Figures that machines keep, as metrics: of the groups that this node leads, so that the sum over
-// all nodes is that of the cluster.
+// Functions that set a metric to a value that is counted elsewhere.
 #pragma once
 
 #include <cstdint>
@@ -15,7 +14,8 @@ inline void set_gauge(Metrics& metrics, std::string_view name, std::string_view 
   metrics.gauge(name, help).set(static_cast<int64_t>(value));
 }
 
-// A counter: it falls when a leadership leaves, as after a restart.
+// The counter may decrease, as after a restart, if it counts for groups that this node stops
+// leading.
 inline void set_counter(Metrics& metrics, std::string_view name, std::string_view help,
                         uint64_t value) {
   Counter& counter = metrics.counter(name, help);

@@ -26,7 +26,7 @@ namespace json = boost::json;
 
 constexpr std::string_view kChainField = ",\"chain\":\"";
 constexpr size_t kFieldBytesMax = 1024;
-// Four fields, each character of which JSON may write as \u0001, and the rest.
+// Four fields, in which JSON may expand each byte to six (\u0001), plus the fixed part.
 constexpr size_t kLineBytesMax = 4 * 6 * kFieldBytesMax + 1024;
 constexpr std::string_view kKeptName = "audit-";
 constexpr std::string_view kKeptEnd = ".log";
@@ -35,13 +35,13 @@ Status file_error(const std::string& path) {
   return {Code::kUnavailable, path + ": " + std::strerror(errno)};
 }
 
-// Names and paths come from outside and may be anything.
+// Names and paths are untrusted, so they are truncated, and escaped unless they are valid UTF-8.
 std::string shown(std::string_view text) {
   const std::string bounded(text.substr(0, kFieldBytesMax));
   return is_utf8(bounded) ? bounded : percent_encode(bounded);
 }
 
-// A line without its chain, and the chain.
+// A line, split into its body and its chain value.
 struct Line {
   std::string_view body;
   std::string_view chain;
@@ -70,10 +70,10 @@ uint64_t number_of(std::string_view body) {
   return number != nullptr && number->is_int64() ? static_cast<uint64_t>(number->get_int64()) : 0;
 }
 
-// The end of a file.
+// The state at the end of a file.
 struct End {
-  uint64_t bytes = 0;   // without a line that a power cut has left unfinished
-  uint64_t number = 0;  // of its last line; 0: there is none
+  uint64_t bytes = 0;   // excluding a partial line left by a power cut
+  uint64_t number = 0;  // of the last line; 0 if there is none
   std::string chain{kAuditStart};
 };
 
@@ -117,8 +117,8 @@ uint64_t number_in(std::string_view name) {
   return error == std::errc() && end == name.data() + name.size() ? number : 0;
 }
 
-// Reads the end of the newest file that was kept. A crash may have happened after it was renamed
-// and before its successor was created.
+// Reads the end of the newest rotated file. The process may have crashed after the rotation and
+// before the first line of the new file.
 Result<End> read_newest_kept(const std::string& directory) {
   const std::vector<std::string> files = audit_files(directory);
   for (auto path = files.rbegin(); path != files.rend(); ++path) {
@@ -191,7 +191,7 @@ void Audit::append(const AuditEvent& event) {
                                {"deed", shown(event.action)},
                                {"outcome", shown(event.outcome)}};
   std::string body = json::serialize(object);
-  body.pop_back();  // the brace
+  body.pop_back();  // the closing brace
   std::string chain = next_chain(chain_, body);
   const std::string line = body + std::string(kChainField) + chain + "\"}\n";
   if (::write(file_, line.data(), line.size()) != static_cast<ssize_t>(line.size())) {
@@ -214,7 +214,7 @@ void Audit::begin_new_file() {
   const std::string kept =
       directory_ + "/" + std::string(kKeptName) + std::to_string(next_ - 1) + std::string(kKeptEnd);
   if (::rename(path.c_str(), kept.c_str()) != 0) {
-    return;  // goes on in the old one
+    return;  // keep writing to the old file
   }
   const int file = ::open(path.c_str(), O_RDWR | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
   if (file < 0) {

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// Audit: a file that records who changed the cluster and who was refused access, as one JSON object
-// a line. Each line's "chain" is the SHA-256 of the previous chain and the line itself. So a line
-// that was changed, removed or inserted breaks the chain, and `quorate audit verify` finds it. The
-// chain begins with line 1, so a missing beginning is found as well. The log alone cannot show that
-// its newest lines were cut off: keep the last chain elsewhere (GET /access/audit).
+// Audit: a file that records who changed the cluster and who was denied access, as one JSON object
+// per line. The lines form a hash chain: each line's "chain" is the SHA-256 of the previous chain
+// value and the line itself. So `quorate audit verify` detects a line that was changed, removed or
+// inserted. The chain begins at line 1, so a missing beginning is detected too. The log alone
+// cannot show that its newest lines were cut off: store the last chain value elsewhere (GET
+// /access/audit).
 //
-// A line is in the file when note() returns, and on the disk after the next sync(), at most a
-// second later. Refusals get a line each only while there are few. More are only counted, so that
-// failed logins can neither fill the disk nor displace other lines. After kFileBytesMax a new file
-// is begun; the old one is kept as audit-<its last number>.log, and the chain continues from one to
-// the next.
+// A line is in the file when note() returns, and durable after the next sync(), at most a second
+// later. Denials are rate-limited, and the excess is only counted, so that failed logins cannot
+// fill the disk. At kFileBytesMax the file is rotated to audit-<number of its last line>.log, and
+// the chain continues in the new file.
 #pragma once
 
 #include <cstdint>
@@ -37,7 +37,7 @@ struct AuditEvent {
 class Audit {
  public:
   static constexpr uint64_t kFileBytesMax = 64 * 1024 * 1024;
-  // The number of refusals that may be logged at once; one more is allowed every second.
+  // The burst size of the rate limit for denials. The sustained rate is one per second.
   static constexpr int64_t kRefusalsAtOnce = 100;
 
   // Opens `directory`/audit.log and continues at its end. Returns kCorrupted if the last line is
@@ -73,22 +73,22 @@ class Audit {
   uint64_t next_ = 1;
   std::string chain_{kAuditStart};
   int64_t second_ = 0;
-  int64_t refusals_ = kRefusalsAtOnce;  // that may have a line now
+  int64_t refusals_ = kRefusalsAtOnce;  // denials that may be logged now (token bucket)
   uint64_t left_out_ = 0;
   bool unsynced_ = false;
   bool failed_ = false;
 };
 
-// The files of one log, the oldest first.
+// The files of one log, oldest first.
 [[nodiscard]] std::vector<std::string> audit_files(const std::string& directory);
 
-// Checks the files of a log one after the other. Returns kCorrupted, with the number of the line,
-// if a line is missing, the first one included, or does not fit the chain.
+// Verifies the files of a log in order. Returns kCorrupted, with the line number, if a line is
+// missing (including line 1) or breaks the chain.
 class AuditCheck {
  public:
   struct Known {
-    std::string before;  // the chain that the first line goes on from; empty: it is line 1
-    std::string within;  // a chain that one of the lines must have; empty: none
+    std::string before;  // chain value before the first line; empty for line 1
+    std::string within;  // chain value that some line must have; may be empty
   };
   explicit AuditCheck(Known known);
 

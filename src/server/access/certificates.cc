@@ -48,7 +48,7 @@ Status creation_error(const std::string& path) {
 
 bool exists(const std::string& path) { return ::access(path.c_str(), F_OK) == 0; }
 
-// A new file; one that is there is left alone.
+// Creates a file, and fails if it exists.
 Status write_new(const std::string& path, BIO* content, mode_t mode) {
   char* bytes = nullptr;
   const long size = BIO_get_mem_data(content, &bytes);
@@ -101,14 +101,14 @@ bool add_extension(X509* certificate, X509* issuer, int id, const std::string& v
   return extension != nullptr && X509_add_ext(certificate, extension.get(), -1) == 1;
 }
 
-// A certificate with all but its extensions and signature.
+// A certificate that still lacks its extensions and signature.
 Result<Certificate> draft(EVP_PKEY* key, const std::string& name, int days) {
   Certificate certificate(X509_new());
   unsigned char serial[16];
   if (certificate == nullptr || RAND_bytes(serial, sizeof serial) != 1) {
     return failed("a new certificate");
   }
-  serial[0] &= 0x7f;  // positive
+  serial[0] &= 0x7f;  // a serial number must be positive
   BIGNUM* const number = BN_bin2bn(serial, sizeof serial, nullptr);
   const bool numbered = BN_to_ASN1_INTEGER(number, X509_get_serialNumber(certificate.get()));
   BN_free(number);
@@ -118,7 +118,7 @@ Result<Certificate> draft(EVP_PKEY* key, const std::string& name, int days) {
                                  reinterpret_cast<const unsigned char*>("Quorate"), -1, -1, 0) &&
       X509_NAME_add_entry_by_txt(subject, "CN", MBSTRING_UTF8,
                                  reinterpret_cast<const unsigned char*>(name.c_str()), -1, -1, 0);
-  // An hour back, for clocks that are behind.
+  // Valid from an hour ago, to tolerate clock skew.
   const bool dated = X509_gmtime_adj(X509_getm_notBefore(certificate.get()), -3600) != nullptr &&
                      X509_time_adj_ex(X509_getm_notAfter(certificate.get()), days, 0, nullptr);
   if (!numbered || !named || !dated || X509_set_version(certificate.get(), 2) != 1 ||

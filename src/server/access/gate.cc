@@ -9,10 +9,10 @@ namespace quorate::server {
 namespace {
 
 constexpr size_t kRememberedMax = 10'000;
-// Different ones at a time: who guesses waits for himself, and not all others for him.
+// Concurrent password checks per client address, so that an attacker delays only its own logins.
 constexpr int64_t kChecksPerAddress = 8;
 
-// For users that do not exist, so that the time of an answer does not tell who does.
+// A dummy hash for unknown users, so that the response time does not reveal which users exist.
 constexpr std::string_view kNobodysHash =
     "scrypt$14$8$1$AAAAAAAAAAAAAAAAAAAAAA==$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
 
@@ -57,7 +57,7 @@ CallerRef caller_of(const meta::Principal& principal, const meta::State& state) 
     if (!made.every_scope && !is_default) {
       const auto object = state.object(grant.service, grant.scope);
       if (!object) {
-        continue;  // grants nothing until it exists
+        continue;  // grants nothing until the object exists
       }
       made.scope = object->id;
     }
@@ -165,8 +165,8 @@ void NodeGate::admit_user(const listener::Credentials& credentials, std::string_
       others < kChecksPerAddress &&
       parts_.passwords.check(credentials.secret, hash,
                              [this, hash, fingerprint, user = credentials.user](bool matches) {
-                               const Known* const now =
-                                   find(Kind::kUser, user);  // it may have changed meanwhile
+                               // The user may have changed during the check.
+                               const Known* const now = find(Kind::kUser, user);
                                if (!matches || now == nullptr || now->hash != hash) {
                                  end_check(fingerprint, wrong_credentials());
                                  return;

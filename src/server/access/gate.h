@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// NodeGate: authenticates the clients of a node's listeners. It reads users and tokens from this
-// node's own copy of the meta group, so that a check needs no other node and works even if the
-// cluster does not. A change takes effect here as soon as the copy has it.
+// NodeGate: authenticates the clients of a node's listeners. It reads users and tokens from the
+// local replica of the meta group, so a check needs no other node and works even without a quorum.
+// A change takes effect as soon as that replica has applied it.
 //
 //   "qt_<name>_<secret>"    a token
-//   user and password       checked by the worker; the last valid ones are remembered, until the
+//   user and password       checked by the PasswordWorker; successful checks are cached until the
 //                           user's hash changes
 //   the root token          from a file of this machine; has all rights, for the first user and
 //                           in case the other credentials are lost
@@ -26,7 +26,7 @@ namespace quorate::server {
 
 inline constexpr std::string_view kTokenPrefix = "qt_";
 
-// Null if the text is not a token.
+// The parts of a token. parse_token() returns nothing if the text is not a token.
 struct TokenParts {
   std::string_view name;
   std::string_view secret;
@@ -54,13 +54,13 @@ class NodeGate final : public listener::Gate {
  private:
   using Kind = meta::PrincipalKind;
   struct Known {
-    uint64_t generation = 0;  // of the map that it was made from
+    uint64_t generation = 0;  // of the map from which it was built
     CallerRef caller;
     std::string hash;
     Stamp expires_at;
   };
 
-  // Looks up the newest generation of the meta state; null if it has no such name.
+  // Looks up a principal in the current meta state, through a cache. Null if it does not exist.
   [[nodiscard]] const Known* find(Kind kind, const std::string& name);
   [[nodiscard]] Result<CallerRef> admit_token(std::string_view token);
   void admit_user(const listener::Credentials& credentials, std::string_view peer, Admitted done);
@@ -70,10 +70,10 @@ class NodeGate final : public listener::Gate {
   Parts parts_;
   std::string root_hash_;
   CallerRef root_;
-  const std::string salt_;                                 // of the fingerprints of this process
+  const std::string salt_;                                 // for fingerprints; new in each process
   std::unordered_map<std::string, Known> known_;           // by kind and name
-  std::unordered_map<std::string, std::string> verified_;  // fingerprint: the hash it fitted
-  // Passwords that are being checked, by fingerprint. All clients with the same one share a check.
+  std::unordered_map<std::string, std::string> verified_;  // fingerprint -> hash that it matched
+  // Password checks in progress, by fingerprint. Clients with the same credentials share one check.
   struct Check {
     std::string address;
     std::vector<Admitted> waiting;
@@ -81,7 +81,7 @@ class NodeGate final : public listener::Gate {
   std::unordered_map<std::string, Check> checks_;
 };
 
-// Converts a principal to the gate's form: "kv", "app/" and so on; scopes by their ids.
+// Converts a principal to a Caller, resolving the names of scopes to their ids.
 [[nodiscard]] CallerRef caller_of(const meta::Principal& principal, const meta::State& state);
 
 }  // namespace quorate::server

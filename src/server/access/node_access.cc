@@ -13,7 +13,7 @@ namespace {
 constexpr size_t kTokenBytes = 32;
 constexpr uint32_t kPageMax = 100;
 
-// Names stand in tokens, headers ("user:password") and the audit log.
+// Names appear in tokens, in headers ("user:password") and in the audit log, so they must be plain.
 Status check_name(std::string_view name) {
   const bool plain = !name.empty() && name.size() <= 64 &&
                      name.find_first_not_of(
@@ -61,7 +61,7 @@ void NodeAccess::put_user(const std::string& name, const std::string& password,
   principal.kind = Kind::kUser;
   principal.name = name;
   principal.grants = grants;
-  if (password.empty()) {  // the user keeps its own
+  if (password.empty()) {  // keep the existing password
     propose(meta::PutPrincipal{principal}, std::move(done));
     return;
   }

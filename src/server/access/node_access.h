@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// NodeAccess: users and tokens as commands to the meta group, their secrets hashed on the way.
+// NodeAccess: manages users and tokens. It hashes their secrets and sends commands to the meta
+// group.
 #pragma once
 
 #include <memory>
@@ -19,7 +20,7 @@ class NodeAccess final : public http::AccessAdmin {
   static constexpr size_t kPasswordBytesMin = 8;
   static constexpr size_t kPasswordBytesMax = 1024;
 
-  // All must outlive it; `audit` is null where access is not controlled.
+  // All parts must outlive this object. `audit` is null without access control.
   struct Parts {
     const env::Clock& clock;
     node::Placement& placement;

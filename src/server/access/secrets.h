@@ -2,8 +2,8 @@
 // Secrets: creates, hashes and compares passwords and tokens. Nothing here is ever logged.
 //
 //   a token's hash      "sha256$<hex>": a token has 256 random bits, which cannot be guessed
-//   a password's hash   "scrypt$<log2 n>$<r>$<p>$<salt>$<hash>", base64: slow on purpose, some tens
-//                       of milliseconds and 16 MiB a try
+//   a password's hash   "scrypt$<log2 n>$<r>$<p>$<salt>$<hash>", base64: deliberately slow, tens of
+//                       milliseconds and 16 MiB per attempt
 #pragma once
 
 #include <condition_variable>
@@ -22,36 +22,37 @@ namespace quorate::server {
 
 [[nodiscard]] std::string sha256(std::string_view bytes);  // 32 bytes
 [[nodiscard]] std::string hex(std::string_view bytes);
-[[nodiscard]] std::string random_bytes(size_t size);  // of the system's generator
+[[nodiscard]] std::string random_bytes(size_t size);  // cryptographically secure
 
-// Takes as long whatever the difference.
+// The time does not depend on where the two differ.
 [[nodiscard]] bool equal_in_constant_time(std::string_view left, std::string_view right);
 
 [[nodiscard]] std::string hash_token(std::string_view secret);
-// Slow: not on a loop.
+// Both are slow, and must not be called on the event loop.
 [[nodiscard]] Result<std::string> hash_password(std::string_view password);
 [[nodiscard]] bool password_matches(std::string_view password, std::string_view hash);
 
-// PasswordWorker: hashes and checks passwords on a thread of its own, because that is slow on
-// purpose and the loop must not wait. Answers come back on the loop, in order.
+// PasswordWorker: hashes and checks passwords on its own thread, because that is deliberately slow
+// and must not block the loop. The callbacks run on the loop, in order.
 
 class PasswordWorker {
  public:
   // Further requests are refused: a client is probably guessing passwords.
   static constexpr size_t kQueueMax = 64;
 
-  // The loop must outlive it.
+  // The loop must outlive the worker.
   explicit PasswordWorker(os::Loop& loop) : loop_(loop) {}
   ~PasswordWorker();
   PasswordWorker(const PasswordWorker&) = delete;
   PasswordWorker& operator=(const PasswordWorker&) = delete;
 
-  // False, and `done` is dropped, if too many wait.
+  // Both return false, and drop `done`, if the queue is full.
   [[nodiscard]] bool check(std::string password, std::string hash, UniqueFunction<void(bool)> done);
   [[nodiscard]] bool hash(std::string password, UniqueFunction<void(Result<std::string>)> done);
 
  private:
-  using Job = UniqueFunction<UniqueFunction<void()>()>;  // on the thread; its result on the loop
+  // runs on the thread; returns a callback for the loop
+  using Job = UniqueFunction<UniqueFunction<void()>()>;
 
   [[nodiscard]] bool submit(Job job);
   void run();
@@ -60,9 +61,9 @@ class PasswordWorker {
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);  // used on the loop only
   std::mutex mutex_;
   std::condition_variable wake_;
-  std::deque<Job> jobs_;  // under the mutex, as is the next
+  std::deque<Job> jobs_;  // guarded by mutex_, as is stopping_
   bool stopping_ = false;
-  std::thread thread_;  // begun by the first job
+  std::thread thread_;  // started by the first job
 };
 
 }  // namespace quorate::server

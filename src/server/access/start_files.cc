@@ -47,7 +47,7 @@ Result<std::string> read_root_token(const std::string& path) {
 
 namespace {
 
-// The directory need not be there yet; then the nearest one above it must let it be made.
+// The directory need not exist yet. In that case its nearest existing ancestor must be writable.
 Status check_directory(const std::string& data) {
   std::error_code error;
   std::filesystem::path path = std::filesystem::absolute(data, error);

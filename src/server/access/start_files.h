@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// StartFiles: what a start of a server reads and writes besides its configuration, looked at
-// beforehand.
+// StartFiles: the files that a server needs at startup besides its configuration, and checks of
+// them.
 #pragma once
 
 #include <optional>
@@ -11,9 +11,8 @@
 
 namespace quorate::server {
 
-// The root token: a secret of the machine's own, in a file that only its owner may read.
-
-// Empty if no file is named. Refuses a file that others may read, and a token that is too short.
+// Reads the root token, a local secret with all rights. Returns an empty string if `path` is empty.
+// Fails if other users can read the file, or if the token is too short.
 [[nodiscard]] Result<std::string> read_root_token(const std::string& path);
 
 struct StartFiles {
@@ -21,14 +20,15 @@ struct StartFiles {
   std::string authority = {};  // PEM files, all three or none
   std::string certificate = {};
   std::string key = {};
-  std::optional<std::string> root_token = {};  // if access is controlled; may be empty
-  NodeId node = NodeId(1);                     // that the certificate must name
+  std::optional<std::string> root_token = {};  // its path, with access control; may be empty
+  NodeId node = NodeId(1);                     // the certificate must name this node
 };
 
-// A certificate that other nodes accept, with its key; a root token that only its owner may read; a
-// directory that can be written. All problems at once, one per line. Changes nothing.
+// Checks that the certificate and key are acceptable to other nodes, that only its owner can read
+// the root token, and that the data directory is writable. Reports all problems, one per line, and
+// changes nothing.
 [[nodiscard]] Status check_files(const StartFiles& files);
-// Checks only that other nodes accept the certificate. A node starts without that, and warns.
+// Checks only that other nodes accept the certificate. If they do not, a node warns but starts.
 [[nodiscard]] Status check_acceptance(const StartFiles& files);
 
 }  // namespace quorate::server

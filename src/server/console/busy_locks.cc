@@ -23,7 +23,7 @@ namespace {
 
 constexpr uint64_t kRowsDefault = 100;
 constexpr uint64_t kRowsMax = 1'000;
-// Only so many of the oldest waits are examined, because each costs a microsecond or more.
+// Only this many of the oldest waits are examined, because each costs a microsecond or more.
 constexpr size_t kWaitsMax = 2'000;
 constexpr size_t kHoldersShown = 20;
 constexpr size_t kWaitersShown = 200;
@@ -50,13 +50,13 @@ constexpr http::RouteText kText = {
         R"("count":1,"token":17,"since_ms":1700000000000,"lease_ms":20000}],)"
         R"("waiters":[{"owner":"worker-8","mode":"exclusive","since_ms":1700000000500}]}]})"};
 
-// One group's locks of one domain, read in place.
+// Reads the locks of one domain directly from the local state machine.
 class LockReader {
  public:
   LockReader(const lock::State& state, Stamp now, lock::DomainId domain)
       : state_(state), now_(now), domain_(domain) {}
 
-  // The names with most waits first, then others in their order.
+  // Returns the names with the most waiters first, followed by other locks in name order.
   [[nodiscard]] std::vector<std::string> names(const std::string& prefix, uint64_t limit) const {
     std::vector<lock::Ticket> tickets;
     state_.tickets_after(lock::Ticket(), tickets);
@@ -135,7 +135,7 @@ class LockReader {
     json.field("token", holder.token.value()).field("since_ms", holder.since.millis());
     const lock::Answer answer = state_.query(lock::OwnerOf{.who = {domain_, holder.owner}}, now_);
     if (const auto* const owner = std::get_if<lock::OwnerDetails>(&answer)) {
-      // Not what is left of it: the state does not have the heartbeats that renew it.
+      // The full lease, not the remaining time, because heartbeats are not part of the state.
       json.field("lease_ms", owner->lease.millis());
     }
     json.end_object();

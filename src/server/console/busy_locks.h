@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// BusyLocks: GET /v1/locks:busy, the locks with the most waiters, each with its holders and
-// waiters. One request has all data for a graph of who waits for whom.
+// BusyLocks: serves GET /v1/locks:busy, the locks with the most waiters, each with its holders and
+// waiters. One response has all the data for a wait-for graph.
 //
-// A domain lives in one group. Its leader knows all waits, so another node forwards the request to
-// it and its answer back.
+// A lock domain lives in one group, whose leader knows all waits. Other nodes proxy the request to
+// that leader.
 #pragma once
 
 #include <cstdint>
@@ -22,13 +22,13 @@ namespace quorate::server {
 
 class BusyLocks {
  public:
-  // All must outlive it.
+  // The references must outlive this object.
   BusyLocks(node::Node& node, http::Admin& admin, std::span<const verb::AnyApi> services)
       : node_(node), admin_(admin), locks_(verb::api_of<service::lock::State>(services)) {}
 
   void bind(http::Router& router);
-  // Answers the request of another node. Returns JSON, or nothing if this node does not lead the
-  // domain's group.
+  // Serves a request from another node. Returns JSON, or an empty string if this node does not lead
+  // the domain's group.
   [[nodiscard]] std::string answer(std::string_view question) const;
 
  private:

@@ -45,7 +45,7 @@ void History::add(int64_t second, const TrafficPoints& points) {
     TrafficPoint& worst = minute_.worst[service];
     if (point.requests != TrafficPoint::kNone) {
       minute_.requests[service] += point.requests;
-      worst.requests = 0;  // there was something
+      worst.requests = 0;  // marks the minute as having data
     }
     if (point.p99_micros != TrafficPoint::kNone) {
       worst.p99_micros = worst.p99_micros == TrafficPoint::kNone
@@ -55,7 +55,7 @@ void History::add(int64_t second, const TrafficPoints& points) {
   }
 }
 
-// The mean of the requests, and the worst p99, so that a short disturbance stays visible.
+// A minute stores the mean rate but the worst p99, so that a short spike stays visible.
 void History::end_minute() {
   TrafficPoints points = minute_.worst;
   for (size_t service = 0; service < points.size(); ++service) {
@@ -88,7 +88,7 @@ void History::write(const Names& services, int64_t after, JsonWriter& json) cons
 void History::write_series(std::string_view name, const Ring& ring, int64_t after, Line line,
                            JsonWriter& json) {
   json.key(name).begin_array();
-  int64_t next = 0;  // nothing was written yet
+  int64_t next = 0;  // 0 until the first point is written
   for (const Point& point : ring.points) {
     if (point.second <= after) {
       continue;
@@ -167,8 +167,8 @@ struct Cell {
   bool behind = false;
   bool leaderless = false;
 
-  // n: one has no leader, b: one is behind, L: it leads all, f: it leads none; a digit: how many
-  // tenths it leads; a dot: it has none of them.
+  // 'n': a group has no leader. 'b': a replica is behind. 'L': the node leads all. 'f': it leads
+  // none. A digit: the tenths that it leads. '.': it has no replica of these groups.
   [[nodiscard]] char letter() const {
     if (leaderless || behind) {
       return leaderless ? 'n' : 'b';
@@ -253,7 +253,7 @@ void ClusterView::put_nodes(const http::ClusterStatus& status, Values& values) c
   const std::map<NodeId, Duration> lags = this->lags();
   for (const http::NodeStatus& node : status.nodes) {
     if (node.state == "removed") {
-      continue;  // the cluster remembers it, so that it can be refused
+      continue;  // kept in the map only to reject its connections
     }
     const std::string path = "nodes." + std::to_string(node.id.value()) + ".";
     values[path + "state"] = json_of(std::string_view(node.state));

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// ClusterView: the samples of all nodes put together, as the values that the console shows.
+// ClusterView: combines the samples of all nodes into the values that the console shows.
 //
-// A value has a path, "nodes.3.lag" or "services.keys.rate", and is JSON. So a stream can send all
-// of them once, and then only those that have changed.
+// Each value is JSON and has a path, such as "nodes.3.lag" or "services.keys.rate". So a stream can
+// send all values once, and then only the changed ones.
 #pragma once
 
 #include <array>
@@ -24,14 +24,14 @@
 
 namespace quorate::server {
 
-// History: requests per second and p99 of the cluster and of each service, in memory: ten minutes
-// by the second and a day by the minute.
+// History: the request rate and p99 latency of the cluster and of each service. It keeps ten
+// minutes at one-second resolution and a day at one-minute resolution, in memory.
 
 struct TrafficPoint {
   static constexpr uint32_t kNone = UINT32_MAX;
 
   uint32_t requests = kNone;
-  uint32_t p99_micros = kNone;  // none: nothing was measured
+  uint32_t p99_micros = kNone;  // kNone if nothing was measured
 };
 
 // One point per service; the sum over all is under ServiceId::kNode.
@@ -44,7 +44,7 @@ class History {
 
   using Names = std::vector<std::pair<state::ServiceId, std::string_view>>;
 
-  // REQUIRES: `second` (since 1970) grows. Skipped seconds become a gap.
+  // Skipped seconds become a gap. REQUIRES: `second` (Unix time) increases from call to call.
   void add(int64_t second, const TrafficPoints& points);
   // Writes the points later than `after`, as
   // {"seconds":{"step","end","services":{name:{"rate","p99"}}}, "minutes":...}; null in a gap.
@@ -87,8 +87,8 @@ using Values = std::map<std::string, std::string>;
 
 class ClusterView {
  public:
-  // Groups of a node are shown in at most so many cells; beyond it, a cell stands for several, and
-  // shows the worst of them, or how many the node leads.
+  // The maximum number of cells that show a node's groups. With more groups, a cell stands for
+  // several, and shows their worst state or the share that the node leads.
   static constexpr size_t kCellsMax = 120;
 
   void add_sample(NodeSample sample, Instant now);
@@ -101,11 +101,11 @@ class ClusterView {
     const auto found = nodes_.find(node);
     return found != nodes_.end() && found->second.at > since ? &found->second.sample : nullptr;
   }
-  // The groups whose leaders say that the node lacks entries.
+  // The groups whose leaders report that the node lags.
   [[nodiscard]] std::set<GroupId> behind_of(NodeId node) const;
 
   [[nodiscard]] TrafficPoints traffic() const;
-  // Nodes that are behind, by how long.
+  // The replication lag of each node that is behind.
   [[nodiscard]] std::map<NodeId, Duration> lags() const;
   [[nodiscard]] Values values(const http::ClusterStatus& status) const;
 

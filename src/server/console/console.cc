@@ -15,10 +15,10 @@ namespace {
 constexpr Duration kSecond = Duration::seconds(1);
 constexpr Duration kAskAt = Duration::millis(100);
 constexpr Duration kPublishAt = Duration::millis(300);
-// The number of events in one answer between nodes; the next answer has more.
+// The maximum number of events in one sample. The rest follow in the next ones.
 constexpr size_t kEventsAtOnce = 100;
-// Each node asks each other one. With more peers, that happens only every few seconds while nobody
-// watches. ClusterView keeps a sample for so long.
+// Every node polls every other node. With more peers than this, it polls only every kRarely seconds
+// unless a console is open. ClusterView keeps a sample for that long.
 constexpr size_t kPeersAskedOften = 16;
 constexpr int64_t kRarely = 3;
 
@@ -38,7 +38,8 @@ Console::Console(const Sampler::Parts& parts, env::Timer& timer, http::Admin& ad
   run_at({}, &Console::sample);
 }
 
-// The clocks of the nodes agree well enough for their samples to be of the same second.
+// Steps are aligned to the wall clock, which agrees well enough between nodes that their samples
+// cover the same second.
 void Console::run_at(Duration after_the_second, void (Console::*step)()) {
   const Duration into = Duration::micros(parts_.clock.wall().micros() % kSecond.micros());
   const Duration pause = after_the_second - into;
@@ -123,8 +124,8 @@ void Console::publish() {
   board_.cluster = status.identity;
   peers_ = live_peers(status);
   const int64_t second = parts_.clock.wall().millis() / 1'000;
-  if (second >
-      board_.second) {  // else the clock was set back: there is a gap until it is there again
+  // If the clock was set back, the history pauses until the clock has caught up.
+  if (second > board_.second) {
     board_.second = second;
     board_.history.add(second, view_.traffic());
   }

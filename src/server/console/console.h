@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Console: live data of the whole cluster at every node, for the web page.
+// Console: provides live data of the whole cluster on every node, for the web console.
 //
-// At each full second every node samples itself; a moment later it asks all others for their
-// samples, and then publishes what they are together. So each node knows the cluster and its recent
-// history, whichever of them the page comes from.
+// At each full second every node samples itself. Shortly afterwards it requests the samples of all
+// other nodes, and then publishes the combined view. So any node can serve the page with the state
+// and recent history of the cluster.
 //
 //   .000 sample    .100 ask    .300 publish: values, history, events
 #pragma once
@@ -29,14 +29,15 @@ namespace quorate::server {
 
 class Console {
  public:
-  // All must outlive it, and no timer fires once it is gone: the loop does not turn any more.
+  // The references must outlive the Console. Its timers are not cancelled, so the loop must not run
+  // after its destruction.
   Console(const Sampler::Parts& parts, env::Timer& timer, http::Admin& admin,
           std::span<const verb::AnyApi> services);
 
   [[nodiscard]] const ClusterView& view() const { return view_; }
-  // Sets who answers kAsksForClients and kAsksForCursor.
+  // Sets the handler for kAsksForClients and kAsksForCursor.
   void set_redis(std::function<std::string(std::string_view)> redis) { redis_ = std::move(redis); }
-  // Adds its routes.
+  // Adds the console's routes to `router`.
   void bind(http::Router& router) {
     live_.bind(router);
     busy_locks_.bind(router);
@@ -58,9 +59,9 @@ class Console {
   Sampler sampler_;
   ClusterView view_;
   EventWatch watch_;
-  std::vector<NodeId> peers_;               // that are alive
-  std::map<NodeId, SampleQuestion> heard_;  // which events of them are here
-  std::vector<Event> new_events_;           // since something was published
+  std::vector<NodeId> peers_;               // the live peers
+  std::map<NodeId, SampleQuestion> heard_;  // the last event received from each node
+  std::vector<Event> new_events_;           // not yet published
   Live::Board board_;
   Live live_;
   BusyLocks busy_locks_;

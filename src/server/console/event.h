@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Event: an event for the operator, as text. EventLog: the last ones.
+// Event: something that happened in the cluster, as text for the operator. EventLog keeps the most
+// recent events.
 //
 // Each event is recorded by one node: events of a group by its leader, events of a node by the
 // leader of the meta group. Nodes exchange their events (console.h), so each of them can show those
@@ -21,11 +22,11 @@ namespace quorate::server {
 struct Event {
   enum class Weight : uint8_t { kNote, kWarning, kFailure };
 
-  uint64_t number = 0;  // grows by one in the process that recorded it
-  NodeId node = {};     // that recorded it
+  uint64_t number = 0;  // sequence number in the recording process
+  NodeId node = {};     // the node that recorded it
   Stamp at = {};
   Weight weight = Weight::kNote;
-  std::string kind = {};  // one word for programs: leader, down, up, joined, ...
+  std::string kind = {};  // machine-readable: leader, down, up, joined, ...
   std::string title = {};
   std::string detail = {};
   // The object of the event. Only callers who may read the name see the event; if there is no name,
@@ -37,7 +38,7 @@ struct Event {
 };
 
 void encode(const Event& event, Writer& writer);
-// The reader fails if the bytes are not an event.
+// Marks `reader` as failed if the bytes are not an event.
 [[nodiscard]] Event decode_event(Reader& reader);
 
 class EventLog {

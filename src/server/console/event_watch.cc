@@ -15,8 +15,8 @@ using Weight = Event::Weight;
 
 // Long enough for several elections, so that a normal failover is not reported as an outage.
 constexpr Duration kLeaderlessGrace = Duration::seconds(2);
-// After this time another leader of the meta group has surely recorded everything that this node
-// has seen. Changes that a node finds in the first seconds after its start are no events either.
+// After this time, the leader of the meta group is assumed to have recorded a change that this node
+// saw. Changes during this time after startup are not events either.
 constexpr Duration kOthersRecord = Duration::seconds(5);
 constexpr Duration kBehind = Duration::seconds(1);
 
@@ -120,7 +120,7 @@ void EventWatch::check_leaders(const StatusUpdate& update) {
       std::move(detail));
 }
 
-// Recorded by the first of the group's voters that are alive.
+// A group without a leader is reported by the first of its live voters.
 void EventWatch::check_leaderless(const StatusUpdate& update) {
   std::vector<GroupId> lost;
   std::string detail;
@@ -159,7 +159,7 @@ void EventWatch::check_nodes(const StatusUpdate& update) {
   std::map<NodeId, Node> gone = std::exchange(nodes_, {});
   for (const http::NodeStatus& now : update.status.nodes) {
     if (now.state == "removed") {
-      continue;  // the cluster remembers it, so that it can be refused
+      continue;  // kept in the map only to reject its connections
     }
     const auto known = gone.find(now.id);
     Node& node = nodes_[now.id];
@@ -210,7 +210,7 @@ void EventWatch::check_liveness(const http::NodeStatus& now, Node& node,
           led == 0 ? "" : "It led " + count_of(led, "group", "groups"));
     }
   } else if (update.now - begun_ >= kOthersRecord && update.now - node.changed_at < kOthersRecord) {
-    return;  // it may be for this node to record yet
+    return;  // this node may yet become the leader and have to record it
   }
   node.alive = now.alive;
   node.changed_at = Instant::never();
@@ -242,7 +242,7 @@ void EventWatch::check_incidents(StatusUpdate& update) {
   std::map<Place, Led> before = std::exchange(led_, {});
   for (const auto& [place, total] : update.incidents) {
     const auto known = before.find(place);
-    const bool is_first = known == before.end();  // another leader has recorded what there is
+    const bool is_first = known == before.end();  // the previous leader recorded those
     Led& led = led_[place];
     if (!is_first) {
       led = std::move(known->second);

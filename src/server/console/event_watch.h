@@ -5,7 +5,7 @@
 // of the meta group. That leader may itself be the node that died. So each node remembers for a
 // while what the leader should have recorded, and records it if it becomes the leader.
 //
-// This is a pure machine: it gets the present state and returns events.
+// The class is pure: it receives the current state and returns events.
 #pragma once
 
 #include <cstdint>
@@ -27,13 +27,13 @@ class EventWatch {
  public:
   // One service in one group.
   using Place = std::pair<GroupId, state::ServiceId>;
-  // A total changes whenever there are other incidents (verb/live.h).
+  // A total changes whenever the set of incidents changes (verb/live.h).
   using Totals = std::map<Place, uint64_t>;
   struct StatusUpdate {
     const http::ClusterStatus& status;
     const std::map<NodeId, Duration>& lags;  // only nodes that are behind
     const Totals& incidents;                 // of groups that this node leads
-    // Not cheap.
+    // Expensive, so it is called only when a total has changed.
     UniqueFunction<std::vector<verb::Incident>(Place)> list_incidents;
     Instant now;
   };
@@ -44,7 +44,7 @@ class EventWatch {
   struct Node {
     std::string state;
     bool alive = true;                      // as recorded
-    Instant changed_at = Instant::never();  // it is not as recorded, since
+    Instant changed_at = Instant::never();  // since when `alive` has been outdated
     Instant behind_since = Instant::never();
     bool is_behind = false;  // as recorded
   };
@@ -65,10 +65,10 @@ class EventWatch {
 
   Instant begun_ = Instant::never();
   std::map<GroupId, NodeId> leaders_;
-  std::map<GroupId, Instant> leaderless_;  // since; never(): recorded
+  std::map<GroupId, Instant> leaderless_;  // since when; never() once recorded
   std::map<NodeId, Node> nodes_;
   std::map<Place, Led> led_;
-  std::vector<Event> events_;  // of the look at hand
+  std::vector<Event> events_;  // found by the current update()
 };
 
 }  // namespace quorate::server

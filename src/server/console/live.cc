@@ -14,7 +14,7 @@ namespace quorate::server {
 namespace {
 
 constexpr size_t kEventsInSnapshot = 200;
-// How often a stream is looked at for a change of rights.
+// How often streams are checked for a change of rights.
 constexpr int64_t kCheckSeconds = 10;
 
 bool may_see(const Event& event, const Caller* caller) {
@@ -37,7 +37,7 @@ void write_event(const Event& event, http::JsonWriter& json) {
   json.end_object();
 }
 
-// The newest first, as far as the caller may see them.
+// Writes the events that the caller may see, newest first.
 template <class Events>
 void write_events(const Events& events, const Caller* caller, size_t limit,
                   http::JsonWriter& json) {
@@ -110,7 +110,7 @@ Status Live::open(const http::Request& request, http::Responder responder) {
   http::Response head;
   head.content_type = "text/event-stream";
   head.headers.emplace_back("Cache-Control", "no-store");
-  head.headers.emplace_back("X-Accel-Buffering", "no");  // for a proxy in front
+  head.headers.emplace_back("X-Accel-Buffering", "no");  // tells a proxy not to buffer
   if (request.method == http::Method::kHead) {
     responder.send(std::move(head));
     return Status::success();

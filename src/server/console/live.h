@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Live: the streams of the web page, GET /cluster/live, and GET /cluster/events.
+// Live: serves GET /cluster/live, the event stream of the web console, and GET /cluster/events.
 //
-// A stream begins with a snapshot of all values, the history and the last events. Then it has one
-// message a second, with the changed values and new events. Events about a name (a queue, say) are
-// sent only to callers who may read it. When the rights of its caller change, a stream ends within
-// ten seconds; the page then connects again, and is refused if the rights are gone.
+// A stream begins with a snapshot of all values, the history and the recent events. Then it sends
+// one message per second, with the changed values and new events. Events about a named object, such
+// as a queue, go only to callers who may read it. When a caller's rights change, its stream ends
+// within ten seconds. The page then reconnects, and is rejected if the rights are gone.
 #pragma once
 
 #include <memory>
@@ -20,11 +20,11 @@ namespace quorate::server {
 
 class Live {
  public:
-  // The published data; it must outlive this.
+  // The published data. It must outlive the Live object.
   struct Board {
     NodeId node;
     std::string cluster;
-    int64_t second = 0;  // since 1970, of all that stands here
+    int64_t second = 0;  // the Unix time of this data
     Values values;
     History history;
     EventLog events;
@@ -32,7 +32,7 @@ class Live {
   explicit Live(const Board& board) : board_(board) {}
 
   [[nodiscard]] bool is_watched() const { return !streams_.empty(); }
-  // Adds its routes.
+  // Adds the two routes to `router`.
   void bind(http::Router& router);
   // Called after the board has changed. `changes` are the changed values.
   void publish(const Values& changes, const std::vector<std::string>& gone,
@@ -42,7 +42,7 @@ class Live {
   struct Stream {
     http::Responder responder;
     std::shared_ptr<http::BodyStream> body;
-    CallerRef caller;  // when it began
+    CallerRef caller;  // the caller's rights when the stream began
   };
 
   [[nodiscard]] Status open(const http::Request& request, http::Responder responder);

@@ -23,8 +23,8 @@ namespace quorate::server {
 struct ServiceSample {
   state::ServiceId service = {};
   uint64_t requests = 0;  // in the last second
-  // Nanoseconds, of the last ten seconds. Requests that wait for something to happen, such as a
-  // consume of an empty queue, are not in it.
+  // In nanoseconds, over the last ten seconds. Excludes blocking requests, such as a consume on an
+  // empty queue.
   Histogram latency;
   // Named counts of objects in the groups that this node leads, and in its cache. The sum over all
   // nodes is that of the cluster.
@@ -45,11 +45,11 @@ struct NodeSample {
   uint32_t cpu_permille = 0;  // 1,000: one core
   uint64_t memory_bytes = 0;
   Duration sync;        // p99 of the disk's syncs in the last ten seconds
-  std::string unready;  // why the node is not ready, at the moment of its answer; empty: it is
+  std::string unready;  // why the node is not ready; empty if it is
   std::vector<ServiceSample> services;
   std::vector<LagSample> lags;
-  std::map<NodeId, uint64_t> round_trips_ms;  // to the nodes that are alive
-  std::vector<Event> events;                  // those that the asking node does not have yet
+  std::map<NodeId, uint64_t> round_trips_ms;  // to the live peers
+  std::vector<Event> events;                  // those that the requester does not have yet
 };
 
 // The first byte of a request from one node to another.
@@ -58,12 +58,12 @@ inline constexpr uint8_t kAsksForLocks = 2;     // busy_locks.h
 inline constexpr uint8_t kAsksForTransfer = 3;  // transfer.h
 inline constexpr uint8_t kAsksForClients = 5;   // the lines of CLIENT LIST
 inline constexpr uint8_t kAsksForMetrics = 6;   // the text for Prometheus
-inline constexpr uint8_t kAsksForCursor = 7;    // of SCAN, as u64; its position, or nothing
-// 4: server/cache_usages.h
+inline constexpr uint8_t kAsksForCursor = 7;    // a SCAN cursor (u64); returns its position
+// Kind 4 is kAsksForCache (server/node_caches.h).
 
 struct SampleQuestion {
-  Stamp started;       // of the process whose events are known
-  uint64_t known = 0;  // up to this number
+  Stamp started;       // start time of the process that `known` refers to
+  uint64_t known = 0;  // the last event number already received
 };
 
 [[nodiscard]] std::string encode(const SampleQuestion& question);

@@ -53,14 +53,14 @@ std::optional<Traffic> traffic_of_command(std::string_view command) {
     }
     const std::string_view word = command.substr(service.name.one.size() + 1);
     const std::span<const verb::VerbInfo> verbs = service.verbs();
-    // The command of a verb for many names begins with the word of the verb: lock.acquiremany.
-    // The command lock.call may be any verb.
+    // Match by prefix, because the multi-name variant of a verb extends its word
+    // (lock.acquiremany). lock.call can run any verb.
     return Traffic{service.id, std::any_of(verbs.begin(), verbs.end(), [&](const auto& verb) {
                      return (verb.may_wait || verb.verb.waits) &&
                             (word == "call" || word.starts_with(verb::word_of(verb.verb)));
                    })};
   }
-  return Traffic{ServiceId::kKv};  // the other commands are those of Redis
+  return Traffic{ServiceId::kKv};  // all other commands are Redis commands
 }
 
 Meter::Routes Meter::routes_of(const http::Router& router) {
@@ -97,7 +97,7 @@ Histogram RecentHistogram::recent() const {
 
 std::vector<ServiceSample> Meter::collect(Instant now) {
   if (routes_.empty()) {
-    routes_ = routes_of(router_);  // all of them are there once the node serves
+    routes_ = routes_of(router_);  // all routes exist once the node serves
   }
   std::map<ServiceId, Total> totals;
   metrics_.each([&](const Metrics::Series& series) {
@@ -123,7 +123,7 @@ std::vector<ServiceSample> Meter::collect(Instant now) {
     Service& service = services_[id];
     ServiceSample& sample = samples.emplace_back();
     sample.service = id;
-    // The first look has no earlier value to compare with.
+    // The first sample has no earlier value to compare with.
     const uint64_t grown = sampled_at_ == Instant() ? 0 : total.requests - service.requests;
     sample.requests =
         (grown * 1'000 + static_cast<uint64_t>(elapsed) / 2) / static_cast<uint64_t>(elapsed);
@@ -137,7 +137,7 @@ std::vector<ServiceSample> Meter::collect(Instant now) {
 
 namespace {
 
-// The element whose `member` is `value`; made if there is none.
+// Returns the row whose `member` is `value`, appending one if there is none.
 template <class Row, class Value>
 Row& row_of(std::vector<Row>& rows, Value Row::*member, Value value) {
   const auto found =

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sampler: looks at this node once a second.
+// Sampler: collects this node's NodeSample once a second, with the help of Meter and LagWatch.
 #pragma once
 
 #include <algorithm>
@@ -25,18 +25,17 @@
 
 namespace quorate::server {
 
-// Meter: requests per second and their latency by service, from the metrics that the protocols
-// keep.
+// Meter derives the request rate and latency of each service from the frontends' metrics.
 
-// The service of a series of requests; nothing for those that concern the server itself.
+// Classifies a kind of request. Requests that concern the server itself have no Traffic.
 struct Traffic {
   state::ServiceId service = {};
-  // It may wait for something to happen, so its duration says nothing about the server.
+  // True for a blocking request, whose duration says nothing about the server's latency.
   bool waits = false;
 };
 [[nodiscard]] std::optional<Traffic> traffic_of_command(std::string_view command);
 
-// The last ten seconds of a histogram that only grows.
+// The last ten seconds of a cumulative histogram.
 class RecentHistogram {
  public:
   // Must be called once a second.
@@ -50,7 +49,7 @@ class RecentHistogram {
 
 class Meter {
  public:
-  // Both must outlive it.
+  // Both must outlive the Meter.
   Meter(const Metrics& metrics, const http::Router& router) : metrics_(metrics), router_(router) {}
 
   // Must be called once a second. Returns requests and latency of each service.
@@ -62,7 +61,7 @@ class Meter {
     RecentHistogram latency;
   };
 
-  // By the labels that the routes have in metrics.
+  // Keyed by the `route` label of the metrics.
   using Routes = std::map<std::string, Traffic, std::less<>>;
   [[nodiscard]] static Routes routes_of(const http::Router& router);
   [[nodiscard]] std::optional<Traffic> traffic_of(const Metrics::Series& series) const;
@@ -74,8 +73,8 @@ class Meter {
   Instant sampled_at_;
 };
 
-// LagWatch: measures for how long followers have lacked an entry that their leader has. Each look
-// compares the present position of a follower with the last entry at the previous look.
+// LagWatch: measures replication lag, as the time for which a follower has lacked an entry that its
+// leader has. Each poll calls begin(), and then observe() for every follower.
 
 class LagWatch {
  public:
@@ -86,7 +85,7 @@ class LagWatch {
   }
   void observe(GroupId group, NodeId follower, Index match, Index last) {
     if (match >= last) {
-      return;  // what was known of it goes with begin()
+      return;  // caught up: its old mark is not carried over
     }
     const auto at = before_.find({group, follower});
     const bool still = at != before_.end() && match < at->second.index;
@@ -94,9 +93,9 @@ class LagWatch {
     marks_.emplace(std::pair(group, follower), mark);
     worst_ = std::max(worst_, now_ - mark.since);
   }
-  // The largest lag of the looks since begin(). A follower that keeps up is not behind.
+  // The largest lag observed since begin(). A follower that keeps up has no lag.
   [[nodiscard]] Duration worst() const { return worst_; }
-  // visit(group, follower, behind) for each follower that is behind.
+  // Calls visit(group, follower, lag) for each follower that is behind.
   template <class Visit>
   void each(const Visit& visit) const {
     for (const auto& [who, mark] : marks_) {
@@ -108,7 +107,7 @@ class LagWatch {
 
  private:
   struct Mark {
-    Index index;  // that it lacked
+    Index index;  // the follower has lacked this entry since `since`
     Instant since;
   };
   using Marks = std::map<std::pair<GroupId, NodeId>, Mark>;
@@ -121,7 +120,7 @@ class LagWatch {
 
 class Sampler {
  public:
-  // All must outlive it.
+  // All parts must outlive the Sampler.
   struct Parts {
     const env::Clock& clock;
     const os::Disk& disk;
@@ -133,7 +132,7 @@ class Sampler {
   };
   explicit Sampler(const Parts& parts);
 
-  // Everything but the events.
+  // Takes a new sample. The Console adds the events.
   void collect();
   [[nodiscard]] const NodeSample& sample() const { return sample_; }
   [[nodiscard]] const EventWatch::Totals& incidents() const { return incidents_; }
@@ -147,7 +146,7 @@ class Sampler {
   const Stamp started_;
   Meter meter_;
   RecentHistogram syncs_;
-  Duration cpu_;  // used until the last look
+  Duration cpu_;  // CPU time used at the last sample
   Instant sampled_at_;
   NodeSample sample_;
   EventWatch::Totals incidents_;  // of groups that this node leads

@@ -14,12 +14,12 @@
 
 namespace quorate::server {
 
-// The name of a service in the page's addresses and in the live data; kNode: all services.
+// The name of a service in the console's URLs and live data. kNode stands for all services.
 [[nodiscard]] std::string_view console_name(state::ServiceId service);
 
 struct LedGroups {
   using Counts = std::vector<std::pair<std::string, uint64_t>>;
-  std::map<state::ServiceId, Counts> counts;  // every count of a service is there, also zeros
+  std::map<state::ServiceId, Counts> counts;  // includes counts that are zero
   EventWatch::Totals incidents;
 };
 [[nodiscard]] LedGroups inspect_led_groups(node::Node& node);

@@ -13,7 +13,7 @@
 namespace quorate::server {
 
 [[nodiscard]] std::string encode_transfer(GroupId group, NodeId target);
-// Carries out the transfer on the leader. Pass the answer to read_transferred().
+// Performs the transfer on the leader. The requester decodes the result with read_transferred().
 [[nodiscard]] std::string answer_transfer(node::Node& node, std::string_view question);
 [[nodiscard]] Status read_transferred(std::string_view answer);
 
