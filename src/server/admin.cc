@@ -377,7 +377,7 @@ bool NodeAdmin::ready(std::string& why) {
     }
     why +=
         ": this node had them and the leader does not, because a data directory was replaced by an "
-        "older copy, or a power cut took what was not synced; it takes over the leader's state";
+        "older copy, or a power cut lost unsynced data; it takes over the leader's state";
     return false;
   }
   if (!parts_.node.replicas().halted().empty()) {
@@ -542,17 +542,17 @@ void collect_net(const os::Net::Counters& net, Metrics& metrics) {
   set_counter(metrics, "quorate_net_links_down_total", "Links to other nodes that broke.",
               net.links_down);
   set_counter(metrics, "quorate_net_dropped_total",
-              "Messages to other nodes that had no link or no room; they are sent again.",
+              "Messages to other nodes dropped for lack of a link or buffer space.",
               net.dropped_no_link + net.dropped_full + net.dropped_size);
   set_counter(metrics, "quorate_net_damaged_total",
-              "Links closed for bytes that were not what was sent.", net.corrupt + net.oversized);
+              "Links closed because of corrupted or oversized frames.",
+              net.corrupt + net.oversized);
   set_counter(metrics, "quorate_net_refused_total",
-              "Links to nodes of another cluster, or without the right certificate.",
+              "Links refused because of a wrong cluster id or certificate.",
               net.refused_hello + net.refused_tls);
-  set_counter(
-      metrics, "quorate_net_twins_refused_total",
-      "Links that were refused here or by a peer, for another process with the same number.",
-      net.refused_twins);
+  set_counter(metrics, "quorate_net_twins_refused_total",
+              "Links refused, here or by a peer, because two processes use the same node number.",
+              net.refused_twins);
 }
 
 }  // namespace
@@ -564,7 +564,8 @@ void NodeAdmin::collect() {
     metrics.gauge("quorate_tls_certificate_days", "Days until the certificate in use expires.")
         .set(days_until(*certificate_end_, parts_.clock.wall()));
   }
-  set_counter(metrics, "quorate_node_turns_total", "Turns of the node's loop.", node.turns);
+  set_counter(metrics, "quorate_node_turns_total", "Iterations of the node's event loop.",
+              node.turns);
   set_counter(metrics, "quorate_node_proposals_total", "Commands proposed here.", node.proposals);
   set_counter(metrics, "quorate_node_commands_applied_total", "Commands applied.",
               node.commands_applied);
@@ -574,10 +575,10 @@ void NodeAdmin::collect() {
               node.reads_local);
   set_counter(metrics, "quorate_node_reads_by_round_total", "Reads that asked a quorum.",
               node.reads_by_round);
-  set_counter(metrics, "quorate_node_forwarded_total", "Requests passed to another node.",
+  set_counter(metrics, "quorate_node_forwarded_total", "Requests forwarded to another node.",
               node.forwarded);
-  set_counter(metrics, "quorate_node_leader_changes_total", "Changes of leader seen by a group.",
-              node.leader_changes);
+  set_counter(metrics, "quorate_node_leader_changes_total",
+              "Leader changes seen by local replicas.", node.leader_changes);
   set_counter(metrics, "quorate_node_snapshots_taken_total", "Snapshots taken.",
               node.snapshots_taken);
   set_counter(metrics, "quorate_node_snapshots_installed_total",
@@ -598,7 +599,7 @@ void NodeAdmin::collect() {
   collect_cache(parts_.node.cache(), metrics);
   metrics
       .gauge("quorate_node_clock_behind_ms",
-             "How far the machine's clock was set ahead of the node's time (back: negative).")
+             "The system clock minus the node's cluster time, in milliseconds.")
       .set(parts_.node.clock().behind().millis());
   const os::ProcessUsage usage = os::process_usage();
   metrics.gauge("quorate_process_resident_bytes", "Memory in use.")
@@ -607,7 +608,7 @@ void NodeAdmin::collect() {
       .set(static_cast<int64_t>(usage.descriptors));
   set_counter(metrics, "quorate_process_cpu_micros_total", "Processor time used, in microseconds.",
               static_cast<uint64_t>((usage.user + usage.system).micros()));
-  metrics.gauge("quorate_process_uptime_seconds", "Since the process started.")
+  metrics.gauge("quorate_process_uptime_seconds", "Seconds since the process started.")
       .set((parts_.clock.now() - begun_).millis() / 1'000);
 }
 
@@ -621,15 +622,15 @@ void NodeAdmin::collect_damage() {
               "Replicas replaced because their leader lacked writes that were acknowledged.",
               node.replicas_diverged);
   set_counter(metrics, "quorate_node_states_unequal_total",
-              "Replicas whose state was equal to their leader's, and is not any more.",
+              "Replicas whose state digest matched the leader's and then differed.",
               node.states_unequal);
   for (const auto& [work, kind] : parts_.node.retries().kinds) {
     Counter& counter = metrics.counter("quorate_node_retries_total",
-                                       "Failures of work in the background, which is tried again.",
+                                       "Failures of background work that will be retried.",
                                        {{"work", std::string(work)}});
     counter.add(kind.count - counter.value());
   }
-  metrics.gauge("quorate_node_start_damages", "Damaged places of the disk that the start found.")
+  metrics.gauge("quorate_node_start_damages", "Damaged regions on disk found at startup.")
       .set(static_cast<int64_t>(node.start_damages));
 }
 
@@ -637,7 +638,7 @@ void NodeAdmin::collect_room() {
   if (const Result<os::DiskSpace> space = os::disk_space(parts_.config.data); space.ok()) {
     set_gauge(parts_.metrics, "quorate_disk_free_bytes",
               "Free space of the file system with the data directory.", space->free_bytes);
-    set_gauge(parts_.metrics, "quorate_disk_bytes", "Size of that file system.",
+    set_gauge(parts_.metrics, "quorate_disk_bytes", "Size of the data directory's file system.",
               space->total_bytes);
   }
 }
@@ -645,9 +646,10 @@ void NodeAdmin::collect_room() {
 void NodeAdmin::collect_layout() {
   Metrics& metrics = parts_.metrics;
   set_counter(metrics, "quorate_node_busy_micros_total",
-              "Time in which the node has worked, without its waits for clients and the disk.",
+              "Busy time of the event loop, excluding waits for clients and the disk.",
               static_cast<uint64_t>(parts_.loop.counters().busy.micros()));
-  set_gauge(metrics, "quorate_node_round_trip_ms", "To the farthest node; 0 within a data center.",
+  set_gauge(metrics, "quorate_node_round_trip_ms",
+            "Round-trip time to the farthest node; 0 within a data center.",
             static_cast<uint64_t>(parts_.node.round_trip().millis()));
   set_gauge(metrics, "quorate_node_lease_too_short",
             "1 if leases end before the farthest node can renew them.", is_lease_short() ? 1 : 0);
@@ -690,18 +692,20 @@ const Metrics& NodeAdmin::metrics() {
   metrics.gauge("quorate_node_groups", "Replicas on this node.")
       .set(static_cast<int64_t>(parts_.node.group_ids().size()));
   metrics.gauge("quorate_node_groups_led", "Groups that this node leads.").set(led);
-  metrics.gauge("quorate_node_groups_leaderless", "Groups here that know no leader.")
+  metrics.gauge("quorate_node_groups_leaderless", "Local replicas that know no leader.")
       .set(leaderless);
   metrics
       .gauge("quorate_node_groups_halted",
              "Replicas here that cannot apply their log: it was written by a newer release.")
       .set(static_cast<int64_t>(parts_.node.replicas().halted().size()));
-  metrics.gauge("quorate_node_lag_entries_max", "Of the followers of groups led here.")
+  metrics
+      .gauge("quorate_node_lag_entries_max", "Largest follower lag in groups led here, in entries.")
       .set(static_cast<int64_t>(lag));
-  metrics.gauge("quorate_node_lag_ms_max", "For how long one of them has lacked an entry.")
+  metrics
+      .gauge("quorate_node_lag_ms_max", "Largest follower lag in groups led here, in milliseconds.")
       .set(lag_.worst().millis());
   std::string why;
-  metrics.gauge("quorate_node_ready", "1 if /readyz says so.").set(ready(why) ? 1 : 0);
+  metrics.gauge("quorate_node_ready", "1 if the node is ready (/readyz).").set(ready(why) ? 1 : 0);
   shown_ = Metrics();
   shown_.merge(metrics);
   parts_.services.collect_objects(shown_);

@@ -451,7 +451,7 @@ void Assembly::tell_lost_writes() {
     log_.warning(
         "cache",
         {{"lost_writes", lost - std::exchange(lost_writes_told_, lost)},
-         {"what", "values with write_back were given up before their backing had taken them"}});
+         {"what", "write_back values were dropped before they reached the backing store"}});
   }
 }
 

@@ -26,7 +26,7 @@ void Chronicle::check_peers(const http::ClusterStatus& status) {
                 {{"node", node.id.value()}, {"state", node.state}, {"raft", node.raft_address}});
       if (node.evicted) {
         log_.warning("evicted", {{"node", node.id.value()},
-                                 {"what", "it was dead for long, so others take its replicas"}});
+                                 {"what", "it has been dead too long; its replicas are moved"}});
       }
     }
     const bool is_expected = node.state == "active" || node.state == "draining";

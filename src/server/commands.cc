@@ -99,11 +99,11 @@ int audit_main(const Words& words) {
                                    arguments->value("--with").value_or("")};
   for (const auto& [flag, chain] : arguments->flags) {
     if (!is_chain(chain)) {
-      return wrong_usage("audit", flag + " takes a chain: 64 digits from 0 to f");
+      return wrong_usage("audit", flag + " must be a chain value of 64 hexadecimal digits");
     }
   }
   if (arguments->words.empty()) {
-    return wrong_usage("audit", "audit verify: of which directory or files?");
+    return wrong_usage("audit", "audit verify needs a directory or files");
   }
   AuditCheck check(known);
   for (const std::string& path : arguments->words) {
@@ -207,19 +207,20 @@ int certs_main(const Words& words) {
   const std::string directory = arguments->value("--dir").value_or("certs");
   if (words[0] == "show") {
     return arguments->words.empty() ? show(directory)
-                                    : wrong_usage("certs", "certs show takes no words");
+                                    : wrong_usage("certs", "certs show takes no arguments");
   }
   const bool nodes = words[0] == "node";
   if (!nodes && words[0] != "client") {
     return wrong_usage("certs", "no such command: certs " + words[0]);
   }
   if (arguments->words.empty()) {
-    return wrong_usage("certs", nodes ? "certs node: which number?" : "certs client: which name?");
+    return wrong_usage("certs",
+                       nodes ? "certs node needs a node number" : "certs client needs a name");
   }
   for (const std::string& word : arguments->words) {
     if (nodes ? !is_number(word) : !is_name(word)) {
-      return wrong_usage("certs",
-                         "'" + word + "' is no " + (nodes ? "node's number" : "name for a client"));
+      return wrong_usage("certs", "'" + word + "' is not a " +
+                                      (nodes ? "valid node number" : "valid client name"));
     }
   }
   const std::vector<std::string> hosts =

@@ -442,7 +442,7 @@ void check_processes(const Config& config, Collector& collector) {
   require(std::max(config.raft_listen.port, config.raft_advertise.value_or(Address()).port) +
                   config.processes - 1 <=
               UINT16_MAX,
-          "the port for nodes must leave room for one port for each");
+          "the raft port is too high: each process needs its own port");
   require(!config.access_control || !config.access_root_token_file.empty(),
           "access.control needs access.root_token_file, with which they join the cluster");
 }
@@ -459,7 +459,7 @@ void check_whole(const Config& config, Collector& collector) {
   };
   const bool some = !config.tls_authority.empty() || config.tls() || !config.tls_key.empty();
   const bool all = !config.tls_authority.empty() && config.tls() && !config.tls_key.empty();
-  require({}, !some || all, "tls.authority, tls.certificate and tls.key go together");
+  require({}, !some || all, "tls.authority, tls.certificate and tls.key must be set together");
   require({"tls.clients"}, all || config.tls_clients != "required",
           "tls.clients = required needs TLS");
   require({}, config.cluster_nodes.empty() || config.cluster_join.empty(),
@@ -497,10 +497,11 @@ void find_advertised(const std::string& host_name, Config& config, Collector& co
     }
     told = std::move(known);
     if (!told.has_value()) {
-      collector.problem(std::string(name) + ".advertise",
-                        "must be set: " + std::string(name) + ".listen is " + listen.text() +
-                            ", which tells others nothing, and cluster.nodes does not name this "
-                            "node");
+      collector.problem(
+          std::string(name) + ".advertise",
+          "must be set: " + std::string(name) + ".listen is " + listen.text() +
+              ", which other nodes cannot connect to, and cluster.nodes does not name this "
+              "node");
     }
   };
   const bool is_named = own != config.cluster_nodes.end();
@@ -591,14 +592,14 @@ std::vector<std::string> doubts_about(const Config& config) {
       (config.resp_listen.has_value() && !config.resp_listen->is_loopback());
   if (!config.access_control && is_served_to_others) {
     doubts.emplace_back(
-        "access.control is off: whoever reaches http.listen or resp.listen can read and change "
+        "access.control is off: anyone who reaches http.listen or resp.listen can read and change "
         "everything");
   }
   if (!config.access_control || config.tls()) {
     return doubts;
   }
   if (!config.raft_listen.is_loopback()) {
-    doubts.push_back("access.control is on without TLS: whoever reaches raft.listen (" +
+    doubts.push_back("access.control is on without TLS: anyone who reaches raft.listen (" +
                      config.raft_listen.text() +
                      ") can pass for a node and do everything, without a password. Set "
                      "tls.directory, or let only the other nodes reach that port");

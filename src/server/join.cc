@@ -59,7 +59,7 @@ bool is_announced(const json::object& status, const Config& config) {
 }
 
 Result<json::object> learn(const client::Answer& answer, Config& config) {
-  const Status odd(Code::kInternal, answer.node + " answered what is no cluster status");
+  const Status odd(Code::kInternal, answer.node + " returned an invalid cluster status");
   boost::system::error_code error;
   json::value body = json::parse(answer.body, error);
   if (error || !body.is_object()) {

@@ -40,9 +40,9 @@ void MemoryWatch::poll(Instant now) {
   refuse_growth(bytes, of);
   return_freed(bytes);
   set_gauge(parts_.metrics, "quorate_state_bytes",
-            "Memory of all that the replicas of this node hold.", bytes);
+            "Memory used by the state of this node's replicas.", bytes);
   set_gauge(parts_.metrics, "quorate_state_bytes_max",
-            "With more, writes that need memory are refused.", bytes_max_);
+            "Limit above which writes that need memory are rejected.", bytes_max_);
 }
 
 void MemoryWatch::refuse_growth(uint64_t bytes, const ByService& of) {
@@ -65,7 +65,7 @@ void MemoryWatch::refuse_growth(uint64_t bytes, const ByService& of) {
   refused_ = refused;
   parts_.node.set_short_of_memory(refused);
   const std::string what = refused.any() ? "writes that need more memory are refused for: " + names
-                                         : "all writes are taken again";
+                                         : "all writes are accepted again";
   parts_.log.warning("memory", {{"state_bytes", bytes}, {"limit", bytes_max_}, {"what", what}});
 }
 

@@ -100,9 +100,9 @@ void collect_cache(const coherence::Front& front, Metrics& metrics) {
   set_counter(metrics, "quorate_cache_evictions_total", "Values removed to make room.",
               sum.evictions);
   set_counter(metrics, "quorate_cache_invalidations_total",
-              "Values removed because somebody wrote their keys.", sum.invalidations);
+              "Values invalidated by writes to their keys.", sum.invalidations);
   set_counter(metrics, "quorate_cache_messages_total",
-              "Messages to and from the leaders of cached keys: reads, invalidations, answers.",
+              "Messages to and from the leaders of cached keys: reads, invalidations, responses.",
               sum.messages);
   set_counter(metrics, "quorate_cache_lost_writes_total",
               "Writes that write_back had not saved when another node became the leader.",

@@ -201,7 +201,7 @@ void note_removal(const Config& process, const Log& log) {
                           {"data", process.data},
                           {"what", is_first ? "it ends. Keep its directory: the data of the "
                                               "machine's other processes is in there"
-                                            : "it ends, and nobody needs its data any more"}});
+                                            : "it exits, and its data may be deleted"}});
   if (has_siblings) {
     std::ofstream(removal_mark(process)) << "This node was removed from its cluster.\n";
   }
@@ -215,7 +215,7 @@ Status check_process_directories(const Config& machine) {
       return Status(
           Code::kInvalidArgument,
           config.data + " belongs to node " + node + ", which needs processes = " +
-              std::to_string(process + 1) + ". To run fewer, first say 'quorate cluster " +
+              std::to_string(process + 1) + ". To run fewer, first run 'quorate cluster " +
               "remove " + node + "' and wait until it has ended. If the cluster has " +
               "already removed it, delete that directory, and do not raise the setting again");
     }

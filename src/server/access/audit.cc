@@ -100,7 +100,7 @@ Result<End> read_end(int file, const std::string& path) {
       take_apart(std::string_view(tail).substr(before == std::string::npos ? 0 : before + 1), line);
   const uint64_t number = read ? number_of(line.body) : 0;
   if (number == 0) {
-    return Status(Code::kCorrupted, path + ": its last line is none of an audit log; move it away");
+    return Status(Code::kCorrupted, path + ": its last line is not an audit record; move it away");
   }
   return End{begin + last + 1, number, std::string(line.chain)};
 }
@@ -291,7 +291,7 @@ Status AuditCheck::add_line(std::string_view whole) {
   const bool may_be_any = first_ == 0 && !known_.before.empty();
   const uint64_t expected = may_be_any ? number : last_ + 1;
   if (number < expected) {
-    return broken(number, "comes behind line " + std::to_string(last_));
+    return broken(number, "comes after line " + std::to_string(last_));
   }
   if (number > expected) {
     return Status(Code::kCorrupted,
@@ -312,11 +312,11 @@ Status AuditCheck::add_line(std::string_view whole) {
 
 Status AuditCheck::finish() const {
   if (last_ == 0) {
-    return Status(Code::kCorrupted, "no line is left: a log has one from its first start on");
+    return Status(Code::kCorrupted, "the log is empty, although every start writes a line");
   }
   if (!known_.within.empty() && !is_within_) {
     return Status(Code::kCorrupted, "no line has the chain " + known_.within +
-                                        ": what came up to it, at least, was cut off");
+                                        ": the log was truncated before that line");
   }
   return Status::success();
 }

@@ -145,8 +145,9 @@ Status check_host(const std::string& host) {
                      host.find_first_not_of(
                          "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
                          "0123456789.-_:*") == std::string::npos;
-  return plain ? Status::success()
-               : Status(Code::kInvalidArgument, "'" + host + "' is no name or address of a host");
+  return plain
+             ? Status::success()
+             : Status(Code::kInvalidArgument, "'" + host + "' is not a valid host name or address");
 }
 
 std::string hosts_of(X509* certificate) {

@@ -82,7 +82,7 @@ void NodeGate::note(std::string_view caller, std::string_view peer, std::string_
 Status NodeGate::may_change() const {
   return parts_.audit.failed()
              ? Status(Code::kUnavailable,
-                      "this node cannot write its audit log, and changes nothing without it")
+                      "this node cannot write its audit log, so it rejects all changes")
              : Status::success();
 }
 

@@ -43,7 +43,7 @@ void NodeAccess::list(Kind kind, const std::string& after, state::ReadMode mode,
       query, mode, [done = std::move(done)](meta::Answer answer, const state::Origin&) mutable {
         const auto* found = answer.ok() ? std::get_if<meta::PrincipalList>(&*answer) : nullptr;
         if (found == nullptr) {
-          done(answer.ok() ? Status(Code::kInternal, "an answer to another question")
+          done(answer.ok() ? Status(Code::kInternal, "unexpected type of response")
                            : answer.status());
           return;
         }

@@ -30,9 +30,10 @@ constexpr size_t kWaitersShown = 200;
 constexpr Duration kQueryTimeout = Duration::seconds(2);
 
 constexpr http::Parameter kParameters[] = {
-    {"prefix", http::In::kQuery, "string", "Names that begin so; nothing: every name."},
-    {"limit", http::In::kQuery, "integer", "Locks in the answer, at most (100)."},
-    {"domain", http::In::kQuery, "integer", "Names of another domain are other names (0)."}};
+    {"prefix", http::In::kQuery, "string",
+     "Only locks whose names begin with this prefix. Default: all."},
+    {"limit", http::In::kQuery, "integer", "Maximum number of locks in the response (100)."},
+    {"domain", http::In::kQuery, "integer", "The lock domain; each domain has its own names (0)."}};
 constexpr http::RouteText kText = {
     .method = http::Method::kGet,
     .pattern = "/v1/locks:busy",

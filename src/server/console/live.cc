@@ -63,7 +63,7 @@ constexpr http::Parameter kLiveParameters[] = {
     {"after", http::In::kQuery, "integer",
      "Leave out the history up to this second since 1970; also as the header Last-Event-ID."}};
 constexpr http::Parameter kEventsParameters[] = {
-    {"limit", http::In::kQuery, "integer", "Events in the answer, at most (100)."}};
+    {"limit", http::In::kQuery, "integer", "Maximum number of events in the response (100)."}};
 
 constexpr http::RouteText kLiveText = {
     .method = http::Method::kGet,

@@ -95,7 +95,7 @@ Result<SampleQuestion> decode_question(std::string_view bytes) {
   question.started = reader.stamp();
   question.known = reader.varint();
   if (!is_kind || !reader.done()) {
-    return Status(Code::kCorrupted, "a question for live data cannot be read");
+    return Status(Code::kCorrupted, "cannot decode a request for live data");
   }
   return question;
 }
@@ -157,7 +157,7 @@ Result<NodeSample> decode_sample(std::string_view bytes) {
     sample.events.push_back(decode_event(reader));
   }
   if (!version_known || !reader.done()) {
-    return Status(Code::kCorrupted, "live data of another node cannot be read");
+    return Status(Code::kCorrupted, "cannot decode the live data of another node");
   }
   return sample;
 }

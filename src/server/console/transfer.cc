@@ -22,7 +22,7 @@ std::string answer_transfer(node::Node& node, std::string_view question) {
   const bool is_kind = reader.u8() == kAsksForTransfer;
   const GroupId id = reader.id<GroupId>();
   const NodeId target = reader.id<NodeId>();
-  Status status(Code::kCorrupted, "a request to hand over a group cannot be read");
+  Status status(Code::kCorrupted, "cannot decode a leadership transfer request");
   if (is_kind && reader.done()) {
     node::Group* const group = node.group(id);
     status =
@@ -42,7 +42,7 @@ Status read_transferred(std::string_view answer) {
   const std::optional<Code> code = code_from_number(reader.u8());
   std::string message(reader.bytes());
   if (!reader.done() || !code) {
-    return Status(Code::kUnknownOutcome, "the answer of the group's leader cannot be read");
+    return Status(Code::kUnknownOutcome, "cannot decode the response of the group's leader");
   }
   return *code == Code::kOk ? Status::success() : Status(*code, std::move(message));
 }
