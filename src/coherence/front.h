@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Front: the interface through which services and protocols read through the memory of their node.
-// The node implements it; everything runs on the shard's loop.
+// Front: the interface through which services and protocols read through their node's cache. The
+// node implements it. Everything but hit() runs on the node's event loop.
 #pragma once
 
 #include <cstdint>
@@ -14,26 +14,26 @@
 
 namespace quorate::coherence {
 
-// A linearizable query whose answer this node may cache.
+// A linearizable query whose response this node may cache.
 struct Read {
-  state::Query query;   // its mode does not matter
-  LineId line;          // as the machine names it for this query
-  uint32_t region = 0;  // whose room the answer takes
+  state::Query query;   // its mode is ignored
+  LineId line;          // the line on which the response depends
+  uint32_t region = 0;  // whose memory limit the response counts against
 };
 
 class Front {
  public:
   virtual ~Front() = default;
-  // Answers from memory if that answer is certain to be the newest, otherwise from the group's
-  // leader. `done` may run before this returns; it must not call the functions below.
+  // Serves the read from the cache if the cached response is certainly current, otherwise from the
+  // group's leader. `done` may run before this returns, and must not call the functions below.
   virtual void read(const Read& read, state::Done done) = 0;
-  // May be called on any thread if the node was given an Exclusion. Returns the answer if it is in
-  // memory and certain to be the newest. If this is false, use read().
+  // Returns true and sets `answer` if a current response is cached. Otherwise use read(). May be
+  // called on any thread if the node was given an Exclusion.
   [[nodiscard]] virtual bool hit(const Read& read, std::string& answer) = 0;
-  // Asks the leader of the group to change a value that only it has, in its memory: the body is a
-  // HomeRequest, the answer a HomeAnswer. Such values are read as others, by the service kCache.
+  // Asks the group's leader to change an unlogged value in its memory. The body is a HomeRequest,
+  // and the response a HomeAnswer. Such values are read with read(), using the service kCache.
   virtual void change(const state::Query& request, state::Done done) = 0;
-  // The values that this node has as such a leader.
+  // The unlogged values of the groups that this node leads.
   [[nodiscard]] virtual HomeStore& store() = 0;
   // `wake` is called when there may be something to save in store().
   virtual void on_unsaved(UniqueFunction<void()> wake) = 0;

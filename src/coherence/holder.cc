@@ -9,19 +9,19 @@
 namespace quorate::coherence {
 namespace {
 
-// A lease of which no line is read is renewed so many times yet: ten seconds, usually.
+// A lease is renewed this many times after its last hit: ten seconds, with default settings.
 constexpr uint32_t kRenewalsUnused = 200;
 
-// A request and its answer.
+// A request and its response.
 constexpr uint64_t kMessagesEach = 2;
 
-// The part of a lease that is certain although two monotonic clocks may drift apart, as for raft's.
+// The holder uses only 90 % of a lease, to allow for drift between monotonic clocks, as Raft does.
 Duration with_margin(Duration lease) {
   return MUTANT(cache_leases_ignore_drift) ? lease * 13 / 10 : lease * 9 / 10;
 }
 
-// If the home's wall clock was set, it may run faster by an eighth (env/steady_clock.h), and the
-// monotonic clocks may drift, too.
+// The part of a TTL that is safe to cache for. The home's clock may be slewing and run 1/8 fast
+// (env/steady_clock.h), and the monotonic clocks may drift too.
 Duration certain_part(Duration left) { return left / 4 * 3; }
 
 }  // namespace
@@ -64,7 +64,7 @@ Holder::Miss Holder::miss(const Asked& asked, ReaderId reader, Instant now) {
       request.later.push_back(reader);
       return {current->second, false};
     }
-    request.is_void = true;  // invalidations look for the newest request of a line
+    request.is_void = true;  // hash collision: invalidations would find only the new request
   }
   const RequestId id = next_request_++;
   requests_.emplace(id, Request{.group = asked.group,
@@ -107,8 +107,9 @@ Holder::Filled Holder::filled(RequestId id, NodeId home, const Fill& fill, std::
       keep(request, scope_of(lease, request.group), fill.left, answer);
     }
   }
-  // A reader that joined the request may have asked after a write that the answer does not include.
-  // But a line that may be served now is up to date. [16]
+  // A reader that joined the request may have begun after a write that the response does not
+  // include. It may use the response only if the line can be served now, which proves it current.
+  // [16]
   const auto line = lines_.find(request.line);
   const bool is_of_now =
       line != lines_.end() && is_good(line->second, now) && line->second.query == request.query;
@@ -179,7 +180,7 @@ void Holder::renewing(NodeId home, Instant now) {
   lease.asked[lease.asks++ % lease.asked.size()] = now;
 }
 
-// Answers may overtake each other: the lease of the latest renewal counts.
+// Grants may arrive out of order, so only the one for the latest renewal counts.
 void Holder::lend(Lease& lease, const Grant& grant) {
   if (grant.sent <= lease.sent) {
     return;
@@ -265,7 +266,7 @@ std::vector<NodeId> Holder::take_renewals(Instant now) {
   return homes;
 }
 
-// ---- room ---------------------------------------------------------------------------------------
+// ---- eviction -----------------------------------------------------------------------------------
 
 Region& Holder::region_of(uint32_t number) { return regions_.try_emplace(number).first->second; }
 

@@ -1,17 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// Holder: the side of the cache protocol that keeps lines and serves them. One per node.
+// Holder: the side of the cache protocol that stores cache lines and serves hits. One per node.
 //
-//   find()            a hit, or nothing
-//   miss()            a request has to be sent to the home, or one is on its way that will do
-//   filled()          its answer: who is served by it, who has to ask again
-//   granted()         a lease, and perhaps a new session, which makes all lines of that home void
-//   invalidate()      to be acknowledged when it returns
+//   find()            returns a hit, or null
+//   miss()            registers a reader, and says whether a new request must go to the home
+//   filled()          takes the response, and says which readers it serves and which must retry
+//   granted()         takes a lease; a new session invalidates all lines of that home
+//   invalidate()      drops lines; the caller then acknowledges the invalidation
 //
-// A line may be served only while the lease of its home runs, in the session in which the line was
-// filled. Both stand in a small record per home and group (a scope), to which the line refers: to
-// replace the record makes all of its lines void, without a look at them.
+// A line may be served only while the lease from its home is valid, and only in the session in
+// which it was filled. Each line refers to a small record per home and group (a Scope). Renumbering
+// that record invalidates all of its lines in constant time.
 //
-// Numbers in brackets are the rules of docs/internals/cache.md. Pure: time enters as data.
+// Numbers in brackets refer to the rules in docs/internals/cache.md. The class is pure: the caller
+// passes in the time.
 #pragma once
 
 #include <array>
@@ -33,7 +34,7 @@ namespace quorate::coherence {
 
 class Holder {
  public:
-  // Identifies a reader that waits for an answer.
+  // Identifies a reader that waits for a response.
   using ReaderId = uint64_t;
   using RequestId = uint64_t;
 
@@ -45,57 +46,57 @@ class Holder {
   };
   struct Miss {
     RequestId request = 0;
-    bool is_new = false;  // the request is to be sent
+    bool is_new = false;  // the caller must send the request
   };
   struct Filled {
     std::vector<ReaderId> served;
-    std::vector<ReaderId> again;  // the answer may be older than their questions
+    std::vector<ReaderId> again;  // must retry: the response may predate their reads
   };
 
-  // `self` is its node: what that asks of itself is no message.
+  // `self` is this node. Requests to it are not counted as messages.
   explicit Holder(NodeId self = {}) : self_(self) {}
 
-  // `now` must have been read from the clock after the question came in. The line is good until the
-  // next call; null if there is none that may be served.
+  // Returns the line, valid until the next call, or null if none may be served. REQUIRES: `now` was
+  // read from the clock after the read arrived.
   [[nodiscard]] const Line* find(const Asked& asked, Instant now);
   [[nodiscard]] Miss miss(const Asked& asked, ReaderId reader, Instant now);
-  // Takes the answer of `home`, which may be kept as `fill` says.
+  // Takes the response from `home`, and caches it if `fill` allows that.
   [[nodiscard]] Filled filled(RequestId request, NodeId home, const Fill& fill,
                               std::string_view answer, Instant now);
-  // There will be no answer. Returns the other readers that waited for it.
+  // Reports that the request failed. The readers in `served` get the error, and the others retry.
   [[nodiscard]] Filled failed(RequestId request);
 
-  // Only counts if this holder has asked for it lately. After a restart of the machine its
-  // monotonic clock starts again at zero, and a grant for the process before it could seem to come
-  // from the future. [17]
+  // A grant counts only if this holder recently asked for it. After a reboot the monotonic clock
+  // restarts at zero, so a grant for the previous process could appear to lie in the future. [17]
   void granted(NodeId home, const Grant& grant);
   void invalidate(NodeId home, const Invalidation& invalidation);
-  // With each heartbeat: the homes whose lines were read lately, and whose leases are renewed now.
+  // Returns the homes whose leases should be renewed, because their lines were read recently.
+  // Called once per heartbeat interval.
   [[nodiscard]] std::vector<NodeId> take_renewals(Instant now);
-  // A renewal is sent.
+  // Records that a renewal is sent at `now`.
   void renewing(NodeId home, Instant now);
 
-  // Makes room at once if there is less of it now.
+  // Evicts lines at once if the limits have shrunk.
   void set_region(uint32_t region, const RegionOptions& options);
   [[nodiscard]] std::map<uint32_t, RegionStats> stats(Instant now) const;
-  // True if there is a line here that may be served; for observers only.
+  // True if the line is cached and may be served. Does not count as a read.
   [[nodiscard]] bool holds(LineId line, Instant now) const;
 
  private:
   struct Lease {
     NodeId home;
     uint64_t session = 0;
-    Instant sent;  // by the renewal that it was granted for
+    Instant sent;  // when the granted renewal was sent
     Instant end;
     uint32_t renewals_left = 0;
-    // When renewals were sent lately. They cover the round trip to the farthest home.
+    // The send times of recent renewals; enough of them to cover the round trip to any home.
     std::array<Instant, 64> asked = {};
     size_t asks = 0;
   };
   struct Scope {
-    uint32_t lease = 0;  // its place in leases_
+    uint32_t lease = 0;  // index into leases_
     uint64_t session = 0;
-    uint64_t number = 0;  // another one makes the lines void that refer to it
+    uint64_t number = 0;  // changing it invalidates the lines of this scope
   };
   struct Request {
     GroupId group;
@@ -103,8 +104,8 @@ class Holder {
     uint32_t region = 0;
     std::string query;
     Instant sent;
-    bool is_void = false;         // invalidated since: its answer is not kept
-    std::vector<ReaderId> first;  // who asked before it was sent
+    bool is_void = false;         // invalidated in flight: do not cache the response
+    std::vector<ReaderId> first;  // readers that arrived before it was sent
     std::vector<ReaderId> later;
   };
 
@@ -120,7 +121,7 @@ class Holder {
   void erase(LineId id);
   void make_room(Region& region);
   [[nodiscard]] Region& region_of(uint32_t number);
-  // An invalidation and its answer count once for each region that has something to drop.
+  // Counts an invalidation and its acknowledgement once for each region that it affects.
   void count_invalidation(const Invalidation& invalidation, uint32_t lease);
 
   const NodeId self_;
@@ -131,7 +132,7 @@ class Holder {
   std::map<std::pair<uint32_t, GroupId>, uint32_t> scope_places_;  // by lease and group
   uint64_t next_scope_ = 1;
   std::map<RequestId, Request> requests_;
-  std::unordered_map<LineId, RequestId> current_;  // that a later reader may wait for
+  std::unordered_map<LineId, RequestId> current_;  // the request that later readers may join
   RequestId next_request_ = 1;
 };
 

@@ -31,7 +31,7 @@ void Home::begin(GroupId id, Instant writes_from) {
   }
   std::unique_ptr<Group>& group = groups_[id.value()];
   if (group != nullptr && !MUTANT(cache_sessions_survive_elections)) {
-    // Lines of an earlier term: they may miss what was written since by others. [15]
+    // Lines from an earlier term may have missed writes of other leaders since then. [15]
     for_each_place(group->anybody, [this](size_t place) { give_up(place); });
   }
   std::erase(held_, id);
@@ -97,7 +97,7 @@ Home::Ticket Home::open(GroupId id, Write write, Instant now) {
     const auto holders = group.holders.find(line);
     write.owed |= holders == group.holders.end() ? 0 : holders->second;
   }
-  write.owed &= group.anybody;  // the others have dropped the whole group since
+  write.owed &= group.anybody;  // the others have since dropped the whole group
   if (MUTANT(cache_writes_do_not_wait) && !write.is_drop) {
     write.owed = 0;  // [4]
   }
@@ -105,7 +105,7 @@ Home::Ticket Home::open(GroupId id, Write write, Instant now) {
   group.writes.push_back(std::move(write));
   resolve_writes(id, now);
   if (group_at(id) == nullptr) {
-    return ticket;  // it was the last drop of a group that this node has lost
+    return ticket;  // the drop is complete, and the lost group was erased
   }
   const auto opened = std::find_if(group.writes.begin(), group.writes.end(),
                                    [ticket](const Write& each) { return each.ticket == ticket; });
@@ -153,7 +153,7 @@ void Home::applied(GroupId id, Index through) {
   });
 }
 
-// The write is over, or will never be.
+// Releases the lines of a write that was applied or withdrawn.
 void Home::close(Group& group, const Write& write) {
   for (const LineId line : write.touched.lines) {
     const auto busy = group.busy.find(line);
@@ -164,7 +164,7 @@ void Home::close(Group& group, const Write& write) {
   if (write.touched.everything) {
     --group.busy_wholly;
     if (write.owed == 0) {
-      group.holders.clear();  // nobody was given a line since it began
+      group.holders.clear();  // no line was handed out since the write began
     }
   }
 }
@@ -176,14 +176,14 @@ Home::Write& Home::find(Group& group, Ticket ticket) {
   return *found;
 }
 
-// ---- who is waited for --------------------------------------------------------------------------
+// ---- waiting for holders ------------------------------------------------------------------------
 
-// All holders are to forget the group: it is not led here any more, or it has too many lines.
+// Tells all holders to drop the group: it is no longer led here, is idle, or has too many lines.
 void Home::drop_all(GroupId id, Instant now) {
   (void)open(id, {.touched = {.everything = true}, .begun = now, .is_drop = true}, now);
 }
 
-// Holders whose lease has ended are not waited for.
+// Stops waiting for holders whose lease has expired.
 void Home::resolve_writes(GroupId id, Instant now) {
   Group& group = *group_at(id);
   for (Write& write : group.writes) {
@@ -197,11 +197,12 @@ void Home::resolve_writes(GroupId id, Instant now) {
   end_drops(id);
 }
 
+// Records that the holder at `place` no longer serves the lines of the write.
 void Home::settled(Group& group, Write& write, size_t place) {
   write.owed &= ~bit_of(place);
   if (write.touched.everything) {
-    // The holder has dropped all lines of the group and was given none since, so it owes nothing
-    // for other writes either. Nothing would remind it of them.
+    // The holder has dropped all lines of the group and got none since, so it owes nothing for
+    // other writes either. Their invalidations would never be resent to it.
     group.anybody &= ~bit_of(place);
     for (Write& other : group.writes) {
       other.owed &= ~bit_of(place);
@@ -215,7 +216,8 @@ void Home::settled(Group& group, Write& write, size_t place) {
   }
 }
 
-// The holder has not said that it dropped its lines: the next session makes all of them void. [10]
+// The holder has not confirmed that it dropped its lines. A new session invalidates all of them.
+// [10]
 void Home::give_up(size_t place) {
   Peer& peer = peers_[place];
   if (peer.is_in_use && !MUTANT(cache_sessions_survive_their_holder)) {
@@ -263,6 +265,8 @@ std::optional<Grant> Home::renew(NodeId holder, const Renew& renew, Instant now,
   if (!place.has_value()) {
     return std::nullopt;
   }
+  // One lease covers all groups of this home, so every group that the holder has lines of must
+  // agree.
   bool may = true;
   for (const GroupId id : std::vector<GroupId>(held_)) {
     may = may_renew(id, *place, now, leadership) && may;
@@ -277,7 +281,7 @@ std::optional<Grant> Home::renew(NodeId holder, const Renew& renew, Instant now,
   return Grant{renew.sent, peer.session, options_.lease};
 }
 
-// Writes that wait for the holder may have to wait until its lease has ended.
+// Updates the statistics: a write that waits for the holder may now wait until this lease expires.
 void Home::note_waits(size_t place) {
   for (const GroupId id : held_) {
     for (const Write& write : group_at(id)->writes) {

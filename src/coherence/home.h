@@ -5,12 +5,12 @@
 // A write is proposed only when no node can serve the old value any more:
 //
 //   begin_write()  ->  Invalidations go out  ->  may_propose()  ->  proposed()  ->  applied()
-//                      acknowledged(), or the holder's lease has ended
+//                      acknowledged(), or the holder's lease has expired
 //
-// From begin_write() until applied(), no node caches answers that the write may change.
+// From begin_write() until applied(), no node may cache responses that the write may change.
 //
-// Numbers in brackets are the rules of docs/internals/cache.md, where each has the story of what
-// happens without it. Pure: time enters as data.
+// Numbers in brackets refer to the rules in docs/internals/cache.md, which says what goes wrong
+// without each. The class is pure: the caller passes in the time.
 #pragma once
 
 #include <cstddef>
@@ -28,13 +28,13 @@
 
 namespace quorate::coherence {
 
-// Leadership: tells a Home about the groups of which it is the home.
+// Lets a Home check that this node still leads a group.
 
 class Leadership {
  public:
   virtual ~Leadership() = default;
-  // True if this node may answer for the group without asking others. A quiet group wakes up, and
-  // is certain a little later.
+  // True if this node holds a valid leader lease for the group. For a quiet group it returns false
+  // and wakes the group, so that a later call succeeds.
   [[nodiscard]] virtual bool is_certain(GroupId group) = 0;
 };
 
@@ -44,34 +44,35 @@ class Home {
     Duration lease = Duration::millis(150);
     // A holder that owes an acknowledgement for longer gets no further lease.
     Duration ack_timeout = Duration::millis(50);
-    // The limit for one group; beyond it all holders drop the group's lines, and it begins again.
+    // The most lines tracked per group. At the limit, all holders drop all lines of the group.
     size_t lines_max = 1'000'000;
-    // After so long without a new line the holders drop the group, so that it may rest.
+    // After this long without a new line, the holders drop the group, so that it can become quiet.
     Duration idle = Duration::seconds(60);
-    // Invalidations and sessions are numbered from here: two processes must not share numbers.
+    // The first number of invalidations and sessions. It must differ widely between processes.
     uint64_t first_number = 1;
   };
   struct Sending {
     NodeId to;
     Invalidation invalidation;
   };
-  // The invalidation that a write waits for. None if the write changes no cached answer.
+  // Identifies the invalidation that a write waits for. Zero if the write touches no line.
   using Ticket = uint64_t;
 
   explicit Home(const Options& options) : options_(options), next_number_(options.first_number) {}
 
   // ---- leadership -----------------------------------------------------------------------------
-  // This node leads the group. Leases of earlier leaders end before `writes_from`. [11, 15]
+  // Called when this node leads the group. Earlier leaders' leases expire by `writes_from`. [11,
+  // 15]
   void begin(GroupId group, Instant writes_from);
-  // It does not any more: holders are to drop the group's lines. [3]
+  // Called when this node loses the group. Tells the holders to drop its lines. [3]
   void end(GroupId group, Instant now);
-  // Writes to the group have to pass begin_write().
+  // True if writes to the group must go through begin_write().
   [[nodiscard]] bool watches(GroupId group) const {
     const Group* const known = group_at(group);
     return known != nullptr && known->leads;
   }
 
-  // True if no lease of an earlier leader runs any more, so that no node serves a line that this
+  // True once all leases of earlier leaders have expired, so that no node serves a line that this
   // home does not know.
   [[nodiscard]] bool may_serve(GroupId group, Instant now) const {
     const Group* const known = group_at(group);
@@ -79,8 +80,9 @@ class Home {
   }
 
   // ---- reads ----------------------------------------------------------------------------------
-  // The reader is about to receive an answer from committed state. The session in which it may keep
-  // the answer, or nothing. REQUIRES: watches(group), and the leadership is certain.
+  // Records that `reader` will cache a response from committed state. Returns the session in which
+  // it may do so, or nothing if it may not. REQUIRES: watches(group), and the leadership is
+  // certain.
   [[nodiscard]] std::optional<uint64_t> keep(GroupId group, LineId line, NodeId reader,
                                              Instant now);
 
@@ -88,15 +90,16 @@ class Home {
   [[nodiscard]] Ticket begin_write(GroupId group, TouchedLines touched, Instant now);
   [[nodiscard]] bool may_propose(GroupId group, Ticket ticket, Instant now);
   void proposed(GroupId group, Ticket ticket, Index index);
-  // It will not be proposed.
+  // Cancels a write that will not be proposed.
   void withdraw(GroupId group, Ticket ticket);
   void applied(GroupId group, Index through);
 
   // ---- messages -------------------------------------------------------------------------------
-  // Nothing if the holder gets no lease now. What it owes is sent to it again.
+  // Returns a grant, or nothing if the holder gets no lease now. Also resends the invalidations
+  // that the holder has not acknowledged.
   [[nodiscard]] std::optional<Grant> renew(NodeId holder, const Renew& renew, Instant now,
                                            Leadership& leadership);
-  // Its lease runs for a good while yet.
+  // True if more than half of the holder's lease is left.
   [[nodiscard]] bool is_leased(NodeId holder, Instant now);
   void acknowledged(NodeId holder, const Acknowledgement& acknowledgement);
   [[nodiscard]] std::vector<Sending> take_sendings();
@@ -104,31 +107,31 @@ class Home {
   [[nodiscard]] HomeStats stats() const;
 
  private:
-  using Places = uint64_t;  // a bit for each holder, by its place in peers_
+  using Places = uint64_t;  // a set of holders, as a bit per index into peers_
   static constexpr size_t kPlacesMax = 64;
 
   struct Peer {
     NodeId node;
     uint64_t session = 0;
-    Instant lease_end;       // by this node's clock; certainly not before it ends there
-    bool is_in_use = false;  // something was given to it in this session
+    Instant lease_end;       // by this node's clock; never before the holder's own expiry
+    bool is_in_use = false;  // it got a line or a lease in this session
   };
   struct Write {
     Ticket ticket = 0;
     TouchedLines touched = {};
-    Places owed = 0;  // whose acknowledgements are missing
+    Places owed = 0;  // holders that have not acknowledged yet
     Instant begun = {};
-    Index index = {};      // none: not proposed yet
-    bool is_drop = false;  // of lines only: nothing will be proposed
+    Index index = {};      // zero until it is proposed
+    bool is_drop = false;  // only drops lines; nothing will be proposed
   };
   struct Group {
     bool leads = false;
     Instant writes_from;
-    Instant kept_at;  // the newest line
+    Instant kept_at;  // when a line was last handed out
     std::unordered_map<LineId, Places> holders;
-    std::unordered_map<LineId, uint32_t> busy;  // writes that are not applied yet
-    uint32_t busy_wholly = 0;                   // of them, those that may change everything
-    Places anybody = 0;                         // who may hold lines of the group
+    std::unordered_map<LineId, uint32_t> busy;  // unapplied writes per line
+    uint32_t busy_wholly = 0;                   // unapplied writes that may change every line
+    Places anybody = 0;                         // holders that may have lines of the group
     std::vector<Write> writes;
   };
 
@@ -151,8 +154,8 @@ class Home {
   const Options options_;
   uint64_t next_number_;
   std::vector<Peer> peers_;
-  std::vector<std::unique_ptr<Group>> groups_;  // by number; those that are watched or held
-  std::vector<GroupId> held_;                   // of which somebody may hold lines
+  std::vector<std::unique_ptr<Group>> groups_;  // by group id; null unless watched or held
+  std::vector<GroupId> held_;                   // groups of which some node may hold lines
   std::vector<Sending> sendings_;
   HomeStats stats_;
 };

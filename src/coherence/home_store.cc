@@ -105,10 +105,11 @@ namespace {
 using Known = HomeAnswer::State;
 using Step = HomeRequest::Verb;
 
-// Values that one sweep removes: others wait for the loop meanwhile.
+// The most values that one sweep removes, because it blocks the event loop.
 constexpr uint64_t kSweptMax = 10'000;
 
-// A group that is handed over takes no further writes once so few are to be saved: milliseconds.
+// During a handover, new writes wait once only this many are unsaved. Saving them takes
+// milliseconds.
 constexpr uint64_t kLastUnsaved = 500;
 
 constexpr Duration kFinishedFor = Duration::millis(limits::kKeyedAnswerMillis);
@@ -182,7 +183,8 @@ HomeAnswer HomeStore::answer_of(const Item* item, Stamp now) {
             .value = item->answer};
   }
   const bool is_claimed = item->is_claimed(now);
-  // If the value has expired and was never saved, there is no valid value behind the region either.
+  // A dirty item without a value was removed or has expired. Any value in the backing store is
+  // outdated, so the key is absent rather than unknown.
   if (item->is_dirty) {
     return {.state = Known::kAbsent};
   }
@@ -195,7 +197,7 @@ HomeAnswer HomeStore::answer_of(const Item* item, Stamp now) {
 }
 
 HomeAnswer HomeStore::get(GroupId group, const HomeRequest& request, Stamp now) {
-  auto* const item = const_cast<Item*>(find(group, request));  // to note that it was read
+  auto* const item = const_cast<Item*>(find(group, request));  // to update the eviction order
   if (item != nullptr && !item->is_dirty) {
     room_of(request.region).clean.was_read(*item);
   }
@@ -217,8 +219,8 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
     return Readiness::kRefused;
   }
   const bool is_claimed = item != nullptr && item->is_claimed(now);
-  // A client that loads a value may take long. No other request waits for it, and a write ends its
-  // claim.
+  // A client may take long to load a value. So its claim blocks no other request, and a write
+  // cancels it.
   const bool is_loading = is_claimed && item->state == Known::kAbsent;
   const auto busy = request.waits ? Readiness::kBusy : Readiness::kRefused;
   switch (request.verb) {
@@ -259,7 +261,7 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
   if (!request.is_dirty() || (item != nullptr && item->is_dirty) || room == rooms_.end()) {
     return Readiness::kReady;
   }
-  // A removal may be what makes room in the store.
+  // Removals are still accepted, because they may free space in the backing store.
   if (room->second.refused != 0 && request.verb == Step::kPut) {
     return Readiness::kUnsavable;
   }
@@ -268,7 +270,7 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
   return is_full ? Readiness::kBusy : Readiness::kReady;
 }
 
-// Both refusals are final for the forwarder, which would repeat a request that is unavailable.
+// Both errors use kPreconditionFailed, because the forwarder would retry kUnavailable.
 Status HomeStore::refusal(GroupId group, const HomeRequest& request, Place place, Stamp now) const {
   const Place wanted{request.epoch,
                      request.verb == Step::kDrain ? Place::Stage::kClosing : Place::Stage::kOpen};
@@ -344,7 +346,8 @@ const HomeStore::Finished* HomeStore::finished(GroupId id, const HomeRequest& re
   return is_known ? &found->second : nullptr;
 }
 
-// A claim is only the first step of a write.
+// Remembers the result of a write with an idempotency key. Claims are not remembered, because they
+// are only the first step of a write.
 void HomeStore::remember(GroupId id, const HomeRequest& request, const HomeAnswer& answer,
                          Stamp now) {
   if (request.once.none() || request.claims()) {
@@ -363,7 +366,7 @@ void HomeStore::remember(GroupId id, const HomeRequest& request, const HomeAnswe
   }
 }
 
-// REQUIRES: the item stands in no queue.
+// REQUIRES: the item is in no queue (see leave_room()).
 void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, Stamp now) {
   if (request.claims()) {
     item.claim = number;
@@ -442,7 +445,7 @@ HomeStore::Item& HomeStore::item_of(GroupId group, const HomeRequest& request) {
   return *keys.emplace(key, std::move(item)).first->second;
 }
 
-// ---- room ---------------------------------------------------------------------------------------
+// ---- accounting and eviction --------------------------------------------------------------------
 
 void HomeStore::enter_room(Item& item) {
   Room& room = room_of(item.region_number);
@@ -462,7 +465,7 @@ void HomeStore::enter_room(Item& item) {
   }
 }
 
-// Before a change of its value or its state, or its end.
+// Must be called before an item's value or state changes, and before it is erased.
 void HomeStore::leave_room(Item& item) {
   Room& room = room_of(item.region_number);
   if (!item.is_dirty) {
@@ -497,7 +500,7 @@ void HomeStore::erase(Item& item) {
   groups_.at(item.group).regions.at(item.region_number).erase(item.key());
 }
 
-// ---- writes that are saved later ----------------------------------------------------------------
+// ---- write-back ---------------------------------------------------------------------------------
 
 HomeStore::Unsaved HomeStore::unsaved_of(Item& item) {
   item.saving = groups_.at(item.group).next_number++;
@@ -544,10 +547,11 @@ void HomeStore::saved(const Unsaved& write, Saving outcome, std::string_view why
   const HomeRequest request{.region = write.region, .key = write.key};
   auto* const item = const_cast<Item*>(find(write.group, request));
   if (item == nullptr || item->saving != write.attempt) {
-    return;  // this node has lost the group in between
+    return;  // this node has lost the group since the save began
   }
   leave_room(*item);
   item->saving = 0;
+  // The item stays dirty if it was written again during the save.
   item->is_dirty = outcome != Saving::kSaved || item->number != write.number;
   item->is_refused = outcome == Saving::kRefused;
   if (item->is_refused) {

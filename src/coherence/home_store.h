@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// HomeStore: values that no log has. They live in the memory of the home of their group, and are
-// lost with its leadership: after that a key is unknown, and never has an older value.
+// HomeStore: unlogged values. They live in the memory of their group's leader (the home), and are
+// lost with its leadership. After that a key is unknown; it never reverts to an older value.
 //
 //   region without backing     a lost value is a miss
 //   backed by another store    a lost value is loaded again; a write that was not saved yet is gone
@@ -8,8 +8,8 @@
 //           put                 take_unsaved()              saved()
 //   unknown ---> value, dirty ------------------> saving ------------> value, clean ---> evicted
 //
-// Dirty values are never evicted. For some minutes a home remembers the writes with an idempotency
-// key that it has done, and does none of them again. Pure: time enters as data.
+// Dirty values are never evicted. The home remembers writes with an idempotency key for a few
+// minutes, and does not repeat them. The class is pure: the caller passes in the time.
 #pragma once
 
 #include <cstddef>
@@ -36,12 +36,12 @@ namespace quorate::coherence {
 // HomeRequest: a request to the home of a key whose region has no log; the home answers from its
 // HomeStore. The format is in docs/formats/cache.md.
 //
-// A claim makes one client the only one that may load or write the value of a key from or to the
-// store behind the region. Each write and each claim has a number, larger than all before it in its
-// group, whichever node was the home then.
+// A claim is a short lock on a key: only its owner may read or write the key in the backing store.
+// Each write and each claim gets a number that is larger than all earlier ones in its group, even
+// across leader changes, and so serves as a fencing token.
 
-// Numbers begin with the term of the home. At 50,000 writes per second those of one term last for
-// eight months.
+// The upper bits of a number are the home's term. At 50,000 writes per second, the numbers of one
+// term last for eight months.
 inline constexpr int kNumberBits = 40;
 [[nodiscard]] constexpr uint64_t first_number_of(Term term) { return term.value() << kNumberBits; }
 [[nodiscard]] constexpr Term term_of_number(uint64_t number) { return Term(number >> kNumberBits); }
@@ -51,29 +51,29 @@ struct HomeRequest {
     kGet = 0,
     kPut = 1,
     kRemove = 2,
-    kClaim = 3,    // if there is no value; the answer says how it stands
-    kSeize = 4,    // a claim also if there is a value, which is put aside
+    kClaim = 3,    // claims the key unless it has a value
+    kSeize = 4,    // claims the key even if it has a value, which is set aside
     kSweep = 5,    // removes all keys that begin with `key`
-    kLoad = 6,     // a claim of a client that knows that there is no value anywhere
-    kRestore = 7,  // ends a claim that changed nothing: what kSeize has put aside is valid again
-    kDrain = 8,    // a sweep of a closing region; it waits for unsaved values, or else drops them
+    kLoad = 6,     // a claim by a client that knows that no value exists
+    kRestore = 7,  // ends a claim, and restores the value that kSeize set aside
+    kDrain = 8,    // sweeps a closing region; waits for unsaved values or drops them
   };
-  // The condition of a change; if it does not hold, nothing is changed.
+  // The condition of a write. If it does not hold, nothing changes.
   enum class Condition : uint8_t { kNone = 0, kAbsent = 1, kNumber = 2 };
 
   Verb verb = Verb::kGet;
   uint32_t region = 0;
   std::string_view key = {};
   std::string_view value = {};
-  Duration ttl = {};  // zero: for ever; of a claim: how long it lasts
+  Duration ttl = {};  // zero: no expiry. For a claim: its duration
   Condition condition = Condition::kNone;
-  uint64_t number = 0;  // of the value or claim that kNumber means
-  bool waits = false;   // until nobody else has a claim to the key, as long as the request may take
-  // The store behind the region has yet to get this write: the name of the region. Empty: not so.
+  uint64_t number = 0;  // the value or claim that kNumber expects
+  bool waits = false;   // wait for another's claim to end, instead of failing
+  // The region's name if this is a write-back that must be saved later. Otherwise empty.
   std::string_view unsaved_of = {};
   RegionOptions room = {};
-  // The idempotency key of the write that this is a step of. A home that has done the write says so
-  // and changes nothing. None: the write is new.
+  // The idempotency key of the client's write, or none. If the home has already applied that write,
+  // it responds with kRepeated and changes nothing.
   state::CommandKey once = {};
   uint64_t epoch = 0;  // of the settings by which the request was routed
   bool operator==(const HomeRequest&) const = default;
@@ -87,18 +87,18 @@ struct HomeRequest {
 };
 
 struct HomeAnswer {
-  // How the key stands after the request, as far as the home knows.
+  // The state of the key after the request, as far as the home knows.
   enum class State : uint8_t {
-    kUnknown = 0,  // nothing is here; a store behind the region may have a value
+    kUnknown = 0,  // not cached; the backing store may have a value
     kAbsent = 1,   // there is no value anywhere
     kValue = 2,
     kClaimed = 3,
-    kRepeated = 4,  // the write was done before; the rest is what was answered then
+    kRepeated = 4,  // a duplicate; the other fields are from the first response
   };
   State state = State::kUnknown;
-  bool is_done = false;  // the condition held, the claim was granted
+  bool is_done = false;  // the condition held, or the claim was granted
   uint64_t number = 0;   // of the value or claim
-  uint64_t count = 0;    // of removed values
+  uint64_t count = 0;    // the number of removed values
   Stamp expires = Stamp::never();
   std::string_view value = {};
   bool operator==(const HomeAnswer&) const = default;
@@ -106,56 +106,56 @@ struct HomeAnswer {
 
 void encode(const HomeRequest& request, std::string& out);
 void encode(const HomeAnswer& answer, std::string& out);
-// Views into the bytes.
+// The results point into `bytes`.
 [[nodiscard]] Result<HomeRequest> decode_home_request(std::string_view bytes);
 [[nodiscard]] Result<HomeAnswer> decode_home_answer(std::string_view bytes);
 
-// The line on which the answer to a read of the key depends.
+// The cache line of a key.
 [[nodiscard]] LineId line_of_key(uint32_t region, std::string_view key);
 
 class HomeStore {
  public:
-  // A write that the store behind a region has yet to get.
+  // A write that has not reached the backing store yet.
   struct Unsaved {
     GroupId group;
     uint32_t region = 0;
     std::string region_name = {};
     std::string key = {};
     uint64_t number = 0;   // of the write
-    uint64_t attempt = 0;  // larger than the numbers of all requests before it
+    uint64_t attempt = 0;  // a new number, used as the fencing token
     bool is_removal = false;
     std::string value = {};
     Stamp expires = Stamp::never();
     uint64_t epoch = 0;  // of the settings under which it was written
   };
-  // How the store behind a region has responded to such a write.
+  // The outcome of an attempt to save a write.
   enum class Saving : uint8_t { kSaved, kFailed, kRefused };
 
-  // This node is the home of the group now. `first` is larger than all numbers of earlier homes.
+  // Called when this node becomes the group's home. `first` exceeds all numbers of earlier homes.
   void begin(GroupId group, uint64_t first);
-  // Unsaved writes are moved to take_orphans().
+  // Drops the group's values. Unsaved writes remain available from take_orphans().
   void end(GroupId group);
   [[nodiscard]] bool serves(GroupId group) const { return groups_.contains(group); }
-  // This node wants to hand the group over, or not any more. Until it has, unsaved writes are due
-  // at once, and once few are left, others wait: check() calls them busy.
+  // Starts or cancels a handover of the group. During a handover, unsaved writes are due at once.
+  // When only a few are left, check() returns kBusy for new ones, so that the rest can drain.
   void hand_over(GroupId group, bool hands_over);
   [[nodiscard]] bool is_handed_over(GroupId group) const;
-  // Writes of the group that are not saved yet.
+  // The number of unsaved writes in the group.
   [[nodiscard]] uint64_t unsaved(GroupId group) const;
 
-  // The views of answers are good until the next change. REQUIRES: serves(group).
+  // The views in the result are valid until the next change. REQUIRES: serves(group).
   [[nodiscard]] HomeAnswer get(GroupId group, const HomeRequest& request, Stamp now);
   enum class Readiness : uint8_t { kReady, kRefused, kBusy, kUnsavable };
-  // Checks whether a change may be applied now. kBusy: another client has to finish first.
-  // kUnsavable: the store behind the region refuses values.
+  // Checks whether a write may be applied now. kBusy: it must wait, for another client's claim or
+  // for values to be saved. kUnsavable: the backing store rejects values.
   [[nodiscard]] Readiness check(GroupId group, const HomeRequest& request, Stamp now) const;
-  // Refuses by itself what check() does not find ready.
+  // Applies the request if check() returns kReady. Otherwise returns the key's current state.
   [[nodiscard]] HomeAnswer apply(GroupId group, const HomeRequest& request, Stamp now);
-  // The refusal of a request that was routed by other settings than those of `place`, or that
-  // check() finds unsavable. Ok for all others.
+  // Returns an error if the request was routed by other settings than those of `place`, or if
+  // check() returns kUnsavable.
   [[nodiscard]] Status refusal(GroupId group, const HomeRequest& request, Place place,
                                Stamp now) const;
-  // Another node may keep the value from now on.
+  // Records that another node may cache the value from now on.
   void was_given(GroupId group, const HomeRequest& request);
 
   struct UnsavedRegion {
@@ -165,22 +165,23 @@ class HomeStore {
     bool operator==(const UnsavedRegion&) const = default;
   };
   [[nodiscard]] std::vector<UnsavedRegion> unsaved_regions() const;
-  // Returns the unsaved writes of groups that this node has lost, each once. The store behind the
-  // region accepts them until the next home has accessed it.
+  // Returns the unsaved writes of groups that this node has lost, each once. The backing store
+  // accepts them until the next home has accessed it.
   [[nodiscard]] std::vector<Unsaved> take_orphans() { return std::exchange(orphans_, {}); }
   [[nodiscard]] bool has_unsaved() const { return dirty_ != 0 || !orphans_.empty(); }
   // Returns at most `max` unsaved writes of a region that are older than `before`, oldest first.
   // Each is returned once, until saved() reports its result.
   [[nodiscard]] std::vector<Unsaved> take_unsaved(uint32_t region, Stamp before, size_t max);
-  // A write that was not saved is returned again. While the store refuses one, for the reason
-  // `why`, the region accepts no values for further keys: they would only be lost.
+  // Reports the outcome of a save. A write that was not saved is returned again by take_unsaved().
+  // While the store rejects a write (`why` is its reason), the region accepts no values for further
+  // keys, because they would only be lost.
   void saved(const Unsaved& write, Saving outcome, std::string_view why = {});
-  // An orphan that the store behind the region did not take.
+  // Counts an orphan that could not be saved.
   void lost() { ++lost_; }
   [[nodiscard]] uint64_t unsaved() const { return dirty_ + orphans_.size(); }
   [[nodiscard]] uint64_t lost_writes() const { return lost_; }
 
-  // Adds what is here to the counts of the holder's lines.
+  // Adds this store's counts to the holder's statistics.
   void add_stats(std::map<uint32_t, RegionStats>& stats) const;
 
  private:
@@ -192,11 +193,11 @@ class HomeStore {
     Stamp expires = Stamp::never();
     uint64_t claim = 0;
     Stamp claimed_until = Stamp();
-    bool is_put_aside = false;  // the value, while somebody has a claim
+    bool is_put_aside = false;  // the value is hidden during a claim
     bool is_dirty = false;
-    bool is_refused = false;  // by the store behind the region, at the last attempt
+    bool is_refused = false;  // the backing store rejected the last save
     uint64_t epoch = 0;       // of the write that made it dirty
-    uint64_t saving = 0;      // the attempt that is under way
+    uint64_t saving = 0;      // the save in flight, or zero
     bool is_shared = false;   // another node may have it
     Stamp dirty_since = Stamp();
 
@@ -206,7 +207,7 @@ class HomeStore {
       return state == HomeAnswer::State::kValue && now < expires;
     }
   };
-  using Keys = std::map<std::string_view, std::unique_ptr<Item>>;  // the names are the items' own
+  using Keys = std::map<std::string_view, std::unique_ptr<Item>>;  // the keys point into the items
   struct Finished {
     uint64_t number = 0;
     uint64_t count = 0;
@@ -223,14 +224,14 @@ class HomeStore {
   };
   struct Room {
     Region clean;
-    LineQueue dirty;  // and not being saved, oldest first
+    LineQueue dirty;  // dirty items that are not being saved, oldest first
     uint64_t dirty_count = 0;
     uint64_t dirty_bytes = 0;
-    std::string name = {};  // known once something was dirty
+    std::string name = {};  // set by the first dirty write
     uint64_t epoch = 0;     // likewise
-    uint64_t refused = 0;   // dirty ones that the store has refused
+    uint64_t refused = 0;   // dirty items that the backing store rejected
     std::string refusal = {};
-    uint64_t shared = 0;  // clean ones that another node may have
+    uint64_t shared = 0;  // clean items that another node may have
   };
 
   [[nodiscard]] const Item* find(GroupId group, const HomeRequest& request) const;
@@ -238,7 +239,7 @@ class HomeStore {
   [[nodiscard]] Room& room_of(uint32_t region) { return rooms_[region]; }
   [[nodiscard]] static bool holds(const HomeRequest& request, const Item* item, Stamp now);
   [[nodiscard]] static HomeAnswer answer_of(const Item* item, Stamp now);
-  // Null if the write was not done before.
+  // The remembered result of a duplicate write, or null if the write is new.
   [[nodiscard]] const Finished* finished(GroupId group, const HomeRequest& request,
                                          Stamp now) const;
   void remember(GroupId group, const HomeRequest& request, const HomeAnswer& answer, Stamp now);
@@ -252,9 +253,9 @@ class HomeStore {
 
   std::map<GroupId, Group> groups_;
   std::map<uint32_t, Room> rooms_;
-  uint64_t dirty_ = 0;        // values of all rooms
-  uint64_t lost_ = 0;         // writes
-  uint64_t handed_over_ = 0;  // groups
+  uint64_t dirty_ = 0;        // dirty items in all regions
+  uint64_t lost_ = 0;         // number of lost writes
+  uint64_t handed_over_ = 0;  // number of groups in a handover
   std::vector<Unsaved> orphans_;
 };
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Lines: the interface by which a machine says which of its answers other nodes may cache, and
-// which of those a command may change. docs/internals/cache.md describes the protocol that keeps
-// them coherent.
+// Cache lines: the types with which a state machine says which of its responses other nodes may
+// cache, and which of those a command may change. docs/internals/cache.md describes the protocol
+// that keeps them coherent.
 #pragma once
 
 #include <cstdint>
@@ -12,28 +12,28 @@
 
 namespace quorate::coherence {
 
-// Identifies the data on which an answer depends, a key for instance, by its hash. Two subjects
-// with the same hash share a line, which only causes unnecessary invalidations.
+// The hash of the data on which a response depends, such as a key. Two keys with the same hash
+// share a line, which only causes unnecessary invalidations.
 using LineId = Strong<struct LineTag, uint64_t>;
 
 // The lines that a command may change.
 struct TouchedLines {
   std::vector<LineId> lines = {};
-  bool everything = false;  // any answer of the machine
+  bool everything = false;  // it may change any line of the group
 
   [[nodiscard]] bool none() const { return lines.empty() && !everything; }
 };
 
-// An answer that may be cached.
+// Describes a response that may be cached.
 struct Keepable {
   static constexpr Duration kForever = Duration::nanos(INT64_MAX);
 
   LineId line;
-  Duration left = kForever;  // after this time it changes by itself
+  Duration left = kForever;  // the remaining TTL of the data
 };
 
-// Exclusion: how the lines of a node are shared with other threads of a program that embeds it. A
-// node alone has one thread and no Exclusion.
+// Exclusion: a lock that protects a node's lines when other threads of an embedding program read
+// them. A standalone node has one thread and no Exclusion.
 
 class Exclusion {
  public:
@@ -42,7 +42,7 @@ class Exclusion {
   virtual void end() = 0;
 };
 
-// While it lives, no other thread uses the lines. `exclusion` may be null.
+// A scoped guard for an Exclusion. Does nothing if `exclusion` is null.
 class Exclusive {
  public:
   explicit Exclusive(Exclusion* exclusion) : exclusion_(exclusion) {

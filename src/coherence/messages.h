@@ -22,13 +22,13 @@
 
 namespace quorate::coherence {
 
-// `sent` is by the holder's own monotonic clock, and comes back unchanged.
+// `sent` is a reading of the holder's monotonic clock. The Grant returns it unchanged.
 struct Renew {
   Instant sent;
   bool operator==(const Renew&) const = default;
 };
 
-// A lease counts from `sent`. Lines that were filled in another session are void.
+// The lease counts from `sent`. Lines that were filled in another session are invalid.
 struct Grant {
   Instant sent;
   uint64_t session = 0;
@@ -36,7 +36,7 @@ struct Grant {
   bool operator==(const Grant&) const = default;
 };
 
-// Its number tells apart the invalidations of one home; acknowledgements carry it back.
+// `number` identifies the invalidation at its home. The Acknowledgement returns it.
 struct Invalidation {
   uint64_t number = 0;
   GroupId group;
@@ -56,17 +56,17 @@ using Message = std::variant<Renew, Grant, Invalidation, Acknowledgement>;
 void encode(const Message& message, std::string& out);
 [[nodiscard]] Result<Message> decode_message(std::string_view bytes);
 
-// The data in front of the answer to a read that a holder sent to the home.
+// The prefix of the home's response to a cacheable read.
 struct Fill {
-  bool keep = false;  // else the answer is for those who asked, and the rest says nothing
+  bool keep = false;  // if false, do not cache, and ignore the other fields
   uint64_t session = 0;
   Duration left = Keepable::kForever;
-  Duration lease = {};  // counts from the sending of the request; zero: the answer grants none
+  Duration lease = {};  // counts from when the request was sent; zero: no lease
   bool operator==(const Fill&) const = default;
 };
 
 void encode(const Fill& fill, std::string& out);
-// Takes the fill from the front of the bytes; what is left is the answer.
+// Removes the Fill from the front of `bytes`, leaving the response itself.
 [[nodiscard]] Result<Fill> take_fill(std::string_view& bytes);
 
 }  // namespace quorate::coherence

@@ -73,7 +73,7 @@ Line* Region::victim() {
   if (!is_full()) {
     return nullptr;
   }
-  // Each round moves a line to the main queue or takes a hit from it, so this ends.
+  // The loop terminates, because each iteration promotes a line or decrements its hit count.
   while (true) {
     if (small_.count() != 0 && (small_is_full() || main_.count() == 0)) {
       Line* const line = small_.oldest();

@@ -3,14 +3,14 @@
 // first.
 //
 //   LRU       the line that nobody has read for the longest time
-//   S3-FIFO   most lines are read once. New ones pass a small queue, a tenth of the room; those
-//             that are read again there move to the main queue. Lines that were given up lately
-//             are remembered by their numbers, and go to the main queue when they come back. A read
-//             moves nothing.
+//   S3-FIFO   most lines are read only once. New lines enter a small queue, a tenth of the
+//             capacity; those that are read again there move to the main queue. The ids of lines
+//             recently evicted from the small queue are remembered (the ghost queue), and such
+//             lines go straight to the main queue when they return. A hit moves nothing.
 //
 //             new --> [ small queue ] --read again--> [ main queue ] --not read--> out
 //                           |                            ^      |
-//                           +---> out, remembered -------+      +--read--> once more round
+//                           +---> out, remembered -------+      +--read--> reinserted
 //
 // S3-FIFO: Yang and others, "FIFO queues are all you need for cache eviction", SOSP 2023.
 #pragma once
@@ -29,10 +29,8 @@
 
 namespace quorate::coherence {
 
-// Line: an answer that this node keeps in memory, and the queues in which the lines of a region
-// stand for eviction.
-
-// Under whose lease a line stands: an index into the holder's scopes, and which use of it.
+// Refers to the lease and session under which a line was filled: an index into the holder's scopes,
+// and that scope's number at the time.
 struct ScopeRef {
   uint32_t at = 0;
   uint64_t number = 0;
@@ -44,11 +42,11 @@ struct Line {
   LineId id;
   Region* region = nullptr;
   ScopeRef scope = {};
-  Instant end = Instant::never();  // it changes by itself
-  std::string query = {};          // two queries may have one id
+  Instant end = Instant::never();  // when the cached data expires
+  std::string query = {};          // detects hash collisions of `id`
   std::string answer = {};
 
-  // The region's eviction policy alone uses these.
+  // Used only by the region's eviction policy.
   Line* newer = nullptr;
   Line* older = nullptr;
   uint8_t queue = 0;
@@ -57,7 +55,7 @@ struct Line {
   [[nodiscard]] size_t bytes() const { return sizeof(Line) + query.size() + answer.size(); }
 };
 
-// Lines in the order in which they came; it does not own them.
+// An intrusive FIFO list of lines. It does not own them.
 class LineQueue {
  public:
   void push(Line& line) {
@@ -94,19 +92,19 @@ class Region {
 
   void added(Line& line);
   void was_read(Line& line);
-  // Before the line goes, or changes its size.
+  // Must be called before the line is erased or changes its size.
   void removing(Line& line);
-  // How many lines stand under this use of a scope.
+  // The number of lines that were filled under this scope and number.
   [[nodiscard]] uint64_t lines_of(ScopeRef scope) const {
     const bool is_known = scope.at < by_scope_.size() && by_scope_[scope.at].number == scope.number;
     return is_known ? by_scope_[scope.at].lines : 0;
   }
-  // The line to give up next; null while there is room. REQUIRES: it is removed before the next
-  // call.
+  // The next line to evict, or null if the region is within its limits. The caller must remove the
+  // line before the next call.
   [[nodiscard]] Line* victim();
 
   [[nodiscard]] RegionStats stats() const;
-  RegionStats counts;  // what the holder counts: hits, misses, invalidations
+  RegionStats counts;  // updated by the owner: hits, misses, invalidations
 
  private:
   [[nodiscard]] bool is_full() const;
@@ -115,15 +113,15 @@ class Region {
   void remember(LineId id);
 
   struct InScope {
-    uint64_t number = 0;  // the latest use of the scope
+    uint64_t number = 0;  // the scope's latest number
     uint64_t lines = 0;
   };
 
   RegionOptions options_;
   std::vector<InScope> by_scope_;
-  LineQueue small_;  // of S3-FIFO
-  LineQueue main_;   // of LRU: the order of reads
-  // Given up from the small queue lately, oldest first; a number tells which use of an id it is.
+  LineQueue small_;  // only for S3-FIFO
+  LineQueue main_;   // with LRU: ordered by last read
+  // The ghost queue, oldest first. The sequence number tells repeated evictions of one id apart.
   std::deque<std::pair<LineId, uint64_t>> gone_;
   std::unordered_map<LineId, uint64_t> gone_numbers_;
   uint64_t gone_count_ = 0;

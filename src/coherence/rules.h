@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Rules: for each service, the answers that other nodes may cache, and those that a command may
-// change. The composition root fills one and passes it to node, like the registry; services without
-// a rule are not cached.
+// Rules: says, for each service, which responses other nodes may cache and which of them a command
+// may change. The server fills the table and passes it to the node, like the registry. Services
+// without a rule are not cached.
 #pragma once
 
 #include <array>
@@ -19,10 +19,10 @@
 namespace quorate::coherence {
 
 struct Rule {
-  // Adds what the command may change, whatever is applied before it. Bytes that are no command
-  // change nothing.
+  // Adds the lines that the command may change, in any possible state. A command that cannot be
+  // decoded changes nothing.
   void (*add_touched)(std::string_view command, TouchedLines& touched) = nullptr;
-  // Nothing if the machine's answer to the query must not be kept.
+  // Returns nothing if the response to the query must not be cached.
   std::optional<Keepable> (*keepable)(const state::Hosted& machine, std::string_view query,
                                       Stamp now) = nullptr;
 };
@@ -43,7 +43,7 @@ class Rules {
     if (rule.add_touched != nullptr) {
       rule.add_touched(state::without_routing(command), touched);
     }
-    if (service == State::kService) {  // no answer outlives the place of its region
+    if (service == State::kService) {  // moving a region invalidates the whole group
       const Result<State::Command> own = State::decode_command(command);
       touched.everything = touched.everything || (own.ok() && own->place.has_value());
     }

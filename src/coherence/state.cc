@@ -12,7 +12,7 @@ namespace {
 
 static_assert(state::Machine<State>);
 
-// A write waits for so long after each change of leader, so no longer lease makes sense.
+// Writes wait for one lease after each leader change, so a longer lease makes no sense.
 constexpr int64_t kLeaseMicrosMax = 60 * 1'000'000;
 
 constexpr uint8_t kLeaseCommand = 0;

@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// State: the part of a group's log about caching: the longest lease under which another node may
-// cache answers of the group. Zero: no node caches any.
+// State: the replicated part of the cache protocol. It records the longest lease under which any
+// node may have cached responses of the group. Zero means that nothing was ever cached.
 //
-// A new leader cannot know which lines its predecessors have let others cache. It waits for this
-// long before its first write, so that every lease that they granted has ended. A leader has the
-// entry in its log before the first answer is cached, and so has every later leader.
+// A new leader cannot know which lines its predecessors handed out. So it waits this long before
+// its first write, until all their leases have expired. A leader logs the lease before it lets any
+// node cache a response, so every later leader knows it.
 //
-// The log also says where the values of each region are. Each node routes by its own copy of the
-// settings, which may lag; the group refuses requests that were routed by others (state/routing.h).
+// The log also records where the values of each region are stored. Each node routes by its own copy
+// of the settings, which may be stale, so the group rejects requests that were routed by other
+// settings (state/routing.h).
 //
 //   in the log --> open --> closing --> closed: in the log again
 //
@@ -30,14 +31,14 @@
 
 namespace quorate::coherence {
 
-// The place of a region whose values live at their homes. Later places compare as larger.
+// Where the values of a region with unlogged values are stored. Later places compare as larger.
 struct Place {
   enum class Stage : uint8_t {
     kOpen = 0,
-    kClosing = 1,  // the home serves nothing any more, and saves what it has
+    kClosing = 1,  // the home serves nothing more, and saves its dirty values
     kClosed = 2,
   };
-  uint64_t epoch = 0;  // of the settings; never used again
+  uint64_t epoch = 0;  // identifies the settings; never reused
   Stage stage = Stage::kOpen;
   auto operator<=>(const Place&) const = default;
 };
@@ -50,7 +51,7 @@ class State {
   struct Command {
     Duration lease = {};
     uint32_t region = 0;
-    std::optional<Place> place = {};  // of the region; none: the command is about the lease
+    std::optional<Place> place = {};  // not set if the command carries a lease
   };
   struct Query {};
   struct Answer {

@@ -21,8 +21,8 @@ struct RegionOptions {
 
 struct RegionStats {
   uint64_t entries = 0;
-  // The states of the entries; the others are invalid. Only the home of a region without a log has
-  // modified and exclusive ones.
+  // The entries by MESI state; the rest are invalid. Only the home of a region with unlogged values
+  // has modified and exclusive entries.
   uint64_t modified = 0;   // not saved yet
   uint64_t exclusive = 0;  // no other node has them
   uint64_t shared = 0;     // may be served now
@@ -30,26 +30,26 @@ struct RegionStats {
   uint64_t hits = 0;
   uint64_t misses = 0;
   uint64_t evictions = 0;
-  uint64_t invalidations = 0;  // lines that a write somewhere has made void
-  // Between this node and the homes of its lines, in both directions: reads that missed,
-  // invalidations, and the answers to both. Each message counts at one node only.
+  uint64_t invalidations = 0;  // lines invalidated by a write
+  // Messages between this node and the homes of its lines, in both directions: misses,
+  // invalidations, and the responses to both. Each message is counted at only one node.
   uint64_t messages = 0;
 };
 
 // Statistics of the groups that a node leads.
 struct HomeStats {
-  uint64_t lines = 0;          // that somebody may hold, as far as this home knows
-  uint64_t invalidations = 0;  // messages, repeated ones included
-  uint64_t given_up = 0;       // holders whose lease a write had to wait out
-  uint64_t delayed = 0;        // writes that waited for somebody
-  Duration longest_wait = {};  // for which a write had to expect to wait for a holder
+  uint64_t lines = 0;          // lines that some node may hold
+  uint64_t invalidations = 0;  // messages sent, including repeats
+  uint64_t given_up = 0;       // sessions ended because a holder did not acknowledge
+  uint64_t delayed = 0;        // writes that waited for a holder
+  Duration longest_wait = {};  // the longest possible wait of a write for a holder
 };
 
 struct NodeStats {
   std::map<uint32_t, RegionStats> regions;
   HomeStats home;
-  uint64_t acknowledgements = 0;  // invalidations that this node received and answered
-  uint64_t lost_writes = 0;  // not saved before this node stopped leading their group, or after
+  uint64_t acknowledgements = 0;  // invalidations that this node acknowledged
+  uint64_t lost_writes = 0;       // write-back values that were never saved
 };
 
 }  // namespace quorate::coherence
