@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The answers of the cache service. Their views are valid while `done` runs.
+// The responses of the cache service. Their views are valid while `done` runs.
 #pragma once
 
 #include <array>
@@ -14,7 +14,7 @@
 
 namespace quorate::service::cache {
 
-// The store behind a region: where its values are besides the memory of the nodes.
+// The backing store of a region, which holds its values besides the memory of the nodes.
 enum class BackingKind : uint8_t {
   kKeyspace = 0,  // the keyspace of the same name
   kNone = 1,
@@ -34,13 +34,13 @@ inline constexpr std::array<std::string_view, service::cache::kBackingKinds>
 
 namespace quorate::service::cache {
 
-// Identifies one attempt to load a value; the attempts of a key have different numbers.
+// Identifies one attempt to load a value. Each attempt for a key has a different number.
 using LoadNumber = Strong<struct LoadTag, uint64_t>;
 
 inline constexpr const char* kLoadAgain =
     "the key has changed since load, or the lease is over: load again";
 
-// While a client loads a value, its key has these bytes, until the client's lease expires. So any
+// While a client loads a value, the key holds this marker, until the client's lease expires. So any
 // other write to the key revokes the right to store the loaded value.
 inline constexpr std::string_view kLoadingMark("\x00\xffload!\x01", 8);
 
@@ -48,9 +48,9 @@ inline constexpr Rule kExpires = {.left = "ttl"};
 inline constexpr Rule kShownIfSet = {.omit_default = true};
 
 struct Entry {
-  std::string_view key = {};  // of a list of entries
+  std::string_view key = {};  // set only in a list of entries
   std::string_view value = {};
-  uint64_t version = 0;  // grows with each write of the key; 0: there is no value
+  uint64_t version = 0;  // grows with each write; 0 if there is no value
   Stamp expires = Stamp::never();
   static void fields(auto& self, auto& io) {
     io("key", self.key, kShownIfSet);
@@ -77,7 +77,11 @@ struct Entries {
   [[nodiscard]] Shown shown() const {
     Shown shown;
     for (const Entry& entry : entries) {
-      entry.version != 0 ? shown.entries.push_back(entry) : shown.missing.push_back(entry.key);
+      if (entry.version != 0) {
+        shown.entries.push_back(entry);
+      } else {
+        shown.missing.push_back(entry.key);
+      }
     }
     return shown;
   }
@@ -90,13 +94,13 @@ struct Written {
   bool operator==(const Written&) const = default;
 };
 
-// The answer of load: the value, or the right to load it, or neither, because another client is
+// The response to `load`: the value, or the right to load it, or neither if another client is
 // loading it.
 struct Loaded {
   bool found = false;
   std::string_view value = {};
   uint64_t version = 0;
-  LoadNumber load = {};  // the caller is to load the value, and to store it with this number
+  LoadNumber load = {};  // if set, the caller must load the value and store it with this
   static void fields(auto& self, auto& io) {
     io("found", self.found);
     io("value", self.value);
@@ -108,7 +112,7 @@ struct Loaded {
 
 struct Swapped {
   bool swapped = false;
-  uint64_t version = 0;  // of the new value; 0: nothing was written
+  uint64_t version = 0;  // of the new value; 0 if nothing was written
   static void fields(auto& self, auto& io) {
     io("swapped", self.swapped);
     io("version", self.version);
@@ -116,7 +120,7 @@ struct Swapped {
   bool operator==(const Swapped&) const = default;
 };
 
-// In the order of the request.
+// The results are in the order of the request.
 struct SwappedMany {
   std::vector<Swapped> results = {};
   static void fields(auto& self, auto& io) { io("results", self.results); }
@@ -143,14 +147,14 @@ struct Removed {
 
 // The activity of all nodes, or of one node, for a region.
 struct Usage {
-  uint64_t node = 0;  // 0: of all nodes
+  uint64_t node = 0;  // 0 for the sum over all nodes
   uint64_t entries = 0;
   uint64_t bytes = 0;
   uint64_t hits = 0;
   uint64_t misses = 0;
   uint64_t evictions = 0;
   uint64_t invalidations = 0;
-  uint64_t messages = 0;   // to and from the leaders of the region's keys, to keep values coherent
+  uint64_t messages = 0;   // coherence messages to and from the leaders
   uint64_t modified = 0;   // values that only this node has, not saved yet
   uint64_t exclusive = 0;  // values that only this node has
   uint64_t shared = 0;     // values that other nodes may have, too
@@ -180,7 +184,7 @@ struct RegionSettings {
   coherence::Eviction eviction = coherence::Eviction::kS3Fifo;
   Duration ttl = {};
   BackingKind backing = BackingKind::kKeyspace;
-  std::string_view redis = {};  // with its password
+  std::string_view redis = {};  // includes the password
   Duration write_back = {};
   static void fields(auto& self, auto& io) {
     io("region", self.region);
@@ -206,14 +210,14 @@ struct SettingsPage {
 };
 
 struct RegionInfo {
-  uint64_t entries_max = 0;  // of each node
+  uint64_t entries_max = 0;  // per node
   uint64_t bytes_max = 0;
   coherence::Eviction eviction = coherence::Eviction::kS3Fifo;
   Duration ttl = {};
   BackingKind backing = BackingKind::kKeyspace;
   std::string_view redis = {};  // host, port and number of the database
   Duration write_back = {};
-  bool configured = false;  // false: it is a keyspace with the default settings
+  bool configured = false;  // false for a keyspace with default settings
   std::vector<Usage> nodes = {};
   static void fields(auto& self, auto& io) {
     io("entries_max", self.entries_max);

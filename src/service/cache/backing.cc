@@ -31,7 +31,7 @@ void KeyspaceBacking::load(const Access& access, Loaded done) {
     read(access.region.keyspace, access.key, std::move(done));
     return;
   }
-  // A condition that cannot hold: nothing is written but the fence.
+  // Raise the fence with a delete whose condition can never hold, so that nothing else changes.
   keys_.write(kv::Delete{.keyspace = access.region.keyspace,
                          .key = access.key,
                          .condition = {kv::Condition::Kind::kVersion, UINT64_MAX}},

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Backing: the store behind a region whose values live in the memory of their homes.
+// Backing: the backing store of a region whose values live in the memory of their home nodes.
 //
-// The home gives each access a number, larger than those of all accesses before it to the same key.
-// Once a store has seen a number it refuses smaller ones of that key: a write that was delayed on
-// its way cannot replace what was written or read after it. It may refuse them of other keys, too.
-// So who still has the claim to a key takes a new number and tries again.
+// The home gives each access a fencing number, larger than those of all earlier accesses to the
+// key. Once the store has seen a number, it rejects smaller ones for that key. So a delayed write
+// cannot overwrite what was written or read after it. A store may share one fence among several
+// keys. So a node that is rejected but still has its claim takes a new number and retries.
 #pragma once
 
 #include <cstdint>
@@ -23,7 +23,7 @@ namespace quorate::service::cache {
 
 class Backing {
  public:
-  // Its views are valid until the call returns.
+  // The views are valid until the call returns.
   struct Access {
     const Region& region;
     GroupId group = {};
@@ -33,25 +33,25 @@ class Backing {
   struct Value {
     bool found = false;
     std::string_view value = {};
-    Duration left = {};  // zero: for ever
+    Duration left = {};  // the remaining TTL; zero means no expiry
   };
   using Loaded = UniqueFunction<void(const Status&, const Value&)>;
-  // `existed`: there was a value before.
+  // `existed` is true if the key had a value before.
   using Saved = UniqueFunction<void(const Status&, bool existed)>;
 
   virtual ~Backing() = default;
-  // Why the store cannot be used now, as far as that is known without asking it.
+  // Returns an error if the store is known to be unusable, without contacting it.
   [[nodiscard]] virtual Status ready(const Region& region) = 0;
-  // Both are refused with precondition_failed if a larger number came before.
+  // Both fail with kPreconditionFailed if the store has seen a larger number.
   virtual void load(const Access& access, Loaded done) = 0;
-  // If `value` says that there is none, this removes the stored one.
+  // Removes the stored value if `value.found` is false.
   virtual void save(const Access& access, const Value& value, Saved done) = 0;
 };
 
-// KeyspaceBacking: the keyspace behind a region that writes back: durable, but written later.
+// KeyspaceBacking: the backing store of a write-back region whose values go to a Quorate keyspace.
 //
-// A fence keeps out what an earlier home still has to save. Its token is the term of the home, with
-// which all numbers of that home begin; the first load of a home raises it.
+// A fence rejects late saves of an earlier home. Its token is the home's term, which is the prefix
+// of all numbers of that home. The first load of a new home raises the fence.
 
 class KeyspaceBacking final : public Backing {
  public:
@@ -66,7 +66,7 @@ class KeyspaceBacking final : public Backing {
 
   kv::Api& keys_;
   const Regions& regions_;
-  // The largest token that this node has shown to each part of a keyspace.
+  // The largest token that this node has sent to each partition of a keyspace.
   std::map<std::pair<kv::KeyspaceId, GroupId>, uint64_t> raised_;
 };
 

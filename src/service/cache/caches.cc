@@ -43,7 +43,8 @@ Entry entry_of(std::string_view key, const kv::Item& item) {
              : Entry{key, item.value, item.version, item.expires};
 }
 
-// The idempotency key of one of several writes of a call, which is repeated as late as the call.
+// Derives the idempotency key of item `at` from that of the call. It keeps the call's age, so that
+// a retry of the call is a retry of each item.
 CommandKey key_of_item(const CommandKey& key, size_t at) {
   if (key.none()) {
     return key;
@@ -54,7 +55,7 @@ CommandKey key_of_item(const CommandKey& key, size_t at) {
   return CommandKey::from_bytes(bytes);
 }
 
-// Hands on the count of a kv answer, or what went wrong.
+// Adapts `done` to a kv response that has a count.
 template <class T>
 auto counting(Caches::Done<Delete> done) {
   return [done = std::move(done)](const Result<T>& answer, const Origin& origin) mutable {
@@ -151,8 +152,8 @@ uint64_t Caches::run(const Cas& verb, const Region& region, const CallOptions& o
   return 0;
 }
 
-// Fails as a whole if one of them could not be decided. If others were written then, the outcome is
-// unknown: the call may be repeated with its idempotency key.
+// Fails as a whole if any swap fails with an error. If others were written, the outcome is reported
+// as unknown, and the client may retry with its idempotency key.
 uint64_t Caches::run(const CasMany& verb, const Region& region, const CallOptions& options,
                      Done<CasMany> done) {
   struct All {
@@ -218,14 +219,14 @@ uint64_t Caches::run(const Delete& verb, const Region& region, const CallOptions
 struct Caches::Loading {
   OwnedVerb<Load> verb;
   Duration timeout;
-  std::unique_ptr<Caller> caller;  // null: may do everything
+  std::unique_ptr<Caller> caller;  // null: no access control
   Done<Load> done;
-  std::optional<kv::KeyspaceId> keyspace = {};  // nothing: the region has not been found yet
-  HomeRegions::PlaceRef place = {};             // null: the value is in the log
+  std::optional<kv::KeyspaceId> keyspace = {};  // not set until the region is found
+  HomeRegions::PlaceRef place = {};             // null if the value is in the log
 };
 
-// The region is looked up as a part of the first attempt, so that the client can give up the call
-// from the beginning.
+// The region is looked up as part of the first attempt, so that the client can cancel the call from
+// the start.
 uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> done) {
   if (waiters_.is_full()) {
     done(Result<Loaded>(
@@ -237,8 +238,8 @@ uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> d
       Loading{OwnedVerb<Load>(verb), options.timeout,
               options.caller == nullptr ? nullptr : std::make_unique<Caller>(*options.caller),
               std::move(done)});
-  // No machine announces that a value was stored: busy attempts are repeated after a pause, and
-  // the group makes no difference.
+  // No state machine signals that the value was stored, so a waiting load polls, and its group does
+  // not matter.
   return waiters_.add({.group = keys_.group_of(verb.key),
                        .subject = std::string(verb.key),
                        .until = options.until,
@@ -324,7 +325,7 @@ void Caches::load_at_home(uint64_t id, const std::shared_ptr<Loading>& loading) 
       });
 }
 
-// There is no value. The first to write the mark loads it.
+// The key has no value. The first client to write kLoadingMark gets the right to load it.
 void Caches::claim(uint64_t id, const std::shared_ptr<Loading>& loading) {
   keys_.write(kv::Put{.keyspace = *loading->keyspace,
                       .key = loading->verb->key,
@@ -361,7 +362,7 @@ void Caches::end_attempt(uint64_t id, const std::shared_ptr<Loading>& loading,
   if (next == Waiters::Next::kAnswer) {
     loading->done(answer, origin);
   } else if (next == Waiters::Next::kUndo && answer.ok() && !answer->load.none()) {
-    // The client has gone: the next one need not wait for the end of its lease.
+    // The client has gone. Release its claim, so that the next one need not wait for the lease.
     if (loading->place != nullptr) {
       return homes_.release(loading->place, answer->load.value());
     }
@@ -392,7 +393,7 @@ uint64_t Caches::run(const Store& verb, const Region& region, const CallOptions&
   return 0;
 }
 
-// A range is deleted in steps, each of them an entry of the log.
+// The range is deleted in steps, one log entry each.
 uint64_t Caches::run(const Invalidate& verb, const Region& region, const CallOptions& options,
                      Done<Invalidate> done) {
   struct Sweep {
@@ -420,7 +421,7 @@ uint64_t Caches::run(const Invalidate& verb, const Region& region, const CallOpt
           }
           all->count += removed->count;
           if (removed->more && *alive) {
-            all->step(all, nullptr);  // the caller was asked for the first step
+            all->step(all, nullptr);  // the first step has checked the caller's rights
             return;
           }
           all->done(Counted{all->count}, origin);
@@ -472,7 +473,7 @@ uint64_t Caches::run(const Info&, const Region& region, const CallOptions&, Done
   return 0;
 }
 
-// The verbs of Caches for regions whose values live at their homes.
+// ---- regions with unlogged values ---------------------------------------------------------------
 namespace {
 
 using coherence::HomeAnswer;
@@ -489,8 +490,8 @@ Duration home_ttl(Duration ttl, const Region& region) {
   return ttl == Duration() ? region.settings.ttl : ttl;
 }
 
-// The idempotency key of item `at` of a call. It depends on the value, too: another value under the
-// same idempotency key is another write.
+// The idempotency key of item `at` of a call. It also depends on the value, so a different value
+// under the same key counts as a different write.
 CommandKey once(const CallOptions& options, const Region& region, std::string_view key,
                 std::string_view value = {}, size_t at = 0) {
   if (options.key.none()) {
@@ -504,8 +505,8 @@ CommandKey once(const CallOptions& options, const Region& region, std::string_vi
   return CommandKey::of(text);
 }
 
-// Writes of many keys, until the last one has come back. If only some of them were done, the call
-// was neither done nor refused: it may be repeated with its idempotency key.
+// Collects the results of writes to several keys. If only some succeed, the outcome is reported as
+// unknown, and the client may retry with its idempotency key.
 template <class Answer>
 struct Joined {
   Joined(size_t calls, UniqueFunction<void(const Result<Answer>&, const Origin&)> finish)
@@ -569,7 +570,7 @@ class HomeReads final : public ManyReads, public std::enable_shared_from_this<Ho
   const Region region_;
   const Duration timeout_;
   const std::vector<std::string> keys_;
-  std::vector<std::string> values_;  // which the entries view
+  std::vector<std::string> values_;  // the entries point into these
   Entries answer_;
   Origin origin_;
   Finish done_;

@@ -5,13 +5,14 @@
 //   get, get_many --> kv::Api --> Reader --> this node's memory, or the leader of the key's group
 //   the others    --> kv::Api -------------> the log of the key's group
 //
-// Regions whose values are in no log, or get there later, use HomeRegions instead.
+// Regions with unlogged or write-back values use HomeRegions instead.
 //
 //   caches.call(cache::Get{"sessions", "user-7"}, {.caller = caller},
 //               [](const Result<cache::Entry>& entry, const Origin& origin) { ... });
 //
-// Like in every Api, `done` runs exactly once, perhaps before call() returns; views in an answer
-// are valid while it runs. Everything runs on the loop of the Proposer, which must outlive it.
+// As in every Api, `done` runs exactly once, possibly before call() returns, and the views in a
+// response are valid while it runs. Everything runs on the loop of the Proposer, which must outlive
+// this object.
 #pragma once
 
 #include <algorithm>
@@ -39,11 +40,11 @@
 
 namespace quorate::service::cache {
 
-// KeyNeeds: holds what a verb about values needs against what its caller may do with the keys.
+// KeyNeeds: checks that the caller has the rights to the keys that a verb accesses.
 
 class KeyNeeds {
  public:
-  // Ok if `caller` is null.
+  // Succeeds if `caller` is null.
   template <class V>
   [[nodiscard]] static Status permit(const Caller* caller, kv::KeyspaceId keyspace, const V& verb) {
     if (caller == nullptr) {
@@ -82,8 +83,8 @@ class KeyNeeds {
 
 class Caches;
 
-// The verbs in the form that generic code needs. The group's log has those of
-// coherence::State.
+// Describes the service's verbs to generic code. They are never logged; the commands that a group's
+// log has for this service are those of coherence::State.
 struct Verbs {
   using Command = cache::Command;
   using Query = cache::Query;
@@ -108,7 +109,7 @@ class Caches final : public AnyCalls {
 
   explicit Caches(Proposer& proposer);
 
-  // Sets the memory of this node; it must outlive this. Without one, every read goes to the
+  // Sets this node's cache, which must outlive this object. Without one, every read goes to the
   // cluster.
   void set_front(coherence::Front& front) {
     front_ = &front;
@@ -117,7 +118,7 @@ class Caches final : public AnyCalls {
     homes_.set_front(front);
     savings_.set_front(front);
   }
-  // Sets the store behind regions of this kind; it must outlive this.
+  // Sets the backing store for regions of this kind. It must outlive this object.
   void set_backing(BackingKind kind, Backing& backing) { homes_.set_backing(kind, backing); }
 
   template <class V, class F>
@@ -149,16 +150,16 @@ class Caches final : public AnyCalls {
     }
   }
 
-  // Without this function, a node only reports its own usage.
+  // Without a Gather function, a node reports only its own usage.
   void set_gather(Gather gather) { gather_ = std::move(gather); }
   // From now on, unsaved values of regions with write-back are saved at once.
   void save_all() { savings_.hurry(); }
   [[nodiscard]] bool is_saved() const { return savings_.is_done(); }
-  // Finds a region by its name in the verbs, for peek().
+  // Finds a region by name, for peek().
   void find_region(std::string_view name, Regions::Found found) {
     regions_.find(name, std::move(found));
   }
-  // The interface for keys that are read through the memory of this node.
+  // A key-value API whose reads go through this node's cache.
   [[nodiscard]] kv::Api& keys() { return keys_; }
 
   // The members that every Api has.
@@ -194,7 +195,7 @@ class Caches final : public AnyCalls {
     }
     return Checked<V>::of(verb);
   }
-  // Lets regions_ see the outcome first.
+  // Wraps `done` so that regions_ learns of a request that was routed by stale settings.
   template <class V, class F>
   Done<V> heeded(const Region& region, F done) {
     return [this, keyspace = region.keyspace, alive = waiters_.alive(), done = std::move(done)](
@@ -212,7 +213,8 @@ class Caches final : public AnyCalls {
     if (const Region* const here = regions_.find_here(verb.region)) {
       return serve(verb, Region(*here), options, heeded<V>(*here, std::move(done)));
     }
-    // The region has to be looked up, and `caller` is only valid until this function returns.
+    // The lookup is asynchronous, and `caller` is valid only until this function returns, so copy
+    // it.
     auto caller = options.caller == nullptr ? nullptr : std::make_unique<Caller>(*options.caller);
     regions_.find(verb.region, [this, kept = OwnedVerb<V>(verb), options = CallOptions(options),
                                 caller = std::move(caller), done = std::move(done)](
@@ -227,7 +229,7 @@ class Caches final : public AnyCalls {
     return 0;
   }
 
-  // Verbs on values that live at their homes have functions of their own: caches_at_home.cc.
+  // Dispatches to run_at_home() for regions with unlogged values, and to run() for the others.
   template <class V>
   uint64_t serve(const V& verb, const Region& region, const CallOptions& options, Done<V> done) {
     if constexpr (kIsAlternative<V, HomeVerb>) {
@@ -260,7 +262,7 @@ class Caches final : public AnyCalls {
   void run_at_home(const Invalidate& verb, const Region& region, const CallOptions& options,
                    Done<Invalidate> done);
 
-  // These return the number for give_up().
+  // These return the call's id for give_up(), or 0 if it does not wait.
   uint64_t run(const Put& verb, const Region& region, const CallOptions& options, Done<Put> done);
   uint64_t run(const Delete& verb, const Region& region, const CallOptions& options,
                Done<Delete> done);

@@ -14,22 +14,22 @@ using coherence::HomeRequest;
 using Known = HomeAnswer::State;
 using Step = HomeRequest::Verb;
 
-// The time limit of one access to a store behind a region. Afterwards another node may access it,
-// and the store refuses late requests of this one.
+// The duration of a claim for one access to the backing store. Afterwards another node may access
+// the key, and the store rejects late requests of this one.
 constexpr Duration kAccessLease = Duration::seconds(5);
 
-// Accesses to other keys may overtake one so often.
+// How often an access is retried when accesses to other keys have raised a shared fence.
 constexpr int kOvertakenMax = 10;
 
 bool is_late(const Status& status, int overtaken) {
   return status.code() == Code::kPreconditionFailed && overtaken < kOvertakenMax;
 }
-// A load changes nothing, whatever its outcome.
+// A load changes nothing, so a fenced one is reported as safe to retry.
 Status outcome_of_load(const Status& status) {
   return status.code() == Code::kPreconditionFailed ? recoded(status, Code::kUnavailable) : status;
 }
 
-// Nothing is left to do after the first step of a write: it was refused, or done before.
+// True if a write ends after its first step, because it was rejected or is a duplicate.
 bool is_over(const Status& status, const HomeAnswer& answer) {
   return !status.ok() || !answer.is_done || answer.state == Known::kRepeated;
 }
@@ -91,8 +91,8 @@ void HomeRegions::get(const PlaceRef& place, Done done) {
       });
 }
 
-// Loads the value from the store behind the region, while no other node reads or writes the key
-// there.
+// Loads the value from the backing store under a claim, so that no other node reads or writes the
+// key there meanwhile.
 void HomeRegions::load(const PlaceRef& place, int overtaken, Done done) {
   if (const Status status = backing_of(place->region)->ready(place->region); !status.ok()) {
     done(status, {}, Origin{place->group, {}, {}, {}});
@@ -106,7 +106,7 @@ void HomeRegions::load(const PlaceRef& place, int overtaken, Done done) {
           return;
         }
         const uint64_t claim = answer.number;
-        if (answer.state == Known::kAbsent) {  // removed, which the store does not know yet
+        if (answer.state == Known::kAbsent) {  // a removal that is not saved yet
           release(place, claim);
           done(status, {.state = Known::kAbsent}, origin);
           return;
@@ -141,8 +141,8 @@ void HomeRegions::load(const PlaceRef& place, int overtaken, Done done) {
       });
 }
 
-// The store has the value, so the caller does not depend on whether the home accepts it, unless
-// the region has moved: then readers may not look into this store any more.
+// Caches a value that the backing store has. The call succeeds even if the home rejects the value,
+// unless the region has moved: readers may then no longer use this store.
 void HomeRegions::keep(const PlaceRef& place, const Write& write, uint64_t claim, Done done) {
   ask(place,
       {.verb = Step::kPut,
@@ -178,7 +178,7 @@ void HomeRegions::write(const PlaceRef& place, const Write& write, Done done) {
   } else if (has_store && settings.write_back == Duration()) {
     save(place, write, std::move(done));
   } else if (has_store && write.removes) {
-    // Only the store may know whether there is a value.
+    // Read first, because only the backing store may know whether the key has a value.
     get(place, [this, place, write = write, done = std::move(done)](
                    const Status& status, const HomeAnswer& found, const Origin& origin) mutable {
       if (!status.ok() || found.state != Known::kValue) {
@@ -205,8 +205,8 @@ void HomeRegions::write_home(const PlaceRef& place, const Write& write, Done don
       std::move(done));
 }
 
-// Writes only if there is no value, here or in the store. While this node has the claim, no other
-// node writes one.
+// Writes only if the key has no value, at the home or in the backing store. The claim keeps other
+// nodes from writing one in between.
 void HomeRegions::create(const PlaceRef& place, const Write& write, Done done) {
   ask(place, {.verb = Step::kClaim, .ttl = kAccessLease, .waits = true, .once = write.once},
       [this, place, write = write, value = std::string(write.value), done = std::move(done)](
@@ -218,7 +218,7 @@ void HomeRegions::create(const PlaceRef& place, const Write& write, Done done) {
         write.condition = HomeRequest::Condition::kNumber;
         write.number = answer.number;
         write.value = value;
-        if (answer.state == Known::kAbsent) {  // removed, which the store does not know yet
+        if (answer.state == Known::kAbsent) {  // a removal that is not saved yet
           this->write(place, write, std::move(done));
         } else {
           create_claimed(place, write, std::move(done));
@@ -256,8 +256,7 @@ void HomeRegions::create_claimed(const PlaceRef& place, const Write& write, Done
 }
 
 void HomeRegions::save(const PlaceRef& place, const Write& write, Done done) {
-  // This is checked before the nodes drop the value, because otherwise they would drop it for
-  // nothing.
+  // Check the store first, so that the nodes do not drop their cached copies for nothing.
   if (const Status status = backing_of(place->region)->ready(place->region); !status.ok()) {
     done(status, {}, Origin{place->group, {}, {}, {}});
     return;
@@ -300,6 +299,8 @@ void HomeRegions::save_claimed(const PlaceRef& place, const Write& write, uint64
                  ++write.overtaken;
                  return save_again(place, write, claim, std::move(done));
                }
+               // After kUnavailable the store is unchanged, so the old value is still valid.
+               // Otherwise the home forgets the key, and the next read loads it.
                const bool is_unchanged = status.code() == Code::kUnavailable;
                end_claim(place, is_unchanged ? Step::kRestore : Step::kRemove, claim,
                          status.ok() ? write.once : CommandKey());
@@ -309,7 +310,8 @@ void HomeRegions::save_claimed(const PlaceRef& place, const Write& write, uint64
              });
 }
 
-// Takes a new number if this node still has the claim. If not, the write is really late.
+// Retries with a new number if this node still has the claim. Otherwise a later access has
+// superseded the write.
 void HomeRegions::save_again(const PlaceRef& place, const Write& write, uint64_t claim, Done done) {
   ask(place,
       {.verb = Step::kSeize,
@@ -363,6 +365,7 @@ void HomeRegions::sweep(const Region& region, const HomeRequest& request, Durati
   const auto all = std::make_shared<Sweep>();
   all->left = groups.size();
   all->done = std::move(done);
+  // `step` holds only a weak pointer to its own Sweep, to avoid a reference cycle.
   all->step = [this, weak = std::weak_ptr<Sweep>(all), verb = request.verb,
                waits = request.waits](const PlaceRef& place) {
     ask(place, {.verb = verb, .waits = waits},

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// HomeRegions: the verbs of regions whose values are in no log of Quorate: they live in the memory
-// of the leader of their key's group, and perhaps in a store behind the region (backing.h).
+// HomeRegions: reads and writes regions with unlogged values. These live in the memory of the
+// leader of the key's group (the home), and possibly in a backing store (backing.h).
 //
 //   read    memory of this node --> home --> the store, by one node at a time for each key
 //   write   without a store                  home
 //           write-through    claim the key at the home --> store --> home
 //           write-back       home; the home's node saves it later (savings.h)
 //
-// All on one loop; both parts must outlive it.
+// Everything runs on one loop. The kv::Api, the Front and the backings must outlive this object.
 #pragma once
 
 #include <array>
@@ -30,10 +30,10 @@ class HomeRegions {
  public:
   using HomeAnswer = coherence::HomeAnswer;
   using HomeRequest = coherence::HomeRequest;
-  // `answer` is what the home said; of a read its state is kValue if there is a value.
+  // `answer` is the home's response. After a read, its state is kValue if the key has a value.
   using Done = UniqueFunction<void(const Status&, const HomeAnswer& answer, const Origin&)>;
 
-  // One key, for as long as a call about it takes.
+  // A key with its region and group, shared by the steps of one call.
   struct Place {
     Region region;
     GroupId group;
@@ -60,21 +60,21 @@ class HomeRegions {
   void get(const PlaceRef& place, Done done);
   struct Write {
     std::string_view value = {};
-    Duration ttl = {};  // zero: for ever
+    Duration ttl = {};  // zero means no expiry
     bool removes = false;
     HomeRequest::Condition condition = HomeRequest::Condition::kNone;
     uint64_t number = 0;
-    CommandKey once = {};    // none: it has no idempotency key
+    CommandKey once = {};    // the idempotency key, if any
     bool is_loaded = false;  // the value comes from the store
-    int overtaken = 0;       // so often an access with a larger number came to the store before
+    int overtaken = 0;       // how often the store has rejected it for a larger number
   };
-  // `is_done` of the answer says whether the condition held.
+  // `is_done` in the response says whether the condition held.
   void write(const PlaceRef& place, const Write& write, Done done);
-  // Requests the right to load a value that does not exist; refused while another client has it.
+  // Requests the right to load a missing value. It is denied while another client has it.
   void claim(const PlaceRef& place, Duration lease, Done done);
   void release(const PlaceRef& place, uint64_t claim);
-  // Sends a kSweep or kDrain to each home, until it has forgotten all values whose keys begin with
-  // the key of the request. A store behind the region keeps them.
+  // Sends kSweep or kDrain to each home, repeatedly, until the home has dropped all values whose
+  // keys begin with `request.key`. The backing store keeps them.
   void sweep(const Region& region, const HomeRequest& request, Duration timeout, Done done);
 
  private:
@@ -93,7 +93,7 @@ class HomeRegions {
   kv::Api& keys_;
   coherence::Front* front_ = nullptr;
   std::array<Backing*, kBackingKinds> backings_ = {};
-  // A node that ends answers what is still open, when this object has ended already.
+  // A node that shuts down completes its open requests after this object is destroyed.
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 

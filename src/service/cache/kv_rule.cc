@@ -18,7 +18,7 @@ class TouchedKeys {
   explicit TouchedKeys(TouchedLines& out) : out_(out) {}
 
   void operator()(const kv::Put& command) { add(command.keyspace, command.key); }
-  // The other databases are in no region, but a key may move from there to database 0.
+  // Commands on other Redis databases count too, because a key may move from there to database 0.
   void operator()(const kv::Run& run) {
     std::vector<std::string_view> words;
     std::string error;
@@ -56,7 +56,7 @@ class TouchedKeys {
   void operator()(const kv::DeleteRange&) { out_.everything = true; }
   void operator()(const kv::DropKeyspace&) { out_.everything = true; }
   void operator()(const kv::Cleanup&) { out_.everything = true; }
-  // A key that has ended is absent from every answer already, and is kept nowhere: keepable().
+  // Expiry needs no invalidation, because keepable() limits each line to the TTL of its key.
   void operator()(const kv::ExpireDue&) {}
   // These change no value.
   void operator()(const kv::Sweep&) {}
@@ -96,7 +96,7 @@ std::optional<Keepable> keepable(const Hosted& machine, std::string_view bytes, 
     return std::nullopt;
   }
   const Stamp expires = state->get_more({get->keyspace, get->key, false}, now).expires;
-  // Stamps reach further than durations: a key may end in the year 9999.
+  // A timestamp has a larger range than a Duration: a key may expire in the year 9999.
   const int64_t left = expires.micros() - now.micros();
   const bool is_forever = left >= Keepable::kForever.micros();
   return Keepable{line_of(get->keyspace, get->key),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The caching rule of the key-value machine: the answer to a Get may be cached until its key
+// The caching rule of the key-value machine: the response to a Get may be cached until its key
 // expires.
 #pragma once
 
@@ -11,7 +11,7 @@
 
 namespace quorate::service::cache {
 
-// The line on which the answer to a Get of the key depends.
+// The cache line of a key.
 [[nodiscard]] inline coherence::LineId line_of(kv::KeyspaceId keyspace, std::string_view key) {
   return coherence::line_of_key(keyspace.value(), key);
 }

@@ -10,7 +10,7 @@ namespace {
 
 using Stage = coherence::Place::Stage;
 
-// Shorter than the time for which a client waits, so that it learns the reason.
+// Shorter than a client's timeout, so that the client learns the reason for a failure.
 constexpr Duration kDrainTimeout = Duration::seconds(3);
 
 }  // namespace
@@ -22,7 +22,11 @@ void Moves::open(const Region& region, Done done) {
 void Moves::close(const Region& region, bool force, Done done) {
   tell_groups(region, Stage::kClosing,
               [this, region, force, done = std::move(done)](const Status& status) mutable {
-                status.ok() ? drain(region, force, std::move(done)) : done(status);
+                if (status.ok()) {
+                  drain(region, force, std::move(done));
+                } else {
+                  done(status);
+                }
               });
 }
 
@@ -34,8 +38,8 @@ void Moves::drain(const Region& region, bool force, Done done) {
         if (!*alive) {
           return;
         }
-        // A group is closed only after all have been drained, here by another node. Without leases
-        // a home refuses everything, and has nothing.
+        // A misrouted drain means that another node has already drained all groups and closed this
+        // one. kPreconditionFailed means that leases are off, so the home has no values.
         if (status.ok() || is_misrouted(status) || status.code() == Code::kPreconditionFailed) {
           return tell_groups(region, Stage::kClosed, std::move(done));
         }

@@ -4,8 +4,8 @@
 //   open    every group: open
 //   close   every group: closing --> every home: save, then forget --> every group: closed
 //
-// A group refuses requests for any other place, so a node whose settings are outdated reads no old
-// value and writes to no place that nobody reads. Every step may be repeated, by any node.
+// A group rejects requests for any other place. So a node with stale settings neither reads an old
+// value nor writes where nobody reads. Every step is idempotent, and any node may repeat it.
 #pragma once
 
 #include <memory>
@@ -21,14 +21,14 @@ class Moves {
  public:
   using Done = UniqueFunction<void(const Status&)>;
 
-  // Both must outlive it. Once it has ended, no `done` is called.
+  // Both must outlive this object. No `done` is called after its destruction.
   Moves(kv::Api& keys, HomeRegions& homes) : keys_(keys), homes_(homes) {}
   ~Moves() { *alive_ = false; }
   Moves(const Moves&) = delete;
   Moves& operator=(const Moves&) = delete;
 
   void open(const Region& region, Done done);
-  // With `force`, values that are not saved yet are given up.
+  // With `force`, unsaved values are discarded.
   void close(const Region& region, bool force, Done done);
 
  private:

@@ -19,10 +19,10 @@ coherence::Read read_of(const state::Query& query, const kv::Get& get) {
   return {query, line_of(get.keyspace, get.key), get.keyspace.value()};
 }
 
-// A GetMany, as single reads.
+// Runs a GetMany as single reads, and combines their results.
 class Gathering final : public ManyReads, public std::enable_shared_from_this<Gathering> {
  public:
-  // REQUIRES: `keys` is as many as the query in `body` has.
+  // REQUIRES: `query` is a GetMany with `keys` keys.
   Gathering(coherence::Front& front, const state::Query& query, size_t keys, Done done)
       : ManyReads(keys), front_(front), query_(query), body_(query.body), done_(std::move(done)) {
     std::string_view bytes = body_;
@@ -69,7 +69,7 @@ class Gathering final : public ManyReads, public std::enable_shared_from_this<Ga
 
   coherence::Front& front_;
   state::Query query_;
-  const std::string body_;  // which the keys view
+  const std::string body_;  // the keys of many_ point into it
   Routing routing_;
   kv::GetMany many_;
   std::vector<std::string> answers_;
@@ -100,7 +100,7 @@ namespace {
 
 using coherence::HomeAnswer;
 
-// Cuts the encoded answer down to the value in it.
+// Strips the encoded response down to the value in it.
 Peeked value_at_home(std::string& answer) {
   const Result<HomeAnswer> found = coherence::decode_home_answer(answer);
   if (!found.ok()) {
@@ -116,7 +116,7 @@ Peeked value_of_key(std::string& answer) {
   const auto* const found = std::get_if<kv::Found>(&decoded);
   const auto* const refusal = std::get_if<Status>(&decoded);
   if (refusal != nullptr && refusal->code() != Code::kNotFound) {
-    return Peeked::kNothing;  // a collection, for example: the usual way gives the error
+    return Peeked::kNothing;  // a collection, for example; a normal read reports the error
   }
   if (found == nullptr || !found->item.found() || found->item.value == kLoadingMark) {
     return Peeked::kAbsent;

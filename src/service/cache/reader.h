@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// Reader: the cluster as a Proposer whose linearizable reads of single keys go through the memory
-// of this node. Every api and protocol that is built on it reads through the cache, and needs to
-// know nothing about it:
+// Reader: a Proposer that sends linearizable reads of single keys through this node's cache, and
+// everything else to the cluster. An API that is built on it uses the cache without knowing of it:
 //
 //   kv::Api --Get--> Reader --> coherence::Front      from memory, or the group's leader
-//           --rest-> Reader --> Proposer          as without it
+//           --rest-> Reader --> Proposer              unchanged
 //
-// A GetMany is as many single reads. All on one loop; both parts must outlive it.
+// A GetMany becomes one read per key. Everything runs on one loop. The Proposer and the Front must
+// outlive the Reader.
 #pragma once
 
 #include <cstddef>
@@ -22,10 +22,10 @@
 
 namespace quorate::service::cache {
 
-// ManyReads: the reads of a call on many keys, of which only a few are under way at a time.
+// ManyReads: runs the reads of a multi-key call, with only a few in flight at a time.
 //
-// A value may have 8 MiB, and a short call may name a large one ten thousand times. So the reads
-// stop as soon as their answers have more bytes than one response may have, or one has failed.
+// A value may be 8 MiB, and a short request may name it ten thousand times. So no further read
+// starts once the results exceed the size limit of a response, or one has failed.
 
 class ManyReads {
  public:
@@ -34,7 +34,7 @@ class ManyReads {
   ManyReads(const ManyReads&) = delete;
   ManyReads& operator=(const ManyReads&) = delete;
 
-  // Starts as many reads as may be under way. Some end before start() returns.
+  // Starts reads up to the concurrency limit. A read may complete before start() returns.
   void go_on() {
     if (std::exchange(is_starting_, true)) {
       return;
@@ -50,12 +50,12 @@ class ManyReads {
   }
 
  protected:
-  // Its end must be reported by ended().
+  // Starts read number `at`. The subclass must call ended() when it completes.
   virtual void start(size_t at) = 0;
-  // Nothing happens after this.
+  // Called once, after the last read has completed.
   virtual void finish(const Status& failure) = 0;
 
-  // Returns whether there is room for the answer.
+  // Accounts for one result. Returns false if the call has failed or exceeds the size limit.
   [[nodiscard]] bool add_result(const Status& status, size_t bytes) {
     bytes_ += bytes;
     if (failure_.ok()) {
@@ -85,7 +85,7 @@ class Reader final : public Proposer {
  public:
   explicit Reader(Proposer& cluster) : cluster_(cluster) {}
 
-  // Without one, every read goes to the cluster.
+  // Without a Front, every read goes to the cluster.
   void set_front(coherence::Front& front) { front_ = &front; }
 
   void propose(const state::Command& command, Done done) override {
@@ -117,16 +117,16 @@ class Reader final : public Proposer {
   coherence::Front* front_ = nullptr;
 };
 
-// Peek: a read of a region that only looks into the memory of this node, on any thread of a program
-// that embeds the node. What it finds is the newest value, as every answer of Caches.
+// The result of peek(), which reads only this node's cache and may be called on any thread of a
+// program that embeds the node. A value that it finds is current, like every response of Caches.
 
 enum class Peeked : uint8_t {
-  kNothing,  // the memory does not tell: Caches has to be asked
+  kNothing,  // not cached: ask Caches instead
   kAbsent,   // there is no value
   kFound,
 };
 
-// `scratch` is room for the request, so that a hit need not allocate any.
+// `scratch` is a buffer for the request, so that a hit needs no allocation.
 [[nodiscard]] Peeked peek(coherence::Front& front, const Region& region, std::string_view key,
                           std::string& scratch, std::string& value);
 

@@ -15,7 +15,7 @@ Status wrong(std::string_view what) {
           "'redis' must be redis://[user:password@]host[:port][/database]: " + std::string(what)};
 }
 
-// Cuts the text at the last or first `mark`; what is behind it, or nothing.
+// Truncates `text` at `at` and returns what followed that position, or nothing if `at` is npos.
 std::optional<std::string_view> cut(std::string_view& text, size_t at) {
   if (at == std::string_view::npos) {
     return std::nullopt;

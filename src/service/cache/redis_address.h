@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// RedisAddress: the server behind a region, as its settings name it:
+// RedisAddress: the Redis server that backs a region, as its settings name it:
 //
 //   redis://[[user]:password@]host[:port][/database]
 //
-// User and password are percent-encoded. A host with colons, one of IPv6, is in brackets.
+// User and password are percent-encoded. An IPv6 host is written in brackets.
 #pragma once
 
 #include <cstdint>
@@ -21,7 +21,7 @@ struct RedisAddress {
   std::string user = {};
   std::string password = {};
 
-  // Without user and password.
+  // The address without user and password.
   [[nodiscard]] std::string shown() const;
   bool operator==(const RedisAddress&) const = default;
 };

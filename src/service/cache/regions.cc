@@ -44,7 +44,8 @@ bool is_same_server(std::string_view left, std::string_view right) {
          (one->host == other->host && one->port == other->port && one->database == other->database);
 }
 
-// One set of settings has one epoch, and so one place for its values.
+// The backing cannot change, because one settings object has one epoch, and so one place for its
+// values.
 Status check_backing(const Configure& wishes, const Settings& before, bool is_new) {
   if (before.is_leaving) {
     return Status(Code::kPreconditionFailed,
@@ -148,7 +149,7 @@ void Regions::keep(const Region& region) {
 
 void Regions::find(std::string_view name, Found found) {
   if (const Region* const known = find_here(name)) {
-    const Region region = *known;  // `found` may change what is known
+    const Region region = *known;  // a copy, because `found` may change known_
     found({}, region);
     return;
   }
@@ -161,7 +162,8 @@ void Regions::find(std::string_view name, Found found) {
     if (!status.ok()) {
       return found(status, {});
     }
-    // A region that seems to have no settings may have new ones.
+    // If the local catalogue has no settings for the region, it may just be stale, so ask the
+    // leader.
     const Region region = here(text, keyspace);
     if (region.object != 0 && !region.settings.is_leaving && !doubted_.contains(keyspace)) {
       keep(region);
@@ -175,12 +177,16 @@ void Regions::find(std::string_view name, Found found) {
   });
 }
 
+// Reads the settings from the meta group's leader, and completes an interrupted removal or opening.
 void Regions::refresh(const std::string& name, kv::KeyspaceId keyspace) {
   fetch(name, keyspace, [this, name](const Status& status, const Region& region) {
     if (status.ok() && region.settings.is_leaving) {
       remove(region, false, [this, name, keyspace = region.keyspace](const Status& removed, bool) {
-        removed.ok() ? refresh(name, keyspace)
-                     : tell_found(name, recoded(removed, Code::kUnavailable), {});
+        if (removed.ok()) {
+          refresh(name, keyspace);
+        } else {
+          tell_found(name, recoded(removed, Code::kUnavailable), {});
+        }
       });
     } else if (status.ok() && region.epoch() != 0 && doubted_.contains(region.keyspace)) {
       moves_.open(region, [this, region](const Status& opened) {
@@ -225,7 +231,11 @@ void Regions::configure(const Configure& verb, Configured done) {
   keyspaces_.resolve(name, [this, name, wishes, done = std::move(done)](
                                const Status& status, kv::KeyspaceId keyspace) mutable {
     if (status.code() != Code::kNotFound) {
-      status.ok() ? change(wishes, keyspace, std::move(done)) : done(status, false);
+      if (status.ok()) {
+        change(wishes, keyspace, std::move(done));
+      } else {
+        done(status, false);
+      }
       return;
     }
     if (const Status refusal = check_backing(**wishes, Settings(), true); !refusal.ok()) {
@@ -238,8 +248,11 @@ void Regions::configure(const Configure& verb, Configured done) {
                         if (created.code() == Code::kAlreadyExists) {  // by another client
                           return configure(**wishes, std::move(done));
                         }
-                        created.ok() ? change(wishes, made.id, std::move(done))
-                                     : done(created, false);
+                        if (created.ok()) {
+                          change(wishes, made.id, std::move(done));
+                        } else {
+                          done(created, false);
+                        }
                       });
   });
 }
@@ -293,7 +306,7 @@ void Regions::list(const ListSettings& verb, ReadMode mode, Listed listed) {
           listed(answer.status(), origin);
           return;
         }
-        std::deque<Settings> kept;  // the page has views of them
+        std::deque<Settings> kept;  // the page points into these
         SettingsPage page{.more = found->more};
         for (const meta::Object& object : found->objects) {
           Result<Settings> settings = decode_settings(object.options);
@@ -324,13 +337,21 @@ void Regions::drop(const Drop& verb, Configured done) {
     write(region, settings,
           [this, force, done = std::move(done)](const Status& written,
                                                 const Region& leaving) mutable {
-            written.ok() ? remove(leaving, force, std::move(done)) : done(written, false);
+            if (written.ok()) {
+              remove(leaving, force, std::move(done));
+            } else {
+              done(written, false);
+            }
           });
   };
   const std::string name(verb.region);
   keyspaces_.resolve(name, [this, name, begin = std::move(begin)](const Status& status,
                                                                   kv::KeyspaceId keyspace) mutable {
-    status.ok() ? fetch(name, keyspace, std::move(begin)) : begin(status, {});
+    if (status.ok()) {
+      fetch(name, keyspace, std::move(begin));
+    } else {
+      begin(status, {});
+    }
   });
 }
 
@@ -354,7 +375,11 @@ void Regions::remove(const Region& region, bool force, Configured done) {
                   }
                 });
   };
-  region.epoch() == 0 ? forget(Status()) : moves_.close(region, force, std::move(forget));
+  if (region.epoch() == 0) {
+    forget(Status());
+  } else {
+    moves_.close(region, force, std::move(forget));
+  }
 }
 
 }  // namespace quorate::service::cache

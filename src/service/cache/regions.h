@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // Regions: finds the keyspace and the settings of a region by its name.
 //
-// The settings are an object of the catalogue, of which each node has a copy. A region without one
-// has the default settings, so every keyspace is a region. When a node uses a region whose settings
-// have changed, it first passes them to its memory.
+// The settings are an object in the catalogue (the meta group), of which each node has a replica. A
+// region without such an object has the default settings, so every keyspace is a region. When a
+// node uses a region whose settings have changed, it first passes them to its cache.
 //
-// A copy may lag, so the groups have the last word on where the values are (moves.h). A node whose
-// request was refused asks the meta group, and finishes a change that it finds half done.
+// The local replica may lag, so the data groups are the authority on where the values are
+// (moves.h). A node whose request was rejected asks the meta group, and completes any change that
+// is half done.
 #pragma once
 
 #include <map>
@@ -33,14 +34,13 @@ struct Settings {
   uint64_t entries_max = coherence::RegionOptions().entries_max;
   uint64_t bytes_max = coherence::RegionOptions().bytes_max;
   coherence::Eviction eviction = coherence::Eviction::kS3Fifo;
-  Duration ttl = {};  // zero: for ever
+  Duration ttl = {};  // zero means no expiry
   BackingKind backing = BackingKind::kKeyspace;
   std::string redis = {};    // the address of the server
   Duration write_back = {};  // zero: write-through
   bool is_leaving = false;   // the settings are being removed, and never change again
 
-  // True if the values live in the memory of the leaders of their groups, and get into a log later
-  // or never.
+  // True if the values live in the memory of their groups' leaders, and reach a log later or never.
   [[nodiscard]] bool is_at_home() const {
     return backing != BackingKind::kKeyspace || write_back != Duration();
   }
@@ -63,8 +63,8 @@ struct Region {
   kv::KeyspaceId keyspace = {};
   Settings settings = {};
   std::string name = {};
-  uint64_t birth = 0;   // when it got its settings, in microseconds: no two regions have the same
-  uint64_t object = 0;  // the number of its settings in the catalogue, which is never used again
+  uint64_t birth = 0;   // creation time of its settings, in microseconds
+  uint64_t object = 0;  // the id of its settings in the catalogue; never reused
 
   // Zero if the values are in the log.
   [[nodiscard]] uint64_t epoch() const { return settings.is_at_home() ? object : 0; }
@@ -85,10 +85,11 @@ class Regions {
   Regions(const Regions&) = delete;
   Regions& operator=(const Regions&) = delete;
 
-  // Sets the memory that receives the settings.
+  // Sets the cache that receives the settings.
   void set_front(coherence::Front& front) { front_ = &front; }
 
-  // Calls `found` at once if this node knows the keyspace. Returns not_found if there is none.
+  // Calls `found` with the region, at once if it is already known, or with kNotFound if there is no
+  // such keyspace.
   void find(std::string_view name, Found found);
   // Returns the region at once, or null if only find() can get it.
   [[nodiscard]] const Region* find_here(std::string_view name);
@@ -102,7 +103,7 @@ class Regions {
     }
   }
 
-  // The time by the clock with which this node stamps entries.
+  // The current time on the clock that this node uses for timestamps.
   [[nodiscard]] Stamp now() const { return catalogue().now; }
 
   // Also creates the keyspace if there is none, with a partition in each group.
@@ -110,7 +111,7 @@ class Regions {
   // Returns the regions that have settings. The page is valid while `listed` runs.
   using Listed = UniqueFunction<void(const Result<SettingsPage>&, const Origin&)>;
   void list(const ListSettings& verb, ReadMode mode, Listed listed);
-  // Returns not_found if the region has default settings.
+  // Removes the region's settings. Fails with kNotFound if it has none.
   void drop(const Drop& verb, Configured done);
 
  private:
@@ -128,7 +129,7 @@ class Regions {
   void keep(const Region& region);
   using Wishes = std::shared_ptr<const OwnedVerb<Configure>>;
   void change(const Wishes& wishes, kv::KeyspaceId keyspace, Configured done);
-  // Replaces the settings of `before`, if the catalogue still has them.
+  // Replaces the settings of `before`, unless they have changed since (compare-and-swap).
   void write(const Region& before, const Settings& settings, Found written);
   void remove(const Region& region, bool force, Configured done);
 
@@ -140,8 +141,8 @@ class Regions {
   // The regions according to the catalogue at index known_at_.
   std::unordered_map<std::string, Region, Hash, std::equal_to<>> known_;
   Index known_at_;
-  std::set<kv::KeyspaceId> doubted_;                  // a group has refused their settings
-  std::map<std::string, std::vector<Found>> asking_;  // who waits for refresh(), by region
+  std::set<kv::KeyspaceId> doubted_;  // a group has rejected their settings as stale
+  std::map<std::string, std::vector<Found>> asking_;  // callers that wait for refresh()
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 

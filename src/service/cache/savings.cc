@@ -9,10 +9,10 @@ namespace quorate::service::cache {
 namespace {
 
 constexpr Duration kSaveCheckInterval = Duration::millis(20);
-// Writes of a region that are on their way at once, at most twice as many in a burst.
+// The most writes of one region that a poll sends.
 constexpr size_t kSavedTogether = 500;
 constexpr int kOrphanTries = 3;
-// A refusal, such as that of a quota, lasts until somebody does something about it.
+// A rejection, such as an exceeded quota, usually lasts until an operator acts.
 constexpr Duration kPauseAfterRefusal = Duration::seconds(1);
 
 constexpr std::string_view kSavingWork = "cache_save";
@@ -51,12 +51,16 @@ void Savings::poll(Instant now) {
     if (paused_until_.contains(number)) {
       continue;
     }
-    regions_.find_since(
-        name, epoch, [this, alive = alive_](const Status& status, const Region& region) {
-          if (*alive) {
-            status.ok() ? save_region(region) : node_.note_retry(kSavingWork, status);
-          }
-        });
+    regions_.find_since(name, epoch,
+                        [this, alive = alive_](const Status& status, const Region& region) {
+                          if (*alive) {
+                            if (!status.ok()) {
+                              node_.note_retry(kSavingWork, status);
+                            } else {
+                              save_region(region);
+                            }
+                          }
+                        });
   }
   next_ = front_->store().has_unsaved() ? now + kSaveCheckInterval : Instant::never();
 }
@@ -83,7 +87,7 @@ void Savings::note(const Unsaved& write, const Status& status) {
   if (status.ok()) {
     return front_->store().saved(write, Saving::kSaved);
   }
-  // A write that another one has overtaken fails its precondition, and succeeds the next time.
+  // kPreconditionFailed only means that another access raised the fence. The next attempt succeeds.
   const bool is_refused =
       status.code() == Code::kResourceExhausted ||
       (row_of(status.code()).retry == Retry::kNo && status.code() != Code::kPreconditionFailed);
@@ -95,7 +99,8 @@ void Savings::note(const Unsaved& write, const Status& status) {
   front_->store().saved(write, is_refused ? Saving::kRefused : Saving::kFailed, status.message());
 }
 
-// The next home waits for a lease before it looks at the store, and refuses later ones.
+// Saves a write of a group that this node has lost. The next home waits for one lease before it
+// accesses the store; after that, the fence rejects this write.
 void Savings::save_orphan(const Unsaved& write, int tries_left) {
   regions_.find_since(
       write.region_name, write.epoch,
@@ -120,7 +125,7 @@ void Savings::save_orphan(const Unsaved& write, int tries_left) {
 }
 
 void Savings::save(const Region& region, const Unsaved& write, Backing::Saved done) {
-  // Only a node that has yet to learn that it leads no more has writes of earlier settings.
+  // Only a deposed leader that has not noticed yet can have writes from earlier settings.
   if (write.epoch != region.epoch()) {
     return done(Status(Reason::kSettingsChanged), false);
   }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Savings: brings what regions with write-back have answered and not saved yet to the stores behind
-// them. Each node does it for the groups that it leads, and once more for those that it has lost.
+// Savings: writes the dirty values of write-back regions to their backing stores. Each node does
+// this for the groups that it leads, and makes a last attempt for groups that it has lost.
 #pragma once
 
 #include <cstddef>
@@ -24,7 +24,7 @@ class Savings final : public Polled {
   Savings& operator=(const Savings&) = delete;
 
   void set_front(coherence::Front& front);
-  // This node is about to stop: everything is saved at once from now on.
+  // Saves everything without delay from now on, because the node is about to stop.
   void hurry();
   [[nodiscard]] bool is_done() const {
     return front_ == nullptr || (in_flight_ == 0 && !front_->store().has_unsaved());
@@ -47,8 +47,8 @@ class Savings final : public Polled {
   coherence::Front* front_ = nullptr;
   UniqueFunction<void()> wake_;
   Instant next_ = Instant::never();
-  Instant now_;                               // of the last poll
-  std::map<uint32_t, Instant> paused_until_;  // regions whose store has refused a value
+  Instant now_;                               // the time of the last poll
+  std::map<uint32_t, Instant> paused_until_;  // regions whose store has rejected a value
   size_t in_flight_ = 0;
   bool hurries_ = false;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs of the cache service. HTTP routes, Redis commands and flags of the command line follow
-// from their declarations (verb/rules.h says how).
+// The verbs (commands and queries) of the cache service. HTTP routes, Redis commands and CLI flags
+// are derived from their declarations, as verb/rules.h describes.
 //
-// A region is a keyspace that every node reads through its own memory. Its values are keys of that
-// keyspace, so rights over keys are asked for them, and every other way to write a key is seen.
-// No verb is in a log: caches.h turns each into commands and queries of keys.
+// A region is a keyspace that every node reads through its own cache. Its values are keys of that
+// keyspace, so the rights to those keys apply, and writes through any other API invalidate them.
+// The verbs are never logged: caches.h translates each into key-value commands and queries.
 #pragma once
 
 #include <cstdint>
@@ -35,8 +35,8 @@ inline constexpr Rule kValue = {
 inline constexpr Rule kTtl = {
     .text = "How long the value is valid. Default: the TTL of the region.", .example = R"("10m")"};
 
-// The rights over a value are those over its key in the keyspace of the region, and so can only be
-// checked once the region is found. `needs` has key() and prefix() then, and not before.
+// The rights to a value are those to its key in the region's keyspace, so they can be checked only
+// once the region is found. Only then does `needs` have key() and prefix().
 inline void need_key(auto& needs, int wanted, std::string_view key) {
   if constexpr (requires { needs.key(wanted, key); }) {
     needs.key(wanted, key);
@@ -308,7 +308,7 @@ struct GetMany {
   bool operator==(const GetMany&) const = default;
 };
 
-// The verbs about whole regions: settings, and what the nodes keep.
+// The verbs about whole regions: settings and usage.
 
 inline constexpr Rule kOwnRegion = {.min = 1,
                                     .max = limits::kNameBytesMax,
@@ -317,8 +317,8 @@ inline constexpr Rule kOwnRegion = {.min = 1,
                                     .resource = Resource::kName};
 
 // Settings decide where the values of a whole keyspace come from, and make nodes connect to other
-// servers. A right over a prefix is not enough for that, even if the name of the region has it.
-// Only a right over all names contains the empty one.
+// servers. So they need the admin right to all names, and not just to a prefix of the region's
+// name. Only that right covers the empty name.
 inline void need_all_regions(auto& needs) { needs.name(rights::kAdmin, ""); }
 
 struct Configure {
@@ -415,7 +415,7 @@ struct Info {
   bool operator==(const Info&) const = default;
 };
 
-// For backups. The answer has the passwords of Redis servers.
+// For backups. The response includes the passwords of Redis servers.
 struct ListSettings {
   using Answer = SettingsPage;
   static constexpr Verb kVerb = {
