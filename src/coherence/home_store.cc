@@ -69,7 +69,7 @@ Result<HomeRequest> decode_home_request(std::string_view bytes) {
     is_sane = is_sane && ttl <= kTtlMicrosMax && condition <= 2 && eviction <= 1;
   }
   if (!reader.done() || !is_sane) {
-    return Status(Code::kCorrupted, "a request to the home of a cached key cannot be read");
+    return Status(Code::kCorrupted, "cannot decode a request to the home node of a cached key");
   }
   return request;
 }
@@ -95,7 +95,7 @@ Result<HomeAnswer> decode_home_answer(std::string_view bytes) {
   answer.expires = reader.stamp();
   answer.value = reader.rest();
   if (!reader.ok() || state > static_cast<uint8_t>(HomeAnswer::State::kRepeated)) {
-    return Status(Code::kCorrupted, "the answer of the home of a cached key cannot be read");
+    return Status(Code::kCorrupted, "cannot decode the response of the home node of a cached key");
   }
   return answer;
 }

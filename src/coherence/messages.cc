@@ -76,7 +76,7 @@ Result<Message> read_whole(Reader& reader) {
   Each message;
   read(reader, message);
   if (!reader.done()) {
-    return Status(Code::kCorrupted, "a message of the cache cannot be read");
+    return Status(Code::kCorrupted, "cannot decode a cache message");
   }
   return Message(std::move(message));
 }
@@ -125,7 +125,7 @@ Result<Fill> take_fill(std::string_view& bytes) {
   }
   bytes = reader.rest();
   if (!reader.ok()) {
-    return Status(Code::kCorrupted, "the answer to a cached read cannot be read");
+    return Status(Code::kCorrupted, "cannot decode the response to a cached read");
   }
   return fill;
 }

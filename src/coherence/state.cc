@@ -133,7 +133,7 @@ Status State::restore_end() {
   }
   if (!reader.done() || micros > static_cast<uint64_t>(kLeaseMicrosMax)) {
     restore_begin();
-    return Status(Code::kCorrupted, "the image of a cached group cannot be read");
+    return Status(Code::kCorrupted, "cannot decode the cache state in the snapshot");
   }
   lease_ = Duration::micros(static_cast<int64_t>(micros));
   return Status::success();

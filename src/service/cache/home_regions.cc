@@ -327,7 +327,7 @@ void HomeRegions::save_again(const PlaceRef& place, const Write& write, uint64_t
         }
         // Nothing was written.
         done(status.ok() ? Status(Code::kPreconditionFailed,
-                                  "a later access to the key came before this one")
+                                  "a later access to the key has superseded this write")
                          : recoded(status, Code::kUnavailable),
              {}, origin);
       });

@@ -30,7 +30,7 @@ Status read_login(std::string_view login, RedisAddress& address) {
   const std::optional<std::string> user = percent_decode(login);
   const std::optional<std::string> secret = percent_decode(password.value_or(""));
   if (!password.has_value() || !user.has_value() || !secret.has_value()) {
-    return wrong("user and password are not readable");
+    return wrong("cannot decode the user and password");
   }
   address.user = *user;
   address.password = *secret;

@@ -95,7 +95,7 @@ Result<Settings> decode_settings(std::string_view bytes) {
   Settings settings;
   if (bytes.empty() || bytes.front() != kSettingsVersion ||
       !read_value(bytes.substr(1), settings)) {
-    return Status(Code::kCorrupted, "the settings of a region do not decode");
+    return Status(Code::kCorrupted, "cannot decode the settings of a region");
   }
   return settings;
 }

@@ -75,7 +75,7 @@ struct Put {
 struct Delete {
   using Answer = Counted;
   static constexpr Verb kVerb = {.name = "delete",
-                                 .text = "Delete values. Keys without a value are no error.",
+                                 .text = "Delete values. Keys without a value are ignored.",
                                  .http = "POST /v1/caches/{region}/delete",
                                  .reply = "count",
                                  .said = "deleted {count}"};
@@ -124,7 +124,7 @@ struct Cas {
 struct CasMany {
   using Answer = SwappedMany;
   static constexpr Verb kVerb = {.name = "cas_many",
-                                 .text = "Compare and swap each of many keys by itself.",
+                                 .text = "Compare and swap many keys, each independently.",
                                  .http = "POST /v1/caches/{region}/cas_many",
                                  .word = "casmany",
                                  .reply = "results"};
@@ -258,7 +258,7 @@ struct Invalidate {
                                  .said = "deleted {count}"};
   static constexpr Rule kPrefix = {.min = 1,
                                    .max = limits::kKeyBytesMax,
-                                   .text = "What the keys begin with.",
+                                   .text = "The prefix of the keys.",
                                    .example = R"("user-")"};
   std::string_view region = {};
   std::string_view prefix = {};
@@ -291,7 +291,7 @@ struct GetMany {
   using Answer = Entries;
   static constexpr Verb kVerb = {
       .name = "get_many",
-      .text = "The newest values of many keys, each as of its own moment.",
+      .text = "Return the current values of many keys. Each key is read separately.",
       .http = "POST /v1/caches/{region}/get_many",
       .word = "getmany"};
   std::string_view region = {};
@@ -339,9 +339,8 @@ struct Configure {
                                   .text = "Most bytes that each node keeps in memory (64 MiB).",
                                   .example = "67108864",
                                   .word = "bytes"};
-  static constexpr Rule kEviction = {
-      .text = "Which value leaves first: s3-fifo (read once) or lru (not read for longest).",
-      .example = R"("s3-fifo")"};
+  static constexpr Rule kEviction = {.text = "Eviction policy: s3-fifo or lru.",
+                                     .example = R"("s3-fifo")"};
   static constexpr Rule kTtlOfRegion = {
       .text = "How long values are valid that are stored without a TTL; 0: for ever (0).",
       .example = R"("10m")"};
@@ -392,7 +391,7 @@ struct Drop {
       .http = "DELETE /v1/caches/{region}",
       .reply = "ok",
       .said = "removed"};
-  static constexpr Rule kForce = {.text = "Give up values that write_back cannot save."};
+  static constexpr Rule kForce = {.text = "Discard values that write_back cannot save."};
   std::string_view region = {};
   bool force = false;
   static void fields(auto& self, auto& io) {
@@ -424,7 +423,7 @@ struct ListSettings {
       .rights = rights::kAdmin,
       .http = "GET /v1/caches"};
   static constexpr Rule kAfter = {.max = limits::kNameBytesMax,
-                                  .text = "The last region of the page before."};
+                                  .text = "The last region of the previous page."};
   std::string_view after = {};
   static void fields(auto& self, auto& io) { io("after", self.after, kAfter); }
   void need(auto& needs) const { need_all_regions(needs); }

@@ -60,7 +60,7 @@ Status status_of(const Status& status, const RedisReply& reply) {
   }
   const std::string_view said = reply.items.empty() ? std::string_view() : reply.items.front();
   if (said == "late") {
-    return {Code::kPreconditionFailed, "a later access to the key came before this one"};
+    return {Code::kPreconditionFailed, "a later access to the key has superseded this write"};
   }
   if (said == "long") {
     return {Code::kTooLarge, "the value in the Redis server is longer than 8 MiB"};
