@@ -330,7 +330,7 @@ class Tidy(unittest.TestCase):
             ("src/service/lock/edge/http.cc", '#include "service/lock/state.h"', False),
             ("src/server/all_services.cc", '#include "service/lock/state.h"', False),
             ("src/server/console/busy_locks.cc", '#include "service/lock/state.h"', False),
-            ("src/server/console/meter.cc", '#include "service/lock/state.h"', True),
+            ("src/server/console/sampler.cc", '#include "service/lock/state.h"', True),
             ("src/cli/lock.cc", '#include "service/lock/state.h"', True),
         ]
         for path, code, is_found in rows:

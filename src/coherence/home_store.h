@@ -33,7 +33,7 @@
 
 namespace quorate::coherence {
 
-// HomeRequest: a request to the home of a key whose region has no log; the home answers from its
+// HomeRequest: a request for an unlogged value, which the home of the key serves from its
 // HomeStore. The format is in docs/formats/cache.md.
 //
 // A claim is a short lock on a key: only its owner may read or write the key in the backing store.

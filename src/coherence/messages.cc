@@ -93,14 +93,14 @@ void encode(const Message& message, std::string& out) {
 Result<Message> decode_message(std::string_view bytes) {
   Reader reader(bytes);
   if (reader.u8() != kVersion) {
-    return Status(Code::kCorrupted, "a message of the cache is of another version");
+    return Status(Code::kCorrupted, "a cache message has an unsupported version");
   }
   switch (reader.u8()) {
     case 0: return read_whole<Renew>(reader);
     case 1: return read_whole<Grant>(reader);
     case 2: return read_whole<Invalidation>(reader);
     case 3: return read_whole<Acknowledgement>(reader);
-    default: return Status(Code::kCorrupted, "a message of the cache is of no known kind");
+    default: return Status(Code::kCorrupted, "a cache message has an unknown kind");
   }
 }
 

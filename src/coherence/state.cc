@@ -66,7 +66,7 @@ Result<State::Command> State::decode_command(std::string_view bytes) {
     }
   }
   if (kind != kLeaseCommand || !reader.done()) {
-    return Status(Code::kCorrupted, "the bytes are no command of the cache");
+    return Status(Code::kCorrupted, "cannot decode the cache command");
   }
   if (number > static_cast<uint64_t>(kLeaseMicrosMax)) {
     return Status(Code::kInvalidArgument, "'lease' must be at most 60s");
@@ -117,7 +117,7 @@ void State::restore_begin() { *this = State(); }
 Status State::restore_piece(std::string_view piece) {
   if (restored_.size() + piece.size() > kImageBytesMax) {
     restore_begin();
-    return Status(Code::kCorrupted, "the image of a cached group is too long");
+    return Status(Code::kCorrupted, "the cache state in the snapshot is too long");
   }
   restored_.append(piece);
   return Status::success();

@@ -331,18 +331,19 @@ struct Configure {
       .word = "set",
       .reply = "ok",
       .said = "{created?created:changed}"};
-  static constexpr Rule kEntries = {.min = 1,
-                                    .text = "Most values that each node keeps in memory (100000).",
-                                    .example = "1000",
-                                    .word = "entries"};
+  static constexpr Rule kEntries = {
+      .min = 1,
+      .text = "Maximum number of values that each node caches (100000).",
+      .example = "1000",
+      .word = "entries"};
   static constexpr Rule kBytes = {.min = 1,
-                                  .text = "Most bytes that each node keeps in memory (64 MiB).",
+                                  .text = "Maximum number of bytes that each node caches (64 MiB).",
                                   .example = "67108864",
                                   .word = "bytes"};
   static constexpr Rule kEviction = {.text = "Eviction policy: s3-fifo or lru.",
                                      .example = R"("s3-fifo")"};
   static constexpr Rule kTtlOfRegion = {
-      .text = "How long values are valid that are stored without a TTL; 0: for ever (0).",
+      .text = "TTL of values that are stored without one; 0 means no expiry (0).",
       .example = R"("10m")"};
   static constexpr Rule kBacking = {
       .text =
@@ -406,7 +407,7 @@ struct Info {
   using Answer = RegionInfo;
   static constexpr Verb kVerb = {
       .name = "info",
-      .text = "Settings of a region, and what the nodes keep and did for it.",
+      .text = "Return the settings of a region, and its statistics on each node.",
       .rights = rights::kRead,
       .http = "GET /v1/caches/{region}"};
   std::string_view region = {};
