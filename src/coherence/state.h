@@ -31,7 +31,7 @@
 
 namespace quorate::coherence {
 
-// Where the values of a region with unlogged values are stored. Later places compare as larger.
+// The location of the values of an unlogged region. Later places compare as larger.
 struct Place {
   enum class Stage : uint8_t {
     kOpen = 0,

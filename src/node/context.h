@@ -41,8 +41,8 @@ struct Counters {
   uint64_t pauses = 0;     // yields of long commands and speculations
   uint64_t speculations = 0;
   uint64_t speculation_micros = 0;  // time for which speculations blocked their groups
-  uint64_t speculations_stopped =
-      0;  // by the time limit, by a client, or by loss of the leadership
+  // Commands aborted by their time limit, by a client, or by loss of the leadership.
+  uint64_t speculations_stopped = 0;
   uint64_t leader_changes = 0;
   uint64_t snapshots_taken = 0;
   uint64_t snapshots_sent = 0;

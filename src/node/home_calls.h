@@ -56,7 +56,7 @@ class CachingPorts : public coherence::Leadership {
   // REQUIRES, for both: this node is certain that it leads the group.
   [[nodiscard]] virtual bool knows_earlier_leaders(GroupId group) = 0;
   [[nodiscard]] virtual bool may_be_kept(GroupId group) = 0;
-  // Where the region's values are stored, according to the group's applied state.
+  // The location of the region's values, according to the group's applied state.
   [[nodiscard]] virtual coherence::Place place_of(GroupId group, uint32_t region) const = 0;
   [[nodiscard]] virtual Instant now() const = 0;
   [[nodiscard]] virtual Stamp wall() const = 0;  // the clock for timestamps

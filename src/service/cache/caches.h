@@ -10,7 +10,7 @@
 //   caches.call(cache::Get{"sessions", "user-7"}, {.caller = caller},
 //               [](const Result<cache::Entry>& entry, const Origin& origin) { ... });
 //
-// As in every Api, `done` runs exactly once, possibly before call() returns, and the views in a
+// Like any Api, it calls `done` exactly once, possibly before call() returns, and the views in a
 // response are valid while it runs. Everything runs on the loop of the Proposer, which must outlive
 // this object.
 #pragma once
