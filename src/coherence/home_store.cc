@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/codec.h"
 #include "base/hash.h"
 #include "base/limits.h"
 #include "base/mutant.h"
@@ -13,13 +14,102 @@
 namespace quorate::coherence {
 namespace {
 
+constexpr uint64_t kTtlMicrosMax = uint64_t{100} * 365 * 86'400 * 1'000'000;
+
+}  // namespace
+
+void encode(const HomeRequest& request, std::string& out) {
+  Writer writer(out);
+  writer.u8(static_cast<uint8_t>(request.verb));
+  writer.varint(request.region);
+  writer.varint(request.epoch);
+  writer.bytes(request.key);
+  if (!request.changes()) {
+    return;
+  }
+  writer.bytes(request.value);
+  writer.varint(static_cast<uint64_t>(request.ttl.micros()));
+  writer.u8(static_cast<uint8_t>(request.condition));
+  writer.varint(request.number);
+  writer.boolean(request.waits);
+  writer.bytes(request.unsaved_of);
+  writer.varint(request.room.entries_max);
+  writer.varint(request.room.bytes_max);
+  writer.u8(static_cast<uint8_t>(request.room.eviction));
+  writer.raw(request.once.view());
+}
+
+Result<HomeRequest> decode_home_request(std::string_view bytes) {
+  Reader reader(bytes);
+  HomeRequest request;
+  const uint8_t verb = reader.u8();
+  request.verb = static_cast<HomeRequest::Verb>(verb);
+  request.region = static_cast<uint32_t>(reader.varint());
+  request.epoch = reader.varint();
+  request.key = reader.bytes();
+  bool is_sane = verb <= static_cast<uint8_t>(HomeRequest::Verb::kDrain) &&
+                 request.key.size() <= limits::kKeyBytesMax;
+  if (request.changes()) {
+    request.value = reader.bytes();
+    const uint64_t ttl = reader.varint();
+    const uint8_t condition = reader.u8();
+    request.number = reader.varint();
+    request.waits = reader.u8() != 0;
+    request.unsaved_of = reader.bytes();
+    request.room.entries_max = reader.varint();
+    request.room.bytes_max = reader.varint();
+    const uint8_t eviction = reader.u8();
+    const std::string_view once = reader.raw(state::CommandKey::kBytes);
+    if (reader.ok()) {
+      request.once = state::CommandKey::from_bytes(once);
+    }
+    request.condition = static_cast<HomeRequest::Condition>(condition);
+    request.room.eviction = static_cast<Eviction>(eviction);
+    request.ttl = Duration::micros(static_cast<int64_t>(ttl % (kTtlMicrosMax + 1)));
+    is_sane = is_sane && ttl <= kTtlMicrosMax && condition <= 2 && eviction <= 1;
+  }
+  if (!reader.done() || !is_sane) {
+    return Status(Code::kCorrupted, "cannot decode a request to the home node of a cached key");
+  }
+  return request;
+}
+
+void encode(const HomeAnswer& answer, std::string& out) {
+  Writer writer(out);
+  writer.u8(static_cast<uint8_t>(answer.state));
+  writer.boolean(answer.is_done);
+  writer.varint(answer.number);
+  writer.varint(answer.count);
+  writer.stamp(answer.expires);
+  writer.raw(answer.value);
+}
+
+Result<HomeAnswer> decode_home_answer(std::string_view bytes) {
+  Reader reader(bytes);
+  HomeAnswer answer;
+  const uint8_t state = reader.u8();
+  answer.state = static_cast<HomeAnswer::State>(state);
+  answer.is_done = reader.u8() != 0;
+  answer.number = reader.varint();
+  answer.count = reader.varint();
+  answer.expires = reader.stamp();
+  answer.value = reader.rest();
+  if (!reader.ok() || state > static_cast<uint8_t>(HomeAnswer::State::kRepeated)) {
+    return Status(Code::kCorrupted, "cannot decode the response of the home node of a cached key");
+  }
+  return answer;
+}
+
+namespace {
+
 using Known = HomeAnswer::State;
 using Step = HomeRequest::Verb;
 
-// Values that one sweep removes: others wait for the loop meanwhile.
+// The most values that one sweep removes, because it blocks the event loop.
 constexpr uint64_t kSweptMax = 10'000;
 
-// A group that is handed over takes no further writes once so few are to be saved: milliseconds.
+// During a handover, new writes wait once only this many are unsaved. Saving them takes
+// milliseconds.
 constexpr uint64_t kLastUnsaved = 500;
 
 constexpr Duration kFinishedFor = Duration::millis(limits::kKeyedAnswerMillis);
@@ -93,7 +183,8 @@ HomeAnswer HomeStore::answer_of(const Item* item, Stamp now) {
             .value = item->answer};
   }
   const bool is_claimed = item->is_claimed(now);
-  // If the value has expired and was never saved, there is no valid value behind the region either.
+  // A dirty item without a value was removed or has expired. Any value in the backing store is
+  // outdated, so the key is absent rather than unknown.
   if (item->is_dirty) {
     return {.state = Known::kAbsent};
   }
@@ -106,7 +197,7 @@ HomeAnswer HomeStore::answer_of(const Item* item, Stamp now) {
 }
 
 HomeAnswer HomeStore::get(GroupId group, const HomeRequest& request, Stamp now) {
-  auto* const item = const_cast<Item*>(find(group, request));  // to note that it was read
+  auto* const item = const_cast<Item*>(find(group, request));  // to update the eviction order
   if (item != nullptr && !item->is_dirty) {
     room_of(request.region).clean.was_read(*item);
   }
@@ -128,8 +219,8 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
     return Readiness::kRefused;
   }
   const bool is_claimed = item != nullptr && item->is_claimed(now);
-  // A client that loads a value may take long. No other request waits for it, and a write ends its
-  // claim.
+  // A client may take long to load a value. So its claim blocks no other request, and a write
+  // cancels it.
   const bool is_loading = is_claimed && item->state == Known::kAbsent;
   const auto busy = request.waits ? Readiness::kBusy : Readiness::kRefused;
   switch (request.verb) {
@@ -170,7 +261,7 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
   if (!request.is_dirty() || (item != nullptr && item->is_dirty) || room == rooms_.end()) {
     return Readiness::kReady;
   }
-  // A removal may be what makes room in the store.
+  // Removals are still accepted, because they may free space in the backing store.
   if (room->second.refused != 0 && request.verb == Step::kPut) {
     return Readiness::kUnsavable;
   }
@@ -179,7 +270,7 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
   return is_full ? Readiness::kBusy : Readiness::kReady;
 }
 
-// Both refusals are final for the forwarder, which would repeat a request that is unavailable.
+// Both errors use kPreconditionFailed, because the forwarder would retry kUnavailable.
 Status HomeStore::refusal(GroupId group, const HomeRequest& request, Place place, Stamp now) const {
   const Place wanted{request.epoch,
                      request.verb == Step::kDrain ? Place::Stage::kClosing : Place::Stage::kOpen};
@@ -255,7 +346,8 @@ const HomeStore::Finished* HomeStore::finished(GroupId id, const HomeRequest& re
   return is_known ? &found->second : nullptr;
 }
 
-// A claim is only the first step of a write.
+// Remembers the result of a write with an idempotency key. Claims are not remembered, because they
+// are only the first step of a write.
 void HomeStore::remember(GroupId id, const HomeRequest& request, const HomeAnswer& answer,
                          Stamp now) {
   if (request.once.none() || request.claims()) {
@@ -274,7 +366,7 @@ void HomeStore::remember(GroupId id, const HomeRequest& request, const HomeAnswe
   }
 }
 
-// REQUIRES: the item stands in no queue.
+// REQUIRES: the item is in no queue (see leave_room()).
 void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, Stamp now) {
   if (request.claims()) {
     item.claim = number;
@@ -353,7 +445,7 @@ HomeStore::Item& HomeStore::item_of(GroupId group, const HomeRequest& request) {
   return *keys.emplace(key, std::move(item)).first->second;
 }
 
-// ---- room ---------------------------------------------------------------------------------------
+// ---- accounting and eviction --------------------------------------------------------------------
 
 void HomeStore::enter_room(Item& item) {
   Room& room = room_of(item.region_number);
@@ -373,7 +465,7 @@ void HomeStore::enter_room(Item& item) {
   }
 }
 
-// Before a change of its value or its state, or its end.
+// Must be called before an item's value or state changes, and before it is erased.
 void HomeStore::leave_room(Item& item) {
   Room& room = room_of(item.region_number);
   if (!item.is_dirty) {
@@ -408,7 +500,7 @@ void HomeStore::erase(Item& item) {
   groups_.at(item.group).regions.at(item.region_number).erase(item.key());
 }
 
-// ---- writes that are saved later ----------------------------------------------------------------
+// ---- write-back ---------------------------------------------------------------------------------
 
 HomeStore::Unsaved HomeStore::unsaved_of(Item& item) {
   item.saving = groups_.at(item.group).next_number++;
@@ -455,10 +547,11 @@ void HomeStore::saved(const Unsaved& write, Saving outcome, std::string_view why
   const HomeRequest request{.region = write.region, .key = write.key};
   auto* const item = const_cast<Item*>(find(write.group, request));
   if (item == nullptr || item->saving != write.attempt) {
-    return;  // this node has lost the group in between
+    return;  // this node has lost the group since the save began
   }
   leave_room(*item);
   item->saving = 0;
+  // The item stays dirty if it was written again during the save.
   item->is_dirty = outcome != Saving::kSaved || item->number != write.number;
   item->is_refused = outcome == Saving::kRefused;
   if (item->is_refused) {

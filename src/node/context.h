@@ -1,16 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// World and Context: the environment of a node, and the state that all its parts share.
+// World, Context and Counters: the environment of a node, and the state that all its parts share.
 #pragma once
 
+#include <cstdint>
+#include <map>
+#include <string_view>
 #include <vector>
 
+#include "base/status.h"
 #include "base/time.h"
 #include "env/clock.h"
 #include "env/disk.h"
 #include "env/net.h"
 #include "env/timer.h"
 #include "node/cluster_clock.h"
-#include "node/counters.h"
 #include "node/fiber.h"
 #include "node/options.h"
 #include "raft/ready.h"
@@ -18,6 +21,57 @@
 #include "wal/wal.h"
 
 namespace quorate::node {
+
+// The counters of one node, for the metrics page and the benchmarks. They are plain integers,
+// because only the node's event loop touches them.
+
+struct Counters {
+  uint64_t turns = 0;
+  uint64_t proposals = 0;
+  uint64_t commands_applied = 0;
+  uint64_t entries_applied = 0;
+  uint64_t messages_sent = 0;
+  uint64_t messages_received = 0;
+  uint64_t messages_bad = 0;
+  uint64_t reads_local = 0;
+  uint64_t reads_by_round = 0;
+  uint64_t forwarded = 0;
+  uint64_t displaced = 0;  // commands retried because their entry was overwritten
+  uint64_t repeated = 0;   // commands sent again although they may have been applied
+  uint64_t pauses = 0;     // yields of long commands and speculations
+  uint64_t speculations = 0;
+  uint64_t speculation_micros = 0;  // time for which speculations blocked their groups
+  // Commands aborted by their time limit, by a client, or by loss of the leadership.
+  uint64_t speculations_stopped = 0;
+  uint64_t leader_changes = 0;
+  uint64_t snapshots_taken = 0;
+  uint64_t snapshots_sent = 0;
+  uint64_t snapshots_installed = 0;
+  uint64_t log_reads = 0;
+  uint64_t holes_found = 0;
+  uint64_t halts = 0;              // replicas that could not apply what a newer release had written
+  uint64_t start_damages = 0;      // places in log and snapshots that recovery found damaged
+  uint64_t replicas_diverged = 0;  // replaced because the leader lacked committed entries
+  uint64_t states_unequal = 0;     // digests that matched the leader's and then differed
+  uint64_t flush_failures = 0;
+  uint64_t stalls = 0;  // ticks skipped because the process had stalled
+};
+
+// Failures of background work that is retried. No client sees these errors, so the server reports
+// each kind in its log and as a metric.
+struct Retries {
+  struct Kind {
+    uint64_t count = 0;
+    Status last = {};
+  };
+  // `work` must be a literal.
+  void note(std::string_view work, const Status& status) {
+    Kind& kind = kinds[work];
+    kind = {kind.count + 1, status};
+  }
+
+  std::map<std::string_view, Kind> kinds;
+};
 
 // The environment of a node. All of it must outlive the node.
 struct World {
@@ -28,7 +82,7 @@ struct World {
   const state::Registry& registry;
 };
 
-// Time, settings and counters. It leads to no other part, so a test can make one without a node.
+// Clock, options and counters. It refers to no other part, so a test can create it without a node.
 struct Context {
   Context(const env::Clock& clock_in, env::Timer& timer_in, const Options& options_in)
       : clock(clock_in), timer(timer_in), options(options_in), now(clock_in.now()) {}
@@ -36,11 +90,11 @@ struct Context {
   ClusterClock clock;
   env::Timer& timer;
   const Options& options;
-  Instant now;  // as of the last event; good for deadlines, not for leases
+  Instant now;  // time of the last event; too stale for lease checks
   Counters counters;
   Retries retries;
-  // Scratch memory for the group whose turn it is, so that thousands of groups need none of their
-  // own.
+  // Scratch memory for the group that is being processed, so that thousands of groups need none of
+  // their own.
   raft::Ready ready;
   std::vector<wal::Record> records;
   Fibers fibers;

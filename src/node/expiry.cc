@@ -31,14 +31,14 @@ bool Expiry::check(Stamp time, Instant now) {
   if (!std::exchange(is_known_, true)) {
     next_ = state_.machine().next_due();
   }
-  leases_.listen(now);  // notices a stall of the process before any silence is counted
+  leases_.listen(now);  // detects a process stall, which must not count as client silence
   return command_.empty() && next_ <= time;
 }
 
 void Expiry::make_command(Stamp time, Instant now, uint8_t level) {
   state::BatchWriter batch;
   const Duration pause = state_.machine().add_due_commands(time, HeardAt(leases_, now), batch);
-  if (batch.level() > level) {  // a member of an older release would halt at it
+  if (batch.level() > level) {  // a member with an older release would halt
     again_ = now + kUpgradePause;
   } else if (batch.empty()) {
     again_ = now + pause;
@@ -67,7 +67,8 @@ void Expiry::hear(const WaitingRead& beat, Instant now) {
 
 void Expiry::keep(WaitingRead beat) {
   if (beats_.size() >= limits::kPendingRequestsMax) {
-    beat.done(Status(Code::kResourceExhausted, "too many heartbeats wait"), {}, state_.origin());
+    beat.done(Status(Code::kResourceExhausted, "too many heartbeats are waiting; retry later"), {},
+              state_.origin());
   } else {
     beats_.push_back(std::move(beat));
   }
@@ -75,7 +76,9 @@ void Expiry::keep(WaitingRead beat) {
 
 void Expiry::refuse_beats() {
   for (WaitingRead& beat : take_beats()) {
-    beat.done(Status(Code::kUnavailable, "the leader changed, or is late"), {}, state_.origin());
+    beat.done(Status(Code::kUnavailable,
+                     "the heartbeat was not confirmed: the leader changed or timed out"),
+              {}, state_.origin());
   }
 }
 

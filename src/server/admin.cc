@@ -4,19 +4,66 @@
 #include <algorithm>
 #include <cinttypes>
 #include <cstdio>
+#include <memory>
+#include <set>
 #include <utility>
 
 #include "meta/state.h"
 #include "meta/topology.h"
+#include "os/process.h"
 #include "server/access/certificates.h"
+#include "server/all_services.h"
 #include "server/console/transfer.h"
 #include "server/hazards.h"
-#include "server/must_run.h"
+#include "server/node_caches.h"
 #include "server/processes.h"
 #include "server/set_metric.h"
 #include "server/version.h"
 
 namespace quorate::server {
+
+void CatchUp::doubt(const std::vector<GroupId>& groups, Instant due) {
+  for (const GroupId group : groups) {
+    Doubt& doubt = doubts_.try_emplace(group, Doubt{due}).first->second;
+    doubt.due = std::min(doubt.due, due);
+  }
+}
+
+size_t CatchUp::behind(Instant now) {
+  // A leader is always up to date, and no quorum needs a learner.
+  std::erase_if(doubts_, [this](const auto& each) {
+    const auto& [id, doubt] = each;
+    const node::Group* const here = std::as_const(node_).group(id);
+    return here == nullptr || here->leads() ||
+           meta::contains(here->raft().config().learners, node_.id()) ||
+           (doubt.target.has_value() && here->applied() >= *doubt.target);
+  });
+  size_t count = 0;
+  for (auto& [id, doubt] : doubts_) {
+    if (!std::exchange(doubt.is_asked, true)) {
+      ask(id);
+    }
+    count += doubt.due <= now ? 1 : 0;
+  }
+  return count;
+}
+
+void CatchUp::ask(GroupId group) {
+  const std::string nothing = state::encode_ready_query({});
+  node_.query({.group = group,
+               .service = group.none() ? state::ServiceId::kMeta : all_services().front().id,
+               .mode = {},
+               .body = nothing,
+               .timeout = Duration::seconds(2)},
+              [this, group, alive = alive_](const Status& status, std::string_view,
+                                            const state::Origin& origin) {
+                if (*alive && doubts_.contains(group)) {
+                  Doubt& doubt = doubts_.at(group);
+                  doubt.is_asked = status.ok();
+                  doubt.target = status.ok() ? std::optional(origin.index) : std::nullopt;
+                }
+              });
+}
 
 namespace {
 
@@ -45,9 +92,8 @@ http::PeerStatus peer_status(const raft::PeerView& peer, Index last) {
   return status;
 }
 
-// Adds the data that only a replica of the group has. A replica that does not vote yet, or no
-// longer, may know no leader, which says nothing about the group. Then the data of the cluster's
-// map stays.
+// Adds the fields that only a replica of the group knows. A replica that is not a voter may know no
+// leader even though the group has one. In that case the values from the cluster map are kept.
 void add_replica(const node::Group& group, NodeId self, http::GroupStatus& status) {
   const node::GroupView view = group.view();
   const auto names_self = [self](const std::vector<NodeId>& nodes) {
@@ -106,7 +152,7 @@ void NodeAdmin::note_certificate() {
   certificate_end_ = end_of_certificate(parts_.config.tls_certificate);
 }
 
-// The node forgets this at a restart. The alert relies on the history of the metric.
+// The value is lost at a restart. The alert relies on the history of the metric.
 void NodeAdmin::note_backup() {
   set_gauge(parts_.metrics, "quorate_backup_completed_seconds",
             "When the last backup through this node was completed, in seconds since 1970.",
@@ -141,7 +187,7 @@ std::string NodeAdmin::leader_http(GroupId group) {
 
 void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
   const meta::Map* known = map();
-  if (known == nullptr) {  // not bootstrapped yet: those it was configured with
+  if (known == nullptr) {  // not bootstrapped yet: list the configured nodes
     for (const ClusterNode& node : parts_.config.cluster_nodes) {
       http::NodeStatus row;
       row.id = NodeId(node.id);
@@ -194,7 +240,8 @@ void NodeAdmin::list_groups(http::ClusterStatus& status) const {
     if (const node::Group* here = parts_.node.group(row.id)) {
       add_replica(*here, parts_.node.id(), row);
     }
-    // An idle group does not notice that its leader or another member has failed.
+    // A quiet group does not notice that its leader or its majority has failed, so check the
+    // heartbeats between nodes.
     const auto answers = [this](NodeId node) { return parts_.node.peers().is_alive(node); };
     const auto alive =
         static_cast<size_t>(std::count_if(row.voters.begin(), row.voters.end(), answers));
@@ -252,7 +299,8 @@ void NodeAdmin::add_warnings(const meta::Map& known, http::ClusterStatus& status
   }
 }
 
-// A lease is renewed with each heartbeat, and counts from the sending of that.
+// A lease counts from the moment a heartbeat is sent. So it must cover a round trip plus the
+// interval until the next heartbeat.
 bool NodeAdmin::is_lease_short() const {
   const Config& config = parts_.config;
   const Duration distance = parts_.node.round_trip();
@@ -285,7 +333,7 @@ std::string NodeAdmin::unready(NodeId peer, Instant since) const {
 }
 
 void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
-  // A peer that has restarted may have lost its data, whatever it said before.
+  // A new link may mean that a peer has restarted and lost data, so ignore older reports.
   if (const uint64_t links = parts_.net.counters().links_up; links != links_seen_) {
     links_seen_ = links;
     links_changed_at_ = parts_.clock.now();
@@ -298,9 +346,9 @@ void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
   find_must_run(status);
 }
 
-// A replica that is being moved here or away knows no leader for a while. Requests for its group
-// are forwarded meanwhile, so this is no reason to take the node out of service. The map shows
-// whether the node is a member, and without the meta group there is no map.
+// A replica that is being moved to or from this node knows no leader for a while. Requests for its
+// group are forwarded meanwhile, so the node stays ready. The meta group always counts, because
+// without it there is no map that shows membership.
 bool NodeAdmin::is_member(const meta::Map& known, GroupId group) const {
   const meta::Group* entry = known.group(group);
   return entry == nullptr || group == meta::kMetaGroup || entry->reported.term.none() ||
@@ -329,7 +377,7 @@ bool NodeAdmin::ready(std::string& why) {
     }
     why +=
         ": this node had them and the leader does not, because a data directory was replaced by an "
-        "older copy, or a power cut took what was not synced; it takes over the leader's state";
+        "older copy, or a power cut lost unsynced data; it takes over the leader's state";
     return false;
   }
   if (!parts_.node.replicas().halted().empty()) {
@@ -341,7 +389,7 @@ bool NodeAdmin::ready(std::string& why) {
   if (serves(why)) {
     return true;
   }
-  // If the node's peers refuse it, this is the cause of most other problems.
+  // If peers reject this node as a duplicate, report that: it causes most other problems.
   if (const std::string other = parts_.net.other_process(); !other.empty()) {
     why = "node " + std::to_string(parts_.config.node) + " runs already, as another process at " +
           other + "; one of the two has to stop, or to get a number of its own";
@@ -351,7 +399,7 @@ bool NodeAdmin::ready(std::string& why) {
 
 bool NodeAdmin::serves(std::string& why) {
   const meta::Map* known = map();
-  if (known == nullptr) {  // leaders may be elected, but whatever names an object is refused
+  if (known == nullptr) {  // without the map, requests that name an object fail
     const node::Group* const catalogue = parts_.node.group(meta::kMetaGroup);
     if (catalogue != nullptr && catalogue->raft().suspect()) {
       why =
@@ -372,9 +420,9 @@ bool NodeAdmin::serves(std::string& why) {
     why = "this node has no replica yet";
     return false;
   }
-  // While a leader moves or is elected, a group has none for a moment, and requests wait. This is
-  // no reason to take the node out of service and back. It only counts if it lasts, or if there has
-  // never been a leader.
+  // During an election or a transfer a group briefly has no leader, and requests wait. Readiness
+  // should not flap for that. A missing leader counts only if it lasts, or if the group never had
+  // one.
   const Instant now = parts_.clock.now();
   const Duration grace = kLeaderlessGrace + parts_.node.round_trip() * 8;
   for (const auto& [id, since] : parts_.node.replicas().leaderless()) {
@@ -390,15 +438,16 @@ bool NodeAdmin::serves(std::string& why) {
   return is_level(*known, why);
 }
 
-// If the next node stopped while this one lacks data, their groups would have no majority. A node
-// that has lost data does not even vote until a leader has sent it again.
+// In a rolling restart, stopping the next node while this one lacks data would cost their groups
+// the majority. A node that has lost data does not even vote until a leader has sent it again.
 bool NodeAdmin::is_level(const meta::Map& known, std::string& why) {
   const Instant now = parts_.clock.now();
   if (!std::exchange(has_served_, true)) {
     catch_up_.doubt(parts_.node.group_ids(), now);
   }
   size_t lacking = 0;
-  // Later replicas come by moves, during which their groups have all their votes elsewhere.
+  // Checked only until the first rebuild is complete. Later replicas arrive by moves, during which
+  // their groups keep all their voters elsewhere.
   for (uint32_t number = 0; !is_rebuilt_ && number < known.groups.size(); ++number) {
     const node::Group* const here = parts_.node.group(GroupId(number));
     const bool is_named = meta::names(known.groups[number].reported.members, parts_.node.id());
@@ -415,7 +464,7 @@ bool NodeAdmin::is_level(const meta::Map& known, std::string& why) {
   return lacking == 0;
 }
 
-// ---- verbs -------------------------------------------------------------------------------------
+// ---- administrative commands -------------------------------------------------------------------
 
 void NodeAdmin::command(const meta::Command& command, Done done) {
   parts_.placement.propose(
@@ -476,6 +525,222 @@ void NodeAdmin::set_replication(uint32_t replicas, Done done) {
 
 void NodeAdmin::set_leader_zones(std::vector<std::string> zones, Done done) {
   command(meta::SetLeaderZones{std::move(zones)}, std::move(done));
+}
+
+// ---- metrics -----------------------------------------------------------------------------------
+
+namespace {
+
+// A follower that lags under load has this long to catch up before the node becomes unready.
+constexpr Duration kBehindGrace = Duration::seconds(5);
+
+void collect_net(const os::Net::Counters& net, Metrics& metrics) {
+  set_counter(metrics, "quorate_net_sent_bytes_total", "Bytes sent to other nodes.",
+              net.bytes_sent);
+  set_counter(metrics, "quorate_net_received_bytes_total", "Bytes received from other nodes.",
+              net.bytes_received);
+  set_counter(metrics, "quorate_net_links_down_total", "Links to other nodes that broke.",
+              net.links_down);
+  set_counter(metrics, "quorate_net_dropped_total",
+              "Messages to other nodes dropped for lack of a link or buffer space.",
+              net.dropped_no_link + net.dropped_full + net.dropped_size);
+  set_counter(metrics, "quorate_net_damaged_total",
+              "Links closed because of corrupted or oversized frames.",
+              net.corrupt + net.oversized);
+  set_counter(metrics, "quorate_net_refused_total",
+              "Links refused because of a wrong cluster id or certificate.",
+              net.refused_hello + net.refused_tls);
+  set_counter(metrics, "quorate_net_twins_refused_total",
+              "Links refused, here or by a peer, because two processes use the same node number.",
+              net.refused_twins);
+}
+
+}  // namespace
+
+void NodeAdmin::collect() {
+  Metrics& metrics = parts_.metrics;
+  const node::Counters& node = parts_.node.counters();
+  if (certificate_end_.ok()) {
+    metrics.gauge("quorate_tls_certificate_days", "Days until the certificate in use expires.")
+        .set(days_until(*certificate_end_, parts_.clock.wall()));
+  }
+  set_counter(metrics, "quorate_node_turns_total", "Iterations of the node's event loop.",
+              node.turns);
+  set_counter(metrics, "quorate_node_proposals_total", "Commands proposed here.", node.proposals);
+  set_counter(metrics, "quorate_node_commands_applied_total", "Commands applied.",
+              node.commands_applied);
+  set_counter(metrics, "quorate_node_entries_applied_total", "Log entries applied.",
+              node.entries_applied);
+  set_counter(metrics, "quorate_node_reads_local_total", "Reads served under a lease or locally.",
+              node.reads_local);
+  set_counter(metrics, "quorate_node_reads_by_round_total", "Reads that asked a quorum.",
+              node.reads_by_round);
+  set_counter(metrics, "quorate_node_forwarded_total", "Requests forwarded to another node.",
+              node.forwarded);
+  set_counter(metrics, "quorate_node_leader_changes_total",
+              "Leader changes seen by local replicas.", node.leader_changes);
+  set_counter(metrics, "quorate_node_snapshots_taken_total", "Snapshots taken.",
+              node.snapshots_taken);
+  set_counter(metrics, "quorate_node_snapshots_installed_total",
+              "Snapshots received and installed.", node.snapshots_installed);
+  collect_damage();
+  collect_room();
+  collect_layout();
+  const wal::Stats wal = parts_.node.storage().wal().stats();
+  set_counter(metrics, "quorate_wal_flushes_total", "Writes of the log.", wal.flushes);
+  set_counter(metrics, "quorate_wal_syncs_total", "Syncs of the log.", wal.syncs);
+  set_counter(metrics, "quorate_wal_written_bytes_total", "Bytes written to the log.", wal.bytes);
+  metrics.histogram("quorate_disk_sync_seconds", "How long the disk took to make writes durable.",
+                    Unit::kNanos) = parts_.disk.counters().syncs_took;
+  metrics.gauge("quorate_wal_segments", "Files of the log in use.")
+      .set(static_cast<int64_t>(wal.segments));
+  collect_net(parts_.net.counters(), metrics);
+  parts_.services.collect(metrics);
+  collect_cache(parts_.node.cache(), metrics);
+  metrics
+      .gauge("quorate_node_clock_behind_ms",
+             "The system clock minus the node's cluster time, in milliseconds.")
+      .set(parts_.node.clock().behind().millis());
+  const os::ProcessUsage usage = os::process_usage();
+  metrics.gauge("quorate_process_resident_bytes", "Memory in use.")
+      .set(static_cast<int64_t>(usage.resident_bytes));
+  metrics.gauge("quorate_process_descriptors", "Open descriptors.")
+      .set(static_cast<int64_t>(usage.descriptors));
+  set_counter(metrics, "quorate_process_cpu_micros_total", "Processor time used, in microseconds.",
+              static_cast<uint64_t>((usage.user + usage.system).micros()));
+  metrics.gauge("quorate_process_uptime_seconds", "Seconds since the process started.")
+      .set((parts_.clock.now() - begun_).millis() / 1'000);
+}
+
+// Metrics for damage caused by disk or memory errors, and for failed background work.
+void NodeAdmin::collect_damage() {
+  Metrics& metrics = parts_.metrics;
+  const node::Counters& node = parts_.node.counters();
+  set_counter(metrics, "quorate_node_holes_found_total", "Log entries found damaged.",
+              node.holes_found);
+  set_counter(metrics, "quorate_node_replicas_diverged_total",
+              "Replicas replaced because their leader lacked writes that were acknowledged.",
+              node.replicas_diverged);
+  set_counter(metrics, "quorate_node_states_unequal_total",
+              "Replicas whose state digest matched the leader's and then differed.",
+              node.states_unequal);
+  for (const auto& [work, kind] : parts_.node.retries().kinds) {
+    Counter& counter = metrics.counter("quorate_node_retries_total",
+                                       "Failures of background work that will be retried.",
+                                       {{"work", std::string(work)}});
+    counter.add(kind.count - counter.value());
+  }
+  metrics.gauge("quorate_node_start_damages", "Damaged regions on disk found at startup.")
+      .set(static_cast<int64_t>(node.start_damages));
+}
+
+void NodeAdmin::collect_room() {
+  if (const Result<os::DiskSpace> space = os::disk_space(parts_.config.data); space.ok()) {
+    set_gauge(parts_.metrics, "quorate_disk_free_bytes",
+              "Free space of the file system with the data directory.", space->free_bytes);
+    set_gauge(parts_.metrics, "quorate_disk_bytes", "Size of the data directory's file system.",
+              space->total_bytes);
+  }
+}
+
+void NodeAdmin::collect_layout() {
+  Metrics& metrics = parts_.metrics;
+  set_counter(metrics, "quorate_node_busy_micros_total",
+              "Busy time of the event loop, excluding waits for clients and the disk.",
+              static_cast<uint64_t>(parts_.loop.counters().busy.micros()));
+  set_gauge(metrics, "quorate_node_round_trip_ms",
+            "Round-trip time to the farthest node; 0 within a data center.",
+            static_cast<uint64_t>(parts_.node.round_trip().millis()));
+  set_gauge(metrics, "quorate_node_lease_too_short",
+            "1 if leases end before the farthest node can renew them.", is_lease_short() ? 1 : 0);
+  set_counter(metrics, "quorate_net_saved_bytes_total", "Bytes that compression has saved.",
+              parts_.packing.saved_bytes());
+}
+
+void NodeAdmin::update_lag() {
+  if (view_ != nullptr) {  // the leaders' reports are a second old, so verify them
+    const std::set<GroupId> behind = view_->behind_of(parts_.node.id());
+    catch_up_.doubt({behind.begin(), behind.end()}, parts_.clock.now() + kBehindGrace);
+  }
+  lag_.begin(parts_.clock.now());
+  for (const GroupId id : parts_.node.group_ids()) {
+    const node::Group& group = *parts_.node.group(id);
+    if (!group.leads()) {
+      continue;
+    }
+    for (const raft::PeerView& peer : group.raft().peers()) {
+      lag_.observe(id, peer.node, peer.match, group.raft().last_index());
+    }
+  }
+}
+
+const Metrics& NodeAdmin::metrics() {
+  collect();
+  int64_t led = 0;
+  int64_t leaderless = 0;
+  uint64_t lag = 0;
+  for (const GroupId id : parts_.node.group_ids()) {
+    const node::Group& group = *parts_.node.group(id);
+    led += group.leads() ? 1 : 0;
+    leaderless += group.raft().leader().none() ? 1 : 0;
+    for (const raft::PeerView& peer : group.raft().peers()) {
+      const Index last = group.raft().last_index();
+      lag = std::max(lag, last > peer.match ? last - peer.match : 0);
+    }
+  }
+  Metrics& metrics = parts_.metrics;
+  metrics.gauge("quorate_node_groups", "Replicas on this node.")
+      .set(static_cast<int64_t>(parts_.node.group_ids().size()));
+  metrics.gauge("quorate_node_groups_led", "Groups that this node leads.").set(led);
+  metrics.gauge("quorate_node_groups_leaderless", "Local replicas that know no leader.")
+      .set(leaderless);
+  metrics
+      .gauge("quorate_node_groups_halted",
+             "Replicas here that cannot apply their log: it was written by a newer release.")
+      .set(static_cast<int64_t>(parts_.node.replicas().halted().size()));
+  metrics
+      .gauge("quorate_node_lag_entries_max", "Largest follower lag in groups led here, in entries.")
+      .set(static_cast<int64_t>(lag));
+  metrics
+      .gauge("quorate_node_lag_ms_max", "Largest follower lag in groups led here, in milliseconds.")
+      .set(lag_.worst().millis());
+  std::string why;
+  metrics.gauge("quorate_node_ready", "1 if the node is ready (/readyz).").set(ready(why) ? 1 : 0);
+  shown_ = Metrics();
+  shown_.merge(metrics);
+  parts_.services.collect_objects(shown_);
+  for (const Hazard& hazard : find_hazards(status())) {
+    shown_
+        .gauge("quorate_groups_exposed", "Groups that would stop if this zone or host failed.",
+               {{"zone", hazard.zone}, {"host", hazard.host}})
+        .set(static_cast<int64_t>(hazard.groups.size()));
+  }
+  return shown_;
+}
+
+// A process that does not respond is left out, as if it could not be scraped.
+void NodeAdmin::write_all_metrics(UniqueFunction<void(std::string)> done) {
+  const std::vector<NodeId> siblings = siblings_of(parts_.config);
+  if (siblings.empty()) {
+    return Admin::write_all_metrics(std::move(done));
+  }
+  struct Gathering {
+    std::vector<MetricsOfNode> texts;
+    UniqueFunction<void(std::string)> done;
+  };
+  const auto all =
+      std::make_shared<Gathering>(Gathering{{{parts_.node.id(), ""}}, std::move(done)});
+  metrics().write(all->texts.front().text);
+  for (const NodeId node : siblings) {
+    parts_.node.requests().ask(
+        node, std::string(1, static_cast<char>(kAsksForMetrics)), Duration::seconds(2),
+        [all, node, count = siblings.size()](const Status&, std::string_view text) {
+          all->texts.push_back({node, std::string(text)});
+          if (all->texts.size() > count) {
+            all->done(join_metrics(all->texts));
+          }
+        });
+  }
 }
 
 }  // namespace quorate::server

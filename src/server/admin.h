@@ -1,8 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// NodeAdmin: the cluster pages' view of a node. It sends their verbs as commands to the meta group.
+// NodeAdmin: implements the /cluster API on a node. It reports status, readiness and metrics, and
+// turns administrative requests into commands to the meta group.
 #pragma once
 
+#include <map>
+#include <memory>
+#include <optional>
 #include <string>
+#include <vector>
 
 #include "base/metrics.h"
 #include "env/clock.h"
@@ -14,17 +19,49 @@
 #include "os/loop.h"
 #include "os/net.h"
 #include "rpc/packing_net.h"
-#include "server/catch_up.h"
 #include "server/config.h"
 #include "server/console/cluster_view.h"
-#include "server/console/lag_watch.h"
+#include "server/console/sampler.h"
 #include "server/services.h"
 
 namespace quorate::server {
 
+// CatchUp: checks whether the local replicas have caught up with their leaders. A replica that lags
+// far behind can vote, but cannot help its group commit new entries.
+//
+// A follower does not know the leader's position. So the node sends an empty read to each leader,
+// and waits until the local replica has applied the index in the response.
+
+class CatchUp {
+ public:
+  // `node` must outlive this object.
+  explicit CatchUp(node::Node& node) : node_(node) {}
+  ~CatchUp() { *alive_ = false; }
+  CatchUp(const CatchUp&) = delete;
+  CatchUp& operator=(const CatchUp&) = delete;
+
+  // Starts a check of these groups. From `due` on, they count as behind until they have caught up.
+  void doubt(const std::vector<GroupId>& groups, Instant due);
+  // Advances the checks, and returns the number of groups that count as behind.
+  [[nodiscard]] size_t behind(Instant now);
+
+ private:
+  struct Doubt {
+    Instant due;
+    bool is_asked = false;
+    std::optional<Index> target = {};
+  };
+
+  void ask(GroupId group);
+
+  node::Node& node_;
+  std::map<GroupId, Doubt> doubts_;
+  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+};
+
 class NodeAdmin final : public http::Admin {
  public:
-  // The parts that it reads; all must outlive it.
+  // All parts must outlive the NodeAdmin.
   struct Parts {
     const Config& config;
     const env::Clock& clock;
@@ -48,11 +85,11 @@ class NodeAdmin final : public http::Admin {
   void note_backup() override;
   // The identity of the cluster; empty while this node does not know it.
   [[nodiscard]] std::string identity() const;
-  // Sets the source of what other nodes say of themselves; it must outlive every later call.
+  // Sets the source of the other nodes' reports. It must outlive every later call.
   void set_view(const ClusterView& view) { view_ = &view; }
-  // The node has loaded its certificate again.
+  // Called after the node has reloaded its certificate.
   void note_certificate();
-  // Updates for how long followers have been behind. Must be called about once a second.
+  // Updates the replication lag of followers. Must be called about once a second.
   void update_lag();
   [[nodiscard]] const LagWatch& lag() const { return lag_; }
   // From now on the node reports that it is not ready, so that load balancers send it no new
@@ -68,15 +105,15 @@ class NodeAdmin final : public http::Admin {
   void set_leader_zones(std::vector<std::string> zones, Done done) override;
 
  private:
-  // Like ready(), but without the reasons that lie in this process alone.
+  // The part of ready() that checks the cluster map, the leaders and the local replicas.
   [[nodiscard]] bool serves(std::string& why);
   [[nodiscard]] bool is_level(const meta::Map& known, std::string& why);
   void judge_nodes(http::ClusterStatus& status);
-  // Why the peer is not ready, by what it has said after `since`; empty if it is.
+  // Why the peer is not ready, according to a report received after `since`. Empty if it is ready.
   [[nodiscard]] std::string unready(NodeId peer, Instant since) const;
   void add_warnings(const meta::Map& known, http::ClusterStatus& status) const;
   [[nodiscard]] bool is_lease_short() const;
-  // Null while this node has no copy of the meta group, or that is not bootstrapped yet.
+  // Null while this node has no replica of the meta group, or the cluster is not bootstrapped.
   [[nodiscard]] const meta::Map* map() const { return parts_.placement.map(); }
   [[nodiscard]] NodeId leader_of(GroupId group) const;
   [[nodiscard]] bool is_member(const meta::Map& known, GroupId group) const;
@@ -90,7 +127,7 @@ class NodeAdmin final : public http::Admin {
 
   Parts parts_;
   const Instant begun_;
-  // The end of the certificate that the node has loaded. The file may have been replaced since.
+  // The expiry time of the loaded certificate. The file may have been replaced since.
   Result<Stamp> certificate_end_;
   bool stopping_ = false;
   bool is_rebuilt_ = false;
@@ -100,7 +137,7 @@ class NodeAdmin final : public http::Admin {
   uint64_t links_seen_ = 0;
   Instant links_changed_at_;
   LagWatch lag_;
-  Metrics shown_;  // those of the node, and of objects that come and go
+  Metrics shown_;  // the node's metrics plus those of short-lived objects
 };
 
 }  // namespace quorate::server

@@ -1,28 +1,94 @@
 // SPDX-License-Identifier: Apache-2.0
-// ClusterView: the samples of all nodes put together, as the values that the console shows.
+// ClusterView: combines the samples of all nodes into the values that the console shows.
 //
-// A value has a path, "nodes.3.lag" or "services.keys.rate", and is JSON. So a stream can send all
-// of them once, and then only those that have changed.
+// Each value is JSON and has a path, such as "nodes.3.lag" or "services.keys.rate". So a stream can
+// send all values once, and then only the changed ones.
 #pragma once
 
+#include <array>
+#include <cstdint>
+#include <deque>
 #include <map>
 #include <set>
 #include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
 
 #include "base/ids.h"
 #include "base/time.h"
 #include "http/admin.h"
-#include "server/console/history.h"
+#include "http/json.h"
 #include "server/console/sample.h"
+#include "state/machine.h"
 
 namespace quorate::server {
+
+// History: the request rate and p99 latency of the cluster and of each service. It keeps ten
+// minutes at one-second resolution and a day at one-minute resolution, in memory.
+
+struct TrafficPoint {
+  static constexpr uint32_t kNone = UINT32_MAX;
+
+  uint32_t requests = kNone;
+  uint32_t p99_micros = kNone;  // kNone if nothing was measured
+};
+
+// One point per service; the sum over all is under ServiceId::kNode.
+using TrafficPoints = std::array<TrafficPoint, state::kServicesMax>;
+
+class History {
+ public:
+  static constexpr size_t kSeconds = 600;
+  static constexpr size_t kMinutes = 1'440;
+
+  using Names = std::vector<std::pair<state::ServiceId, std::string_view>>;
+
+  // Skipped seconds become a gap. REQUIRES: `second` (Unix time) increases from call to call.
+  void add(int64_t second, const TrafficPoints& points);
+  // Writes the points later than `after`, as
+  // {"seconds":{"step","end","services":{name:{"rate","p99"}}}, "minutes":...}; null in a gap.
+  void write(const Names& services, int64_t after, http::JsonWriter& json) const;
+
+ private:
+  struct Point {
+    int64_t second = 0;
+    TrafficPoints services;
+  };
+  struct Ring {
+    int64_t step;
+    size_t size;
+    std::deque<Point> points = {};
+  };
+  // The current minute, which is not complete yet.
+  struct Minute {
+    int64_t begin = 0;
+    uint32_t count = 0;
+    std::array<uint64_t, state::kServicesMax> requests = {};
+    TrafficPoints worst;
+  };
+
+  struct Line {
+    state::ServiceId service;
+    uint32_t TrafficPoint::*value;
+  };
+
+  void end_minute();
+  static void push(Ring& ring, int64_t second, const TrafficPoints& points);
+  static void write_series(std::string_view name, const Ring& ring, int64_t after, Line line,
+                           http::JsonWriter& json);
+
+  Ring seconds_ = {1, kSeconds};
+  Ring minutes_ = {60, kMinutes};
+  Minute minute_;
+};
 
 using Values = std::map<std::string, std::string>;
 
 class ClusterView {
  public:
-  // Groups of a node are shown in at most so many cells; beyond it, a cell stands for several, and
-  // shows the worst of them, or how many the node leads.
+  // The maximum number of cells that show a node's groups. With more groups, a cell stands for
+  // several, and shows their worst state or the share that the node leads.
   static constexpr size_t kCellsMax = 120;
 
   void add_sample(NodeSample sample, Instant now);
@@ -35,11 +101,11 @@ class ClusterView {
     const auto found = nodes_.find(node);
     return found != nodes_.end() && found->second.at > since ? &found->second.sample : nullptr;
   }
-  // The groups whose leaders say that the node lacks entries.
+  // The groups whose leaders report that the node lags.
   [[nodiscard]] std::set<GroupId> behind_of(NodeId node) const;
 
   [[nodiscard]] TrafficPoints traffic() const;
-  // Nodes that are behind, by how long.
+  // The replication lag of each node that is behind.
   [[nodiscard]] std::map<NodeId, Duration> lags() const;
   [[nodiscard]] Values values(const http::ClusterStatus& status) const;
 

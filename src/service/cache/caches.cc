@@ -4,9 +4,13 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <utility>
+#include <vector>
 
+#include "base/hash.h"
 #include "base/limits.h"
 #include "kv/commands.h"
+#include "service/cache/reader.h"
 #include "service/cache/redis_address.h"
 
 namespace quorate::service::cache {
@@ -39,7 +43,8 @@ Entry entry_of(std::string_view key, const kv::Item& item) {
              : Entry{key, item.value, item.version, item.expires};
 }
 
-// The idempotency key of one of several writes of a call, which is repeated as late as the call.
+// Derives the idempotency key of item `at` from that of the call. It keeps the call's age, so that
+// a retry of the call is a retry of each item.
 CommandKey key_of_item(const CommandKey& key, size_t at) {
   if (key.none()) {
     return key;
@@ -50,7 +55,7 @@ CommandKey key_of_item(const CommandKey& key, size_t at) {
   return CommandKey::from_bytes(bytes);
 }
 
-// Hands on the count of a kv answer, or what went wrong.
+// Adapts `done` to a kv response that has a count.
 template <class T>
 auto counting(Caches::Done<Delete> done) {
   return [done = std::move(done)](const Result<T>& answer, const Origin& origin) mutable {
@@ -147,8 +152,8 @@ uint64_t Caches::run(const Cas& verb, const Region& region, const CallOptions& o
   return 0;
 }
 
-// Fails as a whole if one of them could not be decided. If others were written then, the outcome is
-// unknown: the call may be repeated with its idempotency key.
+// Fails as a whole if any swap fails with an error. If others were written, the outcome is reported
+// as unknown, and the client may retry with its idempotency key.
 uint64_t Caches::run(const CasMany& verb, const Region& region, const CallOptions& options,
                      Done<CasMany> done) {
   struct All {
@@ -214,14 +219,14 @@ uint64_t Caches::run(const Delete& verb, const Region& region, const CallOptions
 struct Caches::Loading {
   OwnedVerb<Load> verb;
   Duration timeout;
-  std::unique_ptr<Caller> caller;  // null: may do everything
+  std::unique_ptr<Caller> caller;  // null: no access control
   Done<Load> done;
-  std::optional<kv::KeyspaceId> keyspace = {};  // nothing: the region has not been found yet
-  HomeRegions::PlaceRef place = {};             // null: the value is in the log
+  std::optional<kv::KeyspaceId> keyspace = {};  // not set until the region is found
+  HomeRegions::PlaceRef place = {};             // null if the value is in the log
 };
 
-// The region is looked up as a part of the first attempt, so that the client can give up the call
-// from the beginning.
+// The region is looked up as part of the first attempt, so that the client can cancel the call from
+// the start.
 uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> done) {
   if (waiters_.is_full()) {
     done(Result<Loaded>(
@@ -233,8 +238,8 @@ uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> d
       Loading{OwnedVerb<Load>(verb), options.timeout,
               options.caller == nullptr ? nullptr : std::make_unique<Caller>(*options.caller),
               std::move(done)});
-  // No machine announces that a value was stored: busy attempts are repeated after a pause, and
-  // the group makes no difference.
+  // No state machine signals that the value was stored, so a waiting load polls, and its group does
+  // not matter.
   return waiters_.add({.group = keys_.group_of(verb.key),
                        .subject = std::string(verb.key),
                        .until = options.until,
@@ -320,7 +325,7 @@ void Caches::load_at_home(uint64_t id, const std::shared_ptr<Loading>& loading) 
       });
 }
 
-// There is no value. The first to write the mark loads it.
+// The key has no value. The first client to write kLoadingMark gets the right to load it.
 void Caches::claim(uint64_t id, const std::shared_ptr<Loading>& loading) {
   keys_.write(kv::Put{.keyspace = *loading->keyspace,
                       .key = loading->verb->key,
@@ -357,7 +362,7 @@ void Caches::end_attempt(uint64_t id, const std::shared_ptr<Loading>& loading,
   if (next == Waiters::Next::kAnswer) {
     loading->done(answer, origin);
   } else if (next == Waiters::Next::kUndo && answer.ok() && !answer->load.none()) {
-    // The client has gone: the next one need not wait for the end of its lease.
+    // The client has gone. Release its claim, so that the next one need not wait for the lease.
     if (loading->place != nullptr) {
       return homes_.release(loading->place, answer->load.value());
     }
@@ -388,7 +393,7 @@ uint64_t Caches::run(const Store& verb, const Region& region, const CallOptions&
   return 0;
 }
 
-// A range is deleted in steps, each of them an entry of the log.
+// The range is deleted in steps, one log entry each.
 uint64_t Caches::run(const Invalidate& verb, const Region& region, const CallOptions& options,
                      Done<Invalidate> done) {
   struct Sweep {
@@ -416,7 +421,7 @@ uint64_t Caches::run(const Invalidate& verb, const Region& region, const CallOpt
           }
           all->count += removed->count;
           if (removed->more && *alive) {
-            all->step(all, nullptr);  // the caller was asked for the first step
+            all->step(all, nullptr);  // the first step has checked the caller's rights
             return;
           }
           all->done(Counted{all->count}, origin);
@@ -466,6 +471,216 @@ uint64_t Caches::run(const Info&, const Region& region, const CallOptions&, Done
                            : std::vector<Usage>{usage_of(*front_, region.keyspace)});
   }
   return 0;
+}
+
+// ---- regions with unlogged values ---------------------------------------------------------------
+namespace {
+
+using coherence::HomeAnswer;
+using coherence::HomeRequest;
+
+bool has_value(const HomeAnswer& answer) { return answer.state == HomeAnswer::State::kValue; }
+
+Entry home_entry(std::string_view key, const HomeAnswer& answer) {
+  return has_value(answer) ? Entry{key, answer.value, answer.number, answer.expires}
+                           : Entry{.key = key};
+}
+
+Duration home_ttl(Duration ttl, const Region& region) {
+  return ttl == Duration() ? region.settings.ttl : ttl;
+}
+
+// The idempotency key of item `at` of a call. It also depends on the value, so a different value
+// under the same key counts as a different write.
+CommandKey once(const CallOptions& options, const Region& region, std::string_view key,
+                std::string_view value = {}, size_t at = 0) {
+  if (options.key.none()) {
+    return {};
+  }
+  std::string text(options.key.name());
+  for (const uint64_t number : {uint64_t{region.keyspace.value()}, hash64(value, at)}) {
+    text.append(std::to_string(number)).append(" ");
+  }
+  text.append(key);
+  return CommandKey::of(text);
+}
+
+// Collects the results of writes to several keys. If only some succeed, the outcome is reported as
+// unknown, and the client may retry with its idempotency key.
+template <class Answer>
+struct Joined {
+  Joined(size_t calls, UniqueFunction<void(const Result<Answer>&, const Origin&)> finish)
+      : left(calls), done(std::move(finish)) {}
+
+  void arrive(const Status& status, const Origin& origin) {
+    is_partly_done = is_partly_done || status.ok();
+    failure = status.ok() ? failure : status;
+    if (--left != 0) {
+      return;
+    }
+    if (!failure.ok() && is_partly_done) {
+      failure =
+          recoded(failure, Code::kUnknownOutcome, "some keys were written, and others were not: ");
+    }
+    done(failure.ok() ? Result<Answer>(answer) : Result<Answer>(failure), origin);
+  }
+
+  size_t left;
+  Answer answer = {};
+  Status failure = {};
+  bool is_partly_done = false;
+  UniqueFunction<void(const Result<Answer>&, const Origin&)> done;
+};
+
+class HomeReads final : public ManyReads, public std::enable_shared_from_this<HomeReads> {
+ public:
+  using Finish = UniqueFunction<void(const Result<Entries>&, const Origin&)>;
+  HomeReads(HomeRegions& homes, const Region& region, const GetMany& verb, Duration timeout,
+            Finish done)
+      : ManyReads(verb.keys.size()),
+        homes_(homes),
+        region_(region),
+        timeout_(timeout),
+        keys_(verb.keys.begin(), verb.keys.end()),
+        values_(verb.keys.size()),
+        done_(std::move(done)) {
+    answer_.entries.resize(keys_.size());
+  }
+
+ private:
+  void start(size_t at) override {
+    homes_.get(homes_.place_of(region_, keys_[at], timeout_),
+               [all = shared_from_this(), at](const Status& status, const HomeAnswer& answer,
+                                              const Origin& origin) {
+                 if (all->add_result(status, answer.value.size())) {
+                   Entry entry = home_entry(all->keys_[at], answer);
+                   all->values_[at] = entry.value;
+                   entry.value = all->values_[at];
+                   all->answer_.entries[at] = entry;
+                 }
+                 all->origin_ = origin;
+                 all->ended();
+               });
+  }
+  void finish(const Status& failure) override {
+    done_(failure.ok() ? Result<Entries>(answer_) : Result<Entries>(failure), origin_);
+  }
+
+  HomeRegions& homes_;
+  const Region region_;
+  const Duration timeout_;
+  const std::vector<std::string> keys_;
+  std::vector<std::string> values_;  // the entries point into these
+  Entries answer_;
+  Origin origin_;
+  Finish done_;
+};
+
+}  // namespace
+
+void Caches::run_at_home(const Get& verb, const Region& region, const CallOptions& options,
+                         Done<Get> done) {
+  homes_.get(homes_.place_of(region, verb.key, options.timeout),
+             [done = std::move(done)](const Status& status, const HomeAnswer& answer,
+                                      const Origin& origin) mutable {
+               done(!status.ok()        ? Result<Entry>(status)
+                    : has_value(answer) ? Result<Entry>(home_entry({}, answer))
+                                        : Result<Entry>(Status(Reason::kNoSuchKey)),
+                    origin);
+             });
+}
+
+void Caches::run_at_home(const GetMany& verb, const Region& region, const CallOptions& options,
+                         Done<GetMany> done) {
+  std::make_shared<HomeReads>(homes_, region, verb, options.timeout, std::move(done))->go_on();
+}
+
+void Caches::run_at_home(const Put& verb, const Region& region, const CallOptions& options,
+                         Done<Put> done) {
+  homes_.write(
+      homes_.place_of(region, verb.key, options.timeout),
+      {.value = verb.value,
+       .ttl = home_ttl(verb.ttl, region),
+       .once = once(options, region, verb.key, verb.value)},
+      [done = std::move(done)](const Status& status, const HomeAnswer& answer,
+                               const Origin& origin) mutable {
+        done(status.ok() ? Result<Written>(Written{answer.number}) : Result<Written>(status),
+             origin);
+      });
+}
+
+void Caches::run_at_home(const PutMany& verb, const Region& region, const CallOptions& options,
+                         Done<PutMany> done) {
+  const auto all = std::make_shared<Joined<Counted>>(verb.items.size(), std::move(done));
+  size_t at = 0;
+  for (const PutMany::Item& item : verb.items) {
+    homes_.write(homes_.place_of(region, item.key, options.timeout),
+                 {.value = item.value,
+                  .ttl = home_ttl(item.ttl, region),
+                  .once = once(options, region, item.key, item.value, at++)},
+                 [all](const Status& status, const HomeAnswer& answer, const Origin& origin) {
+                   all->answer.count += answer.is_done ? 1 : 0;
+                   all->arrive(status, origin);
+                 });
+  }
+}
+
+void Caches::run_at_home(const Delete& verb, const Region& region, const CallOptions& options,
+                         Done<Delete> done) {
+  const auto all = std::make_shared<Joined<Counted>>(verb.keys.size(), std::move(done));
+  for (const std::string_view key : verb.keys) {
+    homes_.write(homes_.place_of(region, key, options.timeout),
+                 {.removes = true, .once = once(options, region, key)},
+                 [all](const Status& status, const HomeAnswer& answer, const Origin& origin) {
+                   all->answer.count += answer.count;
+                   all->arrive(status, origin);
+                 });
+  }
+}
+
+void Caches::run_at_home(const Cas& verb, const Region& region, const CallOptions& options,
+                         Done<Cas> done) {
+  using Condition = HomeRequest::Condition;
+  homes_.write(homes_.place_of(region, verb.key, options.timeout),
+               {.value = verb.value,
+                .ttl = home_ttl(verb.ttl, region),
+                .condition = verb.version == 0 ? Condition::kAbsent : Condition::kNumber,
+                .number = verb.version,
+                .once = once(options, region, verb.key, verb.value)},
+               [done = std::move(done)](const Status& status, const HomeAnswer& answer,
+                                        const Origin& origin) mutable {
+                 const Swapped swapped{answer.is_done, answer.is_done ? answer.number : 0};
+                 done(status.ok() ? Result<Swapped>(swapped) : Result<Swapped>(status), origin);
+               });
+}
+
+void Caches::run_at_home(const Store& verb, const Region& region, const CallOptions& options,
+                         Done<Store> done) {
+  homes_.write(homes_.place_of(region, verb.key, options.timeout),
+               {.value = verb.value,
+                .ttl = home_ttl(verb.ttl, region),
+                .condition = HomeRequest::Condition::kNumber,
+                .number = verb.load.value(),
+                .once = once(options, region, verb.key, verb.value)},
+               [done = std::move(done)](const Status& status, const HomeAnswer& answer,
+                                        const Origin& origin) mutable {
+                 done(!status.ok() ? Result<Written>(status)
+                      : answer.is_done
+                          ? Result<Written>(Written{answer.number})
+                          : Result<Written>(Status(Code::kPreconditionFailed, kLoadAgain)),
+                      origin);
+               });
+}
+
+void Caches::run_at_home(const Invalidate& verb, const Region& region, const CallOptions& options,
+                         Done<Invalidate> done) {
+  homes_.sweep(region, {.verb = HomeRequest::Verb::kSweep, .key = verb.prefix}, options.timeout,
+               [done = std::move(done)](const Status& status, const HomeAnswer& answer,
+                                        const Origin& origin) mutable {
+                 done(
+                     status.ok() ? Result<Counted>(Counted{answer.count}) : Result<Counted>(status),
+                     origin);
+               });
 }
 
 }  // namespace quorate::service::cache

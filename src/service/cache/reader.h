@@ -1,24 +1,91 @@
 // SPDX-License-Identifier: Apache-2.0
-// Reader: the cluster as a Proposer whose linearizable reads of single keys go through the memory
-// of this node. Every api and protocol that is built on it reads through the cache, and needs to
-// know nothing about it:
+// Reader: a Proposer that sends linearizable reads of single keys through this node's cache, and
+// everything else to the cluster. An API that is built on it uses the cache without knowing of it:
 //
 //   kv::Api --Get--> Reader --> coherence::Front      from memory, or the group's leader
-//           --rest-> Reader --> Proposer          as without it
+//           --rest-> Reader --> Proposer              unchanged
 //
-// A GetMany is as many single reads. All on one loop; both parts must outlive it.
+// A GetMany becomes one read per key. Everything runs on one loop. The Proposer and the Front must
+// outlive the Reader.
 #pragma once
 
+#include <cstddef>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "base/limits.h"
+#include "base/status.h"
 #include "coherence/front.h"
+#include "service/cache/regions.h"
 #include "state/proposer.h"
 
 namespace quorate::service::cache {
+
+// ManyReads: runs the reads of a multi-key call, with only a few in flight at a time.
+//
+// A value may be 8 MiB, and a short request may name it ten thousand times. So no further read
+// starts once the results exceed the size limit of a response, or one has failed.
+
+class ManyReads {
+ public:
+  explicit ManyReads(size_t count) : count_(count) {}
+  virtual ~ManyReads() = default;
+  ManyReads(const ManyReads&) = delete;
+  ManyReads& operator=(const ManyReads&) = delete;
+
+  // Starts reads up to the concurrency limit. A read may complete before start() returns.
+  void go_on() {
+    if (std::exchange(is_starting_, true)) {
+      return;
+    }
+    while (next_ < count_ && under_way_ < kTogether && failure_.ok()) {
+      ++under_way_;
+      start(next_++);
+    }
+    is_starting_ = false;
+    if (under_way_ == 0) {
+      finish(failure_);
+    }
+  }
+
+ protected:
+  // Starts read number `at`. The subclass must call ended() when it completes.
+  virtual void start(size_t at) = 0;
+  // Called once, after the last read has completed.
+  virtual void finish(const Status& failure) = 0;
+
+  // Accounts for one result. Returns false if the call has failed or exceeds the size limit.
+  [[nodiscard]] bool add_result(const Status& status, size_t bytes) {
+    bytes_ += bytes;
+    if (failure_.ok()) {
+      failure_ = bytes_ <= limits::kRequestBytesMax
+                     ? status
+                     : Status(Code::kTooLarge, "the values are over the limit of a request");
+    }
+    return failure_.ok();
+  }
+  void ended() {
+    --under_way_;
+    go_on();
+  }
+
+ private:
+  static constexpr size_t kTogether = 16;
+
+  const size_t count_;
+  size_t next_ = 0;
+  size_t under_way_ = 0;
+  size_t bytes_ = 0;
+  bool is_starting_ = false;
+  Status failure_ = {};
+};
 
 class Reader final : public Proposer {
  public:
   explicit Reader(Proposer& cluster) : cluster_(cluster) {}
 
-  // Without one, every read goes to the cluster.
+  // Without a Front, every read goes to the cluster.
   void set_front(coherence::Front& front) { front_ = &front; }
 
   void propose(const state::Command& command, Done done) override {
@@ -49,5 +116,18 @@ class Reader final : public Proposer {
   Proposer& cluster_;
   coherence::Front* front_ = nullptr;
 };
+
+// The result of peek(), which reads only this node's cache and may be called on any thread of a
+// program that embeds the node. A value that it finds is current, like every response of Caches.
+
+enum class Peeked : uint8_t {
+  kNothing,  // not cached: ask Caches instead
+  kAbsent,   // there is no value
+  kFound,
+};
+
+// `scratch` is a buffer for the request, so that a hit needs no allocation.
+[[nodiscard]] Peeked peek(coherence::Front& front, const Region& region, std::string_view key,
+                          std::string& scratch, std::string& value);
 
 }  // namespace quorate::service::cache

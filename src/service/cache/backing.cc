@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/cache/keyspace_backing.h"
+#include "service/cache/backing.h"
 
 #include <algorithm>
 #include <string>
 #include <utility>
 
 #include "base/mutant.h"
-#include "coherence/home_request.h"
+#include "coherence/home_store.h"
 
 namespace quorate::service::cache {
 namespace {
@@ -31,7 +31,7 @@ void KeyspaceBacking::load(const Access& access, Loaded done) {
     read(access.region.keyspace, access.key, std::move(done));
     return;
   }
-  // A condition that cannot hold: nothing is written but the fence.
+  // Raise the fence with a delete whose condition can never hold, so that nothing else changes.
   keys_.write(kv::Delete{.keyspace = access.region.keyspace,
                          .key = access.key,
                          .condition = {kv::Condition::Kind::kVersion, UINT64_MAX}},
