@@ -10,10 +10,10 @@
 
 #include "base/prng.h"
 #include "bench/common/benches.h"
-#include "bench/common/comparison.h"
 #include "bench/common/http.h"
 #include "bench/common/lock_load.h"
 #include "bench/common/peers.h"
+#include "bench/common/report.h"
 #include "bench/common/resp_load.h"
 
 namespace quorate::bench {

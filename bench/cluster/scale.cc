@@ -14,12 +14,12 @@
 #include "base/prng.h"
 #include "bench/common/benches.h"
 #include "bench/common/closed_loop.h"
-#include "bench/common/comparison.h"
 #include "bench/common/http.h"
 #include "bench/common/link.h"
 #include "bench/common/lock_load.h"
 #include "bench/common/peers.h"
 #include "bench/common/queue_load.h"
+#include "bench/common/report.h"
 #include "bench/common/zipf.h"
 
 namespace quorate::bench {

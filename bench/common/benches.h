@@ -12,7 +12,7 @@ namespace quorate::bench {
 
 class QuorateStore;
 
-// "bench node ...": what a Child of host.h runs. Never returns while its parent lives.
+// "bench node ...": what a Child of load.h runs. Never returns while its parent lives.
 [[nodiscard]] int node_main(int argc, char** argv);
 
 [[nodiscard]] int run_core(const Arguments& arguments);

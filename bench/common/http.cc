@@ -6,7 +6,7 @@
 #include <cstdlib>
 
 #include "bench/common/link.h"
-#include "bench/common/proof.h"
+#include "bench/common/report.h"
 
 namespace quorate::bench {
 namespace {

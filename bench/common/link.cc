@@ -16,7 +16,7 @@
 #include <cstdlib>
 #include <thread>
 
-#include "bench/common/proof.h"
+#include "bench/common/report.h"
 
 namespace quorate::bench {
 

@@ -9,8 +9,8 @@
 #include <vector>
 
 #include "base/histogram.h"
-#include "bench/common/proof.h"
 #include "bench/common/queue_wire.h"
+#include "bench/common/report.h"
 
 namespace quorate::bench {
 

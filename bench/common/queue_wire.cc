@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "bench/common/queue_wire.h"
 
+#include <sys/socket.h>
+#include <sys/time.h>
+
 #include <algorithm>
 #include <array>
 #include <charconv>
@@ -146,5 +149,382 @@ uint64_t QueueWire::number_in(std::string_view text) {
 
 std::unique_ptr<QueueWire> http_wire(size_t bytes) { return std::make_unique<HttpWire>(bytes); }
 std::unique_ptr<QueueWire> resp_wire(size_t bytes) { return std::make_unique<RespWire>(bytes); }
+
+// AMQP 0-9-1, as much of it as the load on quorum queues needs. Numbers are big-endian.
+//
+//   frame   = type u8, channel u16, size u32, payload, 0xCE
+//   method  = class u16, method u16, arguments          (type 1)
+//   header  = class u16, 0 u16, size of the body u64, flags u16, properties       (type 2)
+namespace {
+
+constexpr size_t kHeadBytes = 7;
+constexpr char kMethodFrame = 1;
+constexpr char kHeaderFrame = 2;
+constexpr char kBodyFrame = 3;
+constexpr char kFrameEnd = '\xCE';
+
+// Class and method as one number.
+constexpr uint64_t kStart = 10 << 16 | 10;
+constexpr uint64_t kStartOk = 10 << 16 | 11;
+constexpr uint64_t kTune = 10 << 16 | 30;
+constexpr uint64_t kTuneOk = 10 << 16 | 31;
+constexpr uint64_t kOpen = 10 << 16 | 40;
+constexpr uint64_t kOpenOk = 10 << 16 | 41;
+constexpr uint64_t kChannelOpen = 20 << 16 | 10;
+constexpr uint64_t kChannelOpenOk = 20 << 16 | 11;
+constexpr uint64_t kDeclare = 50 << 16 | 10;
+constexpr uint64_t kDeclareOk = 50 << 16 | 11;
+constexpr uint64_t kQos = 60 << 16 | 10;
+constexpr uint64_t kQosOk = 60 << 16 | 11;
+constexpr uint64_t kConsume = 60 << 16 | 20;
+constexpr uint64_t kConsumeOk = 60 << 16 | 21;
+constexpr uint64_t kPublish = 60 << 16 | 40;
+constexpr uint64_t kDeliver = 60 << 16 | 60;
+constexpr uint64_t kAck = 60 << 16 | 80;
+constexpr uint64_t kConfirm = 85 << 16 | 10;
+constexpr uint64_t kConfirmOk = 85 << 16 | 11;
+
+std::string big_endian(uint64_t value, size_t bytes) {
+  std::string text(bytes, '\0');
+  for (size_t at = bytes; at > 0; value >>= 8) {
+    text[--at] = static_cast<char>(value & 0xFF);
+  }
+  return text;
+}
+uint64_t read_number(std::string_view text, size_t at, size_t bytes) {
+  uint64_t value = 0;
+  for (const char byte : text.substr(std::min(at, text.size()), bytes)) {
+    value = value << 8 | static_cast<uint8_t>(byte);
+  }
+  return value;
+}
+std::string short_text(std::string_view text) {
+  return big_endian(text.size(), 1) + std::string(text);
+}
+std::string long_text(std::string_view text) {
+  return big_endian(text.size(), 4) + std::string(text);
+}
+
+void add_frame(char type, uint16_t channel, std::string_view payload, std::string& out) {
+  out += type;
+  out += big_endian(channel, 2) + big_endian(payload.size(), 4);
+  out += payload;
+  out += kFrameEnd;
+}
+std::string method(uint16_t channel, uint64_t what, const std::string& arguments) {
+  std::string frame;
+  add_frame(kMethodFrame, channel, big_endian(what, 4) + arguments, frame);
+  return frame;
+}
+
+struct Frame {
+  char type = 0;
+  std::string_view payload = {};
+  size_t size = 0;  // zero: a part is missing
+  [[nodiscard]] bool is(uint64_t what) const {
+    return type == kMethodFrame && read_number(payload, 0, 4) == what;
+  }
+};
+Frame frame_at(std::string_view text) {
+  const size_t size = kHeadBytes + read_number(text, 3, 4) + 1;
+  return text.size() < kHeadBytes || text.size() < size
+             ? Frame()
+             : Frame{text[0], text.substr(kHeadBytes, size - kHeadBytes - 1), size};
+}
+
+class AmqpWire final : public QueueWire {
+ public:
+  using QueueWire::QueueWire;
+
+  bool open(int descriptor, const Opening& opening) override {
+    sent_ = 0;
+    const std::string none(4, '\0');  // an empty table
+    const std::string declared = big_endian(0, 2) + short_text(opening.queue) + big_endian(2, 1) +
+                                 long_text(short_text("x-queue-type") + "S" + long_text("quorum"));
+    const bool is_open =
+        send_all(descriptor, std::string_view("AMQP\0\0\x09\x01", 8)) && hear(descriptor, kStart) &&
+        ask(descriptor, kTune,
+            method(0, kStartOk,
+                   none + short_text("PLAIN") + long_text(std::string_view("\0guest\0guest", 12)) +
+                       short_text("en_US"))) &&
+        ask(descriptor, kOpenOk,
+            method(0, kTuneOk, big_endian(2'047, 2) + big_endian(131'072, 4) + big_endian(0, 2)) +
+                method(0, kOpen, short_text("/") + short_text("") + big_endian(0, 1))) &&
+        ask(descriptor, kChannelOpenOk, method(1, kChannelOpen, short_text(""))) &&
+        ask(descriptor, kDeclareOk, method(1, kDeclare, declared));
+    if (!is_open || opening.produces) {
+      return is_open && ask(descriptor, kConfirmOk, method(1, kConfirm, big_endian(0, 1)));
+    }
+    return ask(descriptor, kQosOk,
+               method(1, kQos,
+                      big_endian(0, 4) + big_endian(opening.limit, 2) + big_endian(0, 1))) &&
+           ask(descriptor, kConsumeOk,
+               method(1, kConsume,
+                      big_endian(0, 2) + short_text(opening.queue) + short_text("") +
+                          big_endian(0, 1) + none));
+  }
+
+  void send(std::string_view queue, const Batch& batch, bool, std::string& out) override {
+    constexpr uint64_t kHasDeliveryMode = 0x1000;
+    constexpr uint64_t kPersistent = 2;
+    const std::string publish = method(
+        1, kPublish, big_endian(0, 2) + short_text("") + short_text(queue) + big_endian(0, 1));
+    const std::string header = big_endian(60, 2) + big_endian(0, 2) + big_endian(bytes_, 8) +
+                               big_endian(kHasDeliveryMode, 2) + big_endian(kPersistent, 1);
+    std::string body;
+    for (uint32_t n = 0; n < batch.count; ++n) {
+      out += publish;
+      add_frame(kHeaderFrame, 1, header, out);
+      body.clear();
+      add_body(batch.first + n, body);
+      add_frame(kBodyFrame, 1, body, out);
+    }
+    first_ = sent_ + 1;
+    sent_ += batch.count;
+  }
+  // Deliveries come by themselves.
+  void consume(std::string_view, const Take&, std::string&) override {}
+  void acknowledge(std::string_view, const std::vector<Taken>& taken, std::string& out) override {
+    constexpr uint64_t kAllBefore = 1;
+    out += method(1, kAck, taken.back().receipt + big_endian(kAllBefore, 1));
+  }
+
+  size_t whole(Asked asked, std::string_view heard) override {
+    return asked == Asked::kSend ? confirmed(heard) : delivered(heard);
+  }
+  [[nodiscard]] bool is_good(std::string_view answer) const override {
+    const Frame first = frame_at(answer);
+    return first.is(kAck) || first.is(kDeliver);
+  }
+  [[nodiscard]] std::vector<Taken> taken(std::string_view answer) const override {
+    std::vector<Taken> all;
+    for (Frame frame = frame_at(answer); frame.size > 0; frame = frame_at(answer)) {
+      if (frame.is(kDeliver)) {
+        const size_t tag = 5 + read_number(frame.payload, 4, 1);  // behind that of the consumer
+        all.push_back({std::string(frame.payload.substr(tag, 8)), UINT64_MAX});
+      } else if (frame.type == kBodyFrame && !all.empty()) {
+        all.back().number = number_in(frame.payload);
+      }
+      answer.remove_prefix(frame.size);
+    }
+    return all;
+  }
+  [[nodiscard]] bool pipelines() const override { return true; }
+  [[nodiscard]] bool answers_settle() const override { return false; }
+
+ private:
+  // Reads exactly one frame.
+  static bool hear(int descriptor, uint64_t what) {
+    std::string frame(kHeadBytes, '\0');
+    if (recv(descriptor, frame.data(), kHeadBytes, MSG_WAITALL) != kHeadBytes) {
+      return false;
+    }
+    const size_t rest = read_number(frame, 3, 4) + 1;
+    frame.resize(kHeadBytes + rest);
+    return recv(descriptor, frame.data() + kHeadBytes, rest, MSG_WAITALL) ==
+               static_cast<ssize_t>(rest) &&
+           frame_at(frame).is(what);
+  }
+  static bool ask(int descriptor, uint64_t answer, const std::string& frames) {
+    return send_all(descriptor, frames) && hear(descriptor, answer);
+  }
+
+  // Confirmations come in any order, each for one message or for all up to one.
+  [[nodiscard]] size_t confirmed(std::string_view heard) const {
+    std::vector<bool> is_there(sent_ - first_ + 1);
+    size_t size = 0;
+    for (Frame frame = frame_at(heard); frame.size > 0; frame = frame_at(heard.substr(size))) {
+      size += frame.size;
+      if (!frame.is(kAck)) {
+        return size;  // is_good() says that it is not
+      }
+      const uint64_t tag = read_number(frame.payload, 4, 8);
+      const bool all_before = read_number(frame.payload, 12, 1) != 0;
+      for (uint64_t each = all_before ? first_ : tag; each >= first_ && each <= tag; ++each) {
+        is_there[each - first_] = true;
+      }
+      if (std::all_of(is_there.begin(), is_there.end(), [](bool there) { return there; })) {
+        return size;
+      }
+    }
+    return 0;
+  }
+  // All messages that are there whole.
+  [[nodiscard]] size_t delivered(std::string_view heard) const {
+    size_t size = 0;
+    size_t whole = 0;
+    for (Frame frame = frame_at(heard); frame.size > 0; frame = frame_at(heard.substr(size))) {
+      size += frame.size;
+      whole = frame.type == kBodyFrame || (frame.type == kMethodFrame && !frame.is(kDeliver))
+                  ? size
+                  : whole;
+    }
+    return whole;
+  }
+
+  uint64_t first_ = 0;  // tags of what was sent last
+  uint64_t sent_ = 0;
+};
+
+}  // namespace
+
+std::unique_ptr<QueueWire> amqp_wire(size_t bytes) { return std::make_unique<AmqpWire>(bytes); }
+
+// The protocol of NATS, as much of it as the load on JetStream needs. A request is a message that
+// names a subject for its answer.
+//
+//   client  PUB subject [reply] size\r\nbody\r\n
+//   server  MSG subject sid [reply] size\r\nbody\r\n, HMSG ... size-of-headers size\r\n...
+namespace {
+
+constexpr std::string_view kNatsLineEnd = "\r\n";
+constexpr std::string_view kConsumer = "bench";
+constexpr const char* kWaitNanos = "20000000000";
+
+std::string publish(const std::string& subject, std::string_view reply, std::string_view body) {
+  std::string text = "PUB " + subject + " ";
+  text.append(reply).append(reply.empty() ? "" : " ");
+  return text.append(std::to_string(body.size()))
+      .append(kNatsLineEnd)
+      .append(body)
+      .append(kNatsLineEnd);
+}
+
+struct Event {
+  std::string_view head = {};
+  std::string_view body = {};
+  size_t size = 0;  // zero: a part is missing
+  [[nodiscard]] bool is_message() const { return head.starts_with("MSG "); }
+};
+Event event_at(std::string_view text) {
+  const size_t end = text.find(kNatsLineEnd);
+  if (end == std::string_view::npos) {
+    return {};
+  }
+  Event event{text.substr(0, end), {}, end + kNatsLineEnd.size()};
+  if (event.head.starts_with("MSG ") || event.head.starts_with("HMSG ")) {
+    size_t size = 0;
+    const size_t last = event.head.rfind(' ') + 1;
+    (void)std::from_chars(event.head.data() + last, event.head.data() + end, size);
+    if (text.size() < event.size + size + kNatsLineEnd.size()) {
+      return {};
+    }
+    event.body = text.substr(event.size, size);
+    event.size += size + kNatsLineEnd.size();
+  }
+  return event;
+}
+
+class NatsWire final : public QueueWire {
+ public:
+  using QueueWire::QueueWire;
+
+  bool open(int descriptor, const Opening& opening) override {
+    // The servers do not answer at all until they have a leader for JetStream.
+    constexpr timeval kNatsTimeout = {2, 0};
+    (void)setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &kNatsTimeout, sizeof(kNatsTimeout));
+    asked_ = 0;
+    const std::string queue(opening.queue);
+    inbox_ = "_INBOX." + queue + "." + std::to_string(descriptor) + "." +
+             std::to_string(reinterpret_cast<uintptr_t>(this));
+    const std::string hello = R"(CONNECT {"verbose":false,"pedantic":false,"lang":"c",)"
+                              R"("version":"1","protocol":1,"headers":true})"
+                              "\r\nPING\r\nSUB " +
+                              inbox_ + " 1\r\n";
+    const std::string stream = R"({"name":")" + queue + R"(","subjects":[")" + queue +
+                               R"("],"storage":"file","num_replicas":3,"retention":"workqueue"})";
+    const std::string consumer =
+        R"({"stream_name":")" + queue + R"(","config":{"durable_name":")" + std::string(kConsumer) +
+        R"(","ack_policy":"explicit","deliver_policy":"all","ack_wait":30000000000,)"
+        R"("max_ack_pending":100000}})";
+    return send_all(descriptor, hello) && hear(descriptor, "PONG") &&
+           ask(descriptor, "$JS.API.STREAM.CREATE." + queue, stream) &&
+           ask(descriptor,
+               "$JS.API.CONSUMER.DURABLE.CREATE." + queue + "." + std::string(kConsumer), consumer);
+  }
+
+  void send(std::string_view queue, const Batch& batch, bool, std::string& out) override {
+    std::string body;
+    for (uint32_t n = 0; n < batch.count; ++n) {
+      body.clear();
+      add_body(batch.first + n, body);
+      out += publish(std::string(queue), inbox_, body);
+    }
+    sent_ = batch.count;
+  }
+  // A request stays until as many messages have come as it wants, so a new one waits for that.
+  void consume(std::string_view queue, const Take& consume, std::string& out) override {
+    if (asked_ == 0) {
+      asked_ = consume.limit;
+      out += publish(
+          "$JS.API.CONSUMER.MSG.NEXT." + std::string(queue) + "." + std::string(kConsumer), inbox_,
+          R"({"batch":)" + std::to_string(consume.limit) + R"(,"expires":)" + kWaitNanos + "}");
+    }
+  }
+  void acknowledge(std::string_view, const std::vector<Taken>& taken, std::string& out) override {
+    for (const Taken& message : taken) {
+      out += publish(message.receipt, "", "");
+    }
+  }
+
+  size_t whole(Asked asked, std::string_view heard) override {
+    size_t size = 0;
+    uint32_t count = 0;
+    bool has_ended = false;  // the request: its time is over
+    const uint32_t max = asked == Asked::kSend ? sent_ : UINT32_MAX;
+    for (Event event = event_at(heard); event.size > 0 && count < max;
+         event = event_at(heard.substr(size))) {
+      size += event.size;
+      count += event.is_message() ? 1 : 0;
+      has_ended = has_ended || event.head.starts_with("HMSG ");
+    }
+    if (asked == Asked::kSend) {
+      return count == max ? size : 0;
+    }
+    asked_ = has_ended ? 0 : asked_ - std::min(asked_, count);
+    return count > 0 || has_ended ? size : 0;
+  }
+  [[nodiscard]] bool is_good(std::string_view answer) const override {
+    return answer.find("\"error\"") == std::string_view::npos && !answer.starts_with("-ERR");
+  }
+  [[nodiscard]] std::vector<Taken> taken(std::string_view answer) const override {
+    std::vector<Taken> all;
+    for (Event event = event_at(answer); event.size > 0; event = event_at(answer)) {
+      if (event.is_message()) {  // subject, number of the subscription, reply, size
+        const size_t end = event.head.rfind(' ');
+        const size_t begin = event.head.rfind(' ', end - 1) + 1;
+        all.push_back({std::string(event.head.substr(begin, end - begin)), number_in(event.body)});
+      }
+      answer.remove_prefix(event.size);
+    }
+    return all;
+  }
+  [[nodiscard]] bool pipelines() const override { return true; }
+  [[nodiscard]] bool answers_settle() const override { return false; }
+
+ private:
+  // Reads events until one has the text; a few hundred bytes, of which nothing follows.
+  static bool hear(int descriptor, std::string_view text) {
+    std::string heard;
+    while (heard.find(text) == std::string::npos || !heard.ends_with(kNatsLineEnd)) {
+      if (!read_more(descriptor, heard)) {
+        return false;
+      }
+    }
+    return heard.find("\"error\"") == std::string::npos;
+  }
+  bool ask(int descriptor, const std::string& subject, const std::string& body) const {
+    return send_all(descriptor, publish(subject, inbox_, body)) &&
+           hear(descriptor, "io.nats.jetstream.api");
+  }
+
+  std::string inbox_;
+  uint32_t sent_ = 0;   // in the last batch
+  uint32_t asked_ = 0;  // messages that may still come to the last request
+};
+
+}  // namespace
+
+std::unique_ptr<QueueWire> nats_wire(size_t bytes) { return std::make_unique<NatsWire>(bytes); }
 
 }  // namespace quorate::bench

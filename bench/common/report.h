@@ -13,6 +13,7 @@
 #include <chrono>
 #include <cstdint>
 #include <functional>
+#include <map>
 #include <string>
 #include <string_view>
 #include <type_traits>
@@ -20,9 +21,34 @@
 #include <vector>
 
 #include "base/histogram.h"
-#include "bench/common/proof.h"
 
 namespace quorate::bench {
+
+// Proof: why a bench cannot print a figure of requests that failed or stored nothing.
+//
+// 1. The clients of the benches never return an error for a row to overlook. They call fail(). Only
+//    a load that kills a node, and a wait for a server, try again.
+// 2. Report::add() takes a Proof, and a Proof exists only if the row's data was found after its
+//    load. So a row without that check does not compile.
+
+// A server that does not respond for so long has failed. No figure depends on this bound, and a
+// busy machine must not reach it.
+inline constexpr int kTimeoutSeconds = 120;
+
+// Ends the run with the code 1, from any thread. The servers end with it, and their logs stay.
+[[noreturn]] void fail(std::string_view why);
+void require(bool holds, std::string_view otherwise);
+
+class Proof {
+ public:
+  // Ends the run unless `found` equals `expected`, which must not be zero. `what` is a plural, such
+  // as "keys read back". `found` must come from the server.
+  Proof(std::string_view what, uint64_t found, uint64_t expected);
+  [[nodiscard]] const std::string& text() const { return text_; }
+
+ private:
+  std::string text_;
+};
 
 enum class Better { kHigher, kLower };
 
@@ -110,5 +136,36 @@ void describe_machine(Report& report);
 // after its own facts and before its first row. Returns the exit code.
 int run_bench(const Arguments& arguments, const char* about,
               const std::function<void(Report& report, const std::string& directory)>& run);
+
+// Comparison: a table of figures for several sizes of a cluster, each beside what another system
+// has published; as text, and as one HTML page with a plot per table.
+
+struct Cell {
+  double published = 0;  // zero: nothing was published
+  double measured = 0;   // zero: it was not measured
+};
+
+struct Comparison {
+  struct Line {
+    std::string what;
+    std::map<uint32_t, Cell> cells = {};  // by column
+  };
+  std::string id;
+  std::string title;
+  std::string unit;
+  Better better = Better::kLower;
+  std::vector<Line> lines = {};
+  std::string column_unit = {};  // empty: the columns are numbers of nodes
+};
+
+struct Comparing {
+  const char* title;
+  const char* about;
+};
+// Calls run_bench(), prints the tables, and writes their page if the arguments name one.
+[[nodiscard]] int run_comparison(
+    const Arguments& arguments, const Comparing& comparing,
+    const std::function<std::vector<Comparison>(Report& report, const std::string& directory)>&
+        run);
 
 }  // namespace quorate::bench

@@ -9,9 +9,9 @@
 #include <vector>
 
 #include "bench/common/benches.h"
-#include "bench/common/comparison.h"
 #include "bench/common/http.h"
 #include "bench/common/peers.h"
+#include "bench/common/report.h"
 
 namespace quorate::bench {
 namespace {

@@ -1,31 +1,221 @@
 // SPDX-License-Identifier: Apache-2.0
+// quorate tour: demonstrates each service with real commands, and shows that no data is lost when a
+// node is killed. The exit code is 0 only if every command behaved as described.
 #include "programs/quorate/tour.h"
 
-// quorate tour: shows each service by commands that really run, and what survives when a node is
-// killed. It ends with 0 only if each command did what the text says.
 #include <poll.h>
 #include <unistd.h>
 
+#include <boost/json/array.hpp>
+#include <boost/json/object.hpp>
+
+#include <algorithm>
 #include <chrono>
+#include <cstdint>
 #include <filesystem>
 #include <optional>
+#include <span>
+#include <string>
+#include <string_view>
 
+#include "base/status.h"
+#include "base/text.h"
+#include "base/time.h"
 #include "cli/commands.h"
 #include "cli/requests.h"
-#include "programs/quorate/chapters.h"
-#include "programs/quorate/failover.h"
 #include "programs/quorate/local_cluster.h"
-#include "programs/quorate/process.h"
 
 extern char** environ;
 
 namespace quorate::cli {
+
+// The chapters of the tour: commands, each with an explanation and its expected output.
+
+struct TourStep {
+  std::string_view text;     // explanation, in lines of at most 76 characters
+  std::string_view command;  // for /bin/sh; kLastNode and the ports are substituted
+  std::string_view output;   // text that the output must contain
+  int code = 0;              // expected exit code
+};
+
+struct TourChapter {
+  std::string_view title;
+  std::string_view needs;  // a command; the chapter is skipped if it fails
+  std::span<const TourStep> steps;
+};
+
+inline constexpr std::string_view kLastNode = "LAST_NODE";
+inline constexpr std::string_view kFirstPort = "FIRST_PORT";
+inline constexpr std::string_view kLastPort = "LAST_PORT";
+inline constexpr std::string_view kTourCounter = "tour/counter";
+// Removes the tour's data from a cluster that keeps running afterwards.
+inline constexpr std::string_view kTourCleanUp =
+    "quorate kv delete-range --prefix tour/ && quorate queue rm tour-mail";
+
 namespace {
 
-constexpr Duration kCommandMax = Duration::seconds(60);
-constexpr int kKeyMillis = 200;  // between two looks whether a signal came
+constexpr TourStep kRedisSteps[] = {
+    {.text = "Every node is a Redis, with all types and scripts. A job framework pushes a\n"
+             "job like this. After the response, no failure of a machine can lose it.",
+     .command = "redis-cli -p FIRST_PORT lpush tour/jobs 'resize photo 17'",
+     .output = "1"},
+    {.text = "Its worker waits at another node, and gets the job.",
+     .command = "redis-cli -p LAST_PORT brpop tour/jobs 5",
+     .output = "resize photo 17"},
+};
 
-// Without the caller's settings for Quorate if the cluster is our own: they are for another one.
+constexpr TourStep kKeys[] = {
+    {.text = "Write a key. The response comes when the value is on the disks of a\n"
+             "majority of the nodes.",
+     .command = "quorate kv put tour/greeting hello",
+     .output = "ok"},
+    {.text = "Read it from another node. A read never returns an old value.",
+     .command = "quorate kv get tour/greeting --node LAST_NODE",
+     .output = "hello"},
+    {.text = "Write only if the key does not exist. It does, so nothing changes, and the\n"
+             "exit code is 1.",
+     .command = "quorate kv put tour/greeting goodbye --if-absent",
+     .output = "already_exists",
+     .code = 1},
+};
+
+constexpr TourStep kLocks[] = {
+    {.text = "A command under a lock runs on one machine at a time. Each holder gets a\n"
+             "token, which is larger than all tokens before it.",
+     .command = "quorate lock tour/deploy -- sh -c 'echo $QUORATE_LOCK_TOKEN' | tee first-token",
+     .output = ""},
+    {.text = "The next holder writes a key, and shows its token.",
+     .command = "quorate lock tour/deploy -- sh -c \\\n"
+                "  'quorate kv put tour/live v2 --fence tour/deploy=$QUORATE_LOCK_TOKEN'",
+     .output = "ok"},
+    {.text = "Suppose that the first holder was not dead but paused. It wakes up and writes\n"
+             "too late. Its old token is refused, so it cannot do any harm.",
+     .command = "quorate kv put tour/live v1 --fence tour/deploy=$(cat first-token)",
+     .output = "fenced off",
+     .code = 1},
+};
+
+constexpr TourStep kQueues[] = {
+    {.text = "Send a message. A queue exists from its first message on.",
+     .command = "quorate queue produce tour-mail 'welcome alice'",
+     .output = "sent"},
+    {.text = "Receive it. You have two seconds to acknowledge it by its receipt.",
+     .command = "quorate queue consume tour-mail --lease 2s",
+     .output = "welcome alice"},
+    {.text = "Suppose that this consumer has crashed: nobody acknowledges. When the two\n"
+             "seconds are over, the next consumer receives the message.",
+     .command = "quorate queue consume tour-mail --wait 20s --ack",
+     .output = "welcome alice"},
+};
+
+constexpr TourStep kCache[] = {
+    {.text = "Each node answers reads of a cache from its own memory.",
+     .command = "quorate cache put default tour/colour blue &&\n"
+                "    quorate cache get default tour/colour --node LAST_NODE",
+     .output = "blue"},
+    {.text = "No node ever returns an old value: a write waits until all of them have\n"
+             "forgotten it. That includes writes that know nothing of the cache.",
+     .command = "quorate kv put tour/colour green &&\n"
+                "    quorate cache get default tour/colour --node LAST_NODE",
+     .output = "green"},
+};
+
+constexpr TourStep kTasks[] = {
+    {.text = "A worker runs commands for others. Start one on each machine, and your tests,\n"
+             "builds and jobs use all of them. If a worker dies, its commands run elsewhere.",
+     .command = "quorate worker --pool tour --dir worker 2>/dev/null &\n"
+                "    quorate exec --pool tour -- echo 'this ran on a worker'; kill $!; wait",
+     .output = "this ran on a worker"},
+};
+
+constexpr TourStep kStreams[] = {
+    {.text = "SQL runs over events while they arrive. Here, a generator sells two items, and\n"
+             "the query counts the sales of each five seconds.",
+     .command = "cat > sold.sql <<END\n"
+                "CREATE TABLE sales (item BIGINT, sold_at TIMESTAMP)\n"
+                "  WITH (connector = 'generator', rows = 1000, watermark = 'sold_at',\n"
+                "        values = 'n % 2, TIMESTAMP ''2026-01-01'' + to_milliseconds(n * 10)');\n"
+                "SELECT window_end, item, count(*) AS sold\n"
+                "FROM tumble(sales, sold_at, INTERVAL 5 SECOND) GROUP BY ALL;\n"
+                "END\n"
+                "quorate stream run sold.sql",
+     .output = "\"sold\":250"},
+};
+
+// The chapters work on any cluster. They only use keys and queues whose names start with "tour".
+constexpr TourChapter kChapters[] = {
+    {.title = "Redis",
+     .needs = "test FIRST_PORT != 0 && command -v redis-cli",
+     .steps = kRedisSteps},
+    {.title = "Keys and values", .needs = "", .steps = kKeys},
+    {.title = "Locks", .needs = "", .steps = kLocks},
+    {.title = "Queues", .needs = "", .steps = kQueues},
+    {.title = "A cache", .needs = "", .steps = kCache},
+    {.title = "Tasks", .needs = "", .steps = kTasks},
+    {.title = "Streams", .needs = "quorate stream run --help", .steps = kStreams},
+};
+
+// The result of incrementing a counter while the leader of its group is killed.
+struct Failover {
+  int killed = 0;             // number of the killed node
+  uint64_t acknowledged = 0;  // increments acknowledged before and after the kill
+  Duration longest;           // latency of the slowest increment
+};
+
+namespace json = boost::json;
+using SteadyClock = std::chrono::steady_clock;
+
+constexpr std::chrono::milliseconds kBefore(1'000);  // time to keep incrementing before the kill
+constexpr std::chrono::milliseconds kAfter(1'500);   // and after it
+
+// Returns the leader of the group that served `answer`, or 0 if it is unknown.
+int leader_for(client::HttpClient& http, const client::Answer& answer) {
+  const std::string group(answer.header("Quorate-Group").value_or(""));
+  const json::object status =
+      object_of(http.call({.target = "/cluster/status", .idempotent = true}));
+  for (const json::value& each : get_list(status, "groups")) {
+    if (each.is_object() && std::to_string(get_number(each.get_object(), "id")) == group) {
+      return static_cast<int>(get_number(each.get_object(), "leader"));
+    }
+  }
+  return 0;
+}
+
+// Increments `key` in a loop and kills its leader on the way. Each increment has an idempotency
+// key, so that a retry is applied only once. Returns an error if any increment fails.
+Result<Failover> count_through_failover(LocalCluster& cluster, const std::string& key) {
+  client::HttpClient http({.nodes = cluster.addresses()});
+  const std::string target = "/v1/kv/" + percent_encode(key) + "/increment";
+  Failover failover;
+  const auto begin = SteadyClock::now();
+  auto end = begin + kBefore;
+  while ((failover.killed == 0 || SteadyClock::now() < end) && !HeldSignals::came()) {
+    const auto sent = SteadyClock::now();
+    const Result<client::Answer> answer =
+        http.call({.method = "POST",
+                   .target = target,
+                   .headers = {{"Idempotency-Key", client::new_idempotency_key()}},
+                   .idempotent = true});
+    RETURN_IF_ERROR(answer);
+    const auto took = SteadyClock::now() - sent;
+    failover.longest = std::max(
+        failover.longest,
+        Duration::nanos(std::chrono::duration_cast<std::chrono::nanoseconds>(took).count()));
+    ++failover.acknowledged;
+    if (failover.killed == 0 && SteadyClock::now() >= end) {
+      failover.killed = std::clamp(leader_for(http, *answer), 1, LocalCluster::kNodes);
+      cluster.kill_node(failover.killed);
+      end = SteadyClock::now() + kAfter;
+    }
+  }
+  return failover;
+}
+
+constexpr Duration kCommandMax = Duration::seconds(60);
+constexpr int kKeyMillis = 200;  // poll interval for signals while waiting for a key
+
+// Returns the environment for the commands of the tour. If the tour runs its own cluster, the
+// caller's QUORATE_* variables are dropped, because they describe another cluster.
 Environment make_environment(const std::string& folder, const std::string& nodes, bool is_own) {
   Environment environment;
   for (char** each = environ; *each != nullptr; ++each) {
@@ -50,7 +240,7 @@ std::string join(const std::vector<std::string>& words) {
   return text;
 }
 
-// The lines after the first one stand below it.
+// Indents continuation lines so that they line up with the first line.
 std::string with_margin(std::string_view command) {
   std::string out;
   for (const char c : command) {
@@ -118,18 +308,18 @@ class Tour {
     return step({.text = "", .command = "quorate cluster status", .output = "have a leader"});
   }
 
-  // Opens the console beside the terminal. False: there is no screen, or no browser.
+  // Opens the web console in a browser. Returns false if there is no display or no browser.
   [[nodiscard]] bool show_page() const {
     const bool has_screen =
         std::getenv("DISPLAY") != nullptr || std::getenv("WAYLAND_DISPLAY") != nullptr;
     const std::string line = "command -v xdg-open && { setsid xdg-open http://" + nodes_[0] +
-                             " >/dev/null 2>&1 & }";  // it may be the browser, which stays
+                             " >/dev/null 2>&1 & }";  // detached: xdg-open may become the browser
     return pauses_ && has_screen &&
            run_line(line, folder_, make_environment(folder_, "", true), kCommandMax).code == 0;
   }
 
   bool run_chapters() {
-    for (const TourChapter& chapter : tour_chapters()) {
+    for (const TourChapter& chapter : kChapters) {
       if (is_over()) {
         return true;
       }
@@ -199,7 +389,7 @@ class Tour {
 
   // ---- one step ---------------------------------------------------------------------------------
 
-  // The ports for Redis clients are only known of the tour's own cluster.
+  // Substitutes the placeholders. The Redis ports are known only for the tour's own cluster.
   [[nodiscard]] std::string filled(std::string_view text) const {
     std::string line(text);
     const auto fill = [&line](std::string_view name, const std::string& value) {
@@ -241,7 +431,7 @@ class Tour {
     return false;
   }
 
-  // False if the person has had enough.
+  // Returns false if the user quits or a signal arrives.
   bool wait_for_enter() {
     if (!pauses_) {
       return true;
@@ -255,13 +445,13 @@ class Tour {
       }
     }
     has_left_ |= line.starts_with("q");
-    session_.print(is_over() ? "" : "\033[1A\033[2K");  // the empty line that Enter has made
+    session_.print(is_over() ? "" : "\033[1A\033[2K");  // erases the empty line left by Enter
     return !is_over();
   }
 
   [[nodiscard]] bool is_over() const { return has_left_ || HeldSignals::came(); }
 
-  // ---- words ------------------------------------------------------------------------------------
+  // ---- output -----------------------------------------------------------------------------------
 
   void title(std::string_view text) {
     session_.print("\n" + bold(std::to_string(++chapter_) + ". " + std::string(text)) + "\n");
@@ -285,7 +475,7 @@ class Tour {
 };
 
 Exit tour(Session& session) {
-  const HeldSignals held;  // until the nodes have ended and their data is gone
+  const HeldSignals held;  // deferred until the nodes and their data are gone
   const TemporaryFolder folder;
   if (folder.path().empty()) {
     return session.fail(Status(Code::kUnavailable, "cannot make a temporary folder"));
@@ -298,7 +488,7 @@ constexpr Flag kFlags[] = {{"--quick", "", "do not wait for Enter"}};
 const Command kTour = {
     "tour",
     "[--quick]",
-    "Two minutes through what Quorate does, while a node is killed.",
+    "A two-minute demonstration of each service and of a failover.",
     "Starts three nodes of its own in a temporary folder, and removes them at the end. Each step\n"
     "shows a command and runs it. The exit code is 0 only if each of them did what it should.\n\n"
     "  quorate tour\n"

@@ -9,8 +9,7 @@
 
 #include <sstream>
 
-#include "programs/runner/gtest_output.h"
-#include "programs/runner/gtest_report.h"
+#include "programs/runner/gtest_monitor.h"
 #include "programs/runner/machine.h"
 
 namespace quorate::runner {

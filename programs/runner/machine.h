@@ -12,10 +12,10 @@
 #include <optional>
 #include <string>
 
+#include "programs/runner/child.h"
 #include "programs/runner/monitor.h"
 #include "programs/runner/plan/process.h"
 #include "programs/runner/pytest_monitor.h"
-#include "programs/runner/signals.h"
 
 namespace quorate::runner {
 

@@ -7,9 +7,11 @@
 #pragma once
 
 #include <boost/json/object.hpp>
+
 #include <deque>
 #include <memory>
 #include <string>
+#include <string_view>
 
 #include "programs/runner/monitor.h"
 
@@ -73,5 +75,12 @@ class PytestMonitor : public Monitor {
   bool asks_for_next_ = false;  // while the last fixtures of a file are alive
   bool was_aborted_ = false;
 };
+
+// The sources of quorate_pytest.py and quorate_controller.py, which the build puts into the binary.
+
+extern const std::string_view kPytestPlugin;
+inline constexpr std::string_view kPytestPluginName = "quorate_pytest";
+extern const std::string_view kPytestController;
+inline constexpr std::string_view kPytestControllerName = "quorate_controller";
 
 }  // namespace quorate::runner

@@ -8,8 +8,8 @@
 
 #include "base/text.h"
 #include "programs/runner/plan/words.h"
-#include "programs/worker/fleet_choice.h"
 #include "programs/worker/live_output.h"
+#include "programs/worker/options.h"
 
 namespace quorate::cli {
 namespace {

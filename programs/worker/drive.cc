@@ -10,8 +10,8 @@
 #include "programs/runner/machine.h"
 #include "programs/runner/plan/conclusion.h"
 #include "programs/runner/plan/words.h"
-#include "programs/worker/display.h"
 #include "programs/worker/pytest_controller.h"
+#include "programs/worker/terminal.h"
 
 namespace quorate::cli {
 namespace {

@@ -4,26 +4,76 @@
 // The command is a run of its own with one task. Its output comes directly from the worker while it
 // runs. If the worker cannot be reached from here, the beginning and the end of the output come
 // from the cluster afterwards.
+#include <sys/ioctl.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <atomic>
 #include <cerrno>
 #include <csignal>
+#include <cstring>
 #include <filesystem>
+#include <string>
 #include <thread>
 
+#include "base/status.h"
 #include "base/text.h"
 #include "programs/runner/machine.h"
-#include "programs/worker/amounts.h"
-#include "programs/worker/environment.h"
-#include "programs/worker/exec_commands.h"
-#include "programs/worker/given_input.h"
+#include "programs/worker/calls.h"
+#include "programs/worker/commands.h"
 #include "programs/worker/live_output.h"
 #include "programs/worker/payload.h"
 #include "programs/worker/terminal.h"
 
 namespace quorate::cli {
+
+// The standard input of `quorate exec`, which travels to the worker with the command.
+
+// The command, its variables and this must fit into one task.
+inline constexpr size_t kGivenInputMax = size_t{128} * 1024;
+
+// Reads standard input to its end. Refuses more than kGivenInputMax bytes.
+[[nodiscard]] Result<std::string> read_given_input();
+
+// True if the caller has given this process an input that nobody has read: `date | quorate exec`.
+// An input that the calling process uses too, such as a list that a shell reads in a loop, was not
+// given to this one.
+[[nodiscard]] bool has_unread_input();
+
+Result<std::string> read_given_input() {
+  std::string input(kGivenInputMax + 1, '\0');
+  size_t size = 0;
+  while (size < input.size()) {
+    const ssize_t count = read(STDIN_FILENO, input.data() + size, input.size() - size);
+    if (count == 0) {
+      input.resize(size);
+      return input;
+    }
+    if (count < 0 && errno != EINTR) {
+      return Status(Code::kInvalidArgument,
+                    std::string("cannot read standard input: ") + std::strerror(errno));
+    }
+    size += count > 0 ? static_cast<size_t>(count) : 0;
+  }
+  return Status(Code::kInvalidArgument,
+                "--stdin passes at most 128 KiB: put the input into a file that the worker sees");
+}
+
+bool has_unread_input() {
+  struct stat own = {};
+  struct stat callers = {};
+  const std::string path = "/proc/" + std::to_string(getppid()) + "/fd/0";
+  if (fstat(STDIN_FILENO, &own) != 0 || stat(path.c_str(), &callers) != 0 ||
+      (own.st_dev == callers.st_dev && own.st_ino == callers.st_ino)) {
+    return false;
+  }
+  int waiting = 0;
+  return S_ISREG(own.st_mode)
+             ? own.st_size > lseek(STDIN_FILENO, 0, SEEK_CUR)
+             : S_ISFIFO(own.st_mode) && ioctl(STDIN_FILENO, FIONREAD, &waiting) == 0 && waiting > 0;
+}
+
 namespace {
 
 using runner::Machine;

@@ -5,7 +5,7 @@
 #include <map>
 #include <set>
 
-#include "programs/runner/plan/select.h"
+#include "programs/runner/plan/schedule.h"
 #include "programs/worker/payload.h"
 
 namespace quorate::cli {

@@ -6,9 +6,8 @@
 #include <utility>
 
 #include "programs/runner/plan/conclusion.h"
-#include "programs/runner/plan/explain.h"
-#include "programs/worker/packed.h"
-#include "programs/worker/texts.h"
+#include "programs/runner/plan/verdict.h"
+#include "programs/worker/result_text.h"
 
 namespace quorate::worker {
 

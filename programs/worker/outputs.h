@@ -13,6 +13,7 @@
 #include <map>
 #include <mutex>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 
@@ -66,5 +67,12 @@ class Outputs {
 // Five bytes: 1 for the standard output or 2 for the standard error, and the size of the piece, the
 // lowest byte first.
 [[nodiscard]] std::string frame_head(runner::Stream stream, size_t size);
+
+// Folders with a limited size, from which the oldest files are removed.
+
+// Removes the files of a folder that were not changed for the longest time, until the others have
+// at most `bytes_max` together. Files stay if their name, up to a dot, is in `used`.
+void remove_oldest(const std::string& folder, uint64_t bytes_max,
+                   const std::set<std::string>& used = {});
 
 }  // namespace quorate::worker

@@ -77,4 +77,10 @@ struct Shared {
 [[nodiscard]] bool is_partial(std::string_view packed);
 [[nodiscard]] std::vector<runner::Record> unpack_records(std::string_view packed);
 
+// The variables of a client that its tasks get on other machines.
+
+// "NAME=value" each. `which`: all, none, or names separated by commas. "all" leaves out what
+// belongs to this machine or login, and what gives access to the cluster.
+[[nodiscard]] std::vector<std::string> environment_to_send(std::string_view which);
+
 }  // namespace quorate::tasks

@@ -1,14 +1,328 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/worker/project.h"
 
+#include <unistd.h>
+
 #include <algorithm>
 #include <filesystem>
+#include <fstream>
 #include <iterator>
+#include <map>
+#include <set>
 #include <sstream>
 
+#include "cli/client/http_client.h"
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/fields.h"
+#include "programs/runner/found.h"
 #include "programs/runner/glob.h"
+
+namespace quorate::tasks {
+namespace {
+
+namespace fs = std::filesystem;
+
+constexpr uint64_t kBytesMax = uint64_t{8} << 30U;
+constexpr std::string_view kMarker = ".quorate-";  // of clients that run now
+
+bool is_part_of_build(const fs::path& path) {
+  const std::string extension = path.extension().string();
+  return extension != ".o" && extension != ".a" && extension != ".obj";
+}
+
+// Other programs may remove files and folders meanwhile: those are left out. After any other error,
+// files would be missing that the tests need.
+Status add_tree(const fs::path& folder, bool is_build, std::set<std::string>& paths) {
+  std::error_code error;
+  fs::directory_iterator at(folder, fs::directory_options::skip_permission_denied, error);
+  for (; !error && at != fs::directory_iterator(); at.increment(error)) {
+    const std::string name = at->path().filename().string();
+    std::error_code gone;
+    const bool is_folder = at->is_directory(gone) && !at->is_symlink(gone);
+    if (!is_folder && (!is_build || is_part_of_build(at->path()))) {
+      paths.insert(at->path().string());
+    } else if (is_folder && name != ".git" && !(is_build && name == "CMakeFiles")) {
+      RETURN_IF_ERROR(add_tree(at->path(), is_build, paths));
+    }
+  }
+  return !error || error == std::errc::no_such_file_or_directory
+             ? Status()
+             : Status(Code::kUnavailable,
+                      "cannot list the files of " + folder.string() + ": " + error.message());
+}
+
+// Empty if the folder is no work tree of git.
+std::set<std::string> files_of_git(const fs::path& folder, bool only_tracked = false) {
+  runner::Command command;
+  command.words = {"sh", "-c", "exec git -C \"$0\" ls-files $1 --exclude-standard -z 2>/dev/null",
+                   folder.string(), only_tracked ? "--cached" : "--cached --others"};
+  const Result<runner::Captured> listed = runner::capture(command);
+  std::set<std::string> paths;
+  if (!listed.ok() || listed->ending.exit_code != 0) {
+    return paths;
+  }
+  const std::string& names = listed->output;
+  for (size_t at = 0; at < names.size();) {
+    const size_t end = std::min(names.find('\0', at), names.size());
+    const fs::path path = folder / names.substr(at, end - at);
+    paths.insert(path.string());
+    std::error_code error;
+    if (!fs::is_symlink(path, error) && fs::exists(path / ".git", error)) {  // a submodule
+      paths.merge(files_of_git(path, only_tracked));
+    }
+    at = end + 1;
+  }
+  return paths;
+}
+
+bool has_file_at(const std::set<std::string>& paths, const std::string& place) {
+  const auto inner = paths.lower_bound(place + "/");
+  return paths.contains(place) || (inner != paths.end() && inner->starts_with(place + "/"));
+}
+
+// Returns the path up to the first of these names below `top`, or an empty text.
+std::string place_named(const std::vector<std::string>& names, const std::string& top,
+                        const std::string& path) {
+  size_t end = std::string::npos;
+  for (const std::string& name : names) {
+    const size_t at = (path + "/").find("/" + name + "/", top.size());
+    end = at == std::string::npos ? end : std::min(end, at + 1 + name.size());
+  }
+  return end == std::string::npos ? "" : path.substr(0, end);
+}
+
+// Installed packages, caches, and what editors and the tools themselves leave behind.
+bool is_made_by_tools(const fs::directory_entry& entry) {
+  constexpr std::string_view kNames[] = {
+      ".DS_Store", ".coverage", ".git",    ".gradle",     ".hypothesis", ".idea",       ".nox",
+      ".tox",      ".venv",     ".vscode", "__pycache__", "htmlcov",     "node_modules"};
+  constexpr std::string_view kSigns[] = {"CACHEDIR.TAG", "conda-meta", "lcov.info", "pyvenv.cfg"};
+  const std::string name = entry.path().filename().string();
+  std::error_code gone;
+  return std::ranges::count(kNames, name) > 0 || name.starts_with(kMarker) ||
+         name.starts_with(".coverage.") || name.ends_with(".swp") || name.ends_with("~") ||
+         (entry.is_directory(gone) && std::ranges::any_of(kSigns, [&](std::string_view sign) {
+            return fs::exists(entry.path() / sign, gone);
+          }));
+}
+
+bool is_chosen(const std::vector<std::string>& globs, const std::string& folder,
+               const fs::path& path) {
+  return std::ranges::any_of(globs, [&](const std::string& glob) {
+    return runner::matches_glob(glob, path.lexically_relative(folder).string());
+  });
+}
+
+// Returns the files that tests may read on this machine, whatever git thinks of them.
+Result<std::vector<std::string>> own_files(const fs::path& top, const ProjectParts& parts) {
+  std::vector<std::string> files;
+  // A recursive iterator would end at a folder that vanishes.
+  for (std::vector<fs::path> folders = {top}; !folders.empty();) {
+    std::error_code error;
+    fs::directory_iterator at(folders.back(), fs::directory_options::skip_permission_denied, error);
+    folders.pop_back();
+    for (; !error && at != fs::end(at); at.increment(error)) {
+      std::error_code gone;
+      if (is_made_by_tools(*at) || at->path() == parts.build_tree || !at->exists(gone)) {
+        continue;
+      }
+      if (at->is_symlink(gone) || at->is_regular_file(gone)) {
+        files.push_back(at->path().string());
+      } else if (at->is_directory(gone)) {
+        folders.push_back(at->path());
+      }
+    }
+    if (error && error != std::errc::no_such_file_or_directory) {
+      return Status(Code::kUnavailable,
+                    "cannot list the files of " + top.string() + ": " + error.message());
+    }
+  }
+  return files;
+}
+
+Status ask_about(const std::vector<std::string>& files) {
+  constexpr size_t kNamesMax = 8;
+  std::map<std::string, std::vector<std::string>> by_folder;
+  for (const std::string& file : files) {
+    by_folder[file.substr(0, file.find('/'))].push_back(file);
+  }
+  std::string names;
+  size_t count = 0;
+  for (const auto& [folder, inner] : by_folder) {
+    if (++count <= kNamesMax) {
+      names += (names.empty() ? "" : ", ") + inner.front() +
+               (inner.size() > 1 ? " and " + std::to_string(inner.size() - 1) + " more in " + folder
+                                 : "");
+    }
+  }
+  return Status(Code::kInvalidArgument,
+                "they do not get " + names + (count > kNamesMax ? " and others" : "") +
+                    ". Git ignores these files, or the set-up keeps their name. Say in "
+                    R"(quorate-test.json which ones tests need: {"send": [GLOB], "omit": [GLOB]})");
+}
+
+// Any file that stays here may be a test, a case of one, or a setting that makes one fail. But it
+// may also be a secret, or very large. So only the user can decide, unless its name does.
+Status add_ignored_files(const std::vector<std::string>& files, const std::string& top,
+                         const ProjectParts& parts, std::set<std::string>& paths) {
+  const IgnoredFiles& ignored = parts.ignored;
+  std::vector<std::string> open;
+  for (const std::string& file : files) {
+    if (paths.contains(file)) {
+      continue;
+    }
+    const std::string inner = file.substr(top.size()) + "/";
+    const auto has = [&inner](std::string_view text) { return inner.find(text) != inner.npos; };
+    const bool is_set_up =
+        fs::path(place_named(parts.left_out, top, file)).parent_path() == parts.setup_folder &&
+        !parts.left_out.empty();
+    std::error_code gone;
+    if (is_chosen(ignored.to_send, ignored.folder, file) ||
+        (!has("/.") && !is_set_up && std::ranges::any_of(parts.test_paths, has))) {
+      paths.insert(file);
+    } else if (!is_set_up && !is_chosen(ignored.to_omit, ignored.folder, file) &&
+               fs::exists(file, gone)) {
+      open.push_back(file.substr(top.size() + 1));
+    }
+  }
+  return open.empty() ? Status() : ask_about(open);
+}
+
+Status add_test_files(const fs::path& top, const ProjectParts& parts,
+                      std::set<std::string>& paths) {
+  std::error_code error;
+  for (const std::string& file : parts.test_files) {
+    const std::string path = fs::weakly_canonical(file, error).string();
+    if (!path.starts_with(top.string() + "/")) {
+      return Status(Code::kInvalidArgument, "the test file " + file + " is outside of the project");
+    }
+    paths.insert(path);
+  }
+  return {};
+}
+
+// On a worker, a link to something that is not sent leads nowhere, and a search for tests passes it
+// without a word. Only installed packages and programs are the worker's own matter.
+Status check_links(const std::set<std::string>& paths, const std::string& top,
+                   const ProjectParts& parts) {
+  for (const std::string& path : paths) {
+    std::error_code error;
+    if (!fs::is_symlink(path, error) || !place_named({"node_modules"}, top, path).empty()) {
+      continue;
+    }
+    const std::string target = fs::canonical(path, error).string();
+    if (error || (has_file_at(paths, target) && !top.starts_with(target + "/"))) {
+      continue;
+    }
+    const bool is_inside = target.starts_with(top + "/");
+    const bool is_made = is_inside && !place_named(parts.left_out, top, target).empty();
+    const bool is_program =
+        !is_inside && fs::is_regular_file(target, error) && access(target.c_str(), X_OK) == 0;
+    const bool is_built = !parts.build_tree.empty() && (path.starts_with(parts.build_tree + "/") ||
+                                                        target.starts_with(parts.build_tree + "/"));
+    if (!is_made && !is_program && !is_built && !fs::is_empty(target, error)) {
+      return Status(Code::kInvalidArgument,
+                    "the link " + path + " leads to " + target + ", which workers do not get");
+    }
+  }
+  return {};
+}
+
+}  // namespace
+
+Marker::Marker() {
+  std::error_code error;
+  const fs::path path =
+      fs::current_path(error) / (std::string(kMarker) + client::new_idempotency_key());
+  if (std::ofstream(path)) {
+    path_ = path.string();
+  }
+}
+
+Marker::~Marker() {
+  std::error_code error;
+  fs::remove(path_, error);
+}
+
+BundleFile describe(const std::string& path) {
+  std::error_code error;
+  BundleFile file;
+  file.path = path;
+  if (fs::is_symlink(path, error)) {
+    file.link = fs::read_symlink(path, error).string();
+    return file;
+  }
+  const uintmax_t size = fs::file_size(path, error);
+  if (error) {
+    return file;  // its size would be the largest number
+  }
+  file.size = size;
+  file.is_executable =
+      (fs::status(path, error).permissions() & fs::perms::owner_exec) != fs::perms::none;
+  file.digest = digest_of_file(path, size);  // a log may grow meanwhile
+  return file;
+}
+
+Result<Bundle> list_project(const ProjectParts& parts) {
+  const std::string& root = parts.root;
+  std::error_code error;
+  const fs::path here = fs::current_path(error);
+  const bool is_higher =
+      !root.empty() && here.string().starts_with(root + "/") && !files_of_git(root).empty();
+  const fs::path top = is_higher ? fs::path(root) : here;
+  // These come first, so that a file which is made meanwhile does not look like an ignored one.
+  const Result<std::vector<std::string>> own = own_files(top, parts);
+  RETURN_IF_ERROR(own);
+  std::set<std::string> paths = files_of_git(top);
+  if (paths.empty()) {
+    RETURN_IF_ERROR(add_tree(here, false, paths));
+  }
+  if (!parts.left_out.empty()) {
+    const std::set<std::string> tracked = files_of_git(top, true);
+    std::erase_if(paths, [&](const std::string& path) {
+      const std::string place = place_named(parts.left_out, top.string(), path);
+      return !place.empty() && !has_file_at(tracked, place);
+    });
+  }
+  RETURN_IF_ERROR(add_test_files(top, parts, paths));
+  for (const std::string& file : parts.needed) {
+    paths.insert((here / file).lexically_normal().string());
+  }
+  Bundle bundle;
+  bundle.roots = {top.string()};
+  if (!parts.build_tree.empty()) {
+    const fs::path build = fs::weakly_canonical(parts.build_tree, error);
+    RETURN_IF_ERROR(add_tree(build, true, paths));
+    if (!build.string().starts_with(here.string() + "/") && build != here) {
+      bundle.roots.push_back(build.string());
+    }
+  }
+  const Status decided = add_ignored_files(*own, top.string(), parts, paths);
+  RETURN_IF_ERROR(check_links(paths, top.string(), parts));
+  RETURN_IF_ERROR(decided);
+  uint64_t bytes = 0;
+  for (const std::string& path : paths) {
+    const bool is_outside =
+        std::none_of(bundle.roots.begin(), bundle.roots.end(),
+                     [&path](const std::string& each) { return path.starts_with(each + "/"); });
+    const bool is_marker = fs::path(path).filename().string().starts_with(kMarker);
+    if (is_outside || is_marker ||
+        !(fs::is_symlink(path, error) || fs::is_regular_file(path, error))) {
+      continue;  // git also lists files that were deleted, and folders of submodules
+    }
+    BundleFile file = describe(path);
+    bytes += file.size;
+    if (bytes > kBytesMax) {
+      return Status(Code::kTooLarge, "the project has more than 8 GiB of files");
+    }
+    if (!file.link.empty() || !file.digest.empty()) {
+      bundle.files.push_back(std::move(file));
+    }
+  }
+  return bundle;
+}
+
+}  // namespace quorate::tasks
 
 namespace quorate::cli {
 namespace {

@@ -10,9 +10,9 @@
 
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/ctest.h"
-#include "programs/runner/plan/select.h"
-#include "programs/runner/plugin.h"
+#include "programs/runner/plan/schedule.h"
 #include "programs/runner/programs.h"
+#include "programs/runner/pytest_monitor.h"
 
 namespace quorate::cli {
 namespace {

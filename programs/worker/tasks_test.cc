@@ -10,14 +10,13 @@
 #include <thread>
 
 #include "base/prng.h"
-#include "programs/runner/signals.h"
+#include "programs/runner/child.h"
 #include "programs/worker/calls.h"
 #include "programs/worker/file_sender.h"
 #include "programs/worker/live_output.h"
-#include "programs/worker/packed.h"
 #include "programs/worker/payload.h"
-#include "programs/worker/project_files.h"
-#include "programs/worker/texts.h"
+#include "programs/worker/project.h"
+#include "programs/worker/result_text.h"
 #include "testing/listener.h"
 #include "testing/seed.h"
 

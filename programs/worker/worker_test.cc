@@ -12,9 +12,9 @@
 #include "programs/worker/bundle.h"
 #include "programs/worker/inputs.h"
 #include "programs/worker/job.h"
-#include "programs/worker/journal.h"
+#include "programs/worker/link.h"
 #include "programs/worker/outputs.h"
-#include "programs/worker/packed.h"
+#include "programs/worker/result_text.h"
 
 namespace quorate::worker {
 namespace {

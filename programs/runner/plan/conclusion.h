@@ -11,8 +11,8 @@
 #include <string>
 #include <string_view>
 
+#include "programs/runner/plan/ledger.h"
 #include "programs/runner/plan/process.h"
-#include "programs/runner/plan/progress.h"
 
 namespace quorate::runner {
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/runner/plan/ledger.h"
 
-#include "programs/runner/plan/explain.h"
+#include "programs/runner/plan/verdict.h"
 
 namespace quorate::runner {
 namespace {

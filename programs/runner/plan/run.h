@@ -24,7 +24,6 @@
 
 #include "programs/runner/plan/ledger.h"
 #include "programs/runner/plan/process.h"
-#include "programs/runner/plan/progress.h"
 #include "programs/runner/plan/schedule.h"
 
 namespace quorate::runner {

@@ -3,8 +3,6 @@
 
 #include <gtest/gtest.h>
 
-#include "programs/runner/plan/select.h"
-
 namespace quorate::runner {
 namespace {
 

@@ -9,7 +9,7 @@
 #include <string>
 #include <string_view>
 
-#include "programs/runner/plan/progress.h"
+#include "programs/runner/plan/ledger.h"
 
 namespace quorate::runner {
 

@@ -18,7 +18,7 @@
 #include <utility>
 #include <vector>
 
-#include "programs/runner/plan/progress.h"
+#include "programs/runner/plan/ledger.h"
 
 namespace quorate::runner {
 

@@ -46,4 +46,10 @@ using Environment = std::map<std::string, std::string, std::less<>>;
 // The environment of a command: the inherited one with its additions and modifications.
 [[nodiscard]] Environment environment_of(const Command& command, const Environment& inherited);
 
+// Explain: finds in the output of a failed test the lines that say why it failed.
+
+// Fills place, message and detail as far as the output has them and they are not known yet. Knows
+// GoogleTest, Catch2, doctest and assert(); otherwise the last lines are taken for the reason.
+void explain(Report& report);
+
 }  // namespace quorate::runner

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate worker: runs tasks of a cluster on this machine. quorate exec: runs one command on some
-// worker.
+// Entry points of `quorate worker`, which runs a cluster's tasks on this machine, `quorate exec`,
+// which runs one command on a worker, and `quorate test`, which runs the tests of a project.
 #pragma once
 
 #include <string>
@@ -11,10 +11,13 @@
 namespace quorate::cli {
 
 [[nodiscard]] Exit worker_main(const std::vector<std::string>& words, Io& io);
-// The exit code is that of the command.
+// Returns the exit code of the remote command.
 [[nodiscard]] Exit exec_main(const std::vector<std::string>& words, Io& io);
 
 [[nodiscard]] std::span<const Flag> worker_flags();
 [[nodiscard]] std::span<const Flag> exec_flags();
+
+// `words` are the arguments after "test". Returns the exit code.
+[[nodiscard]] int test_main(const std::vector<std::string>& words);
 
 }  // namespace quorate::cli
