@@ -20,13 +20,13 @@ using runner::PastResult;
 
 constexpr size_t kListedMax = 20;
 
-// A word that is no attempt has the task 0, which no run has.
+// Invalid text yields task 0, which does not exist in any run.
 verbs::Attempt parse_attempt(std::string_view text) {
   const Result<verbs::Attempt> attempt = verbs::Attempt::parse(text);
   return attempt.ok() ? *attempt : verbs::Attempt();
 }
 
-// Each result of the report must come from the attempt that counts for the cluster.
+// Checks that each result in the client's report comes from the attempt that the cluster accepted.
 void check_results(const std::map<uint64_t, const verbs::Proof*>& proofs,
                    const std::vector<PastResult>& results, std::vector<std::string>& violations) {
   std::set<std::string> names;
@@ -35,7 +35,7 @@ void check_results(const std::map<uint64_t, const verbs::Proof*>& proofs,
       violations.push_back(result.test + " is in the report twice");
     }
     if (result.attempt.empty()) {
-      continue;  // it did not run
+      continue;  // the test did not run
     }
     const verbs::Attempt attempt = parse_attempt(result.attempt);
     const auto proof = proofs.find(attempt.task.value());
@@ -86,6 +86,8 @@ std::vector<std::string> check_audit(const verbs::ProofPage& audit,
     if (proof.verdict == verbs::Verdict::kNone || proof.counted.none()) {
       violations.push_back(task + " has no result");
     }
+    // Both are sequence numbers of the cluster, so a result must have a higher one than its
+    // attempt.
     if (!proof.token.none() && proof.token >= proof.counted) {
       violations.push_back(task + " has a result from before its attempt");
     }
@@ -106,7 +108,7 @@ std::vector<std::string> check_audit(const verbs::ProofPage& audit,
 
 Result<TestExit> show_output(const runner::Store& store, const TestOptions& options) {
   if (options.words.empty() || options.words.size() > 2) {
-    return Status(Code::kInvalidArgument, "output needs the name of a test");
+    return Status(Code::kInvalidArgument, "output requires the name of a test");
   }
   const Result<runner::PastRun> past =
       store.run(options.words.size() == 2 ? options.words[1] : std::string());
@@ -143,6 +145,7 @@ Result<TestExit> show_output(const runner::Store& store, const TestOptions& opti
 Result<TestExit> show_audit(const runner::Store& store, const TestOptions& options) {
   const std::string given = options.words.empty() ? "" : options.words.front();
   uint32_t number = 0;
+  // A number refers to a run in the local store; anything else is the name of a run in the cluster.
   const bool is_name = !given.empty() && !read_whole(given, number);
   tasks::NewRun run = {.name = given, .pool = options.pool};
   runner::PastRun past;
@@ -152,7 +155,7 @@ Result<TestExit> show_audit(const runner::Store& store, const TestOptions& optio
     past = std::move(*found);
     if (past.cluster_run.empty()) {
       return Status(Code::kInvalidArgument,
-                    "run " + past.id + " was on this machine; only runs on a cluster have proofs");
+                    "run " + past.id + " ran locally; only runs on a cluster can be audited");
     }
     run = {.name = past.cluster_run, .pool = past.pool};
   }
@@ -165,7 +168,7 @@ Result<TestExit> show_audit(const runner::Store& store, const TestOptions& optio
     print_proof(run.name, *audit, past.results);
     return TestExit::kPassed;
   }
-  std::cout << run.name << ": the run is not in order\n";
+  std::cout << run.name << ": the audit found errors\n";
   for (size_t at = 0; at < std::min(violations.size(), kListedMax); ++at) {
     std::cout << "  " << violations[at] << "\n";
   }

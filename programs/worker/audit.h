@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate test audit: proves from the records of the cluster that a run lost no test and counted
-// none twice.
+// quorate test audit: verifies from the cluster's records that a run lost no test and counted none
+// twice.
 #pragma once
 
 #include <string>
@@ -14,11 +14,12 @@
 namespace quorate::cli {
 
 [[nodiscard]] Result<TestExit> show_audit(const runner::Store& store, const TestOptions& options);
-// quorate test output: all that a test has written. The report has only the beginning and the end.
+// quorate test output: prints the complete output of a test. The report keeps only its beginning
+// and end.
 [[nodiscard]] Result<TestExit> show_output(const runner::Store& store, const TestOptions& options);
 
-// Returns what is wrong, one line each; empty if the run is in order. `results`: the report of the
-// client; empty if it is not here.
+// Returns one line per violation, or nothing if the run is consistent. `results` is the client's
+// report, and is empty if that report is not on this machine.
 [[nodiscard]] std::vector<std::string> check_audit(const tasks::verbs::ProofPage& audit,
                                                    const std::vector<runner::PastResult>& results);
 

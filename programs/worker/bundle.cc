@@ -88,7 +88,7 @@ Result<Bundle> read_bundle(std::string_view text) {
         std::any_of(bundle.roots.begin(), bundle.roots.end(),
                     [&file](const std::string& root) { return is_below(file.path, root); });
     if (!has_root || has_step_up(file.path) || (file.link.empty() && !is_digest(file.digest))) {
-      return Status(Code::kInvalidArgument, "the list of files has a wrong entry: " + file.path);
+      return Status(Code::kInvalidArgument, "the file list has an invalid entry: " + file.path);
     }
     bundle.files.push_back(file);
   }
@@ -116,10 +116,10 @@ std::string digest_of_file(const std::string& path, uint64_t size) {
     text += kHex[digest[at] >> 4U];
     text += kHex[digest[at] & 15U];
   }
-  return count == 0 ? text : "";
+  return count == 0 ? text : "";  // a negative count is a read error
 }
 
-// "DIGEST OFFSET SIZE\n" and the bytes.
+// Wire format: "DIGEST OFFSET SIZE\n", followed by SIZE bytes.
 void put_piece(const Piece& piece, std::string& out) {
   out.append(piece.digest).append(" ").append(std::to_string(piece.offset)).append(" ");
   out.append(std::to_string(piece.bytes.size())).append("\n").append(piece.bytes);

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Bundle: the files that tests need on a worker that does not see the folder of their client.
+// Bundle: the files that tests need on a worker that has no access to the client's directory.
 //
-// The client asks the worker whether it wants them, sends the list, and then the contents that the
-// worker lacks (KeyedStream). Contents are named by their SHA-256, so what has not changed since an
-// earlier run is not sent again.
+// Over a KeyedStream, the client asks whether the worker needs the files, sends the file list, and
+// then sends the contents that the worker lacks. Contents are addressed by their SHA-256 digest, so
+// files that have not changed since an earlier run are not sent again.
 #pragma once
 
 #include <cstdint>
@@ -17,32 +17,32 @@ namespace quorate::tasks {
 
 struct BundleFile {
   std::string path;    // absolute, and below one of the roots
-  std::string digest;  // of its contents, as hex; empty for a symbolic link
+  std::string digest;  // SHA-256 of the contents in hex; empty for a symbolic link
   uint64_t size = 0;
   bool is_executable = false;
-  std::string link;  // where a symbolic link leads
+  std::string link;  // target, if this is a symbolic link
 };
 
 struct Bundle {
-  std::vector<std::string> roots;  // folders that the worker shows at the same paths
+  std::vector<std::string> roots;  // directories that appear at the same paths on the worker
   std::vector<BundleFile> files;
 };
 
 [[nodiscard]] std::string to_json(const Bundle& bundle);
-// Refuses paths that lead out of the roots.
+// Parses the JSON form. Rejects paths outside the roots.
 [[nodiscard]] Result<Bundle> read_bundle(std::string_view text);
 
-// The digest of the first `size` bytes, or of all. Empty if the file cannot be read.
+// Returns the SHA-256 of the first `size` bytes in hex, or "" if the file cannot be read.
 [[nodiscard]] std::string digest_of_file(const std::string& path, uint64_t size = UINT64_MAX);
 
-// A part of the contents of one file.
+// A chunk of a file's contents.
 struct Piece {
   std::string_view digest;
   uint64_t offset = 0;
   std::string_view bytes;
 };
 void put_piece(const Piece& piece, std::string& out);
-// Takes the first piece away from `bytes`. False if there is none.
+// Parses the first piece and removes it from `bytes`. Returns false if there is no valid piece.
 [[nodiscard]] bool take_piece(std::string_view& bytes, Piece& piece);
 
 }  // namespace quorate::tasks

@@ -16,14 +16,14 @@ using verbs::Verdict;
 
 namespace {
 
-// A node that does not respond for so long is left for the next one.
+// After this time without a response, the client tries the next node.
 constexpr Duration kTryTimeout = Duration::seconds(3);
-// A response may take so much longer than the cluster waits.
+// Time allowed for the response to a long poll, in addition to the wait on the server.
 constexpr Duration kTransitTimeMax = Duration::seconds(5);
 constexpr uint64_t kPageItems = 10'000;
 constexpr size_t kReasonBytesMax = 200;
 
-// The outcomes of a test are the verdicts from passed to lost, in the same order.
+// runner::Outcome has the same order as the verdicts kPassed to kLost, offset by one.
 static_assert(static_cast<size_t>(Verdict::kLost) == runner::kOutcomes);
 Verdict verdict_of(runner::Outcome outcome) {
   return static_cast<Verdict>(static_cast<uint8_t>(outcome) + 1);
@@ -34,7 +34,7 @@ std::optional<runner::Outcome> outcome_of(Verdict verdict) {
              : std::optional(static_cast<runner::Outcome>(static_cast<uint8_t>(verdict) - 1));
 }
 
-// The API counts milliseconds, and zero means "unknown".
+// The API counts milliseconds and treats zero as "unknown", so short durations are rounded up.
 Duration at_least_a_milli(Duration duration) {
   return duration == Duration() ? duration : std::max(duration, Duration::millis(1));
 }
@@ -43,7 +43,7 @@ std::optional<Duration> unless_zero(Duration duration) {
   return duration == Duration() ? std::nullopt : std::optional(duration);
 }
 
-// The cluster knows no attempt 0-0-0, which a damaged line of the journal becomes.
+// A corrupt line of the journal yields the attempt 0-0-0, which matches none in the cluster.
 verbs::Attempt attempt_named(const std::string& word) {
   const Result<verbs::Attempt> attempt = verbs::Attempt::parse(word);
   return attempt.ok() ? *attempt : verbs::Attempt();
@@ -99,7 +99,7 @@ Result<Taken> leases_of(const Result<client::Received<verbs::Taken>>& said) {
   return taken;
 }
 
-// Nothing if the attempt has no result of its own: it was cancelled, or has not ended.
+// Returns nullopt if the attempt has no result because it was cancelled or is still running.
 std::optional<runner::Report> report_from(const verbs::TaskResult& result) {
   const std::optional<runner::Outcome> outcome = outcome_of(result.verdict);
   if (!outcome && result.verdict != Verdict::kNotRun) {
@@ -177,15 +177,15 @@ Calls::Calls(const client::Options& options, std::function<bool()> is_over)
       client_(with_timeouts(options, kTryTimeout)),
       is_over_(std::move(is_over)) {}
 
-// All verbs except Take and Register may be repeated without a key: the service recognises a
-// repeated one.
+// All requests except Take and Register can be retried without an idempotency key, because the
+// service detects duplicates.
 template <class V>
 client::Answered<V> Calls::ask(const V& verb, client::Call how) {
   how.is_over = is_over_;
   return client::ask(client_, verb, std::move(how));
 }
 
-// A query that waits needs a connection of its own, and more patience than others.
+// A long poll needs a separate connection with longer timeouts.
 template <class V>
 client::Answered<V> Calls::wait(const V& verb, Duration wait) {
   if (!waiting_ || waited_ < wait) {
@@ -219,7 +219,7 @@ Result<uint64_t> Calls::register_worker(const WorkerOffer& offer) {
 
 Result<Taken> Calls::lease_tasks(const WorkerOffer& offer, uint64_t instance, uint64_t number,
                                  const std::vector<std::string>& held, Want want) {
-  constexpr uint64_t kTasksMax = 256;  // what one response can carry, whatever the payloads are
+  constexpr uint64_t kTasksMax = 256;  // fits in one response, even with the largest payloads
   return leases_of(ask(verbs::Take{.worker = offer.name,
                                    .pool = offer.pool,
                                    .instance = Sequence(instance),
@@ -254,12 +254,13 @@ Status Calls::give_back(const std::string& pool, const std::vector<std::string>&
                         const std::string& why_unfit) {
   std::string_view reason = std::string_view(why_unfit).substr(0, kReasonBytesMax);
   for (int cuts = 0; cuts < 3 && !is_utf8(reason); ++cuts) {
-    reason.remove_suffix(1);  // the part of a character
+    reason.remove_suffix(1);  // the cut may have split a UTF-8 character
   }
-  return ask(verbs::Return{.pool = pool,
-                           .attempts = attempts_named(attempts),
-                           .unfit = !why_unfit.empty(),
-                           .reason = is_utf8(reason) ? reason : "its error is not UTF-8"});
+  return ask(verbs::Return{
+      .pool = pool,
+      .attempts = attempts_named(attempts),
+      .unfit = !why_unfit.empty(),
+      .reason = is_utf8(reason) ? reason : "the worker's error message is not valid UTF-8"});
 }
 
 Status Calls::leave(const WorkerOffer& offer) { return ask(verbs::Leave{offer.name, offer.pool}); }
@@ -365,7 +366,7 @@ Result<verbs::ProofPage> Calls::audit(const NewRun& run) {
 Status Calls::history(const std::string& pool, const std::string& suite, bool flaky,
                       const SeeTest& see) {
   std::string after;
-  do {  // a page may be empty, and yet not the last one
+  do {  // an empty page is not necessarily the last one
     const auto page = ask(verbs::History{suite, pool, flaky, after, kPageItems});
     RETURN_IF_ERROR(page);
     std::ranges::for_each(page->tests, see);

@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Calls: the task service of a cluster over its public HTTP API, as clients and workers use it.
+// Calls: a client for the HTTP API of the task service, used by both test clients and workers.
 //
-// Each call blocks. It is repeated at other nodes while that is safe, so a failure means that the
-// cluster did not respond for the whole time-out, or that it refused the call. One object serves
-// one thread.
+// Every call blocks and is retried on other nodes as long as that is safe. An error therefore means
+// that the cluster rejected the call or did not respond within the timeout. Not thread-safe.
 //
-// Requests and responses are the declared verbs of service/task, whose texts are views. The structs
-// here own their texts, because workers and clients keep them and pass them between threads.
+// The request and response types of service/task hold string views. The structs here own their
+// strings, because they are stored and passed between threads.
 #pragma once
 
 #include <cstdint>
@@ -28,7 +27,7 @@ namespace quorate::tasks {
 
 namespace verbs = service::task;
 
-// Named things that a worker has and tasks need, such as {"gpu", 2}.
+// Named, countable resources that a worker offers and tasks require, such as {"gpu", 2}.
 using Slots = std::map<std::string, uint64_t>;
 
 struct WorkerOffer {
@@ -39,21 +38,21 @@ struct WorkerOffer {
   Slots slots = {};
   std::vector<std::string> labels = {};
   Duration lease = Duration::seconds(10);
-  std::string address = {};  // host:port that serves the whole output of its tasks
+  std::string address = {};  // host:port that serves the complete output of tasks
 };
 
 struct Lease {
-  std::string attempt;  // "3-17-4711"
+  std::string attempt;  // attempt ID, such as "3-17-4711"
   std::string name;
   std::string payload;
-  uint64_t tries = 0;  // attempts before this one
+  uint64_t tries = 0;  // number of earlier attempts
   Duration time_limit = {};
 };
 
 struct Taken {
   std::vector<Lease> leases;
-  std::map<std::string, std::string> shared;  // by the number of the run, as attempts begin with it
-  uint64_t last = 0;                          // for next()
+  std::map<std::string, std::string> shared;  // by run number (first part of an attempt ID)
+  uint64_t last = 0;                          // cursor to pass to next()
 };
 
 struct TaskResult {
@@ -62,9 +61,9 @@ struct TaskResult {
   Duration duration = {};
   uint32_t code = 0;
   std::string message = {};
-  std::string output = {};  // packed
+  std::string output = {};  // see pack() in result_text.h
   uint64_t output_size = 0;
-  std::string whole_records = {};  // see pack_records(); they stay on the worker
+  std::string whole_records = {};  // see pack_records(); kept on the worker only
 };
 
 struct NewTask {
@@ -80,10 +79,10 @@ struct NewTask {
   std::vector<runner::TaskPosition> after = {};
   Duration expected = {};
   Duration time_limit = {};
-  std::optional<uint64_t> retries = {};  // otherwise as the run says
+  std::optional<uint64_t> retries = {};  // overrides the setting of the run
 };
 
-// The settings of a run. Those without a value keep their defaults.
+// The settings of a run. Empty or zero fields select the cluster's defaults.
 struct NewRun {
   std::string name;
   std::string pool = "default";
@@ -97,62 +96,62 @@ struct NewRun {
 
 struct RunEvents {
   std::vector<runner::TaskUpdate> tasks;
-  std::vector<std::string> addresses;  // of the workers of these tasks, in the same order
-  uint64_t last = 0;                   // continue after this
+  std::vector<std::string> addresses;  // worker address for each element of `tasks`
+  uint64_t last = 0;                   // cursor for the next call
   bool has_ended = false;
 };
 
-// A result as the cluster accepts it, with views of `result`; and the reverse.
+// Convert to and from the wire type. The value that declared() returns points into `result`.
 [[nodiscard]] verbs::TaskResult declared(const TaskResult& result);
 [[nodiscard]] TaskResult owned(const verbs::TaskResult& result);
-// A task in the terms of the planner.
+// Converts the cluster's view of a task to the type that runner::Tracker consumes.
 [[nodiscard]] runner::TaskUpdate update_of(const verbs::TaskView& task);
 
 class Calls {
  public:
-  // `is_over` is asked now and then while a call waits; true ends the call.
+  // `is_over` is polled while a call waits. If it returns true, the call is aborted.
   explicit Calls(const client::Options& options, std::function<bool()> is_over = {});
 
   // ---- workers ----
-  [[nodiscard]] Result<uint64_t> register_worker(const WorkerOffer& offer);  // its instance
-  // Compares the tasks that worker and cluster know, and takes more. See
-  // service/task/worker_verbs.h for the rules.
+  [[nodiscard]] Result<uint64_t> register_worker(const WorkerOffer& offer);  // returns the instance
+  // lease_tasks() reconciles the worker's list of attempts (`held`) with the cluster's and leases
+  // more tasks. See service/task/worker_verbs.h for the protocol.
   enum class Want : uint8_t {
     kNone,
-    kAll,  // also those that fit later, which next() returns
+    kAll,  // also subscribes to tasks that fit later; next() returns those
   };
   [[nodiscard]] Result<Taken> lease_tasks(const WorkerOffer& offer, uint64_t instance,
                                           uint64_t number, const std::vector<std::string>& held,
                                           Want want);
-  // Waits for tasks, at most for `wait`. `after`: `last` of the newest response.
+  // Long-polls for new tasks for up to `wait`. `after` is `last` of the latest response.
   [[nodiscard]] Result<Taken> next(const WorkerOffer& offer, uint64_t instance, uint64_t after,
                                    Duration wait);
   [[nodiscard]] Result<verbs::Beaten> beat(const WorkerOffer& offer, uint64_t instance,
                                            const std::vector<std::string>& held);
   [[nodiscard]] Status report(const std::string& pool, const std::vector<TaskResult>& results);
-  // Returns attempts that have not begun. If the worker cannot run any task of their runs,
-  // `why_unfit` has the reason, and it gets no more of them.
+  // Releases attempts that have not started. A non-empty `why_unfit` says why the worker cannot run
+  // any task of these runs; the cluster then assigns it no more of them.
   [[nodiscard]] Status give_back(const std::string& pool, const std::vector<std::string>& attempts,
                                  const std::string& why_unfit);
   [[nodiscard]] Status leave(const WorkerOffer& offer);
 
   // ---- clients ----
-  // `first`: the position of the first of these tasks, from 1 on. It makes the call safe to repeat.
+  // `first` is the 1-based position of tasks[0] in the run, which makes the call idempotent.
   [[nodiscard]] Status submit(const NewRun& run, uint64_t first, const std::vector<NewTask>& tasks,
                               bool is_last);
-  // Cancels the run so long after its creation.
+  // Sets the time limit after which the cluster cancels the run, measured from its creation.
   [[nodiscard]] Status limit(const NewRun& run, Duration time_limit);
   [[nodiscard]] Status cancel(const NewRun& run, const std::string& reason);
   [[nodiscard]] Result<RunEvents> events(const NewRun& run, uint64_t after, Duration wait);
   // Like events(), but only for tasks that have ended.
   [[nodiscard]] Result<RunEvents> ends(const NewRun& run, uint64_t after, Duration wait);
-  // Returns the task with its output and the attempts that do not count.
+  // Returns the task with its output and its earlier or superseded attempts.
   [[nodiscard]] Result<runner::TaskUpdate> details(const NewRun& run, runner::TaskPosition task);
-  // Returns where the worker of the task serves its whole output, or nothing if it is gone.
+  // Returns the address that serves the task's complete output, or "" if its worker is gone.
   [[nodiscard]] Result<std::string> address_of_output(const NewRun& run, runner::TaskPosition task);
   [[nodiscard]] Result<std::vector<runner::WorkerState>> workers(const std::string& pool);
   [[nodiscard]] Result<client::Received<verbs::RunView>> info(const NewRun& run);
-  // Returns the proofs of all pages.
+  // Returns the audit records of all tasks, fetching as many pages as needed.
   [[nodiscard]] Result<verbs::ProofPage> audit(const NewRun& run);
   using SeeTest = std::function<void(const verbs::HistoryView& test)>;
   [[nodiscard]] Status history(const std::string& pool, const std::string& suite, bool flaky,
@@ -170,7 +169,7 @@ class Calls {
 
   client::Options options_;
   client::HttpClient client_;
-  std::unique_ptr<client::HttpClient> waiting_;  // for calls that wait up to `waited_`
+  std::unique_ptr<client::HttpClient> waiting_;  // for long polls of up to `waited_`
   Duration waited_;
   const std::function<bool()> is_over_;
 };
@@ -179,22 +178,21 @@ class Calls {
 
 namespace quorate::cli {
 
-// Amounts: what a task needs or a worker has, as people write it: "cpu=2,memory=4g,gpu=1".
-
+// A list of resources as given on the command line: "cpu=2,memory=4g,gpu=1".
 struct Amounts {
   uint64_t cpu = 1;
   uint64_t memory = 0;  // bytes
   tasks::Slots slots = {};
 };
 
-// `flag` is named in errors.
+// `flag` is the name of the option, for error messages.
 [[nodiscard]] Result<Amounts> read_amounts(std::string_view text, std::string_view flag);
-// "512m", "16g": bytes.
+// Parses a size such as "512m" or "16g" into bytes.
 [[nodiscard]] Result<uint64_t> read_bytes(std::string_view text, std::string_view flag);
-// The limits of a lease, and of the time of a task.
+// The valid range for lease durations and task time limits.
 inline constexpr SpanLimits kTaskSpan = {.min = Duration::millis(1),
                                          .max = Duration::seconds(int64_t{365} * 86'400)};
-// "a,b"
+// Splits a comma-separated list and drops empty items.
 [[nodiscard]] std::vector<std::string> read_names(std::string_view text);
 
 }  // namespace quorate::cli

@@ -19,9 +19,9 @@ namespace {
 using runner::Event;
 using runner::Machine;
 
-// Tests that are asked to end have this long.
+// Time between asking tests to stop and killing them.
 constexpr Duration kGrace = Duration::seconds(3);
-constexpr int kPytestUsage = 4;
+constexpr int kPytestUsage = 4;  // pytest's exit code for a usage error
 
 class Drive {
  public:
@@ -61,7 +61,7 @@ class Drive {
   }
 
  private:
-  // Returns the exit code if no test is to run.
+  // Starts the pytest processes. Returns an exit code if the run must end without running tests.
   std::optional<TestExit> open_pytest() {
     controller_.emplace(PytestController::Options{*options_.pytest, machine_options().pytest, false,
                                                   options_.divides, deadline_},
@@ -78,7 +78,8 @@ class Drive {
     return std::nullopt;
   }
 
-  // Returns whether tests must run again, because their process was lost before its session ended.
+  // Schedules tests again whose pytest process was lost before its session finished: their teardown
+  // might still have failed. Returns true if any were scheduled.
   bool repeat_unconfirmed() {
     if (!controller_ || exit_ != TestExit::kPassed || exit_of(run_) != TestExit::kPassed) {
       return false;
@@ -146,6 +147,7 @@ class Drive {
   }
 
   void handle_event(const Event& event) {
+    // Process 0 marks events of a pytest process that belong to no test file.
     if (event.process != 0) {
       run_.handle(event);
     } else if (event.type == Event::Type::kFiles && !has_files_) {
@@ -162,7 +164,7 @@ class Drive {
     }
   }
 
-  // A pytest process has ended without a file.
+  // Handles a pytest process that exited while it was not running a test file.
   void take_end_of_pytest(const Event& event) {
     if (!has_files_ && exit_ == TestExit::kPassed) {
       display_.print(event.report.message + event.report.output + "\nquorate: pytest ended with " +
@@ -183,7 +185,7 @@ class Drive {
   void take_signals() {
     for (const int number : signals_.drain()) {
       if (kill_at_ != Instant::never()) {
-        machine_.signal(SIGKILL);
+        machine_.signal(SIGKILL);  // a second signal ends the grace period
         continue;
       }
       const std::string tests = runner::in_words(run_.running().size(), "test");
@@ -220,7 +222,7 @@ class Drive {
   Machine machine_;
   std::optional<PytestController> controller_;
   Instant deadline_;
-  Instant kill_at_ = Instant::never();  // of processes that were asked to end
+  Instant kill_at_ = Instant::never();  // when the grace period of stopped tests ends
   TestExit exit_ = TestExit::kPassed;
   int repetitions_ = 0;
   bool has_files_ = false;

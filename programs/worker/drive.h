@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Drive: runs a plan on this machine while a person watches.
+// Drive: executes a test plan on this machine and shows its progress on the terminal.
 #pragma once
 
 #include <functional>
@@ -12,20 +12,20 @@
 
 namespace quorate::cli {
 
-// Exit codes of `quorate test`, besides 0: everything that should have run has passed.
+// Exit codes of `quorate test`. kPassed means that every selected test has run and none failed.
 enum class TestExit : int {
   kPassed = 0,
   kFailed = 1,
   kUsage = 2,           // the command line is wrong, or there is no test
   kInfrastructure = 3,  // the tests could not be listed or started
   kDeadline = 4,
-  kInterrupted = 130,  // as shells say it
+  kInterrupted = 130,  // 128 + SIGINT, as in shells
 };
 
 struct DriveOptions {
   Duration deadline;   // zero: none
-  std::string folder;  // for files that exist during the run
-  // With pytest, the tests are found by the processes that run them.
+  std::string folder;  // for temporary files of the run
+  // Set for pytest, whose tests are collected by the same processes that run them.
   std::optional<runner::Command> pytest;
   bool whole = false;    // every pytest process imports all files first
   bool divides = false;  // the tests of a file may run in different processes
@@ -37,10 +37,10 @@ struct Driven {
   TestExit exit = TestExit::kPassed;
   Instant began;
   Duration duration;
-  bool has_ended = false;  // the run began and was not stopped, so `exit` is that of exit_of()
+  bool has_ended = false;  // the run finished normally; `exit` comes from exit_of()
 };
 
-// The exit code of a run that was not stopped.
+// Returns the exit code of a run that was not interrupted.
 [[nodiscard]] TestExit exit_of(const runner::Progress& run);
 
 [[nodiscard]] Driven drive(runner::Run& run, Terminal& terminal, const DriveOptions& options);

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate exec: one command on some worker, as if it ran here.
+// quorate exec: runs one command on a worker as if it ran locally.
 //
-// The command is a run of its own with one task. Its output comes directly from the worker while it
-// runs. If the worker cannot be reached from here, the beginning and the end of the output come
-// from the cluster afterwards.
+// The command is submitted as a run with a single task. Its output is streamed directly from the
+// worker. If the worker is not reachable from here, the beginning and the end of the output are
+// fetched from the cluster afterwards.
 #include <sys/ioctl.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -28,19 +28,10 @@
 
 namespace quorate::cli {
 
-// The standard input of `quorate exec`, which travels to the worker with the command.
-
-// The command, its variables and this must fit into one task.
+// Limit for --stdin. The command, its environment and its input must fit into one task.
 inline constexpr size_t kGivenInputMax = size_t{128} * 1024;
 
-// Reads standard input to its end. Refuses more than kGivenInputMax bytes.
-[[nodiscard]] Result<std::string> read_given_input();
-
-// True if the caller has given this process an input that nobody has read: `date | quorate exec`.
-// An input that the calling process uses too, such as a list that a shell reads in a loop, was not
-// given to this one.
-[[nodiscard]] bool has_unread_input();
-
+// Reads standard input until EOF. Fails if it is larger than kGivenInputMax.
 Result<std::string> read_given_input() {
   std::string input(kGivenInputMax + 1, '\0');
   size_t size = 0;
@@ -60,6 +51,8 @@ Result<std::string> read_given_input() {
                 "--stdin passes at most 128 KiB: put the input into a file that the worker sees");
 }
 
+// Returns true if input was redirected to this process and has not been read, as in `date | quorate
+// exec`. Input shared with the parent, such as a list that a shell loop reads, does not count.
 bool has_unread_input() {
   struct stat own = {};
   struct stat callers = {};
@@ -79,37 +72,37 @@ namespace {
 using runner::Machine;
 using runner::TaskUpdate;
 
-constexpr int kTimedOut = 124;  // as timeout(1) says it
-constexpr int kNotRun = 125;    // the command did not run, or nobody knows how it ended
+constexpr int kTimedOut = 124;  // as in timeout(1)
+constexpr int kNotRun = 125;    // the command did not run, or its outcome is unknown
 constexpr int kBySignal = 128;
-constexpr Duration kKeepCommand = Duration::seconds(600);  // the run, after its end
+constexpr Duration kKeepCommand = Duration::seconds(600);  // retention of the finished run
 constexpr Duration kWaitForCommand = Duration::seconds(5);
-constexpr Duration kOutageMax = Duration::seconds(60);  // of the cluster
-// After this time without a worker, the command says what it waits for.
+constexpr Duration kOutageMax = Duration::seconds(60);  // longest cluster outage that is tolerated
+// After waiting this long for a worker, the client prints what it is waiting for.
 constexpr Duration kSilence = Duration::seconds(1);
 constexpr Duration kShortPoll = Duration::millis(10);
-// A command that ends so soon needs no news but that of its end.
+// The first poll waits this long for completion only, which saves round trips for short commands.
 constexpr Duration kShort = Duration::millis(30);
-// The cluster cancels the command if its client has been gone for so long.
+// The cluster cancels the command if the client has not renewed it for this long.
 constexpr Duration kClusterAbsenceMax = Duration::seconds(300);
 constexpr Duration kRenewCommand = Duration::seconds(60);
-// A cluster that does not respond for so long is not told that the command is cancelled.
+// Timeout for the request that cancels the command.
 constexpr Duration kCancelCommandTimeout = Duration::seconds(1);
 
 constexpr Flag kExecFlags[] = {
-    {"--needs", "NAME=N,...", "what the command needs, such as cpu=2,memory=4g,gpu=1"},
-    {"--pool", "POOL", "whose workers may run it (default)"},
-    {"--labels", "NAME,...", "only a worker that has all of these"},
-    {"--time-limit", "DURATION", "end it so long after it has begun on a worker"},
-    {"--wait", "DURATION", "wait at most so long for a worker (without a limit)"},
-    {"--stdin", "", "pass the standard input, up to its end; at most 128 KiB"},
-    {"--dir", "DIRECTORY", "where it runs (here)"},
-    {"--env", "all|none|NAME,...", "which variables of this environment it gets (all)"}};
+    {"--needs", "NAME=N,...", "required resources, such as cpu=2,memory=4g,gpu=1"},
+    {"--pool", "POOL", "the worker pool to run in (default)"},
+    {"--labels", "NAME,...", "run only on a worker with all of these labels"},
+    {"--time-limit", "DURATION", "stop the command after it has run for this long"},
+    {"--wait", "DURATION", "maximum time to wait for a worker (no limit)"},
+    {"--stdin", "", "forward standard input; at most 128 KiB"},
+    {"--dir", "DIRECTORY", "working directory (the current one)"},
+    {"--env", "all|none|NAME,...", "environment variables to forward (all)"}};
 
 constexpr std::string_view kExecHelp =
     R"(It runs in the same directory as here, so the worker must see the same files, for example
-through a shared directory. The exit code is that of the command; 124: it reached its time limit;
-125: it did not run, or nobody knows. If its worker is lost, it runs again on another one.
+through a shared directory. The exit code is the command's; 124: it reached its time limit; 125: it
+did not run, or its outcome is unknown. If its worker is lost, it runs again on another one.
 
 Examples:
   quorate exec -- make check
@@ -123,11 +116,11 @@ struct Remote {
   tasks::NewRun run;
   tasks::NewTask task;
   std::string key;
-  std::optional<Duration> wait;  // for a worker
+  std::optional<Duration> wait;  // maximum time to wait for a worker
 };
 
-// Waits for signals beside the conversation about the command. The first one cancels the command;
-// the second one ends this process at once.
+// A thread that handles signals and renews the run's time limit. The first signal cancels the
+// command; the second one exits this process immediately.
 class Watcher {
  public:
   Watcher(const client::Options& options, const tasks::NewRun& run) : run_(run) {
@@ -140,7 +133,7 @@ class Watcher {
   }
   ~Watcher() {
     ends_ = true;
-    // It sleeps in sigtimedwait(); a signal of our own wakes it.
+    // The thread sleeps in sigtimedwait(), so a signal is needed to wake it.
     pthread_kill(thread_.native_handle(), SIGPIPE);
     thread_.join();
   }
@@ -148,7 +141,7 @@ class Watcher {
   Watcher& operator=(const Watcher&) = delete;
 
   [[nodiscard]] int signal() const { return signal_; }
-  // The reader of the output has gone.
+  // Cancels the command because the reader of our output has closed the pipe.
   void stop_for_broken_pipe() { pthread_kill(thread_.native_handle(), SIGHUP); }
 
  private:
@@ -179,6 +172,7 @@ class Watcher {
         signal_ = number;
         cancel(options);
       } else if (run_.time_limit != Duration()) {
+        // Keep-alive: moves the deadline of the run to kClusterAbsenceMax from now.
         (void)calls.limit(run_, Machine::now() - began + kClusterAbsenceMax).ok();
       }
     }
@@ -191,6 +185,7 @@ class Watcher {
   std::thread thread_;
 };
 
+// Submits the command and follows it until it ends. go() returns the exit code.
 class Conversation {
  public:
   Conversation(Session& session, const Remote& remote)
@@ -208,20 +203,22 @@ class Conversation {
   int go() {
     const Status submitted = submit();
     if (submitted.code() == Code::kUnknownOutcome) {
-      (void)calls_.cancel(remote_.run, "its client had no response").ok();
+      (void)calls_.cancel(remote_.run, "the client received no response to its submission").ok();
       return watcher_.signal() != 0
                  ? kBySignal + watcher_.signal()
-                 : fail("the command may run all the same: " + submitted.message());
+                 : fail("the outcome is unknown, so the command may still run: " +
+                        submitted.message());
     }
     if (!submitted.ok()) {
       return fail(submitted.message());
     }
-    if (watcher_.signal() != 0) {  // it came before there was a run
+    if (watcher_.signal() != 0) {  // the signal arrived before the run existed
       (void)calls_.cancel(remote_.run, "interrupted").ok();
     }
     Instant heard_at = began_;
     for (uint64_t after = 0;;) {
-      // While there is output to read, the cluster is only asked whether the command still runs.
+      // While there is output to read, poll the cluster only briefly to see if the command still
+      // runs.
       const bool is_running = newest_.state == TaskUpdate::State::kRunning;
       const bool is_reading = is_running && (attempt_ != newest_.attempt || can_read());
       const bool is_first = !std::exchange(has_asked_, true);
@@ -238,7 +235,7 @@ class Conversation {
         if (!may_pass || Machine::now() - heard_at > kOutageMax) {
           return fail(events.status().message());
         }
-        continue;  // the command goes on meanwhile
+        continue;  // the command keeps running during the outage
       }
       heard_at = Machine::now();
       after = events->last;
@@ -250,7 +247,7 @@ class Conversation {
         return end();
       }
       if (newest_.state == TaskUpdate::State::kRunning) {
-        // A command that has just begun may end before a connection to its worker is worth it.
+        // Connect to the worker only after a poll without changes: a short command may end first.
         if (events->tasks.empty()) {
           copy_output();
         }
@@ -260,7 +257,7 @@ class Conversation {
         return fail(
             last.ok() && !last->worker.empty()
                 ? last->worker +
-                      " began the command too late. It was cancelled, but may have done a part"
+                      " started the command too late. It was cancelled, but may have partly run"
                 : "no worker could run it in time; 'quorate workers ls' shows them");
       } else if (Machine::now() - began_ >= kSilence && !std::exchange(has_said_, true)) {
         say_what_is_missing();
@@ -271,8 +268,8 @@ class Conversation {
  private:
   using Read = tasks::LiveOutput::Read;
 
-  // A node may have the command although its response did not come. The task has its place in the
-  // run, so it counts once.
+  // Retries on an unknown outcome. That is safe, because a task is identified by its position in
+  // the run and so is added only once.
   [[nodiscard]] Status submit() {
     for (;;) {
       Status status = calls_.submit(remote_.run, 1, {remote_.task}, true);
@@ -290,7 +287,7 @@ class Conversation {
     return kNotRun;
   }
 
-  // How long the command may still wait for its first worker.
+  // Returns the time that remains to wait for the first worker.
   [[nodiscard]] Duration left() const {
     return remote_.wait && newest_.attempt.empty()
                ? std::max(Duration(), began_ + *remote_.wait - Machine::now())
@@ -322,8 +319,8 @@ class Conversation {
     }
   }
 
-  // The cluster has what the worker did not deliver, except for the middle of long outputs. It does
-  // not know which bytes are of the standard error.
+  // Prints the output that the worker did not deliver, using the cluster's copy. That copy lacks
+  // the middle of a long output and does not distinguish stdout from stderr.
   void print_rest() {
     const uint64_t shown = live_.size(newest_.attempt);
     if (shown >= newest_.output_size) {
@@ -341,9 +338,9 @@ class Conversation {
   }
 
   int end() {
-    if (newest_.output_size > 0) {  // it may have ended before we saw it run
+    if (newest_.output_size > 0) {  // the command may have ended before we saw it running
       uint64_t shown = 0;
-      do {  // the worker hangs up if a pager reads nothing for long, but it still has the rest
+      do {  // the worker disconnects a slow reader (a pager) but keeps the output, so reconnect
         shown = live_.size(newest_.attempt);
         copy_output();
       } while (read_ == Read::kSilent && live_.size(newest_.attempt) > shown);
@@ -380,9 +377,9 @@ class Conversation {
   Watcher watcher_;
   tasks::LiveOutput live_;
   TaskUpdate newest_;
-  std::string address_;          // of its worker
-  std::string attempt_;          // whose output was read
-  Read read_ = Read::kNotThere;  // how far its output was read
+  std::string address_;          // address of the task's worker
+  std::string attempt_;          // the attempt whose output is being read
+  Read read_ = Read::kNotThere;  // result of the last read
   bool has_asked_ = false;
   bool has_said_ = false;
 };

@@ -26,14 +26,15 @@ Status Collector::fetch(const KeyedStream& worker) {
   const Result<Bundle> made = read_bundle(*list);
   RETURN_IF_ERROR(made);
   for (const BundleFile& file : made->files) {
-    // A worker must not choose which files of this machine it replaces.
+    // Accept only the requested paths: a worker must not be able to overwrite arbitrary files here.
     const auto is_match = [&](const std::string& glob) {
       return runner::matches_glob(glob, std::string_view(file.path).substr(folder_.size() + 1));
     };
     if (!file.path.starts_with(folder_ + "/") || !file.link.empty() ||
         file.path.find('\0') != std::string::npos ||
         std::none_of(globs_.begin(), globs_.end(), is_match)) {
-      return Status(Code::kInvalidArgument, "it offers a file that nobody wants: " + file.path);
+      return Status(Code::kInvalidArgument,
+                    "the worker offered a file that was not requested: " + file.path);
     }
     RETURN_IF_ERROR(fetch_file(worker, file));
   }
@@ -53,6 +54,7 @@ Status Collector::fetch_file(const KeyedStream& worker, const BundleFile& file) 
   }
   std::error_code error;
   fs::create_directories(path.parent_path(), error);
+  // Download to a temporary name, and rename only after the digest has been verified.
   const std::string part = path.string() + ".quorate-part";
   std::ofstream out(part, std::ios::binary | std::ios::trunc);
   for (uint64_t offset = 0; offset < file.size && out;) {
@@ -82,7 +84,8 @@ namespace {
 
 constexpr std::string_view kContents = "contents ";
 constexpr std::string_view kEnded = "ended ";
-// Fixtures may take long to end. A worker that does not even accept a connection is gone.
+// A short timeout detects dead workers when connecting. Fixture teardown can take much longer, so
+// the response is awaited kWaitsForSessions times.
 constexpr Duration kForSessions = Duration::seconds(5);
 constexpr int kWaitsForSessions = 8;
 constexpr Duration kForFiles = Duration::seconds(30);
@@ -121,7 +124,7 @@ SessionEnds FileSender::end_sessions() {
     const std::lock_guard lock(mutex_);
     addresses = known_;
   }
-  std::vector<KeyedStream> workers;  // all of them end their processes at the same time
+  std::vector<KeyedStream> workers;  // ask all first, so that they tear down in parallel
   for (const std::string& address : addresses) {
     Result<KeyedStream> worker = KeyedStream::connect(address, run_, key_, kForSessions, &hangup_);
     if (worker.ok() && worker->send("end")) {
@@ -184,7 +187,7 @@ bool FileSender::ends_within(Duration time) {
 
 void FileSender::serve_one(const std::string& address, const std::string& run) {
   Status status = send(address, run);
-  // The worker may not have looked at the task yet: then it does not know the key.
+  // The worker learns the key from the task's payload, which it may not have read yet.
   for (int tries = 1; !status.ok() && tries < kTriesMax && !ends_within(kPause); ++tries) {
     status = send(address, run);
   }
@@ -192,7 +195,7 @@ void FileSender::serve_one(const std::string& address, const std::string& run) {
     const std::lock_guard guard(mutex_);
     problems_.push_back("Cannot send the files to a worker: " + status.message());
   }
-  // A worker that was started again has no files, and maybe its old address.
+  // Keep offering the files: a restarted worker may have the same address but no files.
   while (!ends_within(kResendInterval)) {
     (void)send(address, run).ok();
   }
@@ -240,7 +243,7 @@ Status FileSender::send(const std::string& address, const std::string& run) {
   }
   Status sent = send_contents(*worker, files, std::move(missing));
   if (!sent.ok()) {
-    forget(files);  // a file may have changed, so the next try looks at all files again
+    forget(files);  // a file may have changed, so the next attempt lists them again
   } else {
     const std::lock_guard lock(mutex_);
     supplied_.insert(address);
@@ -257,6 +260,7 @@ Status FileSender::send_contents(const KeyedStream& worker, const Files& files,
     }
     const runner::Descriptor content(open(file.path.c_str(), O_RDONLY | O_CLOEXEC));
     std::string bytes(std::min<uint64_t>(file.size, kMessageBytes), '\0');
+    // An empty file is sent as one empty piece.
     for (uint64_t offset = 0; offset == 0 || offset < file.size;) {
       const uint64_t max = std::min<uint64_t>(bytes.size(), file.size - offset);
       const ssize_t count = pread(content.get(), bytes.data(), max, static_cast<off_t>(offset));

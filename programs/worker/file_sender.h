@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// FileSender: sends the files of a project to workers that do not see its folder. Each worker has a
-// thread of its own, so that one that does not respond delays no other.
+// File transfer between a test client and workers that have no access to its directory. FileSender
+// uploads the project; Collector downloads the files that tests produced.
 #pragma once
 
 #include <condition_variable>
@@ -20,16 +20,15 @@
 
 namespace quorate::tasks {
 
-// Collector: fetches the files that tests have made or changed on workers, for --collect.
-
+// Downloads the files that tests created or changed on workers, for --collect.
 class Collector {
  public:
   // The globs are relative to `folder`, an absolute path.
   Collector(std::string folder, std::vector<std::string> globs)
       : folder_(std::move(folder)), globs_(std::move(globs)) {}
 
-  // Writes the files of one worker to their paths. If an earlier worker had other contents for a
-  // path, the name gets a number: "log.txt", "log.2.txt".
+  // Downloads the matching files of one worker. If another worker delivered different contents for
+  // the same path, a number is added to the name: "log.txt", "log.2.txt".
   [[nodiscard]] Status fetch(const KeyedStream& worker);
   [[nodiscard]] size_t count() const { return digests_.size(); }
 
@@ -38,18 +37,19 @@ class Collector {
 
   const std::string folder_;
   const std::vector<std::string> globs_;
-  std::map<std::string, std::string> digests_;  // of the files that were written, by path
+  std::map<std::string, std::string> digests_;  // digests of the written files, by path
 };
 
 struct SessionEnds {
   std::vector<std::string> logs;    // one for each pytest process, for the controller
-  std::vector<std::string> errors;  // one for each worker where something failed after the tests
+  std::vector<std::string> errors;  // one for each worker whose session teardown failed
 };
 
+// Uses one thread per worker, so that an unresponsive worker does not delay the others.
 class FileSender {
  public:
-  // `list` finds the files when the first worker wants them, and again after a worker did not get
-  // them all. `key`: of the run.
+  // `list` builds the file list. It is called when the first worker needs the files, and again
+  // after a failed transfer. `key` is the secret key of the run.
   FileSender(std::string key, std::function<Result<Bundle>()> list)
       : key_(std::move(key)), list_(std::move(list)) {}
   // Does not wait for workers.
@@ -57,15 +57,16 @@ class FileSender {
   FileSender(const FileSender&) = delete;
   FileSender& operator=(const FileSender&) = delete;
 
-  // The worker at this address has a task of the run.
+  // Starts serving the worker at `address`, which has leased `attempt`. Repeated calls are
+  // harmless.
   void serve(const std::string& address, const std::string& attempt);
   // Ends the pytest processes of the run on all its workers.
   [[nodiscard]] SessionEnds end_sessions();
-  // Fetches files from the workers that got those of the project.
+  // Downloads files from every worker that received the project.
   void collect(Collector& collector);
-  // Returns what went wrong since the last call.
+  // Returns the errors that occurred since the last call.
   [[nodiscard]] std::vector<std::string> take_problems();
-  // A failure if the files of the project must not be sent as they are.
+  // Returns an error if `list` rejected the project's files. Retrying does not help then.
   [[nodiscard]] Status refusal();
 
  private:
@@ -76,20 +77,21 @@ class FileSender {
   [[nodiscard]] Status send_contents(const KeyedStream& worker, const Files& files,
                                      std::set<std::string> missing);
   [[nodiscard]] Files files();
-  // The next worker gets a new list, unless there is one already.
+  // Discards the cached list, unless another thread has already replaced it.
   void forget(const Files& files);
+  // Sleeps for `time`. Returns true, possibly early, if the sender is being destroyed.
   [[nodiscard]] bool ends_within(Duration time);
 
   const std::string key_;
   const std::function<Result<Bundle>()> list_;
   Hangup hangup_;
-  std::mutex listing_;  // of files_; held while the files are listed
+  std::mutex listing_;  // guards files_; held while the files are listed
   Files files_;
-  std::mutex mutex_;  // of everything below
+  std::mutex mutex_;  // guards everything below
   std::condition_variable ended_;
   std::set<std::string> known_;     // addresses of all workers
-  std::set<std::string> supplied_;  // of those that have received the files
-  std::string run_;                 // its number
+  std::set<std::string> supplied_;  // addresses of workers that have the files
+  std::string run_;                 // the number of the run
   std::vector<std::string> problems_;
   Status refusal_;
   bool ends_ = false;

@@ -37,21 +37,22 @@
 
 namespace quorate::cli {
 
-// RunFollower: learns from a cluster what happens to a run, on threads of its own, so that the
-// screen and the keyboard never wait for the network.
-
+// The changes that RunFollower has seen since the last drain_updates().
 struct FleetUpdates {
   std::vector<runner::TaskUpdate> tasks;
   std::optional<std::vector<runner::WorkerState>> workers;
-  std::string unfit;           // lines about workers that have left the run, with their errors
-  bool has_no_worker = false;  // all have left it
+  std::string unfit;           // error lines of workers that cannot run this run's tasks
+  bool has_no_worker = false;  // every worker of the pool is unfit
   bool has_ended = false;
-  Status failure;  // the cluster did not respond for the whole time-out
+  Status failure;  // set if the cluster could not be polled
 };
 
+// Polls the cluster for the progress of a run. It uses background threads, so that the display and
+// Ctrl-C never wait for the network.
 class RunFollower {
  public:
-  // `wake` becomes readable when there is news. `files` must outlive this object.
+  // `wake` is an eventfd that is signalled when there are updates. `files` must outlive this
+  // object.
   RunFollower(const client::Options& options, tasks::NewRun run, std::string key, int wake,
               tasks::FileSender& files)
       : options_(options), run_(std::move(run)), key_(std::move(key)), wake_(wake), files_(files) {}
@@ -59,12 +60,12 @@ class RunFollower {
   RunFollower(const RunFollower&) = delete;
   RunFollower& operator=(const RunFollower&) = delete;
 
-  // The run exists now.
+  // Starts the threads once the run exists in the cluster. Further calls do nothing.
   void begin();
-  // The output of this task consists of the results of several tests. To be called before the task
-  // is submitted.
+  // Marks a task whose output encodes the results of several tests.
+  // REQUIRES: the task has not been submitted yet.
   void expect_many_results(runner::TaskPosition task);
-  // Adds the state of the workers to the news. A thread does this from time to time.
+  // Adds the state of the workers to the updates. A background thread calls this periodically.
   void poll_workers(tasks::Calls& calls);
   [[nodiscard]] FleetUpdates drain_updates();
 
@@ -81,9 +82,9 @@ class RunFollower {
   const std::string key_;
   const int wake_;
   tasks::FileSender& files_;
-  std::mutex poll_mutex_;        // of unfit_; taken before the other
-  std::set<std::string> unfit_;  // what the news have said
-  std::mutex mutex_;             // of everything below
+  std::mutex poll_mutex_;        // guards unfit_; acquired before mutex_
+  std::set<std::string> unfit_;  // errors that were already reported
+  std::mutex mutex_;             // guards everything below
   std::condition_variable changed_;
   FleetUpdates updates_;
   std::set<runner::TaskPosition> with_many_results_;
@@ -91,7 +92,7 @@ class RunFollower {
   std::vector<std::thread> threads_;
 };
 
-// A run is cancelled when its client has been gone for so long.
+// The cluster cancels a run if its client has not renewed it for this long.
 inline constexpr Duration kAbsenceMax = Duration::seconds(600);
 
 using runner::Machine;
@@ -100,11 +101,11 @@ using runner::TaskUpdate;
 namespace {
 
 constexpr Duration kWait = Duration::seconds(10);
-constexpr auto kWorkerPollInterval = std::chrono::seconds(1);  // at the workers
+constexpr auto kWorkerPollInterval = std::chrono::seconds(1);
 constexpr Duration kRenewal = Duration::seconds(60);
 constexpr Duration kForText = Duration::seconds(5);
 
-// Returns a text that a worker has kept, or nothing if the worker is gone.
+// Fetches a text that was too long for the cluster from a worker. Returns "" if that fails.
 std::string fetch_text(const std::string& address, const std::string& run, const std::string& key,
                        std::string_view name) {
   const Result<tasks::KeyedStream> worker =
@@ -197,7 +198,8 @@ void RunFollower::follow_tasks() {
   }
 }
 
-// The list of events has no output. It is only needed for a few tasks.
+// Events carry no output. Fetches it for the tasks that need it: failed or flaky ones, and those
+// whose output encodes several results.
 void RunFollower::complete(tasks::Calls& calls, TaskUpdate& update, const std::string& address) {
   if (update.state != TaskUpdate::State::kEnded || !update.report) {
     return;
@@ -212,10 +214,11 @@ void RunFollower::complete(tasks::Calls& calls, TaskUpdate& update, const std::s
   }
   Result<TaskUpdate> details = calls.details(run_, update.task);
   if (!details.ok() || !details->report) {
-    return;  // the verdict counts, even if nobody can explain it
+    return;  // the verdict is still valid without its details
   }
   update = std::move(*details);
   if (has_many_results) {
+    // If the records were truncated to fit into the cluster, the worker has the complete ones.
     const std::string whole =
         tasks::is_partial(update.report->output)
             ? fetch_text(address, tasks::run_of(update.attempt), key_, update.attempt)
@@ -272,6 +275,7 @@ void RunFollower::follow_workers() {
     lock.unlock();
     poll_workers(calls);
     const Instant now = Machine::now();
+    // Keep-alive: moves the deadline of the run to kAbsenceMax from now.
     if (now - renewed_at > kRenewal && calls.limit(run_, now - began + kAbsenceMax).ok()) {
       renewed_at = now;
     }
@@ -289,14 +293,14 @@ using runner::Machine;
 constexpr size_t kTasksPerCall = 1'000;
 constexpr size_t kBytesPerCall = 4 * 1024 * 1024;
 constexpr Duration kKeep = Duration::seconds(24 * 3'600);
-// The cluster may elect a leader meanwhile.
+// Long enough for a leader election.
 constexpr Duration kClusterTimeout = Duration::seconds(60);
 constexpr Duration kWarnAfter = Duration::seconds(1);
-// Cancelled tests may report for so long.
+// Time to wait for the results of cancelled tests.
 constexpr Duration kForCancel = Duration::seconds(5);
-// A cluster that does not respond for so long is not told that the run is cancelled.
+// Timeout for the request that cancels the run.
 constexpr Duration kCancelTimeout = Duration::seconds(1);
-// Tests that pytest has found are submitted together after this.
+// Tests that pytest collects within this interval are submitted as one batch.
 constexpr Duration kGather = Duration::millis(50);
 
 client::Options with_timeouts(client::Options options) {
@@ -304,7 +308,7 @@ client::Options with_timeouts(client::Options options) {
   return options;
 }
 
-// Tells the person once what this process waits for.
+// Prints one warning if a call has been retrying for longer than kWarnAfter.
 client::Options with_retry_warning(client::Options options) {
   options.on_retry = [has_said = false](const Status& last, Duration since) mutable {
     if (since > kWarnAfter && !std::exchange(has_said, true)) {
@@ -410,9 +414,10 @@ class FleetDrive {
     const TestOptions& test = options_.test;
     const Project& project = options_.project;
     std::vector<std::string> more = test.tool == "gtest" ? test.words : std::vector<std::string>();
-    for (const std::string& lock : project.setup.locks) {  // git may ignore them
+    for (const std::string& lock : project.setup.locks) {  // lock files may be ignored by git
       more.push_back(project.setup.folder + "/" + lock);
     }
+    // If pytest's rootdir lies above the project root, the files are sent from there.
     const bool is_higher = controller_ && !controller_->root().empty() &&
                            project.root.starts_with(controller_->root() + "/");
     tasks::ProjectParts parts;
@@ -432,9 +437,10 @@ class FleetDrive {
     return tasks::list_project(parts);
   }
 
-  // ---- begin ------------------------------------------------------------------------------------
+  // ---- start ------------------------------------------------------------------------------------
 
-  // The plan depends on the size of the workers. False if the run cannot begin.
+  // Waits until the pool has a worker, because the plan depends on the workers' CPU counts. Returns
+  // false if the run cannot start.
   bool wait_for_workers() {
     for (bool has_said = false; exit_ == TestExit::kPassed;) {
       Result<std::vector<runner::WorkerState>> workers = calls_.workers(run_.pool);
@@ -485,13 +491,13 @@ class FleetDrive {
     display_.open();
   }
 
-  // Learns the times that the team has measured, for tests that are new on this machine.
+  // Loads test durations from the cluster's history, for tests that have not run on this machine.
   void learn_times() {
     const auto learn = [this](const auto& test) { times_[std::string(test.name)] = test.expected; };
     (void)calls_.history(run_.pool, run_.suite, false, learn).ok();
   }
 
-  // The names of the tests are known, so pytest need not look for them.
+  // Plans a rerun. The test names are already known, so pytest does not have to collect them.
   [[nodiscard]] std::vector<FleetTask> chosen_tests() const {
     std::vector<FleetTask> all;
     for (const std::string& name : *options_.test.only) {
@@ -507,7 +513,7 @@ class FleetDrive {
 
   // ---- submission -------------------------------------------------------------------------------
 
-  // A run of pytest stays open, because tests may have to be repeated.
+  // A pytest run stays open for further submissions, because tests may have to be repeated.
   void submit(std::vector<FleetTask> tasks, bool are_repeated = false) {
     const bool is_last = !options_.pytest;
     std::vector<tasks::NewTask> batch;
@@ -540,12 +546,13 @@ class FleetDrive {
 
   void send(std::vector<tasks::NewTask> batch, bool is_last) {
     if (exit_ != TestExit::kPassed) {
-      return;  // a batch before this one has failed, or the run is cancelled
+      return;  // an earlier batch failed, or the run was cancelled
     }
     if (batch.empty() && next_position_ == 1) {
       has_ended_ = is_last;  // there is nothing to run
       return;
     }
+    // Set before the call: a submission that fails may still have created the run.
     may_exist_ = true;
     const Status status = calls_.submit(run_, next_position_, batch, is_last);
     if (!status.ok()) {
@@ -586,6 +593,8 @@ class FleetDrive {
            Machine::now() >= give_up_at_;
   }
 
+  // Runs until every pytest result is confirmed by a finished session. Tests whose process was lost
+  // before its session ended are submitted again, at most kRepetitionsMax times.
   void run_pytest() {
     for (int repetitions = 0;; ++repetitions) {
       while (!is_over() && (!has_submitted_all_ || tracker_.has_open_tasks())) {
@@ -661,12 +670,12 @@ class FleetDrive {
   void take_signals() {
     for (const int number : signals_.drain()) {
       if (exit_ == TestExit::kInterrupted) {
-        give_up_at_ = Machine::now();
+        give_up_at_ = Machine::now();  // a second signal exits without waiting
         continue;
       }
       const size_t running = tracker_.running().size();
       display_.print("Stopping " + runner::in_words(running, "test") +
-                     (number == SIGINT ? ". Press Ctrl-C again to leave at once.\n" : ".\n"));
+                     (number == SIGINT ? ". Press Ctrl-C again to exit immediately.\n" : ".\n"));
       cancel("interrupted", TestExit::kInterrupted);
     }
   }
@@ -674,7 +683,7 @@ class FleetDrive {
   void cancel(const std::string& reason, TestExit why) {
     exit_ = why;
     const bool is_cancelled = may_exist_ && cancel_in_cluster(reason);
-    // Nobody says how the tests end if the cluster is gone, or if none was accepted.
+    // Do not wait for results if the cluster is unreachable or has not accepted any task.
     give_up_at_ = Machine::now() + (is_cancelled && next_position_ > 1 ? kForCancel : Duration());
   }
 
@@ -689,7 +698,7 @@ class FleetDrive {
     return status.ok();
   }
 
-  // A call that failed because the person wants to leave is no failure.
+  // A call that was aborted by a signal is treated as an interrupt, not as an error.
   void fail(const Status& status) {
     if (runner::Signals::has_any()) {
       take_signals();
@@ -698,7 +707,7 @@ class FleetDrive {
     display_.print("quorate: " + status.message() + "\n");
     exit_ = TestExit::kInfrastructure;
     if (may_exist_) {
-      (void)cancel_in_cluster("its client has failed");
+      (void)cancel_in_cluster("the client has failed");
     }
   }
 
@@ -712,7 +721,7 @@ class FleetDrive {
     }
   }
 
-  // `quorate test rerun` runs what is in the report without a result.
+  // Records the tests that have no result, so that `quorate test rerun` finds them in the report.
   void record_rest() {
     std::vector<std::string> unlisted;
     if (lister_ && !has_submitted_all_) {
@@ -724,7 +733,8 @@ class FleetDrive {
     tracker_.record_rest(unlisted);
   }
 
-  // The fixtures of a session and the checks of plugins may fail after the last test.
+  // Ends the pytest sessions on the workers. Session fixtures and plugin checks can still fail
+  // after the last test.
   void end_sessions() {
     size_t number = 0;
     const tasks::SessionEnds ends = files_.end_sessions();
@@ -740,7 +750,7 @@ class FleetDrive {
     }
   }
 
-  // Fetches what only the workers have: files, and the reason if one has just left the run.
+  // Fetches the files for --collect, and the errors of workers that became unfit at the very end.
   void end_workers() {
     if (exit_ != TestExit::kPassed || next_position_ == 1) {
       return;
@@ -789,7 +799,7 @@ class FleetDrive {
   const tasks::Marker marker_;
   const Instant began_;
   Display display_;
-  runner::Signals signals_;  // before the first thread, which inherits what is blocked
+  runner::Signals signals_;  // precedes all threads, which inherit its signal mask
   const runner::Descriptor wake_;
   std::optional<PytestController> controller_;
   std::unique_ptr<PytestLister> lister_;
@@ -797,11 +807,11 @@ class FleetDrive {
   tasks::Calls calls_;
   tasks::NewRun run_;
   std::map<std::string, Duration> times_;
-  std::vector<FleetTask> files_of_pytest_;  // as they were submitted
+  std::vector<FleetTask> files_of_pytest_;  // kept for resubmission
   tasks::FileSender files_{key_, [this] { return list_files(); }};
   std::unique_ptr<RunFollower> follower_;
   uint64_t next_position_ = 1;
-  bool may_exist_ = false;  // the cluster may know the run
+  bool may_exist_ = false;  // the run may exist in the cluster
   uint32_t cpu_max_ = 1;
   Instant submitted_at_;
   Instant deadline_ =

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// FleetDrive: runs tests on the workers of a cluster while a person watches.
+// FleetDrive: runs tests on the workers of a cluster and shows their progress on the terminal.
 //
-// The cluster has the plan: it assigns tests to workers, repeats them elsewhere and counts each
-// result once. This process submits the tests, shows what happens and writes the reports. If it
-// disappears, the cluster cancels the run after some minutes.
+// The cluster does the scheduling: it assigns tests to workers, retries them elsewhere and counts
+// each result once. This process submits the tests, displays progress and writes the reports. If it
+// dies, the cluster cancels the run after a few minutes.
 #pragma once
 
 #include <optional>
@@ -23,8 +23,8 @@ struct FleetOptions {
   client::Options client;
   const TestOptions& test;
   const runner::Store& store;
-  std::string folder;  // for files that exist during the run
-  // One of both: tests that are known, or how pytest starts, which finds them.
+  std::string folder;  // for temporary files of the run
+  // Exactly one is set: the list of tests, or the pytest command that collects them.
   const runner::Found* found = nullptr;
   std::optional<runner::Command> pytest = {};
   Project project = {};
@@ -32,8 +32,8 @@ struct FleetOptions {
 
 struct FleetRun {
   Driven driven;
-  std::string name;  // of the run in the cluster; empty if it did not begin
-  std::string key;   // for the whole output of its tests
+  std::string name;  // name of the run in the cluster; empty if it did not start
+  std::string key;   // secret key for fetching test output from workers
 };
 
 [[nodiscard]] FleetRun drive_fleet(runner::Tracker& tracker, Terminal& terminal,

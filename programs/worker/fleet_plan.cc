@@ -15,14 +15,14 @@ using runner::Found;
 using runner::Test;
 using runner::TestId;
 
-// Bytes of a name that the cluster accepts, as a family or a lock.
+// The cluster's limit for the name of a family or a lock.
 constexpr size_t kNameBytesMax = 255;
 
 std::string short_name(const std::string& name) {
   return name.size() <= kNameBytesMax ? name : name.substr(name.size() - kNameBytesMax);
 }
 
-// The tests that share fixtures, directly or through others: each list is one task.
+// Groups the tests that share fixtures, directly or transitively. Each group becomes one task.
 std::vector<std::vector<TestId>> group_by_fixtures(const std::vector<Test>& tests) {
   const std::vector<TestId> firsts = runner::firsts_of_groups(tests, &Test::cleans_up);
   std::map<TestId, std::vector<TestId>> groups;
@@ -78,6 +78,7 @@ class Planner {
   }
 
  private:
+  // Returns the groups that `group` depends on.
   [[nodiscard]] std::set<size_t> others_before(size_t group) const {
     std::set<size_t> others;
     for (const TestId id : groups_[group]) {
@@ -89,8 +90,8 @@ class Planner {
     return others;
   }
 
-  // Groups behind those that they wait for. DEPENDS only orders tests, so if groups wait for each
-  // other in a circle, one of them begins.
+  // Sorts the groups topologically. DEPENDS only specifies an order, so a cycle between groups is
+  // not an error: it is broken at the group with the lowest number.
   [[nodiscard]] std::vector<size_t> in_order() const {
     std::vector<size_t> open(groups_.size());
     std::vector<std::vector<size_t>> followers(groups_.size());
@@ -102,7 +103,11 @@ class Planner {
       for (const size_t other : others) {
         followers[other].push_back(group);
       }
-      (others.empty() ? order.push_back(group) : void(left.insert(group)));
+      if (others.empty()) {
+        order.push_back(group);
+      } else {
+        left.insert(group);
+      }
     }
     for (size_t at = 0; at < groups_.size(); ++at) {
       if (at == order.size()) {
@@ -138,7 +143,7 @@ class Planner {
     }
   }
 
-  // Without a resource file, tests run as if they had asked for nothing.
+  // Without a resource file, RESOURCE_GROUPS is ignored, as in CTest.
   [[nodiscard]] std::vector<runner::ResourceGroup> resources_of(const Test& test) const {
     return found_.resources.known() ? test.groups : std::vector<runner::ResourceGroup>();
   }
@@ -150,7 +155,7 @@ class Planner {
     FleetTask task;
     task.task.name = test.name;
     task.task.expected = test.expected;
-    task.task.retries = 0;  // the worker repeats it, and so can tell which tests are flaky
+    task.task.retries = 0;  // the worker retries, so that it can identify flaky tests
     add_needs(test, task.task);
     task.task.payload = to_json(payload);
     task.has_many_results = true;
@@ -183,7 +188,8 @@ class Planner {
     return task;
   }
 
-  // Several tests may run at the same time on the machine, but they leave room for other tasks.
+  // Returns one task for tests that share fixtures. They run in parallel on up to half of the
+  // largest worker's CPUs, which leaves room for other tasks.
   [[nodiscard]] FleetTask together(const std::vector<TestId>& ids) const {
     FleetTask task;
     tasks::Payload payload;
@@ -201,6 +207,7 @@ class Planner {
       payload.resources = std::max(payload.resources, resources, [](const auto& a, const auto& b) {
         return a.size() < b.size();
       });
+      // Renumber the dependencies within the group. Those on other groups become task dependencies.
       for (auto* list : {&test.after, &test.needs, &test.cleans_up}) {
         std::erase_if(*list, [&](TestId other) { return !numbers.contains(other); });
         for (TestId& other : *list) {
@@ -212,7 +219,7 @@ class Planner {
     }
     payload.slots = static_cast<uint32_t>(task.task.cpu);
     payload.retries = options_.retries;
-    task.task.retries = 0;  // the worker repeats single tests, while the fixtures are there
+    task.task.retries = 0;  // the worker retries single tests while the fixtures exist
     task.task.name = task.tests.front() + " and " + std::to_string(ids.size() - 1) + " more";
     task.task.expected = expected / static_cast<int64_t>(task.task.cpu);
     task.task.payload = to_json(payload);
@@ -262,7 +269,7 @@ FleetTask plan_pytest_file(const std::string& file, const TestOptions& options, 
   payload.is_listed = is_listed;
   payload.retries = options.retries;
   FleetTask task;
-  task.task.retries = 0;  // the worker repeats single tests
+  task.task.retries = 0;  // the worker retries single tests
   task.task.name = file;
   task.task.payload = to_json(payload);
   task.task.family = short_name(file);
@@ -274,7 +281,7 @@ std::vector<FleetTask> tasks_with(const std::vector<FleetTask>& tasks,
                                   const std::vector<std::string>& tests) {
   std::set<std::string> wanted(tests.begin(), tests.end());
   for (const std::string& test : tests) {
-    wanted.insert(test.substr(0, test.find("::")));  // the task of a file may not list its tests
+    wanted.insert(test.substr(0, test.find("::")));  // a whole-file task may not list its tests
   }
   std::vector<FleetTask> found;
   std::copy_if(tasks.begin(), tasks.end(), std::back_inserter(found), [&](const FleetTask& task) {

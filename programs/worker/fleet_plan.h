@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// FleetPlan: the tests of a project as tasks of a cluster.
+// FleetPlan: turns the tests of a project into tasks for a cluster.
 //
-// A test is a task, so the cluster knows and proves what became of each. Tests that must run on one
-// machine are one task together: those of CTest that share fixtures, and those of a file of pytest.
+// Normally each test is one task, so that the cluster records the outcome of each. Tests that must
+// run on the same machine share a task: CTest tests with common fixtures, and the tests of a pytest
+// file.
 #pragma once
 
 #include <string>
@@ -17,29 +18,30 @@ namespace quorate::cli {
 
 struct FleetTask {
   tasks::NewTask task;
-  std::vector<std::string> tests;  // empty: only the worker finds out which tests it has
+  std::vector<std::string> tests;  // empty if only the worker discovers the tests
   bool has_many_results = false;
 };
 
 struct FleetPlan {
-  std::vector<FleetTask> tasks;  // a task comes after those that it waits for
+  std::vector<FleetTask> tasks;  // in dependency order
   // Tests that cannot run anywhere, such as disabled ones.
   std::vector<std::pair<std::string, runner::Report>> refused;
 };
 
-// `cpu_max`: of the largest worker. No test may need more.
+// `cpu_max` is the CPU count of the largest worker. The requirements of tests are capped at it.
 [[nodiscard]] FleetPlan plan_tasks(const runner::Found& found, const TestOptions& options,
                                    uint32_t cpu_max);
 
-// Tests of one file of pytest. Those with the same group never run at the same time.
+// Returns one task per test of a pytest file. Tests of the same group never run concurrently.
 [[nodiscard]] std::vector<FleetTask> plan_pytest(const std::string& file,
                                                  const std::vector<std::string>& tests,
                                                  const std::vector<std::string>& groups,
                                                  const TestOptions& options);
-// A whole file, whose tests the worker finds. `is_listed`: the client could import it.
+// Returns one task for a whole file, whose tests the worker collects. `is_listed` means that the
+// client was able to import the file.
 [[nodiscard]] FleetTask plan_pytest_file(const std::string& file, const TestOptions& options,
                                          bool is_listed);
-// Returns the tasks of pytest that run any of these tests.
+// Returns the pytest tasks that run any of `tests`.
 [[nodiscard]] std::vector<FleetTask> tasks_with(const std::vector<FleetTask>& tasks,
                                                 const std::vector<std::string>& tests);
 

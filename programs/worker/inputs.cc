@@ -25,13 +25,13 @@ namespace {
 
 namespace fs = std::filesystem;
 
-// Mounts a folder, or a file, with everything that is mounted below it.
+// Bind-mounts a directory or a file, including everything mounted below it.
 bool show_at(const std::string& from, const std::string& to) {
   return mount(from.c_str(), to.c_str(), nullptr, MS_BIND | MS_REC, nullptr) == 0;
 }
 
-// Without root's rights, only a new user namespace gives the right to mount. The user keeps his
-// number there.
+// An unprivileged process can mount only inside a new user namespace. The user and group IDs are
+// mapped to themselves there.
 bool enter_new_namespace() {
   const std::string user = std::to_string(geteuid());
   const std::string group = std::to_string(getegid());
@@ -43,10 +43,11 @@ bool enter_new_namespace() {
     std::ofstream("/proc/self/uid_map") << user << " " << user << " 1";
     std::ofstream("/proc/self/gid_map") << group << " " << group << " 1";
   }
+  // Keep our mounts from propagating to the rest of the machine.
   return mount(nullptr, "/", nullptr, MS_REC | MS_PRIVATE, nullptr) == 0;
 }
 
-// Shows an entry of a folder in a copy of that folder.
+// Makes a directory entry visible in `copy`: by a bind mount, or by copying a symbolic link.
 bool show(const fs::path& entry, const fs::path& copy) {
   std::error_code error;
   const fs::path target = copy / entry.filename();
@@ -59,11 +60,11 @@ bool show(const fs::path& entry, const fs::path& copy) {
   } else {
     std::ofstream file(target);
   }
-  return show_at(entry, target) || errno == EACCES;  // what this user may not see is left out
+  return show_at(entry, target) || errno == EACCES;  // inaccessible entries are skipped
 }
 
-// A normal user cannot create a folder anywhere. So the nearest existing parent is covered by a
-// copy, in which the path to the folder can be created.
+// Mounts `place`. An unprivileged user may be unable to create the mount point, so the nearest
+// existing ancestor is replaced by a tmpfs that mirrors its entries, and the path is created there.
 bool cover(const Place& place, const std::string& scratch) {
   std::error_code error;
   if (fs::is_directory(place.path, error)) {
@@ -76,7 +77,7 @@ bool cover(const Place& place, const std::string& scratch) {
   fs::create_directories(scratch, error);
   if (mount("quorate", scratch.c_str(), "tmpfs", 0, "mode=755") != 0 ||
       mount(nullptr, scratch.c_str(), nullptr, MS_UNBINDABLE, nullptr) != 0) {
-    return false;  // unbindable: the copy must not contain itself
+    return false;  // unbindable, so that the mirror does not contain itself
   }
   for (const fs::directory_entry& entry : fs::directory_iterator(parent, error)) {
     if (!show(entry.path(), scratch)) {
@@ -89,17 +90,19 @@ bool cover(const Place& place, const std::string& scratch) {
       mount(scratch.c_str(), parent.c_str(), nullptr, MS_MOVE, nullptr) != 0) {
     return false;
   }
+  // A mount over "/" takes effect only after a chroot.
   return parent != "/" || chroot(".") == 0;
 }
 
 Status not_shown(int error) {
-  return Status(Code::kUnavailable, "cannot show the files of the client at their path: " +
+  return Status(Code::kUnavailable, "cannot mount the client's files at their path: " +
                                         std::string(std::strerror(error)));
 }
 
 }  // namespace
 
-// A process makes the namespaces, and goes when they have been opened.
+// A child process creates the namespaces. It waits on the `lifeline` pipe until this process has
+// opened them through /proc, and then exits.
 Result<std::vector<runner::Descriptor>> make_view(const std::vector<Place>& places,
                                                   const std::string& scratch) {
   Result<runner::Pipe> result = runner::make_pipe();
@@ -125,7 +128,7 @@ Result<std::vector<runner::Descriptor>> make_view(const std::vector<Place>& plac
     (void)!read(lifeline->read.get(), &byte, 1);
     _exit(0);
   }
-  result->write.close();  // otherwise its end would not be noticed
+  result->write.close();  // so that read() returns if the child dies
   int error = EIO;
   (void)!read(result->read.get(), &error, sizeof(error));
   std::vector<runner::Descriptor> namespaces;
@@ -137,7 +140,7 @@ Result<std::vector<runner::Descriptor>> make_view(const std::vector<Place>& plac
     const bool is_new = fstat(made.get(), &there) == 0 &&
                         stat(("/proc/self/ns/" + std::string(name)).c_str(), &here) == 0 &&
                         there.st_ino != here.st_ino;
-    if (is_new) {  // a process cannot enter the one that it is in
+    if (is_new) {  // a process cannot re-enter its own user namespace
       namespaces.push_back(std::move(made));
     }
   }
@@ -178,7 +181,7 @@ constexpr Duration kUnusedTimeMax = Duration::seconds(600);
 constexpr int kChangesMax = 20;
 constexpr int kContentMode = 0600;
 constexpr size_t kReadPieceBytes = 1024 * 1024;
-// Digests that are remembered as right. Beyond it the files are read again.
+// Capacity of verified_. When it is full, it is cleared and files are verified again.
 constexpr size_t kVerifiedMax = 100'000;
 
 // Returns false and sets errno if the bytes were not written.
@@ -187,19 +190,19 @@ bool write_at(const std::string& path, uint64_t offset, std::string_view bytes) 
   const ssize_t count =
       !file.is_open() ? -1
                       : pwrite(file.get(), bytes.data(), bytes.size(), static_cast<off_t>(offset));
-  errno = count < 0 ? errno : ENOSPC;  // a part was written: there is no room for the rest
+  errno = count < 0 ? errno : ENOSPC;  // a short write means that the disk is full
   return count == static_cast<ssize_t>(bytes.size());
 }
 
 Status wrong(const std::string& what) { return Status(Code::kInvalidArgument, what); }
-Status nobody_waits() { return wrong("no task of this run waits for files"); }
+Status nobody_waits() { return wrong("no task of this run is waiting for files"); }
 
 }  // namespace
 
 Inputs::Inputs(std::string folder, uint64_t bytes_max)
     : contents_(folder + "/contents"), trees_(folder + "/runs"), bytes_max_(bytes_max) {
   std::error_code error;
-  fs::remove_all(trees_, error);  // of an earlier process, whose tasks have ended with it
+  fs::remove_all(trees_, error);  // left by an earlier process, whose tasks are gone
   fs::create_directories(contents_, error);
   fs::create_directories(trees_, error);
   remove_oldest(contents_, bytes_max_);
@@ -214,7 +217,7 @@ Inputs::Found Inputs::find(const std::string& run, const std::string& key) {
   const Instant now = Machine::now();
   const auto [place, is_new] = runs_.try_emplace(run);
   Run& found = place->second;
-  if (!is_new && found.key != key) {  // a new cluster has taken the place of the old one
+  if (!is_new && found.key != key) {  // same run number, but from a different cluster
     std::error_code error;
     fs::remove_all(tree_of(run), error);
     found = Run();
@@ -260,8 +263,8 @@ std::string Inputs::key_of(const std::string& run) const {
   return found == runs_.end() ? "" : found->second.key;
 }
 
-// Files are not synced, so those of an earlier process may be empty or incomplete after a power
-// failure. Each process reads a file once before it uses it.
+// Cached files are not synced, so they may be truncated after a power failure. Each worker process
+// therefore verifies a file's digest before its first use.
 bool Inputs::has_contents(const std::string& digest) {
   if (verified_.contains(digest)) {
     std::error_code error;
@@ -292,7 +295,7 @@ Result<tasks::Bundle> Inputs::find_made(const std::string& run, const std::strin
   std::unique_lock lock(mutex_);
   const auto found = runs_.find(run);
   if (found == runs_.end() || !found->second.sent) {
-    return wrong("the worker does not have the files of the run any more");
+    return wrong("the worker no longer has the files of the run");
   }
   const std::string own = own_path(found->second.places, folder);
   const std::shared_ptr<const tasks::Bundle> sent = found->second.sent;
@@ -329,7 +332,7 @@ std::string Inputs::read(const std::string& run, const std::string& path, uint64
   return bytes;
 }
 
-// Returns whether a task waits for files of this run.
+// Records activity of the client. Returns true if a task is waiting for the run's files.
 bool Inputs::hear(const std::string& name) {
   const std::lock_guard lock(mutex_);
   const auto found = runs_.find(name);
@@ -356,8 +359,8 @@ Result<std::vector<std::string>> Inputs::take_list(const std::string& name, std:
     }
     if (has_contents(file.digest)) {
       std::error_code error;
-      fs::last_write_time(path_of(file.digest), fs::file_time_type::clock::now(),
-                          error);  // what is used stays
+      // Touch the file: the cache evicts by modification time.
+      fs::last_write_time(path_of(file.digest), fs::file_time_type::clock::now(), error);
     } else {
       upload.missing[file.digest] = file.size;
     }
@@ -395,7 +398,7 @@ Status Inputs::take_piece(const std::string& name, const tasks::Piece& piece) {
   std::map<std::string, uint64_t>& all = uploads_[name].missing;
   const auto missing = all.find(std::string(piece.digest));
   if (missing == all.end()) {
-    return Status::success();  // it came twice
+    return Status::success();  // a duplicate
   }
   const std::string part = path_of(piece.digest) + "." + name;
   std::error_code error;
@@ -403,8 +406,8 @@ Status Inputs::take_piece(const std::string& name, const tasks::Piece& piece) {
     const std::string why = std::strerror(errno);
     fs::remove(part, error);
     uploads_.erase(name);
-    const Status full(Code::kUnavailable, "cannot keep the files of the run: " + why);
-    set_view(name, full);  // otherwise its tasks would wait here for ever
+    const Status full(Code::kUnavailable, "cannot store the files of the run: " + why);
+    set_view(name, full);  // otherwise its tasks would wait forever
     return full;
   }
   if (piece.offset + piece.bytes.size() < missing->second) {
@@ -419,8 +422,8 @@ Status Inputs::take_piece(const std::string& name, const tasks::Piece& piece) {
   return Status::success();
 }
 
-// The client sends such a file again. But one that changes all the time would keep the tasks
-// waiting.
+// Handles a digest mismatch. The client uploads again, but after kChangesMax mismatches the run
+// fails, so that a constantly changing file does not block its tasks forever.
 Status Inputs::refuse_changed(const std::string& name, std::string_view digest) {
   const std::vector<tasks::BundleFile>& files = uploads_[name].bundle.files;
   const auto file = std::find_if(files.begin(), files.end(),
@@ -439,7 +442,8 @@ Status Inputs::refuse_changed(const std::string& name, std::string_view digest) 
   return changed;
 }
 
-// All contents are here.
+// Builds the run's directory tree and its view.
+// REQUIRES: receiving_ is held, and all contents are in the cache.
 void Inputs::finish(const std::string& name, const tasks::Bundle& bundle) {
   const Status copied = copy_files(name, bundle);
   std::vector<Place> places;
@@ -457,7 +461,7 @@ void Inputs::finish(const std::string& name, const tasks::Bundle& bundle) {
     }
   }
   uploads_.erase(name);
-  std::set<std::string> used;  // by runs whose files are still arriving
+  std::set<std::string> used;  // must not be evicted: other uploads need them
   for (const auto& [run, upload] : uploads_) {
     for (const tasks::BundleFile& file : upload.bundle.files) {
       used.insert(file.digest);
@@ -482,7 +486,7 @@ Status Inputs::copy_files(const std::string& name, const tasks::Bundle& bundle) 
   for (size_t at = 0; at < bundle.roots.size() && !error; ++at) {
     fs::create_directories(tree_of(name) + "/" + std::to_string(at), error);
   }
-  // Links come when all folders and files exist, so that nothing is created through one.
+  // Symbolic links are created last, so that no file is written through a link to outside the tree.
   std::vector<std::pair<std::string, std::string>> links;
   for (auto file = bundle.files.begin(); file != bundle.files.end() && !error; ++file) {
     const auto root = std::find_if(

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Inputs: the files that clients have sent for their runs (programs/worker/bundle.h).
+// Inputs: the files that clients have uploaded for their runs (see programs/worker/bundle.h).
 //
-// Contents are kept by their SHA-256 for later runs. Each run has a copy of its own, since tests
-// write into their folders, and processes see it at the path that it has on the client's machine.
+// Contents are cached by their SHA-256 for later runs. Each run gets its own copy, because tests
+// write into their directories. A mount namespace makes the copy appear at the same path as on the
+// client's machine.
 //
-// One thread runs tasks and asks for files; others receive them.
+// Thread-safe: the main thread asks for the files, and the threads of OutputServer receive them.
 #pragma once
 
 #include <cstdint>
@@ -23,61 +24,64 @@
 
 namespace quorate::worker {
 
-// View: this machine as some of its processes see it, with folders that are not there for others.
-
+// A directory that is mounted in a view. A view is a mount namespace that only the processes of one
+// run enter.
 struct Place {
-  std::string path;      // where the processes see the folder; it need not exist
-  std::string contents;  // the folder
+  std::string path;      // mount point in the view; need not exist
+  std::string contents;  // the real directory
 };
 
-// Returns the namespaces in which a process has the view, in the order in which it enters them.
-// They last while one of these descriptors or one of the processes does. `scratch`: a folder that
-// does not exist yet.
+// Creates a view and returns its namespaces in the order in which a process must enter them. They
+// exist as long as a descriptor or a process refers to them. `scratch` is an unused path prefix.
 [[nodiscard]] Result<std::vector<runner::Descriptor>> make_view(const std::vector<Place>& places,
                                                                 const std::string& scratch);
 
-// Returns where this process finds what the processes of the view see at an absolute path.
+// Translates an absolute path in the view to the real path outside it.
 [[nodiscard]] std::string own_path(const std::vector<Place>& places, const std::string& path);
 
-// Returns the words in front of a command that has the view. The next word is its folder.
+// Returns the command prefix that enters the view. It must be followed by the working directory and
+// then the command.
 [[nodiscard]] std::vector<std::string> words_to_enter(
     const std::vector<runner::Descriptor>& namespaces);
 
 class Inputs {
  public:
-  // `bytes_max`: for the contents that are kept.
+  // `bytes_max` limits the size of the content cache.
   Inputs(std::string folder, uint64_t bytes_max);
 
   enum class State : uint8_t { kMissing, kReady, kFailed };
   struct Found {
     State state = State::kMissing;
     std::string error = {};
-    // In front of each command, before its folder; valid until the files are forgotten.
+    // Command prefix from words_to_enter(). Valid until forget_unused() removes the run.
     std::vector<std::string> words = {};
-    Duration silence = {};  // since the client was last heard
+    Duration silence = {};  // time since the last message from the client
     std::vector<Place> places = {};
     bool is_set_up = false;
   };
-  // Returns how far the files of a run are. From the first call on, its client can send them. The
-  // run of another cluster may have the same number, but it has another key.
+  // Returns the state of a run's files. The first call allows the client to upload them. A run of
+  // another cluster may have the same number, and is distinguished by its key.
   [[nodiscard]] Found find(const std::string& run, const std::string& key);
-  // The set-up of the run has succeeded in the files that find() returns now.
+  // Records that the setup command has succeeded in the run's current files.
   void confirm_setup(const std::string& run);
-  // Removes the files of runs that have had no task here for some time. `busy`: runs with tasks.
+  // Removes the files of runs that have been idle for a while. `busy` lists the runs that have
+  // tasks.
   void forget_unused(const std::set<std::string>& busy);
 
-  // Empty if no task has asked for files of this run.
+  // Returns "" if no task has asked for the files of this run.
   [[nodiscard]] std::string key_of(const std::string& run) const;
-  // Returns whether a task waits for the files of this run. They are kept while its client asks.
+  // Returns true if a task is waiting for the run's files. Also counts as a use of the run, so that
+  // its files are kept while the client polls.
   [[nodiscard]] bool is_wanted(const std::string& run);
-  // Returns the digests whose contents are missing.
+  // Accepts the file list and returns the digests of the contents that must be uploaded.
   [[nodiscard]] Result<std::vector<std::string>> take_list(const std::string& run,
                                                            std::string_view text);
   [[nodiscard]] Status take_contents(const std::string& run, std::string_view pieces);
-  // Returns the files below a folder that match a glob and are not as the client has sent them.
+  // Returns the files below `folder` that match a glob and are new or differ from the uploaded
+  // ones.
   [[nodiscard]] Result<tasks::Bundle> find_made(const std::string& run, const std::string& folder,
                                                 const std::vector<std::string>& globs) const;
-  // Returns a piece of a file of the run; it is empty at the end.
+  // Returns a chunk of one of the run's files, or "" at the end of the file or on error.
   [[nodiscard]] std::string read(const std::string& run, const std::string& path,
                                  uint64_t offset) const;
 
@@ -87,7 +91,7 @@ class Inputs {
     State state = State::kMissing;
     std::string error = {};
     std::vector<runner::Descriptor> namespaces = {};
-    int changes = 0;  // files that were not as the client had described them
+    int changes = 0;  // number of digest mismatches during uploads
     Instant heard_at = {};
     Instant used_at = {};
     std::vector<Place> places = {};
@@ -106,18 +110,18 @@ class Inputs {
   [[nodiscard]] Status take_piece(const std::string& run, const tasks::Piece& piece);
   [[nodiscard]] Status refuse_changed(const std::string& name, std::string_view digest);
   void finish(const std::string& name, const tasks::Bundle& bundle);
-  // From now on, the tasks of the run can begin, or the worker refuses them with this reason.
+  // Marks the run as ready, or as failed if `view` is an error.
   void set_view(const std::string& name, Result<std::vector<runner::Descriptor>> view);
   [[nodiscard]] Status copy_files(const std::string& name, const tasks::Bundle& bundle) const;
 
   const std::string contents_;
   const std::string trees_;
   const uint64_t bytes_max_;
-  // Held while files are written and read. If both locks are needed, this one must be taken first.
+  // Held during an upload step; guards uploads_ and verified_. Acquired before mutex_.
   std::mutex receiving_;
   std::map<std::string, Upload> uploads_;
-  std::set<std::string> verified_;  // digests of files that this process has read
-  mutable std::mutex mutex_;        // of everything below; never for long
+  std::set<std::string> verified_;  // digests of cached files verified by this process
+  mutable std::mutex mutex_;        // guards everything below; held only briefly
   std::map<std::string, Run> runs_;
 };
 

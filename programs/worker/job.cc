@@ -26,7 +26,7 @@ Job::Job(const tasks::Shared& shared, std::vector<tasks::Lease> leases,
     if (!payload.ok()) {
       task.error = payload.status().message();
     } else if (!payload->file.empty() && shared_.pytest.empty()) {
-      task.error = "the run of the task has no \"pytest\": the words that start a pytest worker";
+      task.error = "the run of the task has no \"pytest\": the command that starts a pytest worker";
     } else {
       task.payload = std::move(*payload);
     }
@@ -42,7 +42,7 @@ Job::Job(const tasks::Shared& shared, std::vector<tasks::Lease> leases,
   run_ = std::make_unique<runner::Run>(run_options(), runner::Resources());
   add_all();
   const Status begun = run_->begin();
-  if (!begun.ok()) {  // tests of a group depend on each other in a circle
+  if (!begun.ok()) {  // the tests of a group have a dependency cycle
     refuse(begun.message());
   }
 }
@@ -63,7 +63,7 @@ std::optional<runner::Process> Job::next_process() {
   return process;
 }
 
-// The verdict is that of Run::end_command(): only a report can make the command pass.
+// Follows the same rule as Run::end_command(): the command passes only if a report says so.
 void Job::handle_command(const runner::Event& event) {
   if (event.type == runner::Event::Type::kResult && !report_) {
     report_ = event.report;
@@ -72,7 +72,7 @@ void Job::handle_command(const runner::Event& event) {
     return;
   }
   is_running_ = false;
-  if (!report_) {  // the machine could not start it
+  if (!report_) {  // the process could not be started
     report_ = report_of_crash(event.report, event.ending, Duration());
   }
   if (is_failure(report_->outcome)) {
@@ -89,6 +89,7 @@ void Job::handle(const runner::Event& event) {
   }
   const bool is_error =
       event.type == runner::Event::Type::kResult && is_failure(event.report.outcome);
+  // If a file that the client could import fails to load here, this machine is to blame.
   const bool is_of_listed_file = std::any_of(tasks_.begin(), tasks_.end(), [&](const Task& task) {
     return task.payload.is_listed && task.payload.file == event.name;
   });
@@ -110,7 +111,13 @@ std::vector<uint32_t> Job::take_released() {
   return run_ ? run_->take_released() : std::vector<uint32_t>();
 }
 
-void Job::interrupt() { run_ ? run_->interrupt() : command_.reset(); }
+void Job::interrupt() {
+  if (run_) {
+    run_->interrupt();
+  } else {
+    command_.reset();
+  }
+}
 
 std::vector<std::string> Job::give_up() {
   std::vector<std::string> attempts;
@@ -126,7 +133,11 @@ void Job::refuse(const std::string& why) {
   for (Task& task : tasks_) {
     task.error = task.error.empty() ? why : task.error;
   }
-  run_ ? run_->stop() : command_.reset();
+  if (run_) {
+    run_->stop();
+  } else {
+    command_.reset();
+  }
 }
 
 runner::RunOptions Job::run_options() const {
@@ -142,7 +153,7 @@ runner::RunOptions Job::run_options() const {
   return options;
 }
 
-// Adds what the tasks of a run have in common.
+// Adds the environment and working directory that all tasks of the run share.
 runner::Command Job::complete(runner::Command command) const {
   std::vector<std::string> lines = shared_.environment;
   lines.insert(lines.end(), environment_.begin(), environment_.end());
@@ -156,7 +167,7 @@ runner::Command Job::complete(runner::Command command) const {
 
 runner::Command Job::command_of(const Task& task) const {
   runner::Command command = task.payload.command;
-  if (command.adapter.empty()) {  // the limit of a suite is that of each retry
+  if (command.adapter.empty()) {  // a suite keeps its own limit, which applies per retry
     command.time_limit = task.lease.time_limit;
   }
   return command.words.empty() ? command : complete(std::move(command));
@@ -214,8 +225,8 @@ void Job::add_group(const Task& task) {
 }
 
 bool Job::forget(const std::string& attempt) {
-  bool has_changed =
-      false;  // the cluster also names attempts whose results have just arrived there
+  // The cluster may also cancel an attempt whose result was already reported. That changes nothing.
+  bool has_changed = false;
   for (Task& task : tasks_) {
     if (!task.is_reported && task.lease.attempt == attempt) {
       task.is_reported = task.is_forgotten = has_changed = true;
@@ -286,7 +297,7 @@ std::optional<TaskResult> Job::result_of(const Task& task, Instant now) const {
   if (!is_over()) {
     return std::nullopt;
   }
-  // The record of the file says why, if pytest could not start or could not import it.
+  // If pytest could not start or could not import the file, the file's record has the reason.
   Report report = runner::failure("pytest does not find this test here");
   for (const Record& other : run_->ledger().records()) {
     if (other.name == task.payload.file && other.has_failed()) {
@@ -308,7 +319,8 @@ TaskResult Job::single_result(const Task& task, const Report& report) const {
   return result;
 }
 
-// The verdict of the task is that of its tests together. Each of them is in the output.
+// Builds the result of a task with several tests. It passes only if all of them pass; the
+// individual records are encoded in the output.
 TaskResult Job::whole_result(const Task& task, Instant now) const {
   std::vector<Record> records = run_->ledger().records();
   size_t failed = 0;
@@ -319,6 +331,7 @@ TaskResult Job::whole_result(const Task& task, Instant now) const {
       report.message = record.name + ": " + report.message;
     }
     for (runner::Attempt& attempt : record.attempts) {
+      // Clocks differ between machines, so start times are sent relative to the start of the job.
       attempt.started = Instant() + std::max(Duration(), attempt.started - began_);
     }
   }
@@ -326,7 +339,7 @@ TaskResult Job::whole_result(const Task& task, Instant now) const {
     report.message = std::to_string(failed) + " of " + std::to_string(records.size()) +
                      " tests failed; the first one is " + report.message;
   }
-  // A suite may have no test. The client decides whether the whole run has any.
+  // An empty suite is no error here. The client checks that the whole run has at least one test.
   const runner::Conclusion conclusion = runner::conclude(*run_);
   const bool has_passed = conclusion == runner::Conclusion::kPassed ||
                           (conclusion == runner::Conclusion::kEmpty && run_->has_suites());

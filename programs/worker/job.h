@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// Job: what a worker has leased at one time, from its payloads to the results that it reports.
+// Job: a batch of leased tasks, from their payloads to the results that the worker reports.
 //
-// Tasks with the same token are one job: the cluster expects them to run one after the other.
+// Tasks with the same token form one job. The cluster expects them to run sequentially.
 //
-// A job that is a single command, such as that of `quorate exec`, is one process, and the report of
-// that process is its result. Any other job has a Run of its own, the planner that `quorate test`
-// uses on a single machine. So a crash in a process with several tests means the same everywhere:
-// one test has crashed, and the others run again.
+// A job with a single command, as from `quorate exec`, is one process whose report is the result.
+// Any other job uses a runner::Run, the planner that `quorate test` uses on a single machine. A
+// crash of a process with several tests is therefore handled identically everywhere: one test is
+// marked as crashed, and the others run again.
 //
-// A job has no input and output of its own: next_process() returns the next process, and handle()
-// receives its events.
+// A job does no I/O: next_process() returns the next process to start, and handle() receives its
+// events.
 #pragma once
 
 #include <cstdint>
@@ -26,33 +26,34 @@ namespace quorate::worker {
 
 class Job {
  public:
-  // `leases`: at least one. `environment` is added to that of each process.
+  // `environment` is added to the environment of each process.
+  // REQUIRES: `leases` is not empty.
   Job(const tasks::Shared& shared, std::vector<tasks::Lease> leases,
       const std::vector<std::string>& environment);
 
-  // Returns nothing if no process can start now.
+  // Returns nullopt if no process can start now.
   [[nodiscard]] std::optional<runner::Process> next_process();
   void handle(const runner::Event& event);
-  // Returns the ended processes whose descendants no test needs any more.
+  // Returns the finished processes whose descendants are no longer needed by any test.
   [[nodiscard]] std::vector<uint32_t> take_released();
 
-  // The cluster does not want this attempt any more. Returns whether it wants none of the job.
+  // Drops an attempt that the cluster has cancelled. Returns true if that leaves no attempt open.
   bool forget(const std::string& attempt);
   [[nodiscard]] std::vector<std::string> forgotten() const;
-  // Its processes are being ended.
+  // Starts no more processes. The caller stops those that are running.
   void interrupt();
-  // Returns the tool's error if this machine cannot run any task of the run. The job then has no
-  // more results, and give_up() names the attempts that must run elsewhere.
+  // Returns the tool's error if this machine cannot run any task of the run. The job then produces
+  // no more results, and give_up() returns the attempts that must run elsewhere.
   [[nodiscard]] const std::optional<runner::Report>& defect() const { return defect_; }
   [[nodiscard]] std::vector<std::string> give_up();
-  // This machine cannot run it.
+  // Fails all tasks of the job with the message `why`.
   void refuse(const std::string& why);
   [[nodiscard]] bool is_over() const { return run_ ? run_->is_over() : !command_ && !is_running_; }
-  // Returns the final results that were not returned before. `output_size`: what all processes have
-  // written.
+  // Returns the final results that were not returned before. `output_size` is the number of bytes
+  // that the job's processes have written.
   [[nodiscard]] std::vector<tasks::TaskResult> take_results(Instant now, uint64_t output_size);
 
-  // "3-4711": the run and the token.
+  // The run number and the token, such as "3-4711".
   [[nodiscard]] const std::string& batch() const { return batch_; }
   [[nodiscard]] std::string run_number() const { return batch_.substr(0, batch_.find('-')); }
   [[nodiscard]] const tasks::Shared& shared() const { return shared_; }
@@ -63,8 +64,8 @@ class Job {
   struct Task {
     tasks::Lease lease;
     tasks::Payload payload;
-    std::string error;                       // of the payload
-    std::optional<runner::RecordId> record;  // not of pytest, and not with many results
+    std::string error;                       // why the task cannot run, if not empty
+    std::optional<runner::RecordId> record;  // unset for pytest and for groups
     bool is_reported = false;
     bool is_forgotten = false;
   };
@@ -91,9 +92,9 @@ class Job {
   Instant began_;
 
   // These are used if the job is one command.
-  std::optional<runner::Process> command_;  // until it starts
+  std::optional<runner::Process> command_;  // reset when the process starts
   bool is_running_ = false;
-  std::optional<runner::Report> report_;  // it counts when the process has ended
+  std::optional<runner::Report> report_;  // final once the process has exited
 
   // These are used for any other job.
   std::unique_ptr<runner::Run> run_;

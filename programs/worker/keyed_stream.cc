@@ -16,15 +16,15 @@ namespace quorate::tasks {
 namespace {
 
 constexpr size_t kSizeBytes = 4;
-constexpr size_t kFrameBytesMax = 64 * 1024 * 1024;  // a list of some hundred thousand files
-// The hash with which TLS uses such keys.
+constexpr size_t kFrameBytesMax = 64 * 1024 * 1024;  // enough to list several 100,000 files
+// OpenSSL's PSK callbacks require a cipher suite with SHA-256.
 constexpr const char* kCipher = "TLS_AES_128_GCM_SHA256";
 
-// The two sides of a handshake keep this; OpenSSL hands it to the functions below.
+// State of a handshake, passed to the callbacks below as OpenSSL application data.
 struct Handshake {
   std::string run;
-  std::string key;                                                       // of a client
-  const std::function<std::string(const std::string&)>* find = nullptr;  // of a server
+  std::string key;                                                       // client only
+  const std::function<std::string(const std::string&)>* find = nullptr;  // server only
 };
 
 constexpr SSL_psk_client_cb_func kTellKey = [](SSL* tls, const char*, char* run, unsigned run_max,
@@ -46,14 +46,14 @@ unsigned ask_for_key(SSL* tls, const char* run, unsigned char* key, unsigned key
     return 0;
   }
   std::copy(found.begin(), found.end(), key);
-  return static_cast<unsigned>(found.size());  // zero: there is no such key
+  return static_cast<unsigned>(found.size());  // zero rejects the client
 }
 
 std::shared_ptr<SSL_CTX> make_context(const SSL_METHOD* method) {
   std::shared_ptr<SSL_CTX> context(SSL_CTX_new(method), SSL_CTX_free);
   SSL_CTX_set_min_proto_version(context.get(), TLS1_3_VERSION);
   SSL_CTX_set_ciphersuites(context.get(), kCipher);
-  SSL_CTX_set_num_tickets(context.get(), 0);  // nobody comes back with one
+  SSL_CTX_set_num_tickets(context.get(), 0);  // sessions are never resumed
   return context;
 }
 
@@ -63,20 +63,20 @@ Status unreachable(const std::string& address, const std::string& why) {
 
 void set_socket_timeout(int socket, Duration timeout) {
   const timeval time_value = {timeout.millis() / 1'000, timeout.millis() % 1'000 * 1'000};
-  for (const int option : {SO_RCVTIMEO, SO_SNDTIMEO}) {  // the second one also limits connect()
+  for (const int option : {SO_RCVTIMEO, SO_SNDTIMEO}) {  // SO_SNDTIMEO also limits connect()
     (void)setsockopt(socket, SOL_SOCKET, option, &time_value, sizeof(time_value));
   }
   const int on = 1;
   (void)setsockopt(socket, IPPROTO_TCP, TCP_NODELAY, &on, sizeof(on));
 }
 
-// A socket, and what makes it known to a Hangup.
+// A socket and its registration with a Hangup.
 struct Connected {
   runner::Descriptor socket;
   std::shared_ptr<void> hangup;
 };
 
-// `address`: host:port, with brackets around an address of IPv6.
+// `address` is host:port, with an IPv6 address in brackets.
 Result<Connected> connect_to(const std::string& address, Duration timeout,
                              const std::function<std::shared_ptr<void>(int)>& announce) {
   const size_t colon = std::min(address.rfind(':'), address.size());
@@ -145,7 +145,8 @@ Result<KeyedStream> KeyedStream::connect(const std::string& address, const std::
   RETURN_IF_ERROR(made);
   const std::shared_ptr<SSL_CTX> context = make_context(TLS_client_method());
   SSL_CTX_set_psk_client_callback(context.get(), kTellKey);
-  SSL_CTX_set_verify(context.get(), SSL_VERIFY_PEER, nullptr);  // a certificate will not do
+  // no CA is loaded, so certificates are rejected
+  SSL_CTX_set_verify(context.get(), SSL_VERIFY_PEER, nullptr);
   KeyedStream stream(std::move(made->socket), context.get());
   stream.hangup_ = std::move(made->hangup);
   Handshake own = {run, key};
@@ -214,7 +215,7 @@ Status KeyedStream::read(char* bytes, size_t size) const {
     errno = 0;
     const int count = SSL_read(tls_.get(), bytes, static_cast<int>(size));
     if (count <= 0) {
-      return errno == EAGAIN ? Status(Code::kTimeout, "the other side is silent")
+      return errno == EAGAIN ? Status(Code::kTimeout, "timed out waiting for the peer")
                              : Status(Code::kUnavailable, "the connection was lost");
     }
     bytes += count;
@@ -224,7 +225,7 @@ Status KeyedStream::read(char* bytes, size_t size) const {
 }
 
 bool KeyedStream::has_gone() const {
-  char byte = 0;  // the announcement that it closes the connection counts, too
+  char byte = 0;  // pending data can only be the TLS close_notify
   return recv(socket_.get(), &byte, 1, MSG_PEEK | MSG_DONTWAIT) >= 0;
 }
 

@@ -1,24 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
-// KeyedStream: a connection between a worker and the client of a run. Both have the key of the run
-// from the cluster. It encrypts the connection (TLS 1.3) and takes the place of certificates: a
-// side that does not know the key gets no connection.
+// KeyedStream: a direct connection between a worker and the client of a run. It uses TLS 1.3 with
+// the run's key, which both sides know, as a pre-shared key. No certificates are needed, and a peer
+// without the key cannot connect.
 //
-// Both sides send messages: their size in four bytes, the lowest first, and so many bytes. A client
-// sends one of these:
+// Each message is a 4-byte little-endian length followed by that many bytes. The requests of the
+// client and the responses of the worker are:
 //
-//   output ATTEMPT FROM   "ok", and the output of the task from this byte on, as it comes; an empty
-//                         message when the task has ended. "none": there is no output.
-//   wanted                "yes" if a task waits for the files of the run
-//   list JSON             "ok", and the digests of the contents that are missing (bundle.h)
+//   output ATTEMPT FROM   "ok", then the task's output from byte FROM as it is written, then an
+//                         empty message when the task has ended. "none" if there is no output.
+//   wanted                "yes" if a task is waiting for the files of the run
+//   list JSON             "ok" and the digests of the missing contents (bundle.h)
 //   contents PIECES       "ok"
-//   end                   "ended" when the pytest processes of the run have ended, their logs, and
-//                         the errors of their sessions
-//   text NAME             "ok " and a text that is too long for the cluster: for an attempt, all
-//                         its records; for kDefectText, why the worker has left the run
-//   made FOLDER GLOBS     one per line: the list of the matching files that tasks have changed
-//   read OFFSET PATH      "ok " and a piece of such a file
+//   end                   ends the run's pytest processes; "ended", their logs, and the errors
+//                         of their sessions
+//   text NAME             "ok " and a text that is too long for the cluster: all records of an
+//                         attempt, or for kDefectText why the worker cannot run the tasks
+//   made FOLDER GLOBS     (one per line) the list of matching files that tasks have changed
+//   read OFFSET PATH      "ok " and a chunk of such a file
 //
-// "error" and a text: the request was refused.
+// A rejected request gets "error " and a message.
 #pragma once
 
 #include <openssl/ssl.h>
@@ -35,40 +35,42 @@
 
 namespace quorate::tasks {
 
-// A response with arbitrary bytes begins with this.
+// Prefix of responses with arbitrary bytes, which could otherwise be mistaken for an error.
 inline constexpr std::string_view kPieceMark = "ok ";
 inline constexpr std::string_view kDefectText = "defect";
 
-// Ends the waits of other threads for silent workers.
+// Aborts the blocking socket calls of other threads.
 class Hangup {
  public:
-  // Closes all connections that were made with this object, and those that will be.
+  // Shuts down all current and future connections that use this object.
   void hang_up();
 
  private:
   friend class KeyedStream;
-  // hang_up() reaches the socket until the result is destroyed.
+  // Registers the socket until the returned handle is destroyed.
   [[nodiscard]] std::shared_ptr<void> add(int socket);
 
-  std::mutex mutex_;  // of everything below
+  std::mutex mutex_;  // guards everything below
   std::set<int> sockets_;
   bool has_ended_ = false;
 };
 
 class KeyedStream {
  public:
-  // `address`: host:port of a worker. `run`: the number of the run, by which it knows the key. All
-  // waits end after `timeout` at the latest, or by `hangup`, which must outlive the connection.
+  // Connects to the worker at `address` (host:port), which looks up the key by the run number
+  // `run`. Every blocking call ends after `timeout`, or through `hangup`, which must outlive the
+  // connection.
   [[nodiscard]] static Result<KeyedStream> connect(const std::string& address,
                                                    const std::string& run, const std::string& key,
                                                    Duration timeout, Hangup* hangup = nullptr);
-  // Returns false if the other side has gone.
+  // Returns false if the connection is lost.
   [[nodiscard]] bool send(std::string_view message) const;
-  // Nothing comes any more: unavailable. Nothing came for too long: timeout.
+  // Returns kUnavailable if the connection is closed, and kTimeout if nothing arrives in time.
   [[nodiscard]] Result<std::string> receive() const;
-  // Sends a request and returns the response. Fails if the request was refused.
+  // Sends a request and returns the response. An "error" response becomes a Status.
   [[nodiscard]] Result<std::string> ask(std::string_view request) const;
-  // Returns whether the other side has closed the connection. It must have nothing left to say.
+  // Returns true if the peer has closed the connection.
+  // REQUIRES: no further message is expected from the peer.
   [[nodiscard]] bool has_gone() const;
   [[nodiscard]] const std::string& run() const { return run_; }
 
@@ -88,9 +90,9 @@ class KeyedStream {
 
 class KeyedServer {
  public:
-  // `find_key` returns the key of a run, or nothing. It is called by several threads.
+  // `find_key` returns the key of a run, or "" if it is unknown. It must be thread-safe.
   explicit KeyedServer(std::function<std::string(const std::string& run)> find_key);
-  // Waits for the handshake, as long as the socket allows.
+  // Performs the TLS handshake. Blocks for up to the socket's timeout.
   [[nodiscard]] Result<KeyedStream> accept(runner::Descriptor socket) const;
 
  private:
@@ -98,7 +100,7 @@ class KeyedServer {
   const std::shared_ptr<SSL_CTX> context_;
 };
 
-// "3" of "3-17-4711".
+// Returns the run number of an attempt ID: "3" for "3-17-4711".
 [[nodiscard]] std::string run_of(std::string_view attempt);
 
 }  // namespace quorate::tasks

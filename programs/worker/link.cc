@@ -19,7 +19,7 @@ namespace quorate::worker {
 
 namespace {
 
-// A longer file is rewritten with the open entries only.
+// Above this size, the journal is compacted to its open entries.
 constexpr uint64_t kSizeMax = 4 * 1024 * 1024;
 constexpr int kJournalMode = 0600;
 constexpr uint32_t kJournalFormat = 1;
@@ -51,7 +51,7 @@ Result<Journal> Journal::open(const std::string& path) {
     return Status(Code::kPreconditionFailed,
                   path + " was written by a later release: use that one, or remove the file");
   }
-  // The last line may be cut: the process died while it wrote it.
+  // An incomplete last line is ignored: the process died while writing it.
   for (size_t end = rest.find('\n'); end != std::string_view::npos; end = rest.find('\n')) {
     journal.take_line(rest.substr(0, end));
     rest.remove_prefix(end + 1);
@@ -116,12 +116,12 @@ void Journal::finish(const std::vector<std::string>& attempts) {
   }
   append(lines);
   if (size_ > kSizeMax) {
-    // If there is no room for a new file, the old one continues to grow.
+    // If compaction fails (disk full), keep appending and try again after another kSizeMax bytes.
     size_ = rewrite().ok() ? size_ : 0;
   }
 }
 
-// A line that cannot be written costs a repetition after a crash, and nothing now.
+// Write errors are ignored. At worst, a task runs again after a crash.
 void Journal::append(const std::string& lines) {
   const ssize_t count = ::write(file_.get(), lines.data(), lines.size());
   size_ += count > 0 ? static_cast<uint64_t>(count) : 0;
@@ -152,7 +152,7 @@ using tasks::TaskResult;
 namespace {
 
 constexpr Duration kTakeWait = Duration::seconds(20);
-constexpr Duration kBeatWithTasks = Duration::millis(500);  // the cluster may want to stop one
+constexpr Duration kBeatWithTasks = Duration::millis(500);  // bounds the delay of a cancellation
 constexpr int kBeatsPerLease = 3;
 constexpr Duration kPause = Duration::millis(200);  // after a call that failed
 constexpr size_t kReportMax = 1'000;
@@ -164,7 +164,7 @@ std::chrono::nanoseconds in_nanos(Duration duration) {
   return std::chrono::nanoseconds(duration.nanos());
 }
 
-// Another call may succeed later.
+// Returns true if the error is transient.
 bool may_pass(const Status& status) { return row_of(status.code()).retry != Retry::kNo; }
 
 std::vector<std::string> attempts_of(const std::vector<TaskResult>& results) {
@@ -286,7 +286,7 @@ void Link::drain() {
 
 void Link::leave() {
   client::Options options = options_;
-  options.timeout = Duration::seconds(2);  // otherwise the cluster notices it by itself
+  options.timeout = Duration::seconds(2);  // best effort: otherwise the lease expires
   (void)Calls(options).leave(offer_).ok();
 }
 
@@ -295,8 +295,9 @@ void Link::pause(Duration duration) {
   changed_.wait_for(lock, in_nanos(duration), [this] { return ends_; });
 }
 
-// Only one thread registers; the others notice that the instance has changed. Two at once would
-// replace each other, as two workers of one name do.
+// Registers unless another thread has already replaced the instance `known`. Registrations are
+// serialized, because two concurrent ones would evict each other like two workers with the same
+// name.
 Status Link::register_again(Calls& calls, uint64_t known) {
   const std::lock_guard alone(registering_);
   {
@@ -312,8 +313,9 @@ Status Link::register_again(Calls& calls, uint64_t known) {
   return Status::success();
 }
 
-// A worker that is alive loses its lease only if another process registers with the same name. Once
-// is no reason to give up: it may have been an earlier process of this worker.
+// Called when the lease is lost. With recent heartbeats, that can only mean that another process
+// has registered under the same name. A single occurrence may stem from an earlier process of this
+// worker, so the worker gives up and returns true only after kReplacedMax in a row.
 bool Link::was_replaced() {
   const std::lock_guard lock(mutex_);
   const Instant now = runner::Machine::now();
@@ -332,7 +334,8 @@ bool Link::was_replaced() {
   return true;
 }
 
-// Returns whether the caller may go on at once.
+// Handles the status of a call, and registers again if the cluster no longer knows the worker.
+// Returns true if the caller can continue without a pause.
 bool Link::handle_trouble(Calls& calls, uint64_t instance, const Status& status) {
   if (status.ok()) {
     const std::lock_guard lock(mutex_);
@@ -351,7 +354,7 @@ bool Link::handle_trouble(Calls& calls, uint64_t instance, const Status& status)
     failure_ = status;
     wake_up();
   } else if (!std::exchange(is_away_, true)) {
-    log_("the cluster does not respond; tasks go on: " + status.message());
+    log_("the cluster does not respond; tasks keep running: " + status.message());
   }
   return false;
 }
@@ -363,7 +366,7 @@ void Link::take_all() {
   });
   uint64_t number = 0;
   uint64_t instance = 0;
-  std::optional<uint64_t> last;  // nothing: lease_tasks() must compare what both sides know
+  std::optional<uint64_t> last;  // cursor for next(); unset: reconcile with lease_tasks()
   while (true) {
     {
       const std::lock_guard lock(mutex_);
@@ -378,7 +381,7 @@ void Link::take_all() {
              : calls.lease_tasks(offer_, instance, ++number, held(), Calls::Want::kAll);
     if (!taken.ok()) {
       last.reset();
-      // A response that got lost is no trouble: lease_tasks() gives its tasks back.
+      // A lost response is harmless: the next lease_tasks() releases the tasks that never arrived.
       if (taken.status().code() != Code::kUnknownOutcome &&
           !handle_trouble(calls, instance, taken.status())) {
         pause(kPause);
@@ -386,6 +389,7 @@ void Link::take_all() {
       continue;
     }
     (void)handle_trouble(calls, instance, Status());
+    // After a long poll without tasks, reconcile again.
     last = last && taken->leases.empty() ? std::nullopt : std::optional(taken->last);
     accept(std::move(*taken));
   }
@@ -397,7 +401,7 @@ void Link::accept(tasks::Taken taken) {
   std::erase_if(taken.leases, [this](const tasks::Lease& lease) {
     return stopped_.contains(lease.attempt) || !held_.insert(lease.attempt).second;
   });
-  stopped_.clear();  // later responses do not have them any more
+  stopped_.clear();  // later responses no longer contain these attempts
   if (!taken.leases.empty()) {
     updates_.taken.push_back(std::move(taken));
     wake_up();
@@ -405,7 +409,7 @@ void Link::accept(tasks::Taken taken) {
   }
 }
 
-// The cluster takes back the tasks that it has leased to this worker meanwhile.
+// Tells the cluster to assign no more tasks, and to take back those that have not arrived here.
 void Link::take_no_more(uint64_t number) {
   Calls calls(options_, [this] { return has_ended(); });
   while (!has_ended()) {
@@ -423,7 +427,9 @@ void Link::take_no_more(uint64_t number) {
   }
 }
 
-// An attempt that is to be stopped and was not in `held` may still be on its way to this worker.
+// Processes the cancellations in a heartbeat response. The lease of an unknown attempt may still be
+// in flight, so such an attempt is remembered in stopped_ and confirmed right away. REQUIRES:
+// mutex_ is held, and `held` is sorted.
 void Link::take_orders(const tasks::verbs::Beaten& beaten, const std::vector<std::string>& held) {
   std::vector<std::string> unknown;
   for (const tasks::verbs::Attempt& order : beaten.stop) {
@@ -460,8 +466,8 @@ void Link::beat_all() {
     if (beaten.ok()) {
       take_orders(*beaten, held);
     }
-    // A worker that gets its first task looks sooner whether it shall stop it, but not at once:
-    // most tasks are short.
+    // With tasks, heartbeats are more frequent so that cancellations arrive quickly. The first task
+    // does not trigger one immediately, because most tasks are short.
     if (held_.empty()) {
       changed_.wait_for(lock, in_nanos(usual), [&] { return ends_ || !held_.empty(); });
     }
@@ -477,7 +483,7 @@ void Link::report_all() {
   while (true) {
     has_results_.wait(lock, [this] { return ends_ || !results_.empty() || !refusals_.empty(); });
     if (ends_) {
-      return;  // the journal has the rest
+      return;  // unsent results remain in the journal
     }
     if (!refusals_.empty()) {
       const Refusal refusal = std::move(refusals_.front());
@@ -502,7 +508,7 @@ void Link::report_all() {
 }
 
 void Link::give_back(Calls& calls, const Refusal& refusal) {
-  log_("gives tasks back: " + refusal.why);
+  log_("returning tasks to the cluster: " + refusal.why);
   Status status = calls.give_back(offer_.pool, refusal.attempts, refusal.why);
   while (!status.ok() && may_pass(status) && !has_ended()) {
     pause(kPause);
@@ -516,7 +522,7 @@ bool Link::has_ended() const {
   return ends_;
 }
 
-// Repeats the call until the cluster has acknowledged the results, or has refused them for ever.
+// Retries until the cluster acknowledges the results or rejects them permanently.
 void Link::send(Calls& calls, const std::vector<TaskResult>& results) {
   Status status = calls.report(offer_.pool, results);
   while (!status.ok() && may_pass(status)) {
@@ -527,14 +533,14 @@ void Link::send(Calls& calls, const std::vector<TaskResult>& results) {
     }
     status = calls.report(offer_.pool, results);
   }
-  if (!status.ok() && results.size() > 1) {  // one of them is to blame
+  if (!status.ok() && results.size() > 1) {  // send them singly to isolate the rejected one
     for (const TaskResult& result : results) {
       send(calls, {result});
     }
     return;
   }
   if (!status.ok()) {
-    log_("the cluster refuses the result of " + results.front().attempt + ": " + status.message());
+    log_("the cluster rejected the result of " + results.front().attempt + ": " + status.message());
   }
   forget(attempts_of(results));
 }

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Link: the conversations of a worker with the cluster. Each has a thread of its own, because each
-// may wait:
-//   next    for tasks, up to 20 s
-//   beat    says that the worker is alive, and receives which attempts to stop
-//   report  sends results until the cluster has acknowledged them
+// Link: a worker's communication with the cluster. It runs three threads, because each may block:
 //
-// The thread that runs the tasks never waits for the cluster. It collects the news when the
+//   next    long-polls for tasks, for up to 20 s
+//   beat    sends heartbeats, whose responses list the attempts to stop
+//   report  sends results until the cluster acknowledges them
+//
+// The thread that runs the tasks never waits for the cluster. It calls drain_updates() when the
 // descriptor `wake` becomes readable.
 #pragma once
 
@@ -27,24 +27,24 @@
 
 namespace quorate::worker {
 
-// Journal: what a worker has begun, and the results that the cluster has not acknowledged yet. A
-// worker that was killed reads it when it starts again.
+// Journal: records the attempts that a worker has started and the results that the cluster has not
+// acknowledged yet. A worker that was killed replays it on restart.
 //
-// It is a file of lines, to which every change is appended:
+// It is an append-only text file:
 //   format 1              the first line
 //   began 3-17-4711
 //   result {"attempt":"3-17-4711","verdict":"passed",...}
-//   done 3-17-4711        the cluster knows the result, or does not want one
-// It survives the end of the process, not that of the machine: after a power cut the cluster misses
-// the worker and runs its tasks elsewhere, so waiting for the disk would gain nothing.
-
+//   done 3-17-4711        the cluster has the result, or does not need one
+//
+// The file survives a crash of the process but is never synced. After a power failure the worker's
+// lease expires and its tasks run elsewhere, so syncing would gain nothing.
 class Journal {
  public:
-  // Reads what an earlier process has left in the file.
+  // Opens the file and replays the entries of an earlier process.
   [[nodiscard]] static Result<Journal> open(const std::string& path);
 
-  // Returns the results that the earlier process has not reported. Attempts that it had begun are
-  // lost.
+  // Returns the unacknowledged results. An attempt that was started but has no result is reported
+  // as lost.
   [[nodiscard]] std::vector<tasks::TaskResult> unreported() const;
 
   void begin(const std::vector<std::string>& attempts);
@@ -60,42 +60,42 @@ class Journal {
   std::string path_;
   runner::Descriptor file_;
   uint64_t size_ = 0;
-  std::map<std::string, std::string> open_;  // by attempt: the result as JSON; empty while it runs
+  std::map<std::string, std::string> open_;  // result JSON by attempt; empty while it runs
 };
 
 struct LinkUpdates {
   std::vector<tasks::Taken> taken;
-  std::vector<std::string> stop;  // attempts that do not count any more
+  std::vector<std::string> stop;  // attempts that the cluster has cancelled
 };
 
 class Link {
  public:
-  // `log`: one line for the person who runs the worker.
+  // `log` prints one line for the operator. It is called from several threads.
   Link(const client::Options& options, tasks::WorkerOffer offer, Journal journal, int wake,
        std::function<void(const std::string&)> log);
   ~Link();
   Link(const Link&) = delete;
   Link& operator=(const Link&) = delete;
 
-  // Registers the worker and begins. Fails only if the cluster refuses it.
+  // Registers the worker and starts the threads. Retries until the cluster accepts or rejects it.
   [[nodiscard]] Status start();
   [[nodiscard]] LinkUpdates drain_updates();
-  // The attempts run from now on.
+  // Records in the journal that these attempts have started.
   void begin(const std::vector<std::string>& attempts);
   void report(std::vector<tasks::TaskResult> results);
-  // The processes of these attempts have ended, as the cluster wanted. It keeps their locks until
-  // it knows that.
+  // Confirms that the processes of cancelled attempts have exited. The cluster does not release
+  // their locks before that.
   void confirm_stop(const std::vector<std::string>& attempts);
-  // They have not begun, because this machine cannot run any task of their runs.
+  // Returns attempts to the cluster because this machine cannot run any task of their runs.
   void refuse(const std::vector<std::string>& attempts, const std::string& why);
 
-  // Takes no more tasks.
+  // Stops leasing new tasks.
   void drain();
-  // It has no task, and all results were acknowledged.
+  // Returns true if the worker has no tasks and all its results are acknowledged.
   [[nodiscard]] bool is_clear() const;
-  // Returns why the worker cannot go on, or success while it can.
+  // Returns the error that forces the worker to exit, or success.
   [[nodiscard]] Status failure() const;
-  // Removes the worker from the cluster. What it still had runs elsewhere.
+  // Removes the worker from the cluster, which reassigns its remaining tasks.
   void leave();
 
  private:
@@ -126,20 +126,20 @@ class Link {
   const int wake_;
   const std::function<void(const std::string&)> log_;
 
-  std::mutex registering_;               // taken before the other
-  mutable std::mutex mutex_;             // of everything below
-  std::condition_variable changed_;      // a task came, or the end
-  std::condition_variable has_results_;  // or refusals, or the end
+  std::mutex registering_;               // acquired before mutex_
+  mutable std::mutex mutex_;             // guards everything below
+  std::condition_variable changed_;      // signalled on new tasks, drain and shutdown
+  std::condition_variable has_results_;  // signalled on results, refusals and shutdown
   Journal journal_;
   LinkUpdates updates_;
-  std::set<std::string> held_;     // from the lease until its result is acknowledged
-  std::set<std::string> stopped_;  // before they arrived here; they must not begin
+  std::set<std::string> held_;     // attempts that are leased and not yet acknowledged
+  std::set<std::string> stopped_;  // cancelled before their lease arrived; must not start
   std::deque<tasks::TaskResult> results_;
   std::deque<Refusal> refusals_;
   uint64_t instance_ = 0;
-  Instant heard_at_;     // when the cluster last accepted a beat
+  Instant heard_at_;     // time of the last successful heartbeat
   Instant replaced_at_;  // when another process last took this worker's name
-  int replaced_ = 0;     // how often that happened in a short time
+  int replaced_ = 0;     // number of recent replacements
   bool drains_ = false;
   bool ends_ = false;
   bool is_away_ = false;  // the cluster does not respond

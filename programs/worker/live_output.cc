@@ -14,9 +14,9 @@ constexpr Duration kSilenceMax = Duration::seconds(3);
 constexpr std::string_view kCutBegin = "\n[... ";
 constexpr std::string_view kCutEnd = " bytes left out ...]\n";
 
-// The line in `kept` that replaces the middle of an output. The output may contain such lines, too:
-// the right one has the number of bytes that are missing. If the worker has cut the output twice,
-// no line has it, and the first one is right.
+// Finds the marker line that replaces the middle of an output. The output itself may contain
+// similar lines, so the marker is identified by its count of missing bytes. If the output was
+// truncated twice, no count matches and the first marker is used.
 std::string_view find_cut(std::string_view kept, uint64_t size) {
   std::string_view first;
   for (size_t at = kept.find(kCutBegin); at < kept.size(); at = kept.find(kCutBegin, at + 1)) {
@@ -86,7 +86,7 @@ LiveOutput::Read LiveOutput::read(const std::string& address, const std::string&
   }
   const Result<KeyedStream> worker =
       KeyedStream::connect(address, run_of(attempt), key_, kSilenceMax);
-  if (!worker.ok()) {  // the worker forgets the key with the output
+  if (!worker.ok()) {  // the worker forgets the key when it removes the output
     return worker.status().code() == Code::kNotFound ? Read::kNotThere : Read::kUnreachable;
   }
   if (!worker->send("output " + attempt + " " + std::to_string(position_))) {

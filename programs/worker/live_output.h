@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// LiveOutput: what a task writes, read from its worker while it runs.
+// LiveOutput: streams the output of a running task from its worker.
 #pragma once
 
 #include <cstdint>
@@ -12,22 +12,22 @@
 
 namespace quorate::tasks {
 
-// Separates the pieces of a task whose standard error is a stream of its own. Each piece has a head
-// of five bytes: the stream, and the size with its lowest byte first.
+// Demultiplexes stdout and stderr. Each frame has a 5-byte header: one byte for the stream, and the
+// size in little-endian order.
 class Frames {
  public:
-  // `bytes` may end anywhere.
+  // `bytes` does not have to end at a frame boundary.
   void add(std::string_view bytes, const runner::OnOutput& on_output);
 
  private:
-  std::string head_;   // not yet complete
-  uint64_t left_ = 0;  // of the current piece
+  std::string head_;   // the part of a header received so far
+  uint64_t left_ = 0;  // bytes remaining in the current frame
   runner::Stream stream_ = runner::Stream::kOutput;
 };
 
 class LiveOutput {
  public:
-  // `key`: what the client has put into Shared::key. `has_frames`: as in Payload::separates_errors.
+  // `key` is Shared::key of the run. `has_frames` must equal Payload::separates_errors.
   LiveOutput(std::string key, bool has_frames, runner::OnOutput on_output)
       : key_(std::move(key)),
         has_frames_(has_frames),
@@ -40,13 +40,13 @@ class LiveOutput {
 
   enum class Read : uint8_t {
     kWhole,        // the task has ended, and all of its output was read
-    kSilent,       // nothing came for some seconds; the caller looks whether the task still runs
+    kSilent,       // timed out; the caller should check whether the task still runs
     kNotThere,     // the task has not written anything yet, or its output was removed
     kUnreachable,  // the worker does not respond
   };
-  // Reads on where the last call for the same attempt ended.
+  // Continues reading where the last call for the same attempt stopped.
   [[nodiscard]] Read read(const std::string& address, const std::string& attempt);
-  // How many bytes of this attempt `on_output` has got.
+  // Returns the number of bytes of `attempt` that were passed to `on_output`.
   [[nodiscard]] uint64_t size(const std::string& attempt) const {
     return attempt == attempt_ ? size_ : 0;
   }
@@ -56,17 +56,17 @@ class LiveOutput {
   const bool has_frames_;
   const runner::OnOutput on_output_;
   std::string attempt_;
-  uint64_t position_ = 0;  // in the file of the worker, which has heads
+  uint64_t position_ = 0;  // offset in the worker's file, including frame headers
   uint64_t size_ = 0;
   Frames frames_;
 };
 
-// The part of an output from byte `from` on, as far as the cluster has it.
+// The output from a given offset on, as far as the cluster has it.
 struct Rest {
-  std::string text;      // a line says where bytes are missing
+  std::string text;      // contains a marker line where bytes are missing
   uint64_t missing = 0;  // bytes
 };
-// `kept`: what the cluster has of `size` bytes, which is the beginning and the end if it is long.
+// `kept` is the cluster's copy of an output of `size` bytes. A long output lacks its middle.
 [[nodiscard]] Rest rest_of_output(std::string_view kept, uint64_t size, uint64_t from);
 
 }  // namespace quorate::tasks

@@ -19,29 +19,29 @@ constexpr uint32_t kSlotsMax = 4'096;
 constexpr uint32_t kRetriesMax = 100;
 
 constexpr Flag kFlags[] = {
-    {"--slots", "N", "tests that run at the same time (also -j and -n; one per processor)"},
+    {"--slots", "N", "number of concurrent tests (also -j and -n; one per processor)"},
     {"--retries", "N", "run a failed test again up to N times; it is flaky if it passes then"},
     {"--fail-fast", "[=N]", "start no more tests after the first failure, or after N (also -x)"},
-    {"--last-failed", "", "only the tests that failed in the last run (also --lf)"},
-    {"--shard", "I/N", "only part I of N equal parts, for N machines that do not know each other"},
-    {"--timeout", "DURATION", "time limit of each test that has none of its own"},
+    {"--last-failed", "", "run only the tests that failed last time (also --lf)"},
+    {"--shard", "I/N", "run only part I of N equal parts, to split a run over N machines"},
+    {"--timeout", "DURATION", "time limit for tests that do not set their own"},
     {"--deadline", "DURATION", "time limit of the whole run; exit code 4 when it is reached"},
     {"--junit", "FILE", "write a JUnit report, for Jenkins, GitLab and others"},
     {"--json", "FILE", "write one JSON object per test"},
-    {"--html", "FILE", "write a page with a timeline"},
-    {"--collect", "GLOB", "fetch the matching files that tests make on workers; may be repeated"},
+    {"--html", "FILE", "write an HTML report with a timeline"},
+    {"--collect", "GLOB", "fetch matching files that tests create on workers; may be repeated"},
     {"--alone", "", "ctest, gtest: run every test in a process of its own"},
     {"--lazy", "", "pytest: import a test file only in the process that runs it"},
     {"--divide", "", "pytest: the tests of one file may run in different processes"},
     {"--python", "PROGRAM", "pytest: the interpreter (the one of the pytest in PATH)"},
-    {"--resource-spec-file", "FILE", "ctest: what RESOURCE_GROUPS can use"},
+    {"--resource-spec-file", "FILE", "ctest: the resources available to RESOURCE_GROUPS"},
     {"--node", "HOST:PORT,...", "run on the workers of this cluster (QUORATE_NODES)"},
-    {"--pool", "POOL", "of the cluster: whose workers (default)"},
-    {"--local", "", "on this machine, even if QUORATE_NODES names a cluster"},
+    {"--pool", "POOL", "the worker pool of the cluster (default)"},
+    {"--local", "", "run on this machine, even if QUORATE_NODES is set"},
     {"--help", "", "this text"},
 };
 
-// Flags that users of other test runners know.
+// The spellings of other test runners.
 constexpr std::pair<std::string_view, std::string_view> kAliases[] = {
     {"-j", "--slots"},
     {"-n", "--slots"},
@@ -68,7 +68,7 @@ Status read_count(std::string_view flag, const std::string& text, uint32_t max, 
   return Status::success();
 }
 
-// "90", "90s", "1500ms", "5m", "2h"
+// Parses "90s", "1500ms", "5m" or "2h". A plain number means seconds.
 Status read_time(std::string_view flag, std::string_view text, Duration& duration) {
   constexpr std::pair<std::string_view, int64_t> kUnits[] = {
       {"ms", 1}, {"s", 1'000}, {"m", 60'000}, {"h", 3'600'000}};
@@ -135,7 +135,7 @@ Status apply(std::string_view flag, const std::string& value, TestOptions& optio
   }
   if (flag == "--slots") {
     options.has_slots = value != "auto";
-    // The flag has the value "auto" in pytest-xdist.
+    // pytest-xdist accepts "-n auto", which is our default.
     return value == "auto" ? Status() : read_count(flag, value, kSlotsMax, options.slots);
   }
   if (flag == "--retries") {
@@ -157,7 +157,8 @@ bool is_last_failed(const std::string& word) {
   return word == "--last-failed" || word == "--lf" || word == "--rerun-failed";
 }
 
-// "-j4". The long flags of go have one dash, too.
+// Recognizes "-j4". Go's long flags also have a single dash ("-json"), so for go the rest must be
+// digits.
 bool is_short_with_value(const std::string& tool, const std::string& word) {
   return (word.starts_with("-j") || word.starts_with("-n")) && word.size() > 2 &&
          (tool != "go" || word.find_first_not_of("0123456789", 2) == std::string::npos);
@@ -242,8 +243,8 @@ Result<client::Options> cluster_of_run(TestOptions options, const runner::PastRu
   Result<std::optional<client::Options>> cluster = cluster_of(options);
   RETURN_IF_ERROR(cluster);
   return *cluster ? Result<client::Options>(std::move(**cluster))
-                  : Result<client::Options>(
-                        Status(Code::kInvalidArgument, "name the cluster: --node HOST:PORT"));
+                  : Result<client::Options>(Status(
+                        Code::kInvalidArgument, "no cluster is specified: use --node HOST:PORT"));
 }
 
 std::string cluster_suite(const std::string& suite) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// The options after "quorate test ctest" and its relatives.
+// The command-line options of `quorate test TOOL`, and the choice of the cluster that they imply.
 //
-// Our flags may be anywhere. All other words belong to the tool: a build tree and ctest's
-// selection, programs, or anything that pytest accepts.
+// Our flags may appear anywhere. All other arguments go to the tool: a build tree and ctest's
+// selection flags, test programs, or anything that pytest accepts.
 #pragma once
 
 #include <optional>
@@ -20,20 +20,20 @@ namespace quorate::cli {
 
 struct TestOptions {
   std::string tool;                // "ctest", "gtest", "pytest", "list", or an adapter
-  std::vector<std::string> words;  // for the tool
-  std::vector<std::string> given;  // tool and words as they were typed, without --last-failed
+  std::vector<std::string> words;  // arguments for the tool
+  std::vector<std::string> given;  // tool and arguments as typed, without --last-failed
   uint32_t slots = 1;
-  bool has_slots = false;  // the command line has set them
+  bool has_slots = false;  // `slots` was set on the command line
   uint32_t retries = 0;
   size_t failures_max = 0;  // zero: run everything
-  Duration time_limit;      // of each test without one; zero: none
-  Duration deadline;        // of the run; zero: none
-  uint32_t shard = 0;       // from 0
+  Duration time_limit;      // default limit per test; zero: none
+  Duration deadline;        // limit for the whole run; zero: none
+  uint32_t shard = 0;       // zero-based
   uint32_t shards = 1;
   bool last_failed = false;
-  // Run these tests; the command line has no such flag.
+  // If set, only these tests run. Used for reruns; there is no flag for it.
   std::optional<std::vector<std::string>> only;
-  std::vector<runner::PastResult> earlier;  // of the run that this one continues
+  std::vector<runner::PastResult> earlier;  // results of the run that this one continues
   bool alone = false;
   bool lazy = false;
   bool divides = false;
@@ -43,25 +43,24 @@ struct TestOptions {
   std::string json;
   std::string html;
   std::vector<std::string> collect;  // globs
-  std::string nodes;                 // of a cluster whose workers run the tests
+  std::string nodes;                 // addresses of the cluster that runs the tests
   std::string pool = "default";
-  bool local = false;  // on this machine, whatever the environment says
+  bool local = false;  // run on this machine even if QUORATE_NODES is set
 };
 
 [[nodiscard]] std::span<const Flag> test_flags();
 [[nodiscard]] Result<TestOptions> parse_test_options(const std::string& tool,
                                                      const std::vector<std::string>& words);
 
-// The cluster on which tests run, and the name by which it knows them.
-
-// The addresses of the cluster, as flags and environment say; empty for this machine.
+// Returns the cluster addresses from --node or QUORATE_NODES, or "" for a local run.
 [[nodiscard]] std::string nodes_of(const TestOptions& options);
-// The cluster on which the tests should run. Nothing: this machine.
+// Returns the client options for that cluster, or nullopt for a local run.
 [[nodiscard]] Result<std::optional<client::Options>> cluster_of(const TestOptions& options);
-// The cluster of an earlier run, unless --node names another one. It fails if neither is known.
+// Returns the cluster of an earlier run, unless --node overrides it. Fails if neither is known.
 [[nodiscard]] Result<client::Options> cluster_of_run(TestOptions options,
                                                      const runner::PastRun& run);
-// The name by which the cluster remembers the times of these tests: the same for the whole team.
+// Returns the name under which the cluster stores the history of a suite. It does not depend on
+// where the project is checked out, so a team shares one history.
 [[nodiscard]] std::string cluster_suite(const std::string& suite);
 
 }  // namespace quorate::cli

@@ -24,7 +24,7 @@ namespace quorate::worker {
 namespace {
 
 constexpr auto kExitTimeout = std::chrono::seconds(30);
-// Sessions whose client has not asked for their end, because it was killed.
+// Bounds the number of sessions. A killed client never ends its session.
 constexpr size_t kSessionsMax = 1'000;
 // The logs of a session must fit into one message of a KeyedStream.
 constexpr size_t kSessionLogBytesMax = 60 * 1024 * 1024;
@@ -40,7 +40,7 @@ void Sessions::begin(const std::string& run, const std::string& key, int wake) {
         [](const auto& a, const auto& b) { return a.second.number < b.second.number; }));
   }
   Session& session = sessions_[run];
-  if (session.key != key) {  // of a run of another cluster, which had the same number
+  if (session.key != key) {  // same run number, but from a different cluster
     session = {};
   }
   session.key = key;
@@ -85,7 +85,7 @@ std::string Sessions::extract_text(const std::string& run, const std::string& na
   return text ? std::move(text.mapped()) : "";
 }
 
-// Clients that were killed never fetch their logs and texts, so the oldest sessions lose them.
+// Killed clients never fetch their logs and texts, so those of the oldest sessions are evicted.
 void Sessions::make_room() {
   std::map<uint64_t, Session*, std::greater<>> newest_first;
   for (auto& [name, session] : sessions_) {
@@ -157,7 +157,7 @@ namespace {
 
 constexpr int kReadersMax = 64;
 constexpr size_t kStrangersMax = 64;
-constexpr timeval kSocketTimeout = {10, 0};  // of a reader that neither sends nor receives
+constexpr timeval kSocketTimeout = {10, 0};  // for clients that neither send nor receive
 constexpr int kPollTimeoutMillis = 200;
 constexpr Duration kForRest = Duration::seconds(30);
 constexpr std::string_view kOutput = "output ";
@@ -169,7 +169,7 @@ constexpr std::string_view kContents = "contents ";
 
 using Addresses = std::unique_ptr<addrinfo, void (*)(addrinfo*)>;
 
-// "host:port", with brackets around an address of IPv6.
+// Resolves "host:port", with an IPv6 address in brackets.
 Addresses resolve(const std::string& address, int type) {
   const size_t colon = std::min(address.rfind(':'), address.size());
   std::string host = address.substr(0, colon);
@@ -191,7 +191,7 @@ Addresses resolve(const std::string& address, int type) {
           }};
 }
 
-// The own side of a socket: host and port.
+// Returns the local host and port of a socket.
 std::pair<std::string, std::string> name_of(int socket) {
   sockaddr_storage address = {};
   socklen_t size = sizeof(address);
@@ -207,7 +207,7 @@ std::pair<std::string, std::string> name_of(int socket) {
   return {has_colons ? "[" + std::string(host.data()) + "]" : host.data(), port.data()};
 }
 
-// Names of runs are parts of a path: nothing but digits.
+// Run numbers become part of file paths, so only digits are accepted.
 bool is_number(std::string_view text) {
   return !text.empty() &&
          std::all_of(text.begin(), text.end(), [](char c) { return c >= '0' && c <= '9'; });
@@ -218,7 +218,7 @@ bool is_number(std::string_view text) {
 std::string own_host_towards(const std::string& node) {
   const Addresses found = resolve(node, SOCK_DGRAM);
   for (const addrinfo* each = found.get(); each != nullptr; each = each->ai_next) {
-    // Connecting a socket for datagrams sends nothing; it only looks for the way.
+    // Connecting a UDP socket sends nothing; it only selects the route.
     const runner::Descriptor probe(
         socket(each->ai_family, each->ai_socktype | SOCK_CLOEXEC, each->ai_protocol));
     if (probe.is_open() && connect(probe.get(), each->ai_addr, each->ai_addrlen) == 0) {
@@ -263,6 +263,7 @@ OutputServer::~OutputServer() {
   ends_ = true;
   thread_.join();
   const Instant until = runner::Machine::now() + kForRest;
+  // The connection threads are detached and use this object, so wait for all of them.
   while (threads_ > 0) {
     gives_up_ = runner::Machine::now() >= until;
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
@@ -288,8 +289,8 @@ void OutputServer::accept_all() {
   }
 }
 
-// A client shows its key at once. So the connection that has waited longest makes room, and idle
-// ones keep nobody out.
+// Registers an unauthenticated connection, and closes the oldest one if there are too many. A real
+// client authenticates immediately, so idle connections cannot lock it out.
 uint64_t OutputServer::add_stranger(int socket) {
   const std::lock_guard lock(mutex_);
   if (strangers_.size() >= kStrangersMax) {
@@ -321,7 +322,7 @@ void OutputServer::serve(runner::Descriptor connection, uint64_t number) {
   if (!client.ok()) {
     return;
   }
-  if (++readers_ <= kReadersMax) {  // otherwise the client loses the connection, and comes back
+  if (++readers_ <= kReadersMax) {  // otherwise disconnect; the client will retry
     serve(*client);
   }
   --readers_;
@@ -382,7 +383,8 @@ Result<std::string> OutputServer::respond(const std::string& run, std::string_vi
   return std::string(inputs_.is_wanted(run) ? "yes" : "no");  // "wanted"
 }
 
-// `request`: "3-17-4711 0". A client knows the key of one run, and gets no output of others.
+// `request` is an attempt ID and an offset: "3-17-4711 0". A client may only read the output of the
+// run whose key it has presented.
 void OutputServer::send_output(const tasks::KeyedStream& client, std::string_view request) {
   const size_t space = std::min(request.find(' '), request.size());
   const std::string batch = runner::batch_of(std::string(request.substr(0, space)));
@@ -405,8 +407,8 @@ void OutputServer::send_output(const tasks::KeyedStream& client, std::string_vie
       return;
     }
   }
-  // Without the empty message, the reader knows that something is missing. A task that has written
-  // nothing has no file.
+  // The empty message tells the reader that the output is complete. A task that has written nothing
+  // has no file, which also counts as complete.
   if (is_whole || (!piece && from == begin)) {
     (void)client.send("");
   }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// OutputServer: serves the whole output of tasks to their clients, also while they run, and takes
-// the files that the clients send. programs/worker/keyed_stream.h has the requests.
+// OutputServer: serves the complete output of running and finished tasks to their clients, and
+// receives the files that clients upload. See programs/worker/keyed_stream.h for the protocol.
 //
-// It is a server for few clients: one thread for each.
+// There are few clients, so it uses one thread per connection.
 #pragma once
 
 #include <atomic>
@@ -23,35 +23,36 @@
 
 namespace quorate::worker {
 
-// Sessions: the pytest processes of runs, for the clients that wait for their end.
+// Sessions: lets the client of a run end the run's pytest processes and collect their results.
 //
-// A pytest process outlives its last test, because more tests may come. The fixtures of its session
-// end with it, and may fail then. So the client of a run asks for the end before it reports.
+// A pytest process stays alive after its last test, because more tests may arrive. Session-scoped
+// fixtures are torn down when it exits, and may fail then. The client therefore ends the session
+// before it reports the outcome of the run.
 //
-// The session of any run may also hold texts for its client that are too long for the cluster.
-
+// For runs of any tool, a session also holds texts that are too long to pass through the cluster.
 class Sessions {
  public:
   // ---- for the thread that runs the tasks ----
-  // `run`: its number. `wake`: an eventfd that is set when a client wants the end of a session.
+  // `run` is the run number. `wake` is an eventfd, signalled when a client asks to end the session.
   void begin(const std::string& run, const std::string& key, int wake);
   void add_error(const std::string& run, const std::string& text);
-  // Keeps a text until the client takes it. One that does not fit is dropped.
+  // Stores a text until the client fetches it. An oversized text is dropped.
   void keep(const std::string& run, const std::string& name, std::string text);
-  // A log that does not fit is dropped. The client notices that it is missing.
+  // A log that exceeds the limit is dropped. The client detects that it is missing.
   void add_log(const std::string& run, const std::string& log);
   [[nodiscard]] bool must_end(const std::string& run) const;
-  // `living`: runs that have pytest processes.
+  // Completes end() for all runs except those in `living`, which still have pytest processes.
   void finish_others(const std::set<std::string>& living);
-  // Nobody runs tests here any more, so that no client has to wait.
+  // Called on shutdown. Pending and future calls of end() return immediately.
   void close();
 
-  // ---- for the threads of clients ----
-  // Empty if the run has no session here.
+  // ---- for the connection threads ----
+  // Returns "" if the run has no session here.
   [[nodiscard]] std::string key_of(const std::string& run) const;
-  // Empty if there is no such text.
+  // Removes and returns a text. Returns "" if there is none.
   [[nodiscard]] std::string extract_text(const std::string& run, const std::string& name);
-  // Returns a line with the logs of the processes, separated by spaces, and then their errors.
+  // Asks the run's pytest processes to exit and waits for them. Returns one line with their logs,
+  // separated by spaces, followed by their errors.
   [[nodiscard]] std::string end(const std::string& run);
 
  private:
@@ -60,14 +61,14 @@ class Sessions {
     std::string errors;
     std::string logs;
     std::map<std::string, std::string> texts;
-    uint64_t number = 0;  // grows with each session that begins
+    uint64_t number = 0;  // sequence number; the lowest is evicted first
     int wake = -1;
     bool must_end = false;
   };
 
   void make_room();
 
-  mutable std::mutex mutex_;  // of everything below
+  mutable std::mutex mutex_;  // guards everything below
   std::condition_variable changed_;
   std::map<std::string, Session> sessions_;  // by run
   uint64_t begun_ = 0;
@@ -76,13 +77,13 @@ class Sessions {
 
 class OutputServer {
  public:
-  // `address`: host:port; port 0 takes any that is free. All others must outlive the server.
+  // `address` is host:port; port 0 picks a free port. The other arguments must outlive the server.
   [[nodiscard]] static Result<std::unique_ptr<OutputServer>> start(const std::string& address,
                                                                    Outputs& outputs, Inputs& inputs,
                                                                    Sessions& sessions);
-  // Clients that read an output get the rest of it first, unless they take too long.
+  // Waits for a limited time until clients have received the outputs that they are reading.
   ~OutputServer();
-  // host:port, with the port that it got.
+  // Returns host:port with the actual port.
   [[nodiscard]] const std::string& address() const { return address_; }
 
  private:
@@ -105,15 +106,15 @@ class OutputServer {
   std::atomic<bool> ends_ = false;
   std::atomic<bool> gives_up_ = false;
   std::atomic<int> threads_ = 0;
-  std::atomic<int> readers_ = 0;  // threads whose clients have shown a key
-  std::mutex mutex_;              // of the two below
-  // Copies of the connections that have not shown a key yet, the oldest first.
+  std::atomic<int> readers_ = 0;  // connections that are authenticated
+  std::mutex mutex_;              // guards the two fields below
+  // Duplicated descriptors of unauthenticated connections, oldest first.
   std::map<uint64_t, runner::Descriptor> strangers_;
   uint64_t connections_ = 0;
   std::thread thread_;
 };
 
-// The address of this machine by which others in the network of `node` (host:port) reach it.
+// Returns this machine's address on the interface that leads to `node` (host:port).
 [[nodiscard]] std::string own_host_towards(const std::string& node);
 
 }  // namespace quorate::worker

@@ -16,9 +16,9 @@ namespace fs = std::filesystem;
 
 constexpr size_t kPieceBytes = 256 * 1024;
 constexpr auto kWaitMax = std::chrono::milliseconds(200);
-// A single task may use this share of the room.
+// A single job may use at most 1/kShare of the capacity.
 constexpr uint64_t kShare = 4;
-// The folder is looked through when so many shares of its room are new.
+// Old files are evicted each time 1/kScansPerCapacity of the capacity has been written.
 constexpr uint64_t kScansPerCapacity = 16;
 constexpr int kOnlyForOwner = 0600;
 
@@ -60,7 +60,7 @@ void Outputs::write(const std::string& batch, runner::Stream stream, std::string
   if (output.is_cut) {
     return;
   }
-  if (!output.file.is_open()) {  // most tests write nothing, and need no file
+  if (!output.file.is_open()) {  // created lazily: most tests write nothing
     output.file = runner::Descriptor(
         ::open(output.path.c_str(), O_CREAT | O_RDWR | O_APPEND | O_CLOEXEC, kOnlyForOwner));
   }
@@ -68,7 +68,7 @@ void Outputs::write(const std::string& batch, runner::Stream stream, std::string
   piece += bytes;
   if (::write(output.file.get(), piece.data(), piece.size()) !=
       static_cast<ssize_t>(piece.size())) {
-    output.is_cut = true;  // the disk is full
+    output.is_cut = true;  // the disk is full; remove the partial frame
     (void)!::ftruncate(output.file.get(), static_cast<off_t>(output.size));
     return;
   }
@@ -92,7 +92,7 @@ void Outputs::close(const std::string& batch) {
   }
 }
 
-// The names of the files say it, also for tasks of an earlier process.
+// The key is taken from the file names, so this also works for tasks from before a restart.
 std::string Outputs::key_of(const std::string& run) const {
   const std::string begin = run + "-";
   {
@@ -131,7 +131,7 @@ std::optional<Outputs::Piece> Outputs::read(const std::string& batch, const std:
     changed_.wait_for(lock, kWaitMax, [&] { return !is_waiting(); });
     const auto found = open_.find(batch);
     if (found != open_.end() && found->second.path != path) {
-      return std::nullopt;
+      return std::nullopt;  // wrong key
     }
     piece.is_last = found == open_.end();
     if (is_waiting()) {

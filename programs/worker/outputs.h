@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Outputs: everything that the tasks of this worker have written, in files.
+// Outputs: stores the complete output of this worker's tasks in files.
 //
-// The cluster keeps the beginning and the end of an output. The whole is here, until the files of
-// all tasks together need more room than they may have; then the oldest are removed.
+// The cluster keeps only the beginning and the end of an output. The complete output stays here
+// until the size limit is reached; then the oldest files are removed.
 //
-// One thread writes; others read, also while a task runs. The name of a file contains the key of
-// its run, so only a client that knows the key finds it.
+// One thread writes; other threads may read concurrently. A file name contains the key of its run,
+// so only a client that knows the key can read the file.
 #pragma once
 
 #include <condition_variable>
@@ -25,21 +25,22 @@ class Outputs {
  public:
   Outputs(std::string folder, uint64_t bytes_max);
 
-  // `batch`: "3-4711". With `has_frames`, each piece has a head, which tells the stream and the
-  // size: see frame_head().
+  // `batch` identifies the job, such as "3-4711". With `has_frames`, each write is prefixed with
+  // frame_head().
   void open(const std::string& batch, const std::string& key, bool has_frames);
   void write(const std::string& batch, runner::Stream stream, std::string_view bytes);
   void close(const std::string& batch);
-  // Returns the key of a run with outputs here, or nothing.
+  // Returns the key of a run that has outputs here, or "".
   [[nodiscard]] std::string key_of(const std::string& run) const;
-  // Returns how many bytes its processes have written so far.
+  // Returns the number of bytes that the job's processes have written, or 0 after close().
   [[nodiscard]] uint64_t size(const std::string& batch) const;
 
   struct Piece {
-    std::string bytes;  // empty: nothing new within a short time
+    std::string bytes;  // empty if nothing arrived in time
     bool is_last = false;
   };
-  // Waits a little for bytes from position `from` on. Nothing if there is no such output.
+  // Reads from offset `from`, waiting briefly for new bytes. Returns nullopt if there is no such
+  // output.
   [[nodiscard]] std::optional<Piece> read(const std::string& batch, const std::string& key,
                                           uint64_t from);
 
@@ -48,9 +49,9 @@ class Outputs {
     std::string path;
     runner::Descriptor file = {};
     bool has_frames = false;
-    uint64_t written = 0;  // by the processes, without heads
-    uint64_t size = 0;     // of the file
-    bool is_cut = false;   // what comes is left out, so that the file has no gap
+    uint64_t written = 0;  // bytes from the processes, without frame headers
+    uint64_t size = 0;     // size of the file
+    bool is_cut = false;   // all further output is dropped, so that the file has no gap
   };
 
   [[nodiscard]] std::string path_of(const std::string& batch, const std::string& key) const;
@@ -58,20 +59,18 @@ class Outputs {
 
   const std::string folder_;
   const uint64_t bytes_max_;
-  uint64_t closed_bytes_ = 0;  // since the last look at the folder
-  mutable std::mutex mutex_;   // of everything below
+  uint64_t closed_bytes_ = 0;  // bytes added since the last make_room()
+  mutable std::mutex mutex_;   // guards everything below
   std::condition_variable changed_;
   std::map<std::string, Open> open_;
 };
 
-// Five bytes: 1 for the standard output or 2 for the standard error, and the size of the piece, the
-// lowest byte first.
+// Returns a 5-byte frame header: 1 for stdout or 2 for stderr, then the size in little-endian
+// order.
 [[nodiscard]] std::string frame_head(runner::Stream stream, size_t size);
 
-// Folders with a limited size, from which the oldest files are removed.
-
-// Removes the files of a folder that were not changed for the longest time, until the others have
-// at most `bytes_max` together. Files stay if their name, up to a dot, is in `used`.
+// Removes the least recently modified files of `folder` until the rest total at most `bytes_max`.
+// Files whose name without its extension is in `used` are kept.
 void remove_oldest(const std::string& folder, uint64_t bytes_max,
                    const std::set<std::string>& used = {});
 

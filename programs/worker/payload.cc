@@ -28,7 +28,7 @@ using runner::truth_of;
 
 namespace {
 
-// ---- writing: a field is left out while it has its default value --------------------------------
+// ---- encoding: fields with their default value are omitted --------------------------------------
 
 void put(json::object& object, std::string_view name, const std::string& text) {
   if (!text.empty()) {
@@ -137,9 +137,9 @@ json::array resources_array(const std::vector<runner::ResourceGroup>& groups) {
   return all;
 }
 
-// ---- reading: other programs may have written it ------------------------------------------------
+// ---- decoding: the JSON may come from any client ------------------------------------------------
 
-// A later release that changes the meaning of a field writes its "format", which is 1 otherwise.
+// A release that changes the meaning of a field must write a higher "format". The default is 1.
 constexpr uint32_t kPayloadFormat = 1;
 
 uint32_t count_of(const json::object& object, std::string_view name, uint32_t usual) {
@@ -151,7 +151,7 @@ uint32_t count_of(const json::object& object, std::string_view name, uint32_t us
 }
 
 bool is_string(const json::value& value) { return value.is_string(); }
-// The system ends an argument, a path and a variable at a zero byte.
+// A NUL byte would silently truncate an argument, a path or an environment variable.
 bool is_text(const json::value& value) {
   return value.is_string() && value.get_string().find('\0') == json::string::npos;
 }
@@ -173,7 +173,7 @@ bool is_environment(const json::value& value) {
          });
 }
 
-// The fields of one type. The names are separated by spaces.
+// The expected type of some fields. `names` is separated by spaces.
 struct Shape {
   std::string_view names;
   bool (*fits)(const json::value&);
@@ -200,7 +200,8 @@ constexpr Shape kSharedShapes[] = {
     {"pytest_whole drop_output_of_successes", is_truth, "true or false"},
     {"setup", is_part, "an object"}};
 
-// A field that is skipped would let the command run in another folder, or without an argument.
+// Parses and validates an object. Unknown or mistyped fields are errors: ignoring one could run the
+// command in the wrong directory or without an argument.
 Result<json::object> parse_object(std::string_view text, const std::string& what,
                                   std::span<const Shape> shapes) {
   const auto wrong = [&what](const std::string& why) {
@@ -284,7 +285,7 @@ Command read_command(const json::object& object) {
   return command;
 }
 
-// References to other tests of the group; those that lead nowhere are left out.
+// Reads indexes of other tests in the group, and drops those that are out of range.
 std::vector<uint32_t> read_items(const json::object& object, std::string_view name, size_t count) {
   std::vector<uint32_t> items;
   for (const json::value& each : array_of(object, name)) {
@@ -439,7 +440,7 @@ Result<Shared> read_shared(std::string_view text) {
 
 namespace {
 
-// Names, or the beginnings of names if they end with an underscore.
+// Variables that are not forwarded. An entry that ends with an underscore is a prefix.
 constexpr std::string_view kOfThisMachine[] = {
     "DISPLAY",        "HOSTNAME", "TMPDIR",        "SHLVL",    "_",        "TERM",
     "LINES",          "COLUMNS",  "INVOCATION_ID", "SSH_",     "DBUS_",    "XDG_RUNTIME_DIR",
@@ -477,10 +478,10 @@ using runner::number_of;
 
 namespace {
 
-// This is the first line if anything was left out.
+// The first line of a record list from which anything was dropped.
 constexpr std::string_view kPartial = "partial\n";
 constexpr size_t kShortTextBytes = 500;
-constexpr size_t kExplainedMax = 20;  // failures that keep short texts in any case
+constexpr size_t kExplainedMax = 20;  // the first failures always keep short texts
 
 json::object attempt_object(const runner::Attempt& attempt, size_t text_bytes_max) {
   const runner::Report& report = attempt.report;
@@ -545,7 +546,7 @@ void drop_long_texts(std::vector<runner::Record>& records) {
   }
 }
 
-// Makes one record that stands for all of these.
+// Returns a single record that summarizes `records`.
 runner::Record summary_of(std::span<const runner::Record> records) {
   runner::Record summary = {records.front().name.substr(0, kShortTextBytes) + " and " +
                                 std::to_string(records.size() - 1) + " more tests",
@@ -558,7 +559,8 @@ runner::Record summary_of(std::span<const runner::Record> records) {
 
 }  // namespace
 
-// Outcomes matter more than texts, and failures more than successes.
+// Shrinks the records in steps until they fit: truncates the texts, then drops them except for the
+// first failures, and finally replaces the last records, passed tests first, with a summary.
 std::string pack_records(std::vector<runner::Record> records, std::string* whole) {
   std::string lines = lines_of(records, SIZE_MAX);
   std::optional<std::string> packed = pack_whole(lines);

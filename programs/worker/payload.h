@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// Payload: what a worker has to do for a task, as JSON. The cluster does not look at it.
+// Payload: the JSON that tells a worker what to do for a task. It is opaque to the cluster.
 //
 //   {"command": ["make", "check"]}
 //   {"command": "make check 2>&1 | tail", "folder": "/src", "environment": {"CC": "clang"}}
 //
-// These fields are public: any client may submit such tasks (docs/guide/workers.md). The others
-// carry tests of `quorate test`, so that a worker follows the same rules as a single machine.
+// The fields in these examples are public: any client may submit such tasks
+// (docs/guide/workers.md). The other fields describe the tests of `quorate test`, so that a worker
+// applies the same rules as a local run.
 //
-// The tasks of a run also have something in common, which travels once per lease: Shared.
+// Shared holds the settings common to all tasks of a run. It is sent once per lease response.
 #pragma once
 
 #include <cstdint>
@@ -22,44 +23,44 @@
 namespace quorate::tasks {
 
 struct Payload {
-  runner::Command command;  // how the test runs alone
+  runner::Command command;  // runs the test in its own process
   // A GoogleTest program, which runs all tests of the task's family in one process.
   runner::Command program;
-  std::string case_name;   // of the test in that program
-  std::string file;        // of pytest
-  std::string test;        // in that file; empty: all of them
-  bool is_listed = false;  // the client has found tests in that file
-  // Tests that share fixtures, and therefore a machine. Their results are in the output of the
-  // task.
+  std::string case_name;   // name of the test in that program
+  std::string file;        // a pytest file
+  std::string test;        // a test in that file; empty: all of them
+  bool is_listed = false;  // the client was able to collect that file
+  // Tests that share fixtures and so must run on one machine. Their results are encoded in the
+  // task's output.
   std::vector<runner::Test> group;
-  uint32_t slots = 1;    // how many tests of the group may run at the same time
-  uint32_t retries = 0;  // of each test of the group, or of a suite
+  uint32_t slots = 1;                            // maximum number of concurrent tests of the group
+  uint32_t retries = 0;                          // per test of the group, or per suite
   std::vector<runner::ResourceGroup> resources;  // CTest's RESOURCE_GROUPS
-  bool separates_errors = false;                 // the standard error is a stream of its own
+  bool separates_errors = false;                 // keep stderr separate from stdout
 
-  // The worker finds several results, or does not know how many there will be.
+  // Returns true if the task produces several results, or an unknown number of them.
   [[nodiscard]] bool has_many_results() const {
     return !group.empty() || !command.adapter.empty() || (!file.empty() && test.empty());
   }
 };
 
-// A command that prepares the files of a client on a worker, before the first task.
+// A command that prepares the uploaded files on a worker before the first task, such as `npm ci`.
 struct Setup {
   std::string command;  // for the shell; empty: none
   std::string folder;
-  // While these files are the same, a copy of what the command has made replaces it.
+  // Lock files. While they are unchanged, a cached result is copied instead of running the command.
   std::vector<std::string> locks;
-  std::vector<std::string> keeps;  // the names of what it makes, at any depth below the folder
+  std::vector<std::string> keeps;  // names of the outputs to cache, at any depth below `folder`
 };
 
 struct Shared {
-  std::string folder;                    // where commands run that do not name a folder
-  std::vector<std::string> environment;  // "NAME=value", added to that of the worker
-  std::vector<std::string> pytest;       // the words that start a pytest worker
-  bool pytest_whole = false;             // it imports all files first
-  Duration pytest_time_limit;            // of each test, also in a task with several
-  std::string marker;  // a file that exists if the worker sees the files of the client
-  std::string key;     // the whole output of a task can be read with it
+  std::string folder;                    // default working directory
+  std::vector<std::string> environment;  // "NAME=value", added to the worker's environment
+  std::vector<std::string> pytest;       // the command that starts a pytest worker
+  bool pytest_whole = false;             // each process imports all files first
+  Duration pytest_time_limit;            // per test, even if a task has several
+  std::string marker;                    // a file that is visible only if the filesystem is shared
+  std::string key;                       // pre-shared key for KeyedStream connections
   bool drops_output_of_successes = false;
   Setup setup = {};
 };
@@ -69,18 +70,17 @@ struct Shared {
 [[nodiscard]] std::string to_json(const Shared& shared);
 [[nodiscard]] Result<Shared> read_shared(std::string_view text);
 
-// The results of a task with several tests. The attempts tell how long after the begin of the task
-// they began. If they do not fit into the result of a task, texts and then successes are left out,
-// and `whole` receives a longer form with everything.
+// Encodes the results of a task with several tests. Start times are relative to the start of the
+// task. If the records exceed the size limit of a task result, first texts and then passed tests
+// are dropped, and `whole` receives the complete form.
 [[nodiscard]] std::string pack_records(std::vector<runner::Record> records,
                                        std::string* whole = nullptr);
 [[nodiscard]] bool is_partial(std::string_view packed);
 [[nodiscard]] std::vector<runner::Record> unpack_records(std::string_view packed);
 
-// The variables of a client that its tasks get on other machines.
-
-// "NAME=value" each. `which`: all, none, or names separated by commas. "all" leaves out what
-// belongs to this machine or login, and what gives access to the cluster.
+// Returns the client's environment variables to forward to its tasks, as "NAME=value". `which` is
+// "all", "none" or a comma-separated list. "all" omits cluster credentials and variables specific
+// to this machine or login session.
 [[nodiscard]] std::vector<std::string> environment_to_send(std::string_view which);
 
 }  // namespace quorate::tasks

@@ -23,15 +23,15 @@ namespace {
 namespace fs = std::filesystem;
 
 constexpr uint64_t kBytesMax = uint64_t{8} << 30U;
-constexpr std::string_view kMarker = ".quorate-";  // of clients that run now
+constexpr std::string_view kMarker = ".quorate-";  // file name prefix of a Marker
 
 bool is_part_of_build(const fs::path& path) {
   const std::string extension = path.extension().string();
   return extension != ".o" && extension != ".a" && extension != ".obj";
 }
 
-// Other programs may remove files and folders meanwhile: those are left out. After any other error,
-// files would be missing that the tests need.
+// Adds the files below `folder`. Entries that other programs remove concurrently are skipped. Any
+// other error is returned, because tests might need the missing files.
 Status add_tree(const fs::path& folder, bool is_build, std::set<std::string>& paths) {
   std::error_code error;
   fs::directory_iterator at(folder, fs::directory_options::skip_permission_denied, error);
@@ -51,7 +51,7 @@ Status add_tree(const fs::path& folder, bool is_build, std::set<std::string>& pa
                       "cannot list the files of " + folder.string() + ": " + error.message());
 }
 
-// Empty if the folder is no work tree of git.
+// Returns the files that git does not ignore, or nothing if `folder` is not in a work tree.
 std::set<std::string> files_of_git(const fs::path& folder, bool only_tracked = false) {
   runner::Command command;
   command.words = {"sh", "-c", "exec git -C \"$0\" ls-files $1 --exclude-standard -z 2>/dev/null",
@@ -80,7 +80,8 @@ bool has_file_at(const std::set<std::string>& paths, const std::string& place) {
   return paths.contains(place) || (inner != paths.end() && inner->starts_with(place + "/"));
 }
 
-// Returns the path up to the first of these names below `top`, or an empty text.
+// Returns the prefix of `path` that ends with the first component below `top` that is in `names`,
+// or "" if there is none.
 std::string place_named(const std::vector<std::string>& names, const std::string& top,
                         const std::string& path) {
   size_t end = std::string::npos;
@@ -91,7 +92,7 @@ std::string place_named(const std::vector<std::string>& names, const std::string
   return end == std::string::npos ? "" : path.substr(0, end);
 }
 
-// Installed packages, caches, and what editors and the tools themselves leave behind.
+// Returns true for installed packages, caches, and the files of editors and test tools.
 bool is_made_by_tools(const fs::directory_entry& entry) {
   constexpr std::string_view kNames[] = {
       ".DS_Store", ".coverage", ".git",    ".gradle",     ".hypothesis", ".idea",       ".nox",
@@ -113,10 +114,10 @@ bool is_chosen(const std::vector<std::string>& globs, const std::string& folder,
   });
 }
 
-// Returns the files that tests may read on this machine, whatever git thinks of them.
+// Returns the files that tests could read on this machine, including those that git ignores.
 Result<std::vector<std::string>> own_files(const fs::path& top, const ProjectParts& parts) {
   std::vector<std::string> files;
-  // A recursive iterator would end at a folder that vanishes.
+  // recursive_directory_iterator would stop at a directory that is removed concurrently.
   for (std::vector<fs::path> folders = {top}; !folders.empty();) {
     std::error_code error;
     fs::directory_iterator at(folders.back(), fs::directory_options::skip_permission_denied, error);
@@ -140,6 +141,7 @@ Result<std::vector<std::string>> own_files(const fs::path& top, const ProjectPar
   return files;
 }
 
+// Returns the error that asks the user to decide about these ignored files.
 Status ask_about(const std::vector<std::string>& files) {
   constexpr size_t kNamesMax = 8;
   std::map<std::string, std::vector<std::string>> by_folder;
@@ -161,8 +163,8 @@ Status ask_about(const std::vector<std::string>& files) {
                     R"(quorate-test.json which ones tests need: {"send": [GLOB], "omit": [GLOB]})");
 }
 
-// Any file that stays here may be a test, a case of one, or a setting that makes one fail. But it
-// may also be a secret, or very large. So only the user can decide, unless its name does.
+// An ignored file may be a test, test data or a setting that makes a test fail. It may also be a
+// secret, or very large. Unless its path identifies it as part of the tests, the user must decide.
 Status add_ignored_files(const std::vector<std::string>& files, const std::string& top,
                          const ProjectParts& parts, std::set<std::string>& paths) {
   const IgnoredFiles& ignored = parts.ignored;
@@ -201,8 +203,8 @@ Status add_test_files(const fs::path& top, const ProjectParts& parts,
   return {};
 }
 
-// On a worker, a link to something that is not sent leads nowhere, and a search for tests passes it
-// without a word. Only installed packages and programs are the worker's own matter.
+// Rejects symbolic links whose target is not sent: they dangle on a worker, and test discovery
+// skips them silently. Links to installed packages, programs and build outputs are allowed.
 Status check_links(const std::set<std::string>& paths, const std::string& top,
                    const ProjectParts& parts) {
   for (const std::string& path : paths) {
@@ -222,7 +224,7 @@ Status check_links(const std::set<std::string>& paths, const std::string& top,
                                                         target.starts_with(parts.build_tree + "/"));
     if (!is_made && !is_program && !is_built && !fs::is_empty(target, error)) {
       return Status(Code::kInvalidArgument,
-                    "the link " + path + " leads to " + target + ", which workers do not get");
+                    "the link " + path + " leads to " + target + ", which is not sent to workers");
     }
   }
   return {};
@@ -254,12 +256,12 @@ BundleFile describe(const std::string& path) {
   }
   const uintmax_t size = fs::file_size(path, error);
   if (error) {
-    return file;  // its size would be the largest number
+    return file;  // on error, file_size() returns UINTMAX_MAX
   }
   file.size = size;
   file.is_executable =
       (fs::status(path, error).permissions() & fs::perms::owner_exec) != fs::perms::none;
-  file.digest = digest_of_file(path, size);  // a log may grow meanwhile
+  file.digest = digest_of_file(path, size);  // only `size` bytes: a log may still grow
   return file;
 }
 
@@ -270,7 +272,7 @@ Result<Bundle> list_project(const ProjectParts& parts) {
   const bool is_higher =
       !root.empty() && here.string().starts_with(root + "/") && !files_of_git(root).empty();
   const fs::path top = is_higher ? fs::path(root) : here;
-  // These come first, so that a file which is made meanwhile does not look like an ignored one.
+  // Scan before asking git. Otherwise a file created in between would appear to be ignored.
   const Result<std::vector<std::string>> own = own_files(top, parts);
   RETURN_IF_ERROR(own);
   std::set<std::string> paths = files_of_git(top);
@@ -308,7 +310,7 @@ Result<Bundle> list_project(const ProjectParts& parts) {
     const bool is_marker = fs::path(path).filename().string().starts_with(kMarker);
     if (is_outside || is_marker ||
         !(fs::is_symlink(path, error) || fs::is_regular_file(path, error))) {
-      continue;  // git also lists files that were deleted, and folders of submodules
+      continue;  // git also lists deleted files and submodule directories
     }
     BundleFile file = describe(path);
     bytes += file.size;
@@ -332,7 +334,7 @@ namespace fs = std::filesystem;
 constexpr std::string_view kProjectFile = "quorate-test.json";
 constexpr std::string_view kProjectLists[] = {"test", "lock", "keep", "send", "omit"};
 
-// A lock file, and the command that installs what it lists.
+// A known package manager: its lock file, its install command and the directory that it creates.
 struct Installer {
   std::string_view tools;
   const char* lock;
@@ -360,7 +362,8 @@ bool has_file(const fs::path& folder, std::string_view name) {
   return fs::exists(folder / name, error);
 }
 
-// The current folder comes first. Outside of a repository, it is the only one.
+// Returns the current directory and its parents up to the repository root. Outside a repository,
+// returns only the current directory.
 std::vector<fs::path> folders_of_repository() {
   std::error_code error;
   std::vector<fs::path> folders = {fs::current_path(error)};
@@ -390,19 +393,20 @@ Result<boost::json::object> read_project_file(const fs::path& folder) {
              each.find_first_of(is_name ? "\n/*?[" : "\n") != std::string::npos;
     };
     if (name == "setup" ? !value.is_string() : !is_list || !runner::is_among(name, kProjectLists)) {
-      return wrong_project(folder, std::string(name) +
-                                       " is no field, or has a wrong value; setup is a text, and "
-                                       "test, lock, keep, send and omit are lists of texts");
+      return wrong_project(folder,
+                           std::string(name) +
+                               " is unknown or has an invalid value; setup must be a string, and "
+                               "test, lock, keep, send and omit must be lists of strings");
     }
     if (name != "test" && std::any_of(texts.begin(), texts.end(), is_wrong_file)) {
       return wrong_project(
-          folder, "lock, send and omit must have paths below this folder, and keep plain names");
+          folder, "lock, send and omit take paths below this folder; keep takes plain names");
     }
   }
   return fields;
 }
 
-// Returns nothing if the folder says nothing about a set-up.
+// Returns nullopt if the directory has neither a configured setup nor a known package manager.
 Result<std::optional<tasks::Setup>> find_setup(const fs::path& folder, const std::string& tool) {
   if (has_file(folder, kProjectFile)) {
     const Result<boost::json::object> fields = read_project_file(folder);
@@ -412,7 +416,7 @@ Result<std::optional<tasks::Setup>> find_setup(const fs::path& folder, const std
                                 runner::texts_of(runner::array_of(*fields, "keep"))};
     if (setup.locks.empty() != setup.keeps.empty() ||
         (setup.command.empty() && !setup.locks.empty())) {
-      return wrong_project(folder, "lock and keep need each other, and setup");
+      return wrong_project(folder, "lock and keep must be used together, and require setup");
     }
     for (const std::string& lock : setup.locks) {
       if (!has_file(folder, lock)) {
@@ -435,7 +439,8 @@ Result<std::optional<tasks::Setup>> find_setup(const fs::path& folder, const std
   return std::optional<tasks::Setup>();
 }
 
-// The script "test" of package.json may do more than to call Jest or Vitest, such as to lint.
+// Derives the arguments from the "test" script of package.json. Fails if the script does more than
+// call Jest or Vitest, such as linting, because that part would be skipped.
 Result<std::vector<std::string>> recognise_script() {
   const Result<std::string> text = runner::read_text("package.json");
   const boost::json::object package = runner::object_from(text.ok() ? *text : "");
@@ -450,7 +455,7 @@ Result<std::vector<std::string>> recognise_script() {
       scripts.contains("posttest") ||
       script.find_first_of("&|;<>$`'\"\\*(#") != std::string::npos) {
     return Status(Code::kInvalidArgument,
-                  "'npm test' does more here than to call jest or vitest; name the tool");
+                  "'npm test' does more than call jest or vitest here; specify the tool");
   }
   if (words[0] == "vitest") {
     std::erase_if(words, [](const auto& word) { return word == "run" || word == "--run"; });

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Project: what the files around the current folder say about its tests.
+// Project: detects the test tool and the setup command of the project in the current directory, and
+// lists the files that its tests need on another machine.
 #pragma once
 
 #include <string>
@@ -12,23 +13,22 @@
 
 namespace quorate::tasks {
 
-// The files that the tests of a project need on another machine.
-
-// A hidden file in the current folder. A worker that sees it has the same files.
+// A temporary hidden file in the current directory. A worker that can see it shares the client's
+// filesystem and needs no upload.
 class Marker {
  public:
   Marker();
   ~Marker();
   Marker(const Marker&) = delete;
   Marker& operator=(const Marker&) = delete;
-  // Empty if the folder cannot be written: then workers that do not have the files fail the tests.
+  // Empty if the directory is not writable. Workers then assume that they have the files.
   [[nodiscard]] const std::string& path() const { return path_; }
 
  private:
   std::string path_;
 };
 
-// The user's decision about files that git ignores.
+// The user's choice of which git-ignored files to send, from quorate-test.json.
 struct IgnoredFiles {
   std::string folder;  // the globs are relative to it
   std::vector<std::string> to_send;
@@ -36,23 +36,24 @@ struct IgnoredFiles {
 };
 
 struct ProjectParts {
-  std::string build_tree;  // if not empty: what a build has left there, without its object files
-  std::vector<std::string> needed;  // files, which git may ignore
-  // If this folder of the work tree is above the current one, the list begins there.
+  std::string build_tree;           // if set, this tree is sent too, without object files
+  std::vector<std::string> needed;  // files to send even if git ignores them
+  // If this directory of the work tree is above the current one, the listing starts there.
   std::string root;
-  // Names of what the workers make. It is not sent, unless git tracks a file in it.
+  // Names of directories that the setup creates on workers. Sent only if git tracks files in them.
   std::vector<std::string> left_out;
-  std::string setup_folder;  // deeper down, such a name may also be that of the user's own files
+  std::string setup_folder;  // below it, such a name may also denote the user's files
   IgnoredFiles ignored;
-  std::vector<std::string> test_files;       // sent in any case
-  std::vector<std::string_view> test_paths;  // the same; see runner::Adapter
+  std::vector<std::string> test_files;       // always sent
+  std::vector<std::string_view> test_paths;  // path fragments to send; see runner::Adapter
 };
 
-// The files below the current folder that git does not ignore, or all if it is no work tree, and
-// these parts. Fails with kInvalidArgument if a worker might find fewer tests in them than we do.
+// Lists the files below the current directory that git does not ignore (all files outside a work
+// tree), plus those from `parts`. Fails with kInvalidArgument if a worker might find fewer tests in
+// these files than the client does.
 [[nodiscard]] Result<Bundle> list_project(const ProjectParts& parts);
 
-// One file as list_project() has it. Without a link and a digest if it is gone.
+// Returns the bundle entry for one file. Link and digest are both empty if the file is gone.
 [[nodiscard]] BundleFile describe(const std::string& path);
 
 }  // namespace quorate::tasks
@@ -60,16 +61,17 @@ struct ProjectParts {
 namespace quorate::cli {
 
 struct Project {
-  std::string root;    // workers need the files from this folder on
+  std::string root;    // top directory of the files that workers need
   tasks::Setup setup;  // from quorate-test.json, or from a lock file
   tasks::IgnoredFiles ignored = {};
 };
 
-// Looks at the current folder and those above it, up to the top of its git repository.
+// Searches the current directory and its parents, up to the top of the git repository.
 [[nodiscard]] Result<Project> find_project(const std::string& tool);
 
-// Returns the words after "quorate test" that run all tests of the current folder, or nothing if it
-// has no project. Fails if it has several, or if any command of ours would leave out a check.
+// Returns the arguments of `quorate test` that run all tests in the current directory, or nothing
+// if no project is found. Fails if several tools match, or if running the tool directly would skip
+// part of the project's test script.
 [[nodiscard]] Result<std::vector<std::string>> recognise_project();
 
 }  // namespace quorate::cli

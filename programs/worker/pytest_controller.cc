@@ -16,7 +16,7 @@
 namespace quorate::cli {
 namespace {
 
-// Translates the exit code of a pytest that has run no test.
+// Maps the exit code of a pytest process that ran no tests to ours.
 TestExit exit_without_tests(const runner::Ending& ending) {
   constexpr TestExit kExits[] = {TestExit::kPassed,         TestExit::kFailed, TestExit::kFailed,
                                  TestExit::kInfrastructure, TestExit::kUsage,  TestExit::kUsage};
@@ -47,6 +47,7 @@ runner::MachineOptions PytestController::machine_options() {
 }
 
 void PytestController::handle_event(const runner::Event& event) {
+  // The controller reuses kFiles to announce the workers' configuration and the root directory.
   if (event.type == runner::Event::Type::kFiles && event.names.size() == 2) {
     variable_ = "QUORATE_PYTEST_START=" + event.names[0];
     root_ = event.names[1];
@@ -161,7 +162,7 @@ void PytestLister::handle_event(const Event& event) {
   }
 }
 
-// Files with the longest tests first, so that the workers begin with these.
+// Orders the files by their recorded duration, longest first, so that workers start with those.
 void PytestLister::take_files(const std::vector<std::string>& files) {
   std::map<std::string, Duration> lengths;
   for (const auto& [name, history] : store_.tests_of(suite_of(options_))) {
@@ -196,8 +197,8 @@ void PytestLister::take_tests(const Event& event) {
   const std::string& file = files_[event.process - 1];
   is_listing_ = false;
   if (event.names.empty() && !problems_.empty()) {
-    // The file could not be imported, or skips itself. A worker tries it, so that this result has
-    // the same proof as all others.
+    // The file failed to import or skips itself. Submit it anyway, so that its result is recorded
+    // and audited in the cluster like any other.
     tasks_.push_back(plan_pytest_file(file, options_, false));
     problems_.clear();
   }
@@ -208,7 +209,7 @@ void PytestLister::take_tests(const Event& event) {
       const runner::History* const history = store_.find(suite_of(options_), name);
       task.task.expected = task.task.expected + (history == nullptr ? Duration() : history->mean);
     }
-    problems_.clear();  // the worker reports them
+    problems_.clear();  // the worker will report them again
     return;
   }
   std::move(problems_.begin(), problems_.end(), std::back_inserter(results_));

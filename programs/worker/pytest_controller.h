@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// PytestController: the pytest process on the client that runs no test. It configures the workers
-// before they start, and checks the whole session when they have ended. The Python side is
-// quorate_controller.py.
+// The pytest processes on the client that run no tests.
+//
+// PytestController configures the workers before they start and checks the session as a whole after
+// they have ended. Its Python side is quorate_controller.py. PytestLister collects the tests for a
+// run on a cluster.
 #pragma once
 
 #include <functional>
@@ -24,29 +26,29 @@ class PytestController {
   struct Options {
     runner::Command command;
     runner::PytestOptions pytest;
-    bool is_remote = false;  // the workers are those of a cluster
+    bool is_remote = false;  // the tests run on a cluster
     bool divides = false;    // the tests of a file may run in different processes
     Instant deadline = Instant::never();
   };
 
   PytestController(Options options, runner::Signals& signals, Display& display);
 
-  // Waits until pytest is configured. Returns the exit code if no test is to run, because the
-  // command line is wrong or only asks for a list.
+  // Waits until pytest is configured. Returns an exit code if no tests will run, because the
+  // command line is invalid or only asks for a listing.
   [[nodiscard]] std::optional<TestExit> open();
-  // Takes the log of a worker process.
+  // Adds the log that a worker process sends at the end of its session.
   void add_log(std::string_view log) { logs_.append(log).append("\n"); }
-  // Returns the tests without a failure whose process has sent no log. Nobody knows how its session
-  // has ended. After an interruption it returns none, and close() has the exit code.
+  // Returns the tests that did not fail but whose process sent no log, so that the outcome of its
+  // session is unknown. After an interrupt, returns nothing, and close() returns the exit code.
   [[nodiscard]] std::vector<std::string> find_unconfirmed(const runner::Ledger& ledger);
   // Waits for pytest's reports and checks. Returns the exit code if the wait was interrupted.
   [[nodiscard]] std::optional<TestExit> close(const runner::Ledger& ledger);
 
-  // After open(): "NAME=value" for the environment of each worker process.
+  // Valid after open(): "NAME=value" to add to the environment of each worker process.
   [[nodiscard]] const std::string& variable() const { return variable_; }
-  // After open(): the folder of the project's configuration; empty if there is none.
+  // Valid after open(): the directory of the project's pytest configuration, or "".
   [[nodiscard]] const std::string& root() const { return root_; }
-  // After close(): the failure of a check that the results of the tests do not explain.
+  // Valid after close(): a failure of the session that no failed test accounts for.
   [[nodiscard]] const std::optional<runner::Report>& failure() const { return failure_; }
 
  private:
@@ -64,25 +66,23 @@ class PytestController {
   std::string logs_;
   std::string output_;
   std::optional<std::vector<std::string>> unconfirmed_;
-  std::optional<TestExit> stopped_;  // by a signal, the deadline or a full disk
+  std::optional<TestExit> stopped_;  // set by a signal, the deadline or a full disk
   std::optional<runner::Event> ended_;
   std::optional<runner::Report> failure_;
   runner::Machine machine_;
 };
 
-// PytestLister: asks one pytest process on this machine for the tests of a project, file by file.
-// Workers of a cluster run the tests of the first file while the next one is being imported.
-
+// Collects the tests of a project file by file in one local pytest process, so that the cluster can
+// run the tests of one file while the next is being imported.
 class PytestLister {
  public:
-  // Starts the process. All must outlive the lister.
+  // Starts the process. `machine`, `options` and `store` must outlive the lister.
   PytestLister(runner::Machine& machine, const runner::Command& command, const TestOptions& options,
                const runner::Store& store);
 
-  // Handles an event of the machine.
   void handle_event(const runner::Event& event);
 
-  // Returns what was found since the last call: tasks, and tests whose results are known already.
+  // Return what was found since the last call: new tasks, and results that collection has produced.
   [[nodiscard]] std::vector<FleetTask> take_tasks() { return std::exchange(tasks_, {}); }
   [[nodiscard]] std::vector<std::pair<std::string, runner::Report>> take_results() {
     return std::exchange(results_, {});
@@ -97,7 +97,7 @@ class PytestLister {
   [[nodiscard]] bool is_over() const {
     return has_ended_ || (has_files_ && next_ == files_.size() && !is_listing_);
   }
-  // Returns how the process ended, if it ended before it had named all tests.
+  // Returns the exit event of the process if it ended before all tests were collected.
   [[nodiscard]] const std::optional<runner::Event>& failure() const { return failure_; }
 
  private:
@@ -110,11 +110,11 @@ class PytestLister {
   const TestOptions& options_;
   const runner::Store& store_;
   std::vector<std::string> files_;
-  size_t next_ = 0;  // the file to ask for next
+  size_t next_ = 0;  // index of the next file to collect
   bool is_listing_ = false;
   bool has_files_ = false;
   bool has_ended_ = false;
-  std::vector<std::pair<std::string, runner::Report>> problems_;  // of the current file
+  std::vector<std::pair<std::string, runner::Report>> problems_;  // for the current file
   std::vector<FleetTask> tasks_;
   std::vector<std::pair<std::string, runner::Report>> results_;
   std::optional<runner::Event> failure_;

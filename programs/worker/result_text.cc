@@ -16,7 +16,7 @@ constexpr int kMemoryLevel = 8;  // zlib's default
 constexpr std::string_view kGzipMark = "\x1f\x8b";
 
 Bytef* bytes_of(const char* text) {
-  // zlib does not write to its input, but its type is not const.
+  // zlib does not modify its input, but declares it non-const.
   return reinterpret_cast<Bytef*>(const_cast<char*>(text));
 }
 
@@ -55,7 +55,7 @@ std::optional<std::string> pack_whole(std::string_view text) {
 
 std::string pack(std::string_view text) {
   std::optional<std::string> packed = pack_whole(text);
-  // Half of the limit always fits, whatever the bytes are.
+  // The loop ends: half the limit always fits, even if the text is incompressible.
   for (size_t size = std::min(text.size(), kUnpackedBytesMax); !packed;) {
     size = std::max(size / 2, kPackedBytesMax / 2);
     packed = compress(without_middle(text, size));
@@ -91,7 +91,7 @@ namespace {
 
 bool is_digit(char c) { return c >= '0' && c <= '9'; }
 
-// Returns whether the text ends with ":12", and has no space.
+// Returns true for a source location such as "file.cc:12".
 bool is_place(std::string_view text) {
   const size_t colon = text.rfind(':');
   return colon != std::string_view::npos && colon > 0 && colon + 1 < text.size() &&
@@ -109,7 +109,7 @@ std::string message_of(const runner::Report& report) {
   if (text.size() > kMessageBytesMax) {
     size_t size = kMessageBytesMax;
     while (size > 0 && (static_cast<unsigned char>(text[size]) & 0xC0U) == 0x80U) {
-      --size;  // not in the middle of a character
+      --size;  // do not split a UTF-8 character
     }
     text.resize(size);
   }

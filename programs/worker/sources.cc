@@ -22,10 +22,10 @@ using runner::FilePart;
 using runner::Found;
 using runner::History;
 
-// A file that takes more than one of so many shares per slot is divided.
+// With --divide, a file is split if it takes longer than total time / (kSharesPerSlot * slots).
 constexpr int64_t kSharesPerSlot = 4;
 
-// The flags of ctest that select tests, and whether a value follows.
+// The ctest flags that are passed through, and whether each takes a value.
 constexpr std::pair<std::string_view, bool> kSelection[] = {{"-R", true},
                                                             {"-E", true},
                                                             {"-L", true},
@@ -131,8 +131,8 @@ std::string file_of(std::string_view test) { return std::string(test.substr(0, t
 
 using Tests = std::vector<std::pair<std::string, const History*>>;
 
-// Divides the recorded tests of a long file into parts of at most `max`. The last part takes what
-// is left, so that a new test is in one of them.
+// Splits the known tests of a file into parts that take at most `max`. The last part is defined as
+// all tests that are in no other part, so that it includes new tests.
 std::vector<FilePart> divide(const std::string& file, const Tests& tests, Duration max) {
   std::vector<FilePart> parts = {{file, {}, false, {}, 0, {}}};
   std::set<std::string> groups;
@@ -147,7 +147,7 @@ std::vector<FilePart> divide(const std::string& file, const Tests& tests, Durati
     groups.insert(history->group);
   }
   groups.erase("");
-  if (!groups.empty()) {  // the tests of a group stay together
+  if (!groups.empty()) {  // tests of a group must stay together, so do not split
     FilePart whole = {file, {}, false, {}, tests.size(), {groups.begin(), groups.end()}};
     for (const FilePart& part : parts) {
       whole.expected = whole.expected + part.expected;
@@ -163,7 +163,7 @@ std::vector<FilePart> divide(const std::string& file, const Tests& tests, Durati
   return parts;
 }
 
-// Only the tests that were asked for by name; a name without "::" is a whole file.
+// Returns the parts for the tests in `only`. A name without "::" selects a whole file.
 std::vector<FilePart> chosen_parts(const std::vector<std::string>& files,
                                    const std::vector<std::string>& only) {
   std::map<std::string, FilePart> parts;
@@ -207,7 +207,7 @@ Result<Found> find_tests(const TestOptions& options, const std::string& folder, 
 }
 
 bool has_chosen_groups(const TestOptions& options) {
-  const auto is_command = [&options](const std::string& name) {  // which may have any test
+  const auto is_command = [&options](const std::string& name) {  // it may cover any test
     return (name + " ").starts_with(options.tool + " ");
   };
   return options.only && std::none_of(options.only->begin(), options.only->end(), is_command);
@@ -234,7 +234,8 @@ void prepare(Found& found, const TestOptions& options, const runner::Store& stor
     for (size_t at = 0; at < found.tests.size(); ++at) {
       const std::string& name = found.tests[at].name;
       const auto inner = names.lower_bound(name + "::");
-      // An adapter has made its choice already. The tests of a suite begin with its name.
+      // An adapter has already made its selection. The name of a suite is a prefix of its tests'
+      // names.
       wanted[at] = runner::find_adapter(options.tool) != nullptr || names.contains(name) ||
                    (!found.tests[at].command.adapter.empty() && inner != names.end() &&
                     inner->starts_with(name + "::"));
@@ -247,6 +248,7 @@ void prepare(Found& found, const TestOptions& options, const runner::Store& stor
     const History* const history = store.find(suite, test.name);
     test.expected = history == nullptr ? test.expected : history->mean;
     const auto& known = store.tests_of(suite);
+    // The expected duration of a suite includes those of its tests.
     for (auto inner = known.lower_bound(test.name + "::");
          !test.command.adapter.empty() && inner != known.end() &&
          inner->first.starts_with(test.name + "::");
@@ -267,7 +269,7 @@ Result<runner::Command> pytest_command(const TestOptions& options, const std::st
     }
   }
   runner::Command command;
-  // The environment of a project need not be activated, as with `uv run pytest`.
+  // As with `uv run pytest`, the project's virtual environment does not have to be activated.
   std::error_code error;
   const fs::path own = fs::current_path(error) / ".venv/bin/pytest";
   const bool is_of_uv = fs::exists("uv.lock", error) && fs::exists(own, error) &&

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sources: from the words of a command line to the plan of a run, one function per tool.
+// Sources: turns the command line into the list of tests to run, for each supported tool.
 #pragma once
 
 #include <string>
@@ -13,30 +13,31 @@
 
 namespace quorate::cli {
 
-// All tools but pytest. `folder` is for files that exist during the run. A tool with an adapter
-// makes about `parts` suites.
+// Finds the tests of any tool except pytest. `folder` is for temporary files. A tool with an
+// adapter splits its tests into about `parts` suites.
 [[nodiscard]] Result<runner::Found> find_tests(const TestOptions& options,
                                                const std::string& folder, uint32_t parts);
 
-// Returns whether only some groups of an adapter's tests are to run.
+// Returns true if only selected groups of an adapter's tests are to run.
 [[nodiscard]] bool has_chosen_groups(const TestOptions& options);
 
-// The name under which the store keeps the times of these tests.
+// Returns the name under which the store records the history of these tests.
 [[nodiscard]] std::string suite_of(const TestOptions& options);
 
-// The folder in which the tests of ctest were built; empty for other tools.
+// Returns the CMake build tree for ctest, and "" for other tools.
 [[nodiscard]] std::string build_tree_of(const TestOptions& options);
 
-// Puts the recorded times into the plan, and leaves out what was not asked for.
+// Removes the tests that were not selected, and sets expected durations from the history.
 void prepare(runner::Found& found, const TestOptions& options, const runner::Store& store);
 
-// How a pytest worker starts. Writes the plugins into `folder`.
+// Returns the command that starts a pytest worker. Writes the plugins into `folder`.
 [[nodiscard]] Result<runner::Command> pytest_command(const TestOptions& options,
                                                      const std::string& folder);
-// The files of this shard. A plugin may shuffle the files, and all shards must still agree.
+// Returns the files of this shard. Sorts them first, because a plugin may shuffle them and all
+// shards must agree on the partition.
 [[nodiscard]] std::vector<std::string> files_of_shard(std::vector<std::string> files,
                                                       const TestOptions& options);
-// The files that pytest has found, as parts that may run at the same time.
+// Splits the files that pytest has collected into parts that may run in parallel.
 [[nodiscard]] std::vector<runner::FilePart> plan_files(const std::vector<std::string>& files,
                                                        const TestOptions& options,
                                                        const runner::Store& store);

@@ -11,7 +11,7 @@
 namespace quorate::cli {
 namespace {
 
-// Terminals that know these codes show the frame when it is complete; others ignore them.
+// Synchronized output avoids flicker. Terminals that do not support it ignore these sequences.
 constexpr std::string_view kFrameBegin = "\x1b[?2026h";
 constexpr std::string_view kFrameEnd = "\x1b[?2026l";
 
@@ -53,6 +53,7 @@ void Terminal::draw(std::string_view text, const std::string& area) {
   }
   std::string frame;
   if (lines_ > 0) {
+    // Move the cursor to the start of the old area and erase to the end of the screen.
     frame += "\r" + (lines_ > 1 ? "\x1b[" + std::to_string(lines_ - 1) + "A" : "") + "\x1b[J";
   }
   frame.append(text).append(area);
@@ -67,7 +68,7 @@ void Terminal::draw(std::string_view text, const std::string& area) {
 namespace {
 
 constexpr Duration kFrame = Duration::millis(100);
-constexpr Duration kReportEvery = Duration::seconds(30);  // without a terminal
+constexpr Duration kReportEvery = Duration::seconds(30);  // when not on a terminal
 
 }  // namespace
 

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Terminal: text that stays, and below it an area that is redrawn in place.
+// Terminal: prints scrolling text above a status area that is redrawn in place. Display uses it to
+// show the progress of a run.
 #pragma once
 
 #include <cstddef>
@@ -11,46 +12,45 @@
 
 namespace quorate::cli {
 
-// Returns false if nobody reads any more.
+// Returns false on a write error, such as a closed pipe.
 bool write_all(int descriptor, std::string_view bytes);
 
 class Terminal {
  public:
   explicit Terminal(int descriptor);
-  // Removes the area.
+  // Erases the status area.
   ~Terminal();
   Terminal(const Terminal&) = delete;
   Terminal& operator=(const Terminal&) = delete;
 
-  // The present properties of the terminal, which may have been resized.
+  // Returns the current properties of the terminal, which may have been resized.
   [[nodiscard]] runner::TerminalInfo info() const;
-  // Writes `text`, which must end with a line end, above the area, and redraws the area, in one
-  // call.
+  // Prints `text` above the status area and redraws the area, with a single write.
+  // REQUIRES: `text` is empty or ends with a newline.
   void draw(std::string_view text, const std::string& area);
 
  private:
   const int descriptor_;
-  size_t lines_ = 0;  // of the area that is on the screen
+  size_t lines_ = 0;  // height of the status area on the screen
   std::string last_;
 };
 
-// Display: keeps a terminal up to date while tests run, here or in a cluster.
-
+// Keeps a terminal up to date while tests run, locally or on a cluster.
 class Display {
  public:
-  // Both must outlive it.
+  // `run` and `terminal` must outlive the display.
   Display(const runner::Progress& run, Terminal& terminal, Instant now);
 
-  // The first line of the run.
+  // Prints the opening line of the run.
   void open();
-  // The text stays above the area that is redrawn. It ends with a line end.
+  // Prints `text`, which must end with a newline, above the status area.
   void print(const std::string& text) { terminal_.draw(text, ""); }
-  // Prints `text` and the tests that failed or are flaky. Without news, it redraws the area at most
-  // ten times per second.
+  // Prints `text`, and those of `tests` that failed or are flaky. If there is nothing to print, the
+  // status area is redrawn at most ten times per second.
   void show(Instant now, const std::vector<runner::RecordId>& tests, std::string text = "");
   void close(Instant now);
 
-  // When to call show() again.
+  // Returns when show() should be called again.
   [[nodiscard]] Instant next() const { return next_; }
   [[nodiscard]] const runner::Screen& screen() const { return screen_; }
 

@@ -29,13 +29,6 @@
 
 namespace quorate::cli {
 
-// quorate test results, flaky: what earlier runs in this folder have shown.
-
-[[nodiscard]] Result<TestExit> show_results(const runner::Store& store,
-                                            const std::vector<std::string>& words);
-// With a cluster, it also shows tests that were flaky in the runs of others.
-[[nodiscard]] Result<TestExit> show_flaky(const runner::Store& store, const TestOptions& options);
-
 namespace {
 
 using runner::PastResult;
@@ -61,6 +54,7 @@ void print(const PastResult& result, bool with_output) {
 
 }  // namespace
 
+// quorate test results: prints the results of an earlier run in this directory.
 Result<TestExit> show_results(const runner::Store& store, const std::vector<std::string>& words) {
   std::string id;
   std::string view;
@@ -79,7 +73,7 @@ Result<TestExit> show_results(const runner::Store& store, const std::vector<std:
   }
   const Result<runner::PastRun> run = store.run(id);
   RETURN_IF_ERROR(run);
-  if (view == "--json") {  // as a path: DuckDB and jq read the file as it is
+  if (view == "--json") {  // print the path; DuckDB and jq can read the file directly
     std::cout << store.path_of_results(run->id) << "\n";
     return TestExit::kPassed;
   }
@@ -105,6 +99,7 @@ Result<TestExit> show_results(const runner::Store& store, const std::vector<std:
   return TestExit::kPassed;
 }
 
+// quorate test flaky. With a cluster, it includes tests that were flaky in other people's runs.
 Result<TestExit> show_flaky(const runner::Store& store, const TestOptions& options) {
   struct Flaky {
     std::string name;
@@ -214,7 +209,7 @@ int fail_without_tests(const TestOptions& options) {
                                     : options.tool + " finds no test");
 }
 
-// A temporary folder for files of the run.
+// A temporary directory for the files of the run.
 class Scratch {
  public:
   Scratch() {
@@ -246,7 +241,7 @@ std::string now_as_text() {
 
 // ---- one run ------------------------------------------------------------------------------------
 
-// Writes a report that a flag requested; "-" is the standard output.
+// Writes a report to `path`; "-" means standard output.
 bool write_report(const std::string& path, const std::string& text) {
   if (path == "-") {
     std::cout << text << std::flush;
@@ -281,8 +276,8 @@ runner::Record record_of(const runner::PastResult& result) {
   return record;
 }
 
-// Adds the results of the continued run that no newer one replaces, and prints its failures.
-// Returns whether there is none.
+// Adds the results of the continued run that have not been superseded, and prints their failures.
+// Returns true if none of them failed.
 bool recall(const TestOptions& options, std::vector<runner::Record>& records) {
   std::map<std::string, size_t> newer;
   for (size_t at = 0; at < records.size(); ++at) {
@@ -315,12 +310,13 @@ runner::RunFacts facts_of(const TestOptions& options, const Store& store) {
   return facts;
 }
 
-// Writes the reports that flags have requested, and returns the exit code.
+// Writes the requested reports and returns the exit code.
 int publish(const TestOptions& options, const runner::RunFacts& facts,
             const std::vector<runner::Record>& records, TestExit exit) {
   const auto write = [&](const std::string& path, const auto& format) {
     return path.empty() || write_report(path, format(facts, records));
   };
+  // Bitwise &, so that all reports are written even if one fails.
   const bool written = write(options.json, runner::json_lines) &
                        write(options.junit, runner::junit_xml) &
                        write(options.html, runner::html_page);
@@ -335,13 +331,14 @@ int finish(const runner::Progress& run, const Driven& driven, const TestOptions&
   facts.began = driven.began;
   facts.duration = driven.duration;
   std::vector<runner::Record> records = run.ledger().records();
-  // Errors of the cache folder are not fatal: without it, everything works but is slower.
+  // The store is only a cache, so its errors are not fatal.
   const Status learned = store.learn(suite_of(options), records);
   const bool has_passed_before = recall(options, records);
   const bool seems_passed = std::ranges::all_of(
       records, [](const runner::Record& each) { return each.is_done && !each.has_failed(); });
   if (options.tool == "pytest" && driven.exit != TestExit::kPassed && seems_passed) {
-    records.push_back({std::string(runner::kPytestSession), {}, false});  // stopped in its checks
+    // the session check is unfinished
+    records.push_back({std::string(runner::kPytestSession), {}, false});
   }
   const Status kept = store.add_run({facts.id,
                                      options.given,
@@ -411,7 +408,8 @@ int run_pytest(const TestOptions& options, Store& store, const std::string& fold
                                   : static_cast<int>(driven.exit);
 }
 
-// Returns into how many suites a tool should divide its tests. All shards must get the same number.
+// Returns the number of suites into which a tool should split its tests. With --shard, the number
+// must be the same on all shards.
 uint32_t count_parts(const TestOptions& options, const std::optional<client::Options>& cluster) {
   constexpr uint32_t kPartsPerWorker = 2;
   if (options.shards > 1 || !cluster || runner::find_adapter(options.tool) == nullptr) {
@@ -472,7 +470,7 @@ int run_tool(const TestOptions& options, Store& store) {
                                   : run_found(options, store, scratch.path(), *cluster);
 }
 
-// ---- again --------------------------------------------------------------------------------------
+// ---- reruns -------------------------------------------------------------------------------------
 
 // Selects the tests of an earlier run for which `is_wanted` is true.
 Status choose(const Store& store, const std::string& id,
@@ -485,7 +483,7 @@ Status choose(const Store& store, const std::string& id,
       options.only->push_back(result.test);
     }
   }
-  // A failure that belongs to no test or file can only be repeated by running all tests.
+  // A failure that belongs to no test or file can only be reproduced by running all tests.
   const auto is_of_session = [](const std::string& name) {
     const bool is_in_file = name.find("::") != std::string::npos || name.ends_with(".py");
     return !is_in_file || name.starts_with("fixtures ") || name.ends_with(" (repeated)");
@@ -531,7 +529,7 @@ int run_chosen(TestOptions options, Store& store) {
   return run_tool(options, store);
 }
 
-// `words` are the number of a run (optional) and flags for another run of the same command.
+// Repeats the command of an earlier run. `words` are an optional run number and additional flags.
 int run_again(Store& store, const Words& words, bool only_failed) {
   uint32_t number = 0;
   const bool has_number = !words.empty() && read_whole(words[0], number);
@@ -564,7 +562,7 @@ int run_again(Store& store, const Words& words, bool only_failed) {
   return chosen.ok() ? run_chosen(*options, store) : fail(chosen);
 }
 
-// ---- which tool ---------------------------------------------------------------------------------
+// ---- choosing the tool --------------------------------------------------------------------------
 
 int run_named(Store& store, const std::string& tool, const Words& words) {
   std::vector<std::string_view> names = {"ctest", "gtest", "pytest", "list"};
@@ -597,7 +595,7 @@ int run_recognised(Store& store, Words flags) {
   }
   const Result<TestOptions> own = parse_test_options(found->front(), flags);
   if (own.ok() && !own->words.empty()) {
-    return fail(TestExit::kUsage, "name the tool that takes " + own->words.front());
+    return fail(TestExit::kUsage, "specify the tool that takes the argument " + own->words.front());
   }
   std::cerr << "quorate: this is 'quorate test";
   for (const std::string& word : *found) {

@@ -32,21 +32,21 @@
 
 namespace quorate::worker {
 
-// Guard: a small process that ends whatever a worker has started, if the worker is killed.
+// A small process that kills everything a worker has started if the worker itself is killed.
 //
-// The kernel ends the direct children of a killed worker, but not their children. The guard waits
-// for the end of the worker. Then it looks for processes whose environment has the worker's mark,
-// and kills them.
-
+// The kernel kills the direct children of a dead worker, but not their descendants. The guard waits
+// for the worker to exit, and then kills all processes that have the worker's mark in their
+// environment.
 class Guard {
  public:
-  // Call this while the process has one thread. `mark`: "NAME=value", unique to this worker.
+  // `mark` is a "NAME=value" unique to this worker.
+  // REQUIRES: the process is still single-threaded, because this function forks.
   [[nodiscard]] static Result<Guard> start(const std::string& mark);
 
  private:
   explicit Guard(runner::Descriptor lifeline) : lifeline_(std::move(lifeline)) {}
 
-  runner::Descriptor lifeline_;  // the guard notices when it is closed
+  runner::Descriptor lifeline_;  // write end of a pipe; closing it wakes the guard
 };
 
 Result<Guard> Guard::start(const std::string& mark) {
@@ -60,14 +60,15 @@ Result<Guard> Guard::start(const std::string& mark) {
   if (process > 0) {
     return Guard(std::move(lifeline->write));
   }
-  // A session of its own: what a terminal or a supervisor sends to the worker must not end it.
+  // Start a new session, so that signals which a terminal or supervisor sends to the worker's
+  // process group do not reach the guard.
   setsid();
   prctl(PR_SET_NAME, "quorate-guard");
   for (const int number : {SIGINT, SIGTERM, SIGHUP, SIGPIPE}) {
     std::signal(number, SIG_IGN);
   }
-  // The guard closes all inherited descriptors: other programs may wait for the end of the worker's
-  // output, or for its locks, and must not wait for the guard.
+  // Close all inherited descriptors. Otherwise the guard would keep the worker's output pipes open
+  // and its file locks held.
   const auto kept = static_cast<unsigned>(lifeline->read.get());
   close_range(0, kept - 1, 0);
   close_range(kept + 1, ~0U, 0);
@@ -78,26 +79,24 @@ Result<Guard> Guard::start(const std::string& mark) {
   _exit(0);
 }
 
-// The set-up of a project on a worker that got its files from the client.
-
-// Returns the command that runs the set-up in the files of a run, or copies what an earlier one
-// has made from the same files. `cache` is a folder of the worker; it need not exist.
-[[nodiscard]] runner::Command setup_command(const tasks::Shared& shared, const Inputs::Found& files,
-                                            const std::string& cache);
-
 namespace {
 
 constexpr Duration kSetupTimeout = Duration::seconds(3'600);
 
-// A process does this work, because copying an environment takes seconds and the worker must not
-// wait. An entry gets its name when it is complete and on disk, and loses it before it is removed.
-// Each run has a copy, since tests may change it. The last loop keeps the eight newest entries.
+// Runs a project's setup command, or restores its result from a cache. This is a separate process
+// because copying an environment takes seconds, and the worker's loop must not block.
 //
-// A set-up may compile the project's own sources. So an entry has all that the command has made or
-// changed (files), the paths that it has read, listed or written (used), and what was there before
-// it ran (seen). It serves a run only if that is still the same. The times of the last access show
-// what was read; if the file system does not keep them, everything counts as read. Nothing is kept
-// if a name has a control character, or if the command has removed one of the client's files.
+// A setup may compile the project's own sources, so the lock files alone do not determine its
+// result. A cache entry therefore contains:
+//   files  everything that the command created or changed
+//   used   the paths that it read, listed or wrote
+//   seen   the state of those paths before it ran
+// An entry is reused only if `seen` still matches. Reads are detected from access times; if the
+// filesystem does not record them, every file counts as read. Nothing is cached if a file name
+// contains a control character, or if the command removed one of the client's files.
+//
+// An entry is renamed into place once it is complete and synced, and renamed away before it is
+// removed. Each run gets a copy, because tests may modify it. The eight newest entries are kept.
 constexpr const char* kSetupScript = R"sh(set -euf
 cache=$1 top=$2 folder=$3 what=$4 locks=$5
 shift 5
@@ -162,6 +161,8 @@ std::string one_per_line(const std::vector<std::string>& texts) {
 
 }  // namespace
 
+// Returns the command that runs kSetupScript on the uploaded files of a run. `cache` is a directory
+// of the worker, which need not exist yet.
 runner::Command setup_command(const tasks::Shared& shared, const Inputs::Found& files,
                               const std::string& cache) {
   const tasks::Setup& setup = shared.setup;
@@ -170,7 +171,8 @@ runner::Command setup_command(const tasks::Shared& shared, const Inputs::Found& 
   });
   const std::string top = place == files.places.end() ? setup.folder : place->path;
   runner::Command command;
-  // The folder is a part of the key, because an environment of Python contains its own path.
+  // The directory is part of the cache key, because a Python virtual environment embeds its own
+  // path.
   command.words = {"sh",
                    "-c",
                    kSetupScript,
@@ -195,19 +197,19 @@ using runner::Fixtures;
 using runner::Machine;
 using runner::Process;
 
-// Processes that the cluster wants to stop get SIGINT, and after this SIGKILL.
+// Time between SIGINT and SIGKILL for the processes of a cancelled task.
 constexpr Duration kGrace = Duration::seconds(3);
-// A pytest process without a file ends after this. Until then it keeps the fixtures of its session.
+// An idle pytest process exits after this time. Until then it keeps its session fixtures.
 constexpr Duration kPytestIdleMax = Duration::seconds(10);
 constexpr Duration kPytestExitTimeout = Duration::seconds(25);
 constexpr Duration kPollIntervalMax = Duration::seconds(1);
-// A client that is silent for so long sends no files any more.
+// The tasks of a run are returned if its client sends no files for this long.
 constexpr Duration kSilenceMax = Duration::seconds(60);
 constexpr Duration kFilePollInterval = Duration::millis(50);
-constexpr std::string_view kRunOfPytest = "quorate-";  // and its number
+constexpr std::string_view kRunOfPytest = "quorate-";  // followed by the run number
 constexpr std::string_view kMark = "QUORATE_WORKER_MARK=";
 
-// Tasks whose client has yet to send the files, or that wait for the set-up.
+// Tasks that are waiting for the client's files or for the setup command.
 struct WaitingJob {
   tasks::Shared shared;
   std::vector<tasks::Lease> leases;
@@ -215,24 +217,24 @@ struct WaitingJob {
 
 struct ActiveJob {
   std::unique_ptr<Job> job;
-  Inputs::Found files;  // without words if the worker sees those of the client
+  Inputs::Found files;  // `words` is empty if the filesystem is shared
   std::vector<runner::GroupAllocation> resources;
   Instant kill_at = Instant::never();
 };
 
-// The set-up of a run, while tasks wait for it.
+// A setup command for which tasks are waiting.
 struct ActiveSetup {
   uint32_t process = 0;
   uint32_t slot = 0;
-  std::optional<runner::Report> report = {};  // when it has ended
+  std::optional<runner::Report> report = {};  // set when it has ended
 };
 
-// The slot of a process, and its number in its job.
+// Maps a process of the Machine to its job, and to its number within that job.
 struct ProcessOfJob {
   std::string batch;
   uint32_t number = 0;
   uint32_t slot = 0;
-  bool is_running = true;  // afterwards its slot may belong to another process
+  bool is_running = true;  // once false, the slot may belong to another process
 };
 
 // A pytest process stays alive between jobs of the same run.
@@ -243,7 +245,7 @@ struct PytestSlot {
   Instant idle_since;
 };
 
-// The files of tasks.
+// The state shared with OutputServer.
 struct Files {
   Outputs& outputs;
   Inputs& inputs;
@@ -292,9 +294,9 @@ class Worker {
     runner::MachineOptions machine;
     machine.environment = runner::inherited_environment();
     for (const char* const secret : {"QUORATE_TOKEN", "QUORATE_USER", "QUORATE_PASSWORD"}) {
-      machine.environment.erase(secret);  // a task is not the worker
+      machine.environment.erase(secret);  // tasks must not get the worker's credentials
     }
-    // Only the client's values may change what pytest does.
+    // Only the client's environment may configure pytest, not the worker's.
     for (const char* const name : {"ADDOPTS", "PLUGINS", "DISABLE_PLUGIN_AUTOLOAD"}) {
       machine.environment.erase(std::string("PYTEST_") + name);
     }
@@ -303,7 +305,7 @@ class Worker {
     machine.signals = &signals_;
     machine.pytest.folder = options_.folder;
     machine.pytest.workers = static_cast<uint32_t>(options_.offer.cpu);
-    machine.ends_daemons = true;  // they would gather on a machine that runs tests for months
+    machine.ends_daemons = true;  // otherwise they accumulate on a long-running worker
     machine.wake = wake_.get();
     machine.on_output = [this](uint32_t process, runner::Stream stream, std::string_view bytes) {
       const auto found = processes_.find(process);
@@ -347,6 +349,7 @@ class Worker {
     std::error_code error;
     if (!shared.ok()) {
       refuse(leases, shared.status().message());
+      // The worker shares the client's filesystem, so no upload is needed.
     } else if (shared->marker.empty() || fs::exists(shared->marker, error)) {
       start_job(*shared, std::move(leases), {});
     } else {
@@ -384,7 +387,8 @@ class Worker {
       } else if (files.state == Inputs::State::kFailed) {
         refuse(each.leases, files.error);
       } else if (files.silence > kSilenceMax) {
-        refuse(each.leases, "the client does not send the files of " + each.shared.folder);
+        refuse(each.leases,
+               "timed out waiting for the client to send the files of " + each.shared.folder);
       } else {
         still.push_back(std::move(each));
       }
@@ -393,7 +397,7 @@ class Worker {
     end_setups();
   }
 
-  // Starts the set-up unless it runs. Returns its report if it has failed.
+  // Starts the run's setup command unless it has been started. Returns its report if it has failed.
   std::optional<runner::Report> set_up(const std::string& run, const tasks::Shared& shared,
                                        const Inputs::Found& files) {
     const auto [setup, is_new] =
@@ -417,6 +421,7 @@ class Worker {
     return std::nullopt;
   }
 
+  // Forgets the setups for which no task waits any longer, and kills those that still run.
   void end_setups() {
     std::erase_if(setups_, [this](const auto& each) {
       const auto& [run, setup] = each;
@@ -430,7 +435,8 @@ class Worker {
     });
   }
 
-  // The cluster gives these attempts and the rest of their run to other workers.
+  // Declares this worker unfit for the run. The cluster gives these attempts and the rest of the
+  // run to other workers.
   void leave_run(const tasks::Shared& shared, const std::vector<std::string>& attempts,
                  const runner::Report& defect) {
     if (!attempts.empty()) {
@@ -461,7 +467,7 @@ class Worker {
     }
     if (!job.resources().empty() && active.resources.empty() && !job.is_over()) {
       if (!resources_.can_hold(job.resources())) {
-        job.refuse("this worker has not enough resources for RESOURCE_GROUPS");
+        job.refuse("this worker does not have enough resources for RESOURCE_GROUPS");
       }
       auto taken = resources_.allocate(job.resources());
       if (!taken && !job.is_over()) {
@@ -497,7 +503,8 @@ class Worker {
     }
   }
 
-  // The folder and the files of the command exist only in its view.
+  // Wraps the command so that it runs in the run's mount namespace. Its directory and required
+  // files exist only there, so they cannot be checked from outside.
   static void enter_view(const std::vector<std::string>& enter, runner::Command& command) {
     std::vector<std::string> words = enter;
     words.push_back(std::exchange(command.folder, ""));
@@ -524,7 +531,8 @@ class Worker {
     machine_.start(process);
   }
 
-  // A number that no process on this machine has, so that tests can choose ports by it.
+  // Returns the lowest slot number that no process of this worker has. Tests can derive ports from
+  // it.
   [[nodiscard]] uint32_t free_slot() const {
     uint32_t slot = 0;
     while (machine_.has_process(slot) || pytests_.contains(slot)) {
@@ -546,7 +554,7 @@ class Worker {
   }
 
   void take_event(Event event) {
-    for (auto& [run, setup] : setups_) {  // the first report is that of the command, if it started
+    for (auto& [run, setup] : setups_) {  // only the first result or exit event counts
       const bool is_end = event.type == Event::Type::kResult || event.type == Event::Type::kEnded;
       if (setup.process == event.process && is_end && !setup.report) {
         setup.report = event.report;
@@ -554,7 +562,7 @@ class Worker {
     }
     const auto found = processes_.find(event.process);
     const auto job = found == processes_.end() ? jobs_.end() : jobs_.find(found->second.batch);
-    if (job == jobs_.end()) {  // of a pytest process without a file
+    if (job == jobs_.end()) {  // the event is from an idle pytest process
       if (event.report.group.starts_with(kRunOfPytest)) {
         take_event_of_session(event.report.group.substr(kRunOfPytest.size()), event);
       }
@@ -619,7 +627,7 @@ class Worker {
     inputs_.forget_unused(busy);
   }
 
-  // The fixtures of a session may take a while to end, but not for ever.
+  // Asks idle pytest processes to exit, and kills those whose session teardown takes too long.
   void end_idle_pytest() {
     const Instant now = Machine::now();
     const bool is_last = drains_ && link_.is_clear();
@@ -643,9 +651,10 @@ class Worker {
     sessions_.finish_others(living);
   }
 
-  // ---- ends -------------------------------------------------------------------------------------
+  // ---- cancellation and signals -----------------------------------------------------------------
 
-  // The cluster does not want a result of this attempt any more.
+  // Handles an attempt that the cluster has cancelled. The job's processes are stopped only when
+  // none of its attempts is still wanted.
   void stop(const std::string& attempt) {
     for (WaitingJob& each : waiting_) {
       if (std::erase_if(each.leases,
@@ -726,7 +735,7 @@ Status run_worker(WorkerOptions options) {
   const std::string mark = std::string(kMark) + client::new_idempotency_key();
   const Result<Guard> guard = Guard::start(mark);
   RETURN_IF_ERROR(guard);
-  const runner::Signals signals;  // before the first thread, which inherits what is blocked
+  const runner::Signals signals;  // must precede all threads, which inherit its signal mask
   RETURN_IF_ERROR(write_plugin(options.folder));
   Result<Journal> journal = Journal::open(options.folder + "/journal");
   RETURN_IF_ERROR(journal);

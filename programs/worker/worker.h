@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // Worker: runs tasks of a cluster on this machine.
 //
-// It is a process of its own and knows the cluster only through the public API, so nothing that a
-// task does can harm a node. Its parts:
-//   Link     talks to the cluster
-//   Job      decides what a lease means: which processes run, and what their ends say
+// A worker is a separate process and uses only the cluster's public API, so a task cannot harm a
+// node. Its parts are:
+//
+//   Link     communicates with the cluster
+//   Job      turns leased tasks into processes, and their exits into results
 //   Machine  runs the processes (programs/runner)
-//   Outputs  keeps what they write, and OutputServer serves it
-//   Guard    ends them all if the worker is killed
+//   Outputs  stores their output, which OutputServer serves
+//   Guard    kills them all if the worker is killed
 #pragma once
 
 #include <cstdint>
@@ -21,17 +22,17 @@ namespace quorate::worker {
 
 struct WorkerOptions {
   client::Options client;
-  tasks::WorkerOffer offer;  // the address is filled in
+  tasks::WorkerOffer offer;  // run_worker() sets the address
   // The resources behind the slots of the offer, for tests with RESOURCE_GROUPS.
   runner::Resources resources;
-  std::string folder;  // of its own: no other process may use it
-  std::string listen;  // host:port for the output of tasks; empty: chosen by itself
+  std::string folder;  // state directory; must not be shared with another process
+  std::string listen;  // host:port that serves task output; empty: automatic
   uint64_t output_bytes_max = uint64_t{1} << 30U;
-  std::function<void(const std::string&)> log;  // one line for people; called by several threads
+  std::function<void(const std::string&)> log;  // prints one line; must be thread-safe
 };
 
-// Runs until a signal ends it. The first SIGTERM, SIGINT or SIGHUP lets running tasks end; the
-// second one kills them.
+// Runs until it is signalled. After the first SIGTERM, SIGINT or SIGHUP, running tasks may finish;
+// a second signal kills them.
 [[nodiscard]] Status run_worker(WorkerOptions options);
 
 }  // namespace quorate::worker

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate worker: the flags, the name and the folder of a worker.
+// quorate worker: parses the flags, and chooses the worker's name and state directory.
 #include <sys/file.h>
 #include <sys/utsname.h>
 #include <unistd.h>
@@ -24,21 +24,21 @@ namespace {
 namespace fs = std::filesystem;
 
 constexpr Flag kWorkerFlags[] = {
-    {"--pool", "POOL", "whose tasks it runs (default)"},
-    {"--name", "NAME", "of the worker (the name of this machine)"},
-    {"--cpu", "N", "processors for tasks (those of this machine)"},
-    {"--memory", "SIZE", "memory for tasks, such as 16g (that of this machine)"},
-    {"--slots", "NAME=N,...", "other things that tasks may need, such as gpu=2"},
-    {"--labels", "NAME,...", "what tasks may ask for; its name, system and processor are labels"},
-    {"--resource-spec-file", "FILE", "what CTest's RESOURCE_GROUPS can use; adds to --slots"},
-    {"--dir", "DIRECTORY", "for results and output (~/.local/state/quorate/workers)"},
-    {"--keep-output", "SIZE", "room for the whole output of tasks (1g)"},
-    {"--listen", "HOST:PORT", "where clients read the output (any free port)"},
-    {"--lease", "DURATION", "its tasks run elsewhere if it is silent for so long (10s)"}};
+    {"--pool", "POOL", "the pool to join (default)"},
+    {"--name", "NAME", "name of the worker (the host name)"},
+    {"--cpu", "N", "CPUs available to tasks (all of this machine)"},
+    {"--memory", "SIZE", "memory for tasks, such as 16g (all of this machine)"},
+    {"--slots", "NAME=N,...", "other resources that tasks may require, such as gpu=2"},
+    {"--labels", "NAME,...", "labels that tasks may require; name, OS and architecture are added"},
+    {"--resource-spec-file", "FILE", "resources for CTest's RESOURCE_GROUPS; adds to --slots"},
+    {"--dir", "DIRECTORY", "stores results and output (~/.local/state/quorate/workers)"},
+    {"--keep-output", "SIZE", "disk space for the complete output of tasks (1g)"},
+    {"--listen", "HOST:PORT", "address that serves task output (any free port)"},
+    {"--lease", "DURATION", "reassign its tasks after this long without a heartbeat (10s)"}};
 
 constexpr std::string_view kWorkerHelp =
-    R"(It runs what 'quorate exec' and 'quorate test' send, and tasks of programs, each in a process
-group of its own. After SIGTERM or Ctrl-C, it takes no more tasks and exits when its tasks have
+    R"(It runs the tasks that 'quorate exec', 'quorate test' and other clients submit, each in its
+own process group. After SIGTERM or Ctrl-C, it takes no more tasks and exits when its tasks have
 ended. A second signal kills them, and they run elsewhere.
 
 Examples:
@@ -54,7 +54,7 @@ fs::path state_folder() {
          "quorate/workers";
 }
 
-// Two workers cannot share a folder. If it is locked, the worker uses the next one.
+// Locks a state directory. Returns kAlreadyExists if another worker is using it.
 Result<runner::Descriptor> lock_folder(const fs::path& folder) {
   std::error_code error;
   fs::create_directories(folder, error);
@@ -71,7 +71,8 @@ Result<runner::Descriptor> lock_folder(const fs::path& folder) {
   return file;
 }
 
-// Without --name, the second worker of a machine called build-3 is build-3-2.
+// Chooses the first name whose directory is not locked. Without --name, the second worker on the
+// host build-3 is called build-3-2.
 Result<runner::Descriptor> choose_name(const Arguments& arguments, worker::WorkerOptions& options) {
   const fs::path all = arguments.value("--dir").value_or(state_folder().string());
   const std::optional<std::string> given = arguments.value("--name");
@@ -104,7 +105,7 @@ Status read_size_flags(const Arguments& arguments, worker::WorkerOptions& option
   return Status::success();
 }
 
-// A gpu=2 is two resources with one slot each, called 0 and 1.
+// "gpu=2" becomes two resources with one slot each, named 0 and 1.
 Status read_slots(const Arguments& arguments, worker::WorkerOptions& options) {
   const Result<Amounts> amounts = read_amounts(arguments.value("--slots").value_or(""), "--slots");
   RETURN_IF_ERROR(amounts);
@@ -131,7 +132,7 @@ Result<worker::WorkerOptions> worker_options(const Session& session) {
   const Arguments& arguments = session.arguments();
   worker::WorkerOptions options;
   options.client = session.client_options();
-  options.client.on_retry = {};  // the worker says it once, not for each call
+  options.client.on_retry = {};  // Link logs an outage once, not for each call
   options.offer.pool = arguments.value("--pool").value_or("default");
   options.offer.cpu = runner::processors();
   if (const auto text = arguments.value("--cpu")) {

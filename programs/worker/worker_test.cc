@@ -343,7 +343,7 @@ TEST(inputs, a_run_whose_files_cannot_be_written_does_not_wait_for_them) {
   EXPECT_FALSE(inputs.take_contents("7", piece).ok());
   const Inputs::Found found = inputs.find("7", "key");
   EXPECT_EQ(found.state, Inputs::State::kFailed);
-  EXPECT_EQ(found.error, "cannot keep the files of the run: No such file or directory");
+  EXPECT_EQ(found.error, "cannot store the files of the run: No such file or directory");
   EXPECT_FALSE(inputs.is_wanted("7"));
 }
 
