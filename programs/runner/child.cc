@@ -26,7 +26,7 @@ namespace {
 
 constexpr int kNotStarted = 127;
 constexpr size_t kReadBytes = 64 * 1024;
-constexpr std::string_view kUsualPath = "/bin:/usr/bin";  // without PATH, as execvp() has it
+constexpr std::string_view kUsualPath = "/bin:/usr/bin";  // execvp()'s default for an unset PATH
 
 std::vector<char*> pointers_to(const std::vector<std::string>& texts) {
   std::vector<char*> pointers;
@@ -42,10 +42,10 @@ Status error_of(std::string_view what) {
   return Status(Code::kUnavailable, std::string(what) + ": " + std::strerror(errno));
 }
 
-// A process may start another one while the list is read.
+// /proc is scanned repeatedly, because a process may fork during a scan.
 constexpr int kScansMax = 20;
 
-// The environment is a list of texts, each with a zero byte at its end.
+// The entries of /proc/PID/environ are NUL-terminated.
 bool has_mark(const std::string& process, const std::string& mark) {
   std::ifstream file("/proc/" + process + "/environ", std::ios::binary);
   const std::string text = std::string(1, '\0') + std::string(std::istreambuf_iterator<char>(file),
@@ -67,8 +67,8 @@ int kill_marked(const std::string& mark) {
   return killed;
 }
 
-// Everything that the new process does before its program. Until then it uses the memory of this
-// process, and the thread that started it waits. So nothing here may allocate memory.
+// Everything that the child does between vfork() and exec. It shares this process's memory while
+// the calling thread is suspended, so nothing here may allocate.
 struct Launch {
   const char* program;
   std::vector<char*> words;
@@ -84,14 +84,15 @@ struct Launch {
 
   [[noreturn]] void run() const {
     setpgid(0, 0);
-    // Without this, the test would continue if this process was killed.
+    // Die with the parent. The getppid() check below covers a parent that died before this call.
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     if (getppid() == parent && dup2(input, STDIN_FILENO) >= 0 && dup2(output, STDOUT_FILENO) >= 0 &&
         dup2(error_output, STDERR_FILENO) >= 0 && (folder == nullptr || chdir(folder) == 0)) {
       for (const int each : *descriptors) {
         fcntl(each, F_SETFD, 0);
       }
-      // A shell ignores interrupts for what it runs in the background; a test must end by one.
+      // Ignored signals are inherited, and a shell ignores SIGINT for background jobs. Tests must
+      // remain interruptible.
       for (const int number : {SIGPIPE, SIGINT, SIGTERM, SIGHUP}) {
         std::signal(number, SIG_DFL);
       }
@@ -104,8 +105,8 @@ struct Launch {
   }
 };
 
-// Finds the program by the PATH that it gets. execvpe() would use the PATH of this process; it
-// finds nothing by an empty name.
+// Looks up the program in the child's PATH; execvpe() would use the PATH of this process. Returns
+// "" if it is not found, which makes execvpe() fail with ENOENT.
 std::string find_program(const ChildOptions& options) {
   namespace fs = std::filesystem;
   const std::string& name = options.words.front();
@@ -126,7 +127,8 @@ std::string find_program(const ChildOptions& options) {
   return "";
 }
 
-// A file without a name holds the input. So nobody has to write it while the process runs.
+// The input is placed in a memfd instead of a pipe, so that it need not be fed while the child
+// runs.
 Result<Descriptor> open_input(std::string_view bytes) {
   Descriptor input(bytes.empty() ? open("/dev/null", O_RDONLY | O_CLOEXEC)
                                  : memfd_create("input", MFD_CLOEXEC));
@@ -138,8 +140,8 @@ Result<Descriptor> open_input(std::string_view bytes) {
   return input;
 }
 
-// fork() would copy the page tables of a large program, which takes longer than many a test. In a
-// function of its own, no variable is in use by both processes.
+// Uses vfork(), because fork() copies the page tables, which can take longer than a short test.
+// This is a separate function so that parent and child share no live local variables.
 [[gnu::noinline]] pid_t start_process(const Launch& launch) {
   const pid_t process = vfork();
   if (process == 0) {
@@ -204,7 +206,7 @@ Result<Child> Child::start(const ChildOptions& options) {
   for (const auto& [name, value] : options.environment) {
     lines.push_back(name + "=" + value);
   }
-  // The name is unique, because a process may itself start others in this way.
+  // The variable name is unique, so that a nested runner adds its own mark without replacing ours.
   static std::atomic<uint64_t> started = 0;
   Child child;
   child.mark_ =
@@ -228,7 +230,7 @@ Result<Child> Child::start(const ChildOptions& options) {
     child.group_.id = 0;
     return error_of("cannot start a process");
   }
-  setpgid(child.group_.id, child.group_.id);  // also here: a signal may be sent before it runs
+  setpgid(child.group_.id, child.group_.id);  // also in the parent, to avoid a race
   child.output_ = std::move(output->read);
   child.error_output_ = std::move(separate.read);
   child.errors_ = std::move(errors->read);
@@ -261,8 +263,8 @@ void Child::signal(int number) const {
   }
 }
 
-// The process stays a zombie until the destructor: meanwhile no other process gets its number, and
-// the number of its group remains valid.
+// WNOWAIT leaves the process a zombie until the destructor. That keeps its PID from being reused,
+// so signalling the group remains safe.
 std::optional<Ending> Child::wait_for_exit(int options) const {
   siginfo_t info = {};
   if (waitid(P_PID, static_cast<id_t>(group_.id), &info, WEXITED | WNOWAIT | options) != 0 ||
@@ -305,7 +307,7 @@ Signals::Signals() {
   sigset_t ends;
   sigemptyset(&ends);
   sigaddset(&ends, SIGCHLD);
-  sigaddset(&ends, SIGPIPE);  // of a test that dies while it is written to: it would end this one
+  sigaddset(&ends, SIGPIPE);  // writing to a dead test must not kill this process
   sigset_t all;
   sigorset(&all, &requests, &ends);
   sigprocmask(SIG_BLOCK, &all, &before_);
@@ -314,7 +316,7 @@ Signals::Signals() {
 }
 
 Signals::~Signals() {
-  (void)drain();  // a signal that the run has dealt with must not end the process now
+  (void)drain();  // unblocking a pending signal would kill the process
   forget_ends();
   sigprocmask(SIG_SETMASK, &before_, nullptr);
 }

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Child: a process in a process group of its own, and the pipe that its output comes through.
+// Child: a child process in its own process group, with pipes for its output. This file also has
+// the related POSIX wrappers: Descriptor, Pipe and Signals.
 #pragma once
 
 #include <sys/types.h>
@@ -18,7 +19,7 @@
 
 namespace quorate::runner {
 
-// A file descriptor that is closed with its owner.
+// Owns a file descriptor and closes it on destruction.
 class Descriptor {
  public:
   Descriptor() = default;
@@ -41,33 +42,32 @@ struct Pipe {
   Descriptor read;
   Descriptor write;
 };
-// Both ends are closed when a program is executed.
+// Both ends are close-on-exec.
 [[nodiscard]] Result<Pipe> make_pipe();
 
-// A process writes to two streams: its standard output and its standard error.
 enum class Stream : uint8_t { kOutput, kErrors };
 inline constexpr std::array<Stream, 2> kStreams = {Stream::kOutput, Stream::kErrors};
 
 enum class Errors : uint8_t {
   kWithOutput,  // one pipe for both streams, so that their order is kept
   kSeparate,
-  kInherited,  // the standard error of this process
+  kInherited,  // use the stderr of this process
 };
 
 struct ChildOptions {
   std::vector<std::string> words;
-  std::string folder;  // empty: the current one
+  std::string folder;  // working directory; empty: the current one
   Environment environment;
-  std::string input;                  // of its standard input
-  sigset_t signals = {};              // the mask of blocked signals that it starts with
-  std::vector<int> descriptors = {};  // that it inherits, under the same numbers
+  std::string input;                  // contents of its standard input
+  sigset_t signals = {};              // its initial signal mask
+  std::vector<int> descriptors = {};  // inherited under the same numbers
   Errors errors = Errors::kWithOutput;
 };
 
-// The environment of this process.
+// Returns the environment of this process.
 [[nodiscard]] Environment inherited_environment();
 
-// Kills all processes of this user that have the mark, "NAME=value", in their environment.
+// Kills all processes of this user that have `mark` ("NAME=value") in their environment.
 void end_marked(const std::string& mark);
 
 class Child {
@@ -75,35 +75,36 @@ class Child {
   [[nodiscard]] static Result<Child> start(const ChildOptions& options);
   Child(Child&&) = default;
   Child& operator=(Child&&) = default;
-  // Ends the whole group.
+  // Kills the process group and reaps the process.
   ~Child();
 
-  // -1 if the stream is closed, or not separate.
+  // Returns the read end of the stream's pipe, or -1 if it is closed or not separate.
   [[nodiscard]] int output(Stream stream = Stream::kOutput) const {
     return (stream == Stream::kOutput ? output_ : error_output_).get();
   }
   void close_output(Stream stream = Stream::kOutput) {
     (stream == Stream::kOutput ? output_ : error_output_).close();
   }
-  // Does not wait. Nothing if there are no bytes now; empty at the end. The view is valid until the
-  // next call.
+  // Reads without blocking. Returns nullopt if no bytes are available, and an empty view at EOF.
+  // The view points into a static buffer, so it is valid only until the next call. Not thread-safe.
   [[nodiscard]] static std::optional<std::string_view> read(int descriptor);
 
-  // Sends a signal to all processes of the group. SIGKILL also ends those that have left the group,
-  // for example for a session of their own.
+  // Signals the process group. SIGKILL also reaches descendants that have left the group, such as
+  // daemons.
   void signal(int number) const;
-  // Nothing while the first process of the group runs.
+  // Returns the exit status of the process, or nullopt while it is running.
   [[nodiscard]] std::optional<Ending> ending() const;
-  // The same, but waits for its end.
+  // Waits for the process to exit.
   [[nodiscard]] Ending wait() const;
-  // Why the program could not be executed. Valid after the end.
+  // Returns why the program could not be executed, or "".
+  // REQUIRES: the process has exited.
   [[nodiscard]] std::string start_error();
 
  private:
   Child() = default;
   [[nodiscard]] std::optional<Ending> wait_for_exit(int options) const;
 
-  struct Group {  // moves with the Child
+  struct Group {  // a process group ID that is reset by a move
     pid_t id = 0;
     Group() = default;
     Group(Group&& other) noexcept : id(std::exchange(other.id, 0)) {}
@@ -113,18 +114,16 @@ class Child {
     }
   };
   Group group_;
-  std::string mark_;  // in the environment of all processes that descend from this one
+  std::string mark_;  // environment entry that identifies all descendants
   Descriptor output_;
   Descriptor error_output_;
   Descriptor errors_;  // receives errno if the program cannot be executed
 };
 
-// Signals: SIGCHLD, and those by which a person or a system ends the run, as events of a
-// descriptor.
+// Delivers SIGCHLD and the termination signals (SIGINT, SIGTERM, SIGHUP) through descriptors.
 //
-// They are blocked as long as this object lives. Processes that are started meanwhile get the mask
-// from before.
-
+// The signals are blocked during the lifetime of this object. Child processes must be started with
+// the previous mask, before().
 class Signals {
  public:
   Signals();
@@ -132,17 +131,17 @@ class Signals {
   Signals(const Signals&) = delete;
   Signals& operator=(const Signals&) = delete;
 
-  // Readable when drain() would return any.
+  // A descriptor that is readable while a termination signal is pending.
   [[nodiscard]] int requests() const { return requests_.get(); }
-  // Readable when a process has ended since forget_ends().
+  // A descriptor that is readable if a child has exited since the last forget_ends().
   [[nodiscard]] int ends() const { return ends_.get(); }
-  // To be called before looking which processes have ended, never after it: one that ends in
-  // between would be missed.
+  // Call this before checking which children have exited. In the opposite order, an exit between
+  // the two steps would be missed.
   void forget_ends() const;
   [[nodiscard]] const sigset_t& before() const { return before_; }
-  // The numbers of the requests to end that have arrived. Does not wait.
+  // Consumes and returns the pending termination signals. Does not block.
   [[nodiscard]] std::vector<int> drain() const;
-  // True if drain() would return any. Other threads may ask, too.
+  // Returns true if a termination signal is pending. Thread-safe.
   [[nodiscard]] static bool has_any();
 
  private:

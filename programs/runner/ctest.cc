@@ -42,7 +42,7 @@ std::vector<ResourceGroup> groups_of(const json::value& value) {
   return groups;
 }
 
-// The links between tests by name, until all tests have numbers.
+// A test's dependencies by name. link_tests() resolves them once all tests have IDs.
 struct Links {
   std::vector<std::string> depends;
   std::vector<std::string> setup;  // fixtures
@@ -73,7 +73,7 @@ void read_property(std::string_view name, const json::value& value, Test& test, 
   if (name == "WORKING_DIRECTORY") {
     command.folder = value.is_string() ? std::string(value.get_string()) : "";
   } else if (name == "TIMEOUT") {
-    command.time_limit = seconds_of(value);  // zero means none, whatever the project's default is
+    command.time_limit = seconds_of(value);  // zero overrides the project's default limit
   } else if (name == "COST") {
     test.expected = seconds_of(value);
   } else if (name == "WILL_FAIL") {
@@ -114,7 +114,7 @@ void read_test(const json::object& object, Duration time_limit, Test& test, Link
   test.command.environment.push_back("CTEST_INTERACTIVE_DEBUG_MODE=1");
 }
 
-// Only a failed setup of a fixture prevents other tests from running; DEPENDS merely orders them.
+// Only a failed fixture setup prevents other tests from running. DEPENDS merely orders them.
 void link_tests(const std::vector<Links>& links, std::vector<Test>& tests) {
   std::map<std::string, TestId> numbers;
   std::map<std::string, std::vector<TestId>> setups;
@@ -164,6 +164,7 @@ constexpr std::string_view kFilter = "--gtest_filter=";
 constexpr std::string_view kDisabledToo = "--gtest_also_run_disabled_tests";
 constexpr std::string_view kSkipped = "\\[  SKIPPED \\]";
 
+// Returns true for a GoogleTest case without properties that require a process of its own.
 bool is_gtest_case(const Test& test) {
   const Command& command = test.command;
   const Rules& rules = command.rules;
@@ -178,7 +179,7 @@ bool is_gtest_case(const Test& test) {
          test.needs.empty() && command.required_files.empty() && test.refusal.empty();
 }
 
-// Tests that only differ by the filter can share a process.
+// Groups tests that differ only in their filter into families, which can share a process.
 void group_cases(Found& found) {
   std::set<TestId> needed;
   for (const Test& test : found.tests) {
@@ -194,7 +195,7 @@ void group_cases(Found& found) {
     Command program = test.command;
     test.case_name = program.words[1].substr(kFilter.size());
     program.words.erase(program.words.begin() + 1, program.words.begin() + 3);
-    // Tests of one program follow each other, so only the last family can fit.
+    // The tests of one program are consecutive, so only the last family can match.
     if (families.empty() || families.back().first != program) {
       families.emplace_back(program, std::to_string(families.size()) + " " + program.words[0]);
     }
@@ -205,7 +206,8 @@ void group_cases(Found& found) {
 
 // ---- files of the build tree --------------------------------------------------------------------
 
-// "TimeOut: 1500" in the file that include(CTest) writes; the JSON does not have it.
+// Reads a setting such as "TimeOut: 1500" from the file that include(CTest) writes. The JSON
+// listing does not contain it.
 std::string setting(const std::string& text, const std::string& name) {
   const size_t at = ("\n" + text).find("\n" + name + ": ");
   if (at == std::string::npos) {
@@ -215,7 +217,7 @@ std::string setting(const std::string& text, const std::string& name) {
   return text.substr(begin, text.find('\n', begin) - begin);
 }
 
-// Lines of "name runs seconds" that ctest keeps, up to "---".
+// Parses CTestCostData.txt: lines of "name runs seconds", up to "---".
 void read_costs(const std::string& text, std::vector<Test>& tests) {
   std::map<std::string, Duration> costs;
   size_t begin = 0;
@@ -250,8 +252,9 @@ Result<Found> read_ctest(std::string_view text, Duration time_limit) {
     }
     link_tests(links, found.tests);
   } catch (const std::exception& error) {
-    return Status(Code::kInvalidArgument,
-                  std::string("ctest --show-only=json-v1 wrote something else: ") + error.what());
+    return Status(
+        Code::kInvalidArgument,
+        std::string("cannot parse the output of ctest --show-only=json-v1: ") + error.what());
   }
   return found;
 }
@@ -290,7 +293,7 @@ Result<Found> find_ctest(const CtestOptions& options) {
   if (time_limit == Duration() && settings.ok()) {
     time_limit = from_seconds(std::strtod(setting(*settings, "TimeOut").c_str(), nullptr));
   }
-  // ctest says "Internal ctest changing into directory" before the JSON.
+  // ctest prints "Internal ctest changing into directory" before the JSON.
   const size_t begin = captured->output.find("{");
   Result<Found> found = read_ctest(
       std::string_view(captured->output).substr(std::min(begin, captured->output.size())),

@@ -12,16 +12,16 @@ namespace quorate::runner {
 
 struct CtestOptions {
   std::string folder;                  // the build tree
-  std::vector<std::string> arguments;  // that select tests: -R, -E, -L, -C and others
-  std::string resource_file;           // what CTest calls a resource specification; may be empty
-  Duration time_limit;                 // of tests without one; zero: what the project says
-  bool alone = false;                  // every test in a process of its own
+  std::vector<std::string> arguments;  // flags that select tests: -R, -E, -L, -C and others
+  std::string resource_file;           // CTest resource specification file; may be empty
+  Duration time_limit;                 // default limit per test; zero: the project's
+  bool alone = false;                  // run every test in its own process
 };
 
-// Runs ctest and reads what it says of the tests, their costs, time limits and resources.
+// Runs ctest to list the tests with their costs, time limits and resources.
 [[nodiscard]] Result<Found> find_ctest(const CtestOptions& options);
 
-// Only the JSON.
+// Parse ctest's JSON listing and a resource specification file, without running anything.
 [[nodiscard]] Result<Found> read_ctest(std::string_view text, Duration time_limit);
 [[nodiscard]] Status read_resources(std::string_view text, Resources& resources);
 

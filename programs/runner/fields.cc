@@ -11,7 +11,7 @@ namespace json = boost::json;
 
 namespace {
 
-// JavaScript writes half of a surrogate pair as "\ud800", which the parser refuses.
+// Replaces lone surrogates such as "\ud800", which JavaScript writes and the parser rejects.
 std::string without_lone_surrogates(std::string text) {
   constexpr size_t kEscapeBytes = 6;
   const auto is_half = [&text](size_t at, std::string_view digits) {
@@ -33,7 +33,7 @@ std::string without_lone_surrogates(std::string text) {
 json::object object_from(std::string_view text) {
   json::parse_options options;
   options.allow_invalid_utf8 = true;
-  options.max_depth = 1'000;  // a report of Jest has the values that a test compared
+  options.max_depth = 1'000;  // Jest reports contain the compared values
   boost::system::error_code error;
   json::value value = json::parse(without_lone_surrogates(std::string(text)), error, {}, options);
   return !error && value.is_object() ? std::move(value.get_object()) : json::object();

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Fields of JSON objects that other programs wrote. A missing field, or one of another type, reads
-// as empty.
+// Lenient accessors for JSON written by other programs. A field that is missing or has the wrong
+// type reads as empty.
 #pragma once
 
 #include <boost/json/object.hpp>
@@ -12,7 +12,7 @@
 
 namespace quorate::runner {
 
-// Returns an empty object if the text is not one. Broken characters in strings are tolerated.
+// Returns an empty object if the text is not a JSON object. Tolerates invalid Unicode in strings.
 [[nodiscard]] boost::json::object object_from(std::string_view text);
 
 [[nodiscard]] std::string text_of(const boost::json::object& object, std::string_view name);

@@ -52,11 +52,11 @@ TEST(ctest, something_else_is_an_error) {
 TEST(list, names_the_line_and_the_field_that_are_wrong) {
   const std::pair<const char*, const char*> rows[] = {
       {"{\"name\": \"x\"}", "line 1: command is missing"},
-      {"\n{x", "line 2: this is no JSON object"},
+      {"\n{x", "line 2: this is not a JSON object"},
       {"{\"command\": []}", "line 1: command must be"},
       {"{\"command\": \"x\", \"timeout\": -1}", "line 1: timeout is no field"},
       {"{\"command\": \"x\", \"env\": {\"A\": 1}}", "line 1: env.A must be a string"},
-      {"{\"command\": \"x\", \"needs\": {\"slots\": 0}}", "line 1: needs has slots"}};
+      {"{\"command\": \"x\", \"needs\": {\"slots\": 0}}", "line 1: needs takes slots"}};
   for (const auto& [text, error] : rows) {
     const std::string message = read_list(text, {}).status().message();
     EXPECT_TRUE(message.starts_with(error)) << text << ": " << message;

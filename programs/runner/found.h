@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Found: the tests of a project before they run, whichever tool they belong to.
+// Found: the tests that were discovered in a project, independent of the test tool.
 #pragma once
 
 #include <map>
@@ -16,18 +16,18 @@ struct Found {
   std::map<std::string, Command> programs;  // by family
   Resources resources;
   std::vector<std::string> warnings;
-  std::vector<std::string> files;  // in which the tool has found tests, if it says so
+  std::vector<std::string> files;  // the test files, if the tool lists them
 };
 
 struct Captured {
   std::string output;
   Ending ending;
 };
-// Runs a program to its end and returns its output. What it writes to the standard error is shown.
+// Runs a program to completion and returns its stdout. Its stderr is passed through.
 [[nodiscard]] Result<Captured> capture(const Command& command);
 
 [[nodiscard]] Result<std::string> read_text(const std::string& path);
-// Empty if the file cannot be read.
+// Returns the contents of the file, or "" if it cannot be read.
 [[nodiscard]] std::string text_or_nothing(const std::string& path);
 
 }  // namespace quorate::runner

@@ -10,6 +10,7 @@
 namespace quorate::runner {
 namespace {
 
+// kMaybeBelow: the path does not match, but something below it might. Ordered for std::max().
 enum class Match : uint8_t { kNo, kMaybeBelow, kYes };
 
 std::vector<std::string> names_in(std::string_view path) {

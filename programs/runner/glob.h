@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Glob: patterns for the files below a folder.
+// Glob: patterns for the files below a directory.
 //
-// "*", "?" and "[set]" match within a name, and the name "**" matches any number of folders. A
-// pattern that matches a folder also matches everything in it.
+// "*", "?" and "[set]" match within one path component, and the component "**" matches any number
+// of directories. A pattern that matches a directory also matches everything in it.
 #pragma once
 
 #include <string>
@@ -11,11 +11,11 @@
 
 namespace quorate::runner {
 
-// Returns whether the pattern is relative and cannot lead out of its folder.
+// Returns true if the pattern is relative and cannot escape from its directory.
 [[nodiscard]] bool is_inner_glob(std::string_view pattern);
 // `path` must be relative to the folder of the pattern.
 [[nodiscard]] bool matches_glob(std::string_view pattern, std::string_view path);
-// Returns the matching regular files, sorted and relative to the folder. It follows no link.
+// Returns the matching regular files, sorted and relative to `folder`. Does not follow symlinks.
 [[nodiscard]] std::vector<std::string> expand_glob(const std::string& folder,
                                                    std::string_view pattern);
 

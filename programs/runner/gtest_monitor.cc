@@ -22,10 +22,10 @@ constexpr std::array<std::pair<std::string_view, Outcome>, 3> kResults = {{
     {"[  FAILED  ] ", Outcome::kFailed},
     {"[  SKIPPED ] ", Outcome::kSkipped},
 }};
-// A longer line has no mark in it; it is passed on in parts.
+// A longer line is assumed to contain no marker, and is flushed in parts.
 constexpr size_t kLineBytesMax = 64 * 1024;
 
-// "... (12 ms)" at the end of a line.
+// Parses the "(12 ms)" at the end of a line.
 Duration duration_in(std::string_view line) {
   const size_t open = line.rfind(" (");
   int64_t millis = 0;
@@ -136,7 +136,7 @@ namespace {
 
 // The kernel accepts at most 128 KiB in one argument.
 constexpr size_t kArgumentBytesMax = 120 * 1024;
-// GoogleTest counts whole milliseconds. A recorded time of zero would mean "unknown".
+// GoogleTest reports whole milliseconds, but a recorded duration of zero would mean "unknown".
 constexpr Duration kShortest = Duration::micros(100);
 
 std::string flags_path(const std::string& report_path) { return report_path + ".flags"; }
@@ -188,7 +188,8 @@ void GtestMonitor::take_output(std::string_view bytes, Instant now) {
 }
 
 void GtestMonitor::end(Ending ending, Instant now) {
-  // The report decides; the lines have the whole output of each test, and the reason of a skip.
+  // The JSON report is authoritative for outcomes. The progress lines supply each test's output and
+  // the reason for a skip.
   for (auto& [name, report] : read_gtest_report(text_or_nothing(report_path_))) {
     const auto line = reports_.find(name);
     if (line == reports_.end()) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// GtestMonitor: a GoogleTest program that runs several tests in one process.
+// GtestMonitor: monitors a GoogleTest program that runs several tests in one process.
 #pragma once
 
 #include <functional>
@@ -15,15 +15,14 @@
 
 namespace quorate::runner {
 
-// GtestOutput: the lines by which a GoogleTest program says what it does.
+// Parses the progress lines of a GoogleTest program:
 //
 //   [ RUN      ] Suite.name
 //   whatever the test writes
 //   [       OK ] Suite.name (12 ms)
 //
-// A test may write text without a line end in front of a mark, so the marks are found anywhere in a
-// line. They count only with the name of a test that was asked for.
-
+// A test's output may lack a final newline, so markers are recognized anywhere in a line. A marker
+// counts only if it is followed by the name of a requested test.
 class GtestOutput {
  public:
   using OnStart = std::function<void(const std::string& name)>;
@@ -31,12 +30,12 @@ class GtestOutput {
 
   GtestOutput(const std::vector<std::string>& names, OnStart on_start, OnResult on_result);
   void add(std::string_view bytes);
-  // The output since the last test began or ended.
+  // Returns the output since the last test started or ended.
   [[nodiscard]] std::string rest() const { return text_.text() + line_; }
 
  private:
   void take_line(std::string_view line);
-  // The name behind a mark, if it is one of ours.
+  // Returns the test name at position `at`, or "" if it is not a requested test.
   [[nodiscard]] std::string name_after(std::string_view line, size_t at) const;
 
   const std::set<std::string, std::less<>> names_;
@@ -47,15 +46,13 @@ class GtestOutput {
   std::string current_;
 };
 
-// The JSON report that a GoogleTest program writes at its end. It tells the outcome of a test even
-// if the test has replaced the standard output.
-
-// Returns the tests that ran, by "Suite.name". Empty if the text is not a report.
+// Parses the JSON report that a GoogleTest program writes on exit, which is reliable even if a test
+// has redirected stdout. Returns the tests that ran by "Suite.name", or nothing for invalid input.
 [[nodiscard]] std::map<std::string, Report> read_gtest_report(std::string_view text);
 
 class GtestMonitor : public Monitor {
  public:
-  // The flags that select the tests of `process` and make the program write its report to
+  // Returns the command line that runs the tests of `process` and writes the report to
   // `report_path`.
   [[nodiscard]] static std::vector<std::string> words_of(const Process& process,
                                                          const std::string& report_path);

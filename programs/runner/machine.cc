@@ -16,11 +16,11 @@
 namespace quorate::runner {
 namespace {
 
-// A process that a test has left behind may hold the output open. The verdict does not wait longer.
+// How long output is read after a process has exited. A leftover descendant may hold the pipe open.
 constexpr Duration kReadAfterEnd = Duration::seconds(1);
-constexpr int kNotStartedCode = 127;  // as shells say it
+constexpr int kNotStartedCode = 127;  // as in shells
 
-// Why the command cannot run here; empty if it can.
+// Returns why the command cannot run here, or "" if it can.
 std::string find_obstacle(const Command& command) {
   namespace fs = std::filesystem;
   std::error_code error;
@@ -144,6 +144,7 @@ void Machine::end_fixtures(Fixtures which) const {
   }
 }
 
+// The pytest processes check for this file before each test.
 void Machine::stop() const { std::ofstream(stop_path(options_.folder)); }
 
 void Machine::quit() const {
@@ -168,6 +169,7 @@ void Machine::turn(Instant until) {
   wait(until);
   const Instant time = now();
   for (auto& [process, monitor] : kept_) {
+    // Keep draining the pipes, so that the descendants do not block on their output.
     (void)monitor->read(time);
   }
   for (auto at = slots_.begin(); at != slots_.end();) {
@@ -214,8 +216,7 @@ void Machine::wait(Instant until) const {
 
 bool Machine::supervise(Slot& slot, Instant now) const {
   if (!slot.ending) {
-    // This comes before the read below, so that the read gets everything that the process wrote
-    // before its end.
+    // Check for the exit before reading, so that the read sees everything that the process wrote.
     slot.ending = slot.monitor->child().ending();
     slot.reads_until = slot.ending ? now + kReadAfterEnd : slot.reads_until;
   }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Machine: runs processes on this machine and reports what happens to them.
+// Machine: runs processes on this machine and reports their events.
 //
-// Each process has a process group of its own, and everything in the group is ended with it. All
-// of it happens in turn(), on the caller's thread.
+// Each process gets its own process group, which is killed when the process exits. Machine is a
+// single-threaded event loop: turn() runs one iteration.
 #pragma once
 
 #include <cstdint>
@@ -20,13 +20,13 @@
 namespace quorate::runner {
 
 struct MachineOptions {
-  Environment environment;  // what tests inherit
-  std::string folder;       // for files that exist while a process runs
+  Environment environment;  // inherited by all tests
+  std::string folder;       // for temporary files
   const Signals* signals = nullptr;
   PytestOptions pytest = {};  // `slot` is ignored
-  bool ends_daemons = false;  // those that tests of pytest have left in sessions of their own
-  int wake = -1;              // turn() also ends when this descriptor is readable
-  // Receives everything that processes write; may be empty. For pytest, the number is zero.
+  bool ends_daemons = false;  // kill the daemons that a pytest process leaves behind
+  int wake = -1;              // turn() also returns when this descriptor is readable
+  // Optional. Receives all output of the processes. For pytest, `process` is zero.
   std::function<void(uint32_t process, Stream stream, std::string_view bytes)> on_output = {};
 };
 
@@ -34,28 +34,28 @@ class Machine {
  public:
   Machine(MachineOptions options, OnEvent on_event);
 
-  // The slot of the process must be free, unless pytest waits there for another file.
+  // REQUIRES: the slot is free, or holds a pytest process that is waiting for a file.
   void start(const Process& process);
-  // Starts a pytest process without a file: it reports the files that it finds.
+  // Starts a pytest process without giving it a file. It reports the test files that it finds.
   void open_pytest(uint32_t slot, const Command& command) {
     open_pytest(slot, command, options_.pytest);
   }
-  // The same, with options of its own.
+  // As above, with options for this process only.
   void open_pytest(uint32_t slot, const Command& command, PytestOptions options);
-  // Everything that can start has started: pytest processes without a file end their fixtures.
+  // Makes idle pytest processes tear down their fixtures. Call it when no more work can start.
   void end_fixtures(Fixtures which = Fixtures::kAll) const;
-  // pytest processes leave out the tests of their files that have not begun.
+  // Makes pytest processes skip the tests that have not started yet.
   void stop() const;
-  // No more files will come. The pytest processes end by themselves.
+  // Tells the pytest processes that no more files will come, so that they exit.
   void quit() const;
-  // The same for the pytest process of one slot, if there is one.
+  // As above, for the pytest process in one slot, if there is one.
   void quit(uint32_t slot) const;
   [[nodiscard]] bool is_idle() const { return slots_.empty(); }
   [[nodiscard]] bool has_process(uint32_t slot) const { return slots_.contains(slot); }
-  // Waits for output, the end of a process, a signal or a time limit, at most until `until`, and
-  // reports what happened to the processes.
+  // Waits until there is output, an exit, a signal or an expired time limit, but not beyond
+  // `until`. Then delivers the resulting events.
   void turn(Instant until);
-  // Ends what a process with keeps_descendants has left behind.
+  // Kills the descendants of a finished process that had keeps_descendants set.
   void release(uint32_t process) { kept_.erase(process); }
   // Sends a signal to the processes of all slots.
   void signal(int number) const;
@@ -65,14 +65,14 @@ class Machine {
   [[nodiscard]] static Instant now();
 
  private:
-  // A slot is a place for one process.
+  // The state of one running process.
   struct Slot {
     std::unique_ptr<Monitor> monitor;
-    PytestMonitor* pytest = nullptr;  // the monitor, if it is of pytest
+    PytestMonitor* pytest = nullptr;  // aliases `monitor` for a pytest process
     uint32_t process = 0;
     bool keeps_descendants = false;
     std::optional<Ending> ending;
-    Instant reads_until = Instant::never();  // once the process has ended
+    Instant reads_until = Instant::never();  // deadline for reading after the exit
   };
 
   [[nodiscard]] ChildOptions child_options(const Command& command) const;
@@ -85,7 +85,7 @@ class Machine {
   const MachineOptions options_;
   const OnEvent on_event_;
   std::map<uint32_t, Slot> slots_;  // by Process::slot
-  // Processes that have ended, but whose descendants are still needed, by their numbers.
+  // Finished processes whose descendants are still needed, by process ID.
   std::map<uint32_t, std::unique_ptr<Monitor>> kept_;
 };
 

@@ -6,11 +6,11 @@
 namespace quorate::runner {
 namespace {
 
-// A process may write faster than this one reads. Its time limit and the other processes must get
-// their turn, too.
+// Reads per stream and turn. A process that writes faster than we read must not starve the other
+// processes or delay its own time limit.
 constexpr int kPiecesMax = 16;
 
-// The finder has reported expressions that are not valid. Like CTest, we treat them as never found.
+// Invalid expressions were reported during discovery. As in CTest, they never match.
 std::vector<Scanner> scanners_of(const std::vector<std::string>& texts) {
   std::vector<Scanner> scanners;
   for (const std::string& text : texts) {
@@ -55,7 +55,11 @@ bool Monitor::read_output(Stream stream, Instant now) {
     if (on_output_) {
       on_output_(stream, *bytes);
     }
-    stream == Stream::kOutput ? take_output(*bytes, now) : take_errors(*bytes, now);
+    if (stream == Stream::kOutput) {
+      take_output(*bytes, now);
+    } else {
+      take_errors(*bytes, now);
+    }
   }
   return false;
 }
@@ -86,6 +90,7 @@ void CommandMonitor::take_output(std::string_view bytes, Instant now) {
   feed(fail_, bytes);
   feed(skip_, bytes);
   feed(limit_starts_, bytes);
+  // TIMEOUT_AFTER_MATCH: the first match starts a new time limit.
   if (std::any_of(limit_starts_.begin(), limit_starts_.end(),
                   [](const Scanner& each) { return each.found(); })) {
     limit_starts_.clear();

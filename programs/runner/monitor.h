@@ -2,7 +2,8 @@
 // Monitor: reads the output of a process and turns it into events. Each kind of process has a
 // subclass.
 //
-// The machine calls a monitor when something has arrived, with the time. A monitor never waits.
+// The Machine calls a monitor when input is available and passes the current time. A monitor never
+// blocks.
 #pragma once
 
 #include <functional>
@@ -18,7 +19,7 @@
 namespace quorate::runner {
 
 using OnEvent = std::function<void(Event)>;
-// Receives everything that a process writes, when it arrives.
+// Receives the output of a process as it arrives.
 using OnOutput = std::function<void(Stream stream, std::string_view bytes)>;
 
 class Monitor {
@@ -29,24 +30,24 @@ class Monitor {
 
   [[nodiscard]] Child& child() { return child_; }
   void copy_output_to(OnOutput on_output) { on_output_ = std::move(on_output); }
-  // Reads what has arrived. Returns whether there may be more later.
+  // Reads the available input. Returns false once all pipes are at EOF.
   bool read(Instant now);
-  // A descriptor to wait for besides the output; -1: none.
+  // Returns an additional descriptor to poll, or -1.
   [[nodiscard]] virtual int messages() const { return -1; }
 
-  // The machine calls pass_limit() at this time.
+  // Returns the deadline at which the Machine calls pass_limit().
   [[nodiscard]] virtual Instant limit() const { return limit_; }
   virtual void pass_limit(Instant now);
-  // The process has ended, and everything that it wrote has been read.
+  // Called when the process has exited and all its output has been read.
   virtual void end(Ending ending, Instant now) = 0;
 
   void set_left_behind() { left_behind_ = true; }
 
  protected:
   virtual void take_output(std::string_view bytes, Instant now) = 0;
-  // Takes the standard error, if it is separate.
+  // Receives stderr if it is a separate stream.
   virtual void take_errors(std::string_view bytes, Instant now) { take_output(bytes, now); }
-  // Reads from messages(). Returns false at its end.
+  // Reads from messages(). Returns false at EOF.
   virtual bool read_messages(Instant /*now*/) { return false; }
 
   void emit(Event event) const { on_event_(std::move(event)); }
@@ -57,7 +58,7 @@ class Monitor {
   Child child_;
   Instant limit_ = Instant::never();
   bool timed_out_ = false;
-  bool left_behind_ = false;  // a process of the group still held the output after the first ended
+  bool left_behind_ = false;  // a descendant kept the output open after the exit
 
  private:
   bool read_output(Stream stream, Instant now);
@@ -66,7 +67,7 @@ class Monitor {
   OnOutput on_output_;
 };
 
-// One test that is one process, judged by CTest's rules.
+// Monitors a process that is a single test, and judges it by CTest's rules.
 class CommandMonitor : public Monitor {
  public:
   CommandMonitor(Child child, OnEvent on_event, const Process& process, Instant now);
@@ -86,7 +87,7 @@ class CommandMonitor : public Monitor {
   std::vector<Scanner> limit_starts_;
 };
 
-// "it did not end within 5 s"
+// Returns a message such as "it did not end within 5 s".
 [[nodiscard]] std::string time_limit_message(Duration limit);
 
 }  // namespace quorate::runner

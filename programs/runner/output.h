@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Output: the beginning and the end of what a test wrote. A test may write gigabytes; the first and
-// the last lines explain most failures.
+// Output: keeps the beginning and the end of a test's output. A test may write gigabytes, but the
+// first and last lines explain most failures.
 #pragma once
 
 #include <cstdint>
@@ -18,7 +18,7 @@ class Output {
 
  private:
   std::string head_;
-  std::string tail_;  // up to twice its size, so that it is not cut for every piece
+  std::string tail_;  // may grow to twice its limit, to amortize trimming
   uint64_t total_ = 0;
 };
 

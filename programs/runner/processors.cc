@@ -21,7 +21,7 @@ uint32_t processors() {
   std::ifstream quota("/sys/fs/cgroup/cpu.max");
   uint64_t used = 0;
   uint64_t period = 0;
-  if (quota >> used >> period && used > 0 && period > 0) {  // "max 100000" is no number
+  if (quota >> used >> period && used > 0 && period > 0) {  // fails for "max": no quota
     count = std::min(count, static_cast<uint32_t>((used + period - 1) / period));
   }
   return std::max(count, 1U);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The name of this machine, and how many of its processors this process may use.
+// The host name, and the number of CPUs that this process may use.
 #pragma once
 
 #include <cstdint>
@@ -8,7 +8,7 @@
 namespace quorate::runner {
 
 [[nodiscard]] std::string host_name();
-// At least one. The scheduler and the quota of a container may allow fewer than the machine has.
+// Respects the CPU affinity and the cgroup quota. Returns at least one.
 [[nodiscard]] uint32_t processors();
 
 }  // namespace quorate::runner

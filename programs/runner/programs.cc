@@ -45,7 +45,7 @@ Status read_needs(const json::value& value, size_t line, Test& test) {
       }
     } else {
       return wrong_line(line,
-                        "needs has slots (a number) and lock (names), not " + std::string(name));
+                        "needs takes slots (a number) and lock (names), not " + std::string(name));
     }
   }
   return Status::success();
@@ -95,7 +95,7 @@ Status read_field(std::string_view name, const json::value& value, size_t line, 
     return Status::success();
   }
   return wrong_line(line, std::string(name) +
-                              " is no field, or has a wrong value; the fields are name, command, "
+                              " is unknown or has an invalid value; the fields are name, command, "
                               "cwd, env, timeout (seconds), needs, and either junit (files below "
                               "cwd) or tap (true)");
 }
@@ -104,7 +104,7 @@ Status read_object(std::string_view text, size_t line, Test& test) {
   boost::system::error_code error;
   const json::value value = json::parse({text.data(), text.size()}, error);
   if (error || !value.is_object()) {
-    return wrong_line(line, "this is no JSON object: " + error.message());
+    return wrong_line(line, "this is not a JSON object: " + error.message());
   }
   for (const auto& [name, each] : value.get_object()) {
     RETURN_IF_ERROR(read_field(name, each, line, test));
@@ -146,7 +146,7 @@ Result<Found> find_gtest(const ProgramOptions& options) {
     program.time_limit = options.time_limit;
     program.words = {std::filesystem::absolute(path, error).string()};
     program.words.insert(program.words.end(), options.arguments.begin(), options.arguments.end());
-    // A batch is a part of the tests: the program must not divide it once more.
+    // We choose the tests of each process, so GoogleTest must not shard them again.
     program.modifications = {"GTEST_TOTAL_SHARDS=unset:", "GTEST_SHARD_INDEX=unset:"};
     const std::string list = options.folder + "/list.json";
     Command lister = program;
@@ -161,7 +161,7 @@ Result<Found> find_gtest(const ProgramOptions& options) {
       return Status(Code::kInvalidArgument, path + " does not list its tests as GoogleTest does (" +
                                                 describe(captured->ending) + ")");
     }
-    // The filter has selected the tests; each batch gets a filter of its own.
+    // The user's filter has been applied to the listing. Each process gets its own filter.
     std::erase_if(program.words,
                   [](const std::string& word) { return word.starts_with("--gtest_filter"); });
     const std::string prefix =

@@ -17,7 +17,7 @@ namespace json = boost::json;
 
 namespace {
 
-// pytest writes the stacks of all threads when it gets SIGABRT, and then ends.
+// On SIGABRT, pytest dumps the stacks of all threads and exits. It gets this long before SIGKILL.
 constexpr Duration kForStacks = Duration::seconds(2);
 
 Outcome outcome_of(std::string_view word) {
@@ -82,7 +82,7 @@ Result<std::unique_ptr<PytestMonitor>> PytestMonitor::start(ChildOptions child,
   environment["QUORATE_PYTEST"] = settings_of(options, environment, reading, writing);
   const std::string before = environment["PYTHONPATH"];
   environment["PYTHONPATH"] = options.folder + (before.empty() ? "" : ":" + before);
-  // Plugins and tests know these from pytest-xdist: each worker has a database of its own, say.
+  // Plugins and tests rely on these pytest-xdist variables, for example for a database per worker.
   environment["PYTEST_XDIST_WORKER"] = "gw" + std::to_string(options.slot);
   environment["PYTEST_XDIST_WORKER_COUNT"] = std::to_string(options.workers);
   environment["PYTEST_XDIST_TESTRUNUID"] = options.run;
@@ -109,7 +109,7 @@ void PytestMonitor::send(const json::object& message) const {
   while (!rest.empty()) {
     const ssize_t count = write(to_worker_.get(), rest.data(), rest.size());
     if (count < 0 && errno != EINTR) {
-      return;  // the worker has died; its end tells the rest
+      return;  // the worker has died; end() will report it
     }
     rest.remove_prefix(count > 0 ? static_cast<size_t>(count) : 0);
   }
@@ -120,7 +120,7 @@ void PytestMonitor::give(const Process& process) {
   send_next();
 }
 
-// Sends the last of the files, the only one that the worker does not know, if it reads.
+// If the worker is waiting, sends it the last queued file, which is the only one not sent yet.
 void PytestMonitor::send_next() {
   if (!is_waiting_ || files_.size() == (has_begun_ ? 1 : 0)) {
     return;
@@ -139,7 +139,7 @@ void PytestMonitor::send_next() {
 
 void PytestMonitor::end_fixtures(Fixtures which) {
   if (asks_for_next_) {
-    asks_for_next_ = false;  // it still waits for a message, but no fixture waits with it
+    asks_for_next_ = false;  // it keeps waiting, but without its fixtures
     send({{"type", which == Fixtures::kAll ? "idle" : "hold"}});
   }
 }
@@ -236,7 +236,8 @@ void PytestMonitor::end(Ending ending, Instant now) {
   } else if (timed_out_ && !files_.empty()) {
     ended.report.message = time_limit_message(files_.front().command.time_limit);
   }
-  // A file that the worker never began is not to blame, unless no worker gets that far.
+  // A file that the worker never started is returned, not blamed. The exception is a worker that
+  // never became ready: another one would fail in the same way.
   const bool is_to_blame = has_begun_ || !was_ready_;
   ended.blames_machine = !was_ready_;
   for (size_t at = 0; at < files_.size(); ++at) {

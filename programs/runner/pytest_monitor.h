@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// PytestMonitor: a pytest process that stays alive and receives one test file after the other.
+// PytestMonitor: monitors a long-lived pytest process (a "worker") that runs one file after
+// another.
 //
-// The other side of the conversation is quorate_pytest.py. The worker reads only after it
-// has said "ready", so a message to it is held back until then; otherwise both sides could wait for
-// each other with full pipes.
+// The other end of the protocol is quorate_pytest.py. The worker reads only after it has sent
+// "ready", so messages to it are held back until then. Otherwise both sides could deadlock on full
+// pipes.
 #pragma once
 
 #include <boost/json/object.hpp>
@@ -21,32 +22,32 @@ struct PytestOptions {
   uint32_t slot = 0;
   uint32_t workers = 1;
   bool whole = false;       // import all files first
-  size_t failures_max = 0;  // of one worker; zero: any number
-  std::string run;          // the same for all workers of a run, and for no other
-  std::string folder;       // for the plugin's file
+  size_t failures_max = 0;  // per worker; zero: no limit
+  std::string run;          // unique ID of the run, shared by its workers
+  std::string folder;       // the directory that contains the plugin
 };
 
-// The fixtures that a pytest process ends when it has to wait for a file.
+// The fixtures that a pytest process tears down when it has to wait for a file.
 enum class Fixtures : uint8_t {
   kAll,
-  kNotOfSession,  // more files may come soon, and the session's fixtures may be expensive
+  kNotOfSession,  // keep the expensive session fixtures, as more files may come
 };
 
-// While this file exists, workers begin no test.
+// Returns the path of the stop file. While it exists, workers start no more tests.
 [[nodiscard]] std::string stop_path(const std::string& folder);
 
 class PytestMonitor : public Monitor {
  public:
-  // Adds the plugin and the pipes to the options of the process, and starts it.
+  // Adds the plugin and the message pipes to `child`, and starts the process.
   [[nodiscard]] static Result<std::unique_ptr<PytestMonitor>> start(ChildOptions child,
                                                                     const PytestOptions& options,
                                                                     OnEvent on_event);
 
-  // The worker runs the file as soon as it is ready.
+  // Queues a file. The worker runs it as soon as it is ready.
   void give(const Process& process);
-  // The worker waits, and there is nothing to do: it ends its fixtures.
+  // If the worker is waiting for a file, tells it to tear down its fixtures.
   void end_fixtures(Fixtures which);
-  // The worker ends when it has nothing to do.
+  // Tells the worker to exit once it is idle.
   void quit();
 
   [[nodiscard]] int messages() const override { return from_worker_.get(); }
@@ -65,19 +66,18 @@ class PytestMonitor : public Monitor {
   Descriptor to_worker_;
   Descriptor from_worker_;
   std::string run_;            // Report::group of the events that belong to no file
-  std::string line_;           // the beginning of a message
-  std::deque<Process> files_;  // as give() got them; the first one runs, if has_begun_
-  std::string name_;           // of the test that runs
-  Output output_;              // since the last test began; pytest captures the rest
+  std::string line_;           // an incomplete message
+  std::deque<Process> files_;  // queued by give(); the first is running if has_begun_
+  std::string name_;           // name of the running test
+  Output output_;              // uncaptured output since the last test started
   bool has_begun_ = false;
-  bool was_ready_ = false;  // ever: the worker has found its files
+  bool was_ready_ = false;  // the worker has sent "ready" at least once
   bool is_waiting_ = false;
-  bool asks_for_next_ = false;  // while the last fixtures of a file are alive
+  bool asks_for_next_ = false;  // it waits for a file with its last fixtures still alive
   bool was_aborted_ = false;
 };
 
-// The sources of quorate_pytest.py and quorate_controller.py, which the build puts into the binary.
-
+// The sources of quorate_pytest.py and quorate_controller.py, embedded by the build.
 extern const std::string_view kPytestPlugin;
 inline constexpr std::string_view kPytestPluginName = "quorate_pytest";
 extern const std::string_view kPytestController;

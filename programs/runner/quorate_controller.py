@@ -21,21 +21,21 @@ import zlib
 
 import pytest
 
-# These plugins implement pytest_testnodedown, but decide nothing by the output of a worker.
+# These plugins implement pytest_testnodedown, but run no checks on the output of workers.
 WITHOUT_CHECKS = ("xdist", "pytest_metadata")
 SUCCESSES = {"passed": "passed", "unexpected pass": "passed", "skipped": "skipped",
              "expected failure": "skipped"}
 
 
 def only_shows(options):
-    """Whether pytest is asked to show something instead of running tests."""
+    """Returns whether pytest is asked to show information instead of running tests."""
     names = ("collectonly", "setuponly", "setupplan", "showfixtures", "show_fixtures_per_test",
              "markers", "cacheshow", "help", "version")
     return any(getattr(options, name, None) for name in names)
 
 
 class Node:
-    """A worker process, with the attributes that plugins know from pytest-xdist."""
+    """A worker process, with the attributes that plugins expect from pytest-xdist."""
 
     def __init__(self, config, name, given):
         self.config = config
@@ -111,7 +111,7 @@ class Controller:
 
     @contextlib.contextmanager
     def _silence(self):
-        """Hides the header and the progress of pytest, which Quorate shows in its own way."""
+        """Hides pytest's header and progress output, because Quorate prints its own."""
         reporter = self.config.pluginmanager.getplugin("terminalreporter")
         if reporter is None:
             yield
@@ -135,7 +135,7 @@ class Controller:
         return True
 
     def _call(self, name, **arguments):
-        """Without pytest-xdist, one of its hooks exists only if a plugin implements it."""
+        """Calls a pytest-xdist hook. Without xdist, it exists only if a plugin implements it."""
         hook = getattr(self.config.hook, name, None)
         if hook is not None:
             hook(**arguments)
@@ -185,7 +185,7 @@ class Controller:
             return [line for line in file if line.strip()]
 
     def _results(self):
-        """Yields each result, its outcome, and its attempt: the number of a log, and reports."""
+        """Yields each result with its outcome and its attempt: (index of the log, reports)."""
         self.logs += [json.loads(zlib.decompress(base64.b64decode(line)))
                       for line in self._lines("logs")[len(self.logs):]]
         attempts = {(attempt["name"], attempt["failed"]): (number, attempt["reports"])
@@ -196,7 +196,7 @@ class Controller:
         for (name, failed), attempt in attempts.items():
             if name not in names:
                 renamed.setdefault((name.partition("[")[0], failed), []).append(attempt)
-        # Only the attempt that counts is replayed: a test that passed in a retry has not failed.
+        # Only the final attempt is replayed: a test that passed in a retry has not failed.
         for result in results:
             outcome = SUCCESSES.get(result["outcome"], "failed")
             attempt = attempts.get((result["test"], outcome == "failed"))
@@ -221,14 +221,14 @@ class Controller:
         session.testscollected = max(session.testscollected, tests)
         self._replay_warnings(logs)
         if hasattr(self.config.option, "numprocesses"):
-            self.config.option.numprocesses = len(nodes)  # syrupy expects so many outputs
+            self.config.option.numprocesses = len(nodes)  # syrupy expects this many outputs
         for node, log in zip(nodes, logs):
             self._store_coverage(node, log["coverage"])
             self._call("pytest_testnodedown", node=node, error=None)
         return is_complete
 
     def _node_of(self, log, number):
-        """Several processes may have had one name: after a crash, or on different machines."""
+        """Returns a unique Node. Names may repeat after a crash, or on different machines."""
         node = self.nodes.pop(log["worker"], None)
         node = node or Node(self.config, f"{log['worker']}.{number}", self.given)
         node.workeroutput = ast.literal_eval(log["output"])
@@ -252,7 +252,7 @@ class Controller:
                 hook.pytest_runtest_logfinish(nodeid=report.nodeid, location=report.location)
 
     def _replay_result(self, result, outcome):
-        """The process of this test has died, so only Quorate's result is left."""
+        """Builds reports from Quorate's result, for a test whose process died without a log."""
         name, message = result["test"], result["message"]
         file = name.partition("::")[0]
         longrepr = {"failed": message, "skipped": (file, 0, message)}.get(outcome)
@@ -263,7 +263,7 @@ class Controller:
                 longrepr if is_call else None, when, duration=result["seconds"] * is_call))
 
     def _replay_warnings(self, logs):
-        """Each worker has the same warnings from its collection; they are shown once."""
+        """Replays each distinct warning once. All workers have the same collection warnings."""
         for each in dict.fromkeys(tuple(each) for log in logs for each in log["warnings"]):
             text, category, file, line, when, nodeid = each
             kind = getattr(builtins, category, None) or getattr(pytest, category, None)

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """The pytest worker of `quorate test pytest`.
 
-This plugin turns a pytest process into a worker that stays alive. It collects the tests as pytest
-does. Then it receives one file after the other through a pipe, runs it, and reports each test. At
-its end it sends a log for the controller, which is quorate_controller.py.
+This plugin turns a pytest process into a long-lived worker. It collects the tests as pytest does.
+Then it receives one file after another through a pipe, runs it, and reports each test. On exit it
+sends a log for the controller, which is quorate_controller.py.
 
-Fixtures stay alive between files. pytest decides after each test which fixtures the next test still
-needs. After the last test of a file this plugin asks for the next file at exactly that moment.
+Fixtures stay alive between files. After each test, pytest tears down the fixtures that the next
+test does not need. After the last test of a file, this plugin asks for the next file at that point.
 
 Each message in either direction is a line with one JSON object.
 
@@ -39,7 +39,7 @@ if ROLE is not None:
 
 
 def _restore_paths():
-    """Tests and their processes must not see how this file was found."""
+    """Removes this plugin's directory from the import path of tests and their subprocesses."""
     sys.path[:] = [path for path in sys.path if path != FOLDER]
     if SETTINGS["pythonpath"] is None:
         os.environ.pop("PYTHONPATH", None)
@@ -61,7 +61,7 @@ class Pipe:
         self._process = os.getpid()
 
     def send(self, kind, **fields):
-        if os.getpid() != self._process:  # a test has forked, and the child came back to pytest
+        if os.getpid() != self._process:  # a test has forked, and the child returned into pytest
             return
         line = json.dumps({"type": kind, **fields}).encode() + b"\n"
         while line:
@@ -73,7 +73,7 @@ class Pipe:
 
 
 class NextTest:
-    """Stands for the first test of the next file, which is known only when somebody asks."""
+    """A lazy proxy for the first test of the next file. Accessing it requests that file."""
 
     def __init__(self, worker):
         self._worker = worker
@@ -90,7 +90,7 @@ class NextTest:
 
 
 def file_of(node):
-    """The file that a node lies in; None for folders. In old versions a package is a file, too."""
+    """Returns the file of a node, or None for a directory. Old pytest treats packages as files."""
     while node is not None and (isinstance(node, pytest.Package)
                                 or not isinstance(node, pytest.File)):
         node = node.parent
@@ -127,7 +127,7 @@ def join_groups(items):
 
 
 def shortened(text):
-    """The beginning and the end, as other tests have them. A test may write gigabytes."""
+    """Keeps the beginning and the end, as output.h does. A test may write gigabytes."""
     head, tail = 16 * 1024, 48 * 1024
     left_out = len(text) - head - tail
     if left_out <= 0:
@@ -136,7 +136,7 @@ def shortened(text):
 
 
 class Result:
-    """What the reports of one test add up to."""
+    """Combines the setup, call and teardown reports of one test."""
 
     def __init__(self):
         self.fields = {"outcome": "passed", "seconds": 0.0, "message": "", "detail": "",
@@ -183,7 +183,7 @@ class Result:
 
 
 class Log:
-    """All that the controller needs from this process."""
+    """Everything that the controller needs from this process."""
 
     def __init__(self):
         self.attempts = []
@@ -217,17 +217,17 @@ class Worker:
         self.log = Log()
         self.session = None
         self.nodes = {}     # by file: what was found in it without importing it
-        self.items = {}     # by file: its tests, once it was imported
+        self.items = {}     # by file: its tests, once the file is imported
         self.names = {}     # by test: its id, with a number if several tests have that id
-        self.problems = {}  # by file or folder: results of what could not be collected
+        self.problems = {}  # by file or directory: the results of failed or skipped collection
         self.result = Result()
-        self.reports = []   # of the test that runs
+        self.reports = []   # for the running test
         self.command = None
         self.has_asked = False
         self.holds_session = False
         self.failures = 0
         self.has_failed_reports = False
-        self.status = None  # the exit code that the tests explain; None before the end
+        self.status = None  # the exit code that follows from the test results; None until the end
 
     # ---- start ----------------------------------------------------------------------------------
 
@@ -242,7 +242,7 @@ class Worker:
 
     @staticmethod
     def _refuse_other_environment(plugins):
-        """Without one of the client's plugins, tests may be skipped or checks left out."""
+        """Rejects a pytest that differs from the client's: it might skip tests or checks."""
         here = f"quorate: this worker has pytest {pytest.__version__} in {sys.prefix}, but"
         if START.get("version", pytest.__version__) != pytest.__version__:
             raise pytest.UsageError(f"{here} the client has {START['version']}")
@@ -277,7 +277,7 @@ class Worker:
         config.option.maxfail = 0
         config.option.usepdb = False
         config.option.no_header = True
-        if config.option.basetemp:  # each process empties its folder
+        if config.option.basetemp:  # pytest empties this directory, so it cannot be shared
             os.makedirs(config.option.basetemp, exist_ok=True)
             config.option.basetemp = os.path.join(config.option.basetemp, f"worker-{os.getpid()}")
         if hasattr(config.option, "numprocesses"):  # "-n 4" in the project's settings
@@ -312,7 +312,7 @@ class Worker:
         return True
 
     def _name(self, items):
-        """The second result with one name would be taken for a repetition of the first."""
+        """Numbers duplicate IDs, because a second result would be mistaken for a retry."""
         counts = collections.Counter()
         for item in items:
             counts[item.nodeid] += 1
@@ -338,7 +338,7 @@ class Worker:
                 (self._run if command["type"] == "run" else self._list)(session, command)
                 self.pipe.send("ended")
         self._end_session(session)
-        objection = session.shouldfail or session.shouldstop  # of a plugin
+        objection = session.shouldfail or session.shouldstop  # set by a plugin
         if objection:
             print(f"\nthe session was stopped: {objection}")
             session.testsfailed += 1
@@ -351,7 +351,7 @@ class Worker:
         session.config.workeroutput.update(exitstatus=int(exitstatus), shouldfail=False,
                                            shouldstop=False)
         yield
-        if self.status is not None:  # pytest_unconfigure may end the process without a return
+        if self.status is not None:  # sent here, because pytest_unconfigure may not return
             self.pipe.send("log", log=self.log.pack(session.config, list(self.names.values())))
 
     def _wait_for_command(self):
@@ -362,10 +362,10 @@ class Worker:
         return self.command
 
     def next_nodes(self):
-        """The nodes of the file that comes next.
+        """Returns the nodes of the next file.
 
-        If there is none for now, all fixtures end ("idle"), or all but those of the session
-        ("hold"), because more files may come.
+        If no file is available yet, the command says which fixtures to tear down: all ("idle"), or
+        all except those of the session ("hold").
         """
         if not self.has_asked:
             self.has_asked = True
@@ -384,7 +384,7 @@ class Worker:
         return nodes or [self.session]
 
     def _import(self, session, command):
-        """The chosen tests of a file. What went wrong is reported as a result of its own."""
+        """Returns the selected tests of a file. Collection errors are sent as separate results."""
         self.pipe.send("begun")
         file = command["file"]
         self._collect(session, file)
@@ -431,7 +431,7 @@ class Worker:
             self.log.add(session.config, name, self.result.fields, self.reports)
 
     def _must_stop(self):
-        """The run ends after so many failures: of this worker, or of all of them."""
+        """True if this worker has reached the failure limit, or the run has been stopped."""
         return 0 < SETTINGS["failures_max"] <= self.failures or os.path.exists(SETTINGS["stop"])
 
     def _collect(self, session, file):
@@ -444,19 +444,19 @@ class Worker:
             self._name(items)
 
     def _end_old_fixtures(self, session, item):
-        """The file that was announced may have had no tests, and this one needs other fixtures."""
+        """Tears down fixtures that were kept for a file that turned out to have no tests."""
         try:
             session._setupstate.teardown_exact(item)
-        except BaseException as error:  # of a fixture, whose tests have their results already
+        except BaseException as error:  # the fixture's tests have already been reported
             self.pipe.send("result", name=f"fixtures before {item.nodeid}",
                            outcome="failed", seconds=0.0, message=f"error in teardown: {error!r}",
                            detail="", output="", place="")
 
     def _end_session(self, session):
-        """The last test has its result already, if the fixtures of the session were kept."""
+        """Tears down the kept session fixtures. Errors are reported as a separate result."""
         try:
             session._setupstate.teardown_exact(None)
-        except BaseException as error:  # such as that of pytest.fail()
+        except BaseException as error:  # pytest.fail() does not raise an Exception
             self.pipe.send("result", name="fixtures of the session", group=SETTINGS["run"],
                            outcome="failed", seconds=0.0, message=f"error in teardown: {error!r}",
                            detail="", output="", place="")
@@ -478,7 +478,7 @@ class Worker:
             self.has_failed_reports |= report.failed
 
     def pytest_warning_recorded(self, warning_message, when, nodeid):
-        if when != "config":  # the controller has these, too
+        if when != "config":  # the controller records those itself
             each = warning_message
             self.log.warnings[str(each.message), each.category.__name__, str(each.filename),
                               each.lineno, when, nodeid] = None

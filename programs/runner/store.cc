@@ -27,11 +27,11 @@ namespace {
 
 constexpr size_t kRunsKept = 20;
 constexpr uint32_t kHistoryFormat = 1;
-constexpr int64_t kOldWeight = 3;  // of the old mean, against 1 for the new time
+constexpr int64_t kOldWeight = 3;  // weight of the old mean; a new duration has weight 1
 
-// The file name of a project: readable, and different for each folder.
+// Returns a directory name for the project that is readable, and unique for each path.
 std::string name_of_project(const std::string& project) {
-  uint64_t hash = 14'695'981'039'346'656'037U;  // FNV-1a, the same in every version of the program
+  uint64_t hash = 14'695'981'039'346'656'037U;  // FNV-1a, stable across versions
   for (const char c : project) {
     hash = (hash ^ static_cast<uint8_t>(c)) * 1'099'511'628'211U;
   }
@@ -60,7 +60,7 @@ std::vector<json::object> objects_of(const std::string& text) {
 }
 
 void take_in(const Record& record, History& history) {
-  // A refused test took no time, and a test at its time limit would have taken longer.
+  // A test that did not run has no duration, and must not lower the mean.
   const Duration took = record.report().duration;
   if (took > Duration()) {
     history.mean =
@@ -152,7 +152,7 @@ Status Store::write(const std::string& name, std::string_view text) const {
   fs::create_directories(folder_, error);
   const fs::path path = fs::path(folder_) / name;
   const fs::path part = path.string() + ".part";
-  // The key of a run is for its user alone.
+  // Create the file with mode 0600 first, because it may contain the secret key of a run.
   const Descriptor created(open(part.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, S_IRUSR | S_IWUSR));
   std::ofstream file(part, std::ios::binary | std::ios::trunc);
   file.write(text.data(), static_cast<std::streamsize>(text.size()));
@@ -200,6 +200,7 @@ Status Store::add_run(const PastRun& run, const std::string& lines) {
                               {"pool", run.pool},
                               {"key", run.key},
                               {"nodes", run.nodes}};
+  // The .json file makes the run visible, so it is written last.
   RETURN_IF_ERROR(write(file_of_run(run.id) + ".jsonl", lines));
   RETURN_IF_ERROR(write(file_of_run(run.id) + ".json", json::serialize(facts) + "\n"));
   std::vector<uint32_t> all = runs();

@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// Store: what earlier runs of a project have shown: how long each test takes, how often it failed,
-// and the results of the last runs.
+// Store: the history of a project's test runs: the duration and failure count of each test, and the
+// results of recent runs.
 //
-// It is a folder in the user's cache, one per project folder. Losing it costs nothing but a good
-// order of the next run. Files:
+// It is a directory in the user's cache, one per project directory. Losing it only makes the order
+// of the next run less efficient. Its files are:
+//
 //   times.jsonl       one object per test
-//   run-000012.json   what was run: the words of the command line, the date, the exit code
+//   run-000012.json   the command line, the date and the summary of a run
 //   run-000012.jsonl  its results, one object per test, as `quorate test --json` writes them
-// Each file is written under another name first, so that it is always complete.
+//
+// Files are replaced by renaming, so a reader never sees a partial file.
 #pragma once
 
 #include <cstdint>
@@ -22,9 +24,9 @@
 
 namespace quorate::runner {
 
-// One test over many runs.
+// The statistics of one test over many runs.
 struct History {
-  Duration mean;  // weighted: recent runs count more
+  Duration mean;  // exponential moving average
   uint32_t runs = 0;
   uint32_t failures = 0;
   uint32_t flaky = 0;
@@ -33,7 +35,7 @@ struct History {
 
 struct PastResult {
   std::string test;
-  std::string outcome;  // as name_of() has it, or "not run"
+  std::string outcome;  // a result of name_of(), or "not run"
   bool is_flaky = false;
   Duration duration;
   std::string place;
@@ -48,37 +50,37 @@ struct PastResult {
 
 struct PastRun {
   std::string id;                  // "12"
-  std::vector<std::string> words;  // behind "quorate test"
+  std::vector<std::string> words;  // the arguments after "quorate test"
   std::string date;
   std::string summary;  // "1 failed, 12 passed"
   std::vector<PastResult> results;
-  std::string cluster_run = {};  // its name in a cluster; empty: it ran on this machine
+  std::string cluster_run = {};  // its name in the cluster; empty for a local run
   std::string pool = {};
-  std::string key = {};    // with which its workers give the whole output of a test
-  std::string nodes = {};  // of the cluster: "HOST:PORT,..."
+  std::string key = {};    // secret key for fetching test output from workers
+  std::string nodes = {};  // cluster addresses: "HOST:PORT,..."
 };
 
 class Store {
  public:
-  // For the project in `project`, an absolute path. `cache` is the user's cache folder.
+  // `project` is the absolute path of the project. `cache` is the user's cache directory.
   Store(const std::string& cache, const std::string& project);
   // $XDG_CACHE_HOME, or ~/.cache.
   [[nodiscard]] static std::string user_cache();
 
-  // Tests of different build trees may have the same names; `suite` tells them apart.
+  // Returns null for an unknown test. `suite` distinguishes build trees with equal test names.
   [[nodiscard]] const History* find(std::string_view suite, std::string_view test) const;
   [[nodiscard]] const std::map<std::string, History, std::less<>>& tests_of(
       std::string_view suite) const;
   [[nodiscard]] std::vector<std::string> suites() const;
 
-  // Adds the results of a run, and writes them to disk.
+  // Adds the results of a run to the history, and writes it to disk.
   [[nodiscard]] Status learn(const std::string& suite, const std::vector<Record>& records);
-  // `lines` are the results as JSON.
+  // Stores a run and removes the oldest ones. `lines` are its results as JSON lines.
   [[nodiscard]] Status add_run(const PastRun& run, const std::string& lines);
-  // The number for it.
+  // Returns the ID for the next run.
   [[nodiscard]] std::string next_run() const;
 
-  // The last one if `id` is empty.
+  // Returns the run with this ID, or the latest run if `id` is empty.
   [[nodiscard]] Result<PastRun> run(const std::string& id) const;
   [[nodiscard]] std::string path_of_results(const std::string& id) const;
 

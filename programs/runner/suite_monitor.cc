@@ -15,7 +15,7 @@ namespace {
 
 // The rest of a longer line is dropped.
 constexpr size_t kSuiteLineBytesMax = 1024 * 1024;
-constexpr uint32_t kNotFoundCode = 127;  // as shells say it
+constexpr uint32_t kNotFoundCode = 127;  // as in shells
 
 }  // namespace
 
@@ -106,7 +106,7 @@ void SuiteMonitor::take_line() {
   line_.clear();
 }
 
-// The second result with one name would be taken for a repetition of the first.
+// Duplicate names get a " #2" suffix, because a second result would be mistaken for a retry.
 void SuiteMonitor::take_result(std::string name, Report report) {
   for (const std::string given = name; counts_.contains(name);) {
     name = given + " #" + std::to_string(++counts_[given]);
@@ -115,7 +115,7 @@ void SuiteMonitor::take_result(std::string name, Report report) {
   emit({Event::Type::kResult, process_.id, now_, std::move(name), {}, std::move(report)});
 }
 
-// The reports of an earlier run may still be there, and must not count.
+// Parses the report files that this command wrote. Stale reports of earlier runs are ignored.
 Status SuiteMonitor::read_reports() {
   bool has_any = process_.command.reports.empty();
   for (const auto& [path, stamp] : find_reports(process_, report_path_)) {

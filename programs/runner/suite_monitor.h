@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// SuiteMonitor: a command of another tool that runs many tests. The reader of its adapter finds
-// their results; the end of the process is reported as it is.
+// SuiteMonitor: monitors a command of another tool that runs many tests. The adapter's Reader
+// extracts their results; the exit status of the command is reported separately.
 #pragma once
 
 #include <array>
@@ -16,7 +16,7 @@ namespace quorate::runner {
 
 class SuiteMonitor : public Monitor {
  public:
-  // `report_path` is a file that does not exist, for a command that asks for one.
+  // `report_path` is the temporary file to use if the command asks for kReportFile.
   [[nodiscard]] static Result<std::unique_ptr<Monitor>> start(ChildOptions child,
                                                               const Process& process,
                                                               const std::string& report_path,
@@ -26,11 +26,11 @@ class SuiteMonitor : public Monitor {
   void end(Ending ending, Instant now) override;
 
  private:
-  // A file at one moment. Its contents alone cannot tell whether it was written again, and its
-  // times alone cannot either, since `touch` changes them.
+  // Detects whether a report file was rewritten. The contents alone are not enough, because they
+  // may repeat, and neither are the timestamps, because `touch` changes them.
   struct Stamp {
-    std::array<int64_t, 3> identity = {};  // the inode, and the time at which it was made
-    std::array<int64_t, 2> changed = {};   // no program can set this time back
+    std::array<int64_t, 3> identity = {};  // inode number and birth time
+    std::array<int64_t, 2> changed = {};   // ctime, which programs cannot set
     size_t contents = 0;                   // a hash
   };
   using Files = std::map<std::string, Stamp>;  // by path
@@ -47,13 +47,13 @@ class SuiteMonitor : public Monitor {
   const Process process_;
   const Instant began_;
   Instant now_;
-  bool is_tool_ = false;  // the adapter has made the command, not the user
+  bool is_tool_ = false;  // an adapter built the command, not the user
   std::string report_path_;
   Files old_reports_;
   std::unique_ptr<Reader> reader_;
   std::string line_;
-  Output output_;                           // without the lines that only the reader needs
-  std::map<std::string, uint32_t> counts_;  // of results, by name
+  Output output_;                           // without machine-readable lines
+  std::map<std::string, uint32_t> counts_;  // number of results per name
 };
 
 }  // namespace quorate::runner

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// The adapter of `cargo test`. A part is a kind of target, or one integration test.
+// The adapter for `cargo test`. Tests are split by target: the library, the doc tests, and each
+// binary or integration test.
 //
-// Stable Rust has no format for programs, and the switch for unstable ones would change how crates
-// are built. So the reader follows the lines that people see.
+// Stable Rust has no machine-readable test output, and enabling the unstable format would change
+// how crates are built. The reader therefore parses the human-readable output.
 #include <algorithm>
 #include <cstdlib>
 #include <map>
@@ -18,7 +19,7 @@
 namespace quorate::runner {
 namespace {
 
-// With these flags, cargo tests its default targets.
+// Flags that do not change cargo's default selection of targets. The second list takes values.
 constexpr std::string_view kCargoSwitches[] = {
     "--workspace", "--all",     "--all-features", "--no-default-features", "--release", "-r",
     "--locked",    "--offline", "--frozen",       "--no-fail-fast"};
@@ -26,7 +27,7 @@ constexpr std::string_view kCargoSettings[] = {"-p",         "--package", "--exc
                                                "--features", "--profile", "--manifest-path"};
 constexpr std::string_view kDocTests = "Doc-tests ";
 
-// Returns the first word that may select targets or tests.
+// Returns the first argument that may select targets or tests, or "".
 std::string find_selection(const std::vector<std::string>& flags) {
   for (size_t at = 0; at < flags.size(); ++at) {
     const std::string name = flags[at].substr(0, flags[at].find('='));
@@ -38,8 +39,9 @@ std::string find_selection(const std::vector<std::string>& flags) {
   return "";
 }
 
-// The groups of tests, by the flag that selects them. Empty if these flags would not select exactly
-// the default targets: --lib and --doc ignore `test = false` and `doctest = false`.
+// Returns the test groups, keyed by the flag that selects them. Returns nothing if these flags
+// would not select exactly the default targets: --lib and --doc ignore `test = false` and `doctest
+// = false`.
 std::map<std::string, std::set<std::string>> find_targets(const std::string& messages,
                                                           const std::string& folder) {
   std::map<std::string, std::set<std::string>> targets;
@@ -88,7 +90,7 @@ Result<Found> plan_cargo(const SuiteRequest& request) {
   if ((request.parts <= 1 && request.groups.empty()) || !selection.empty()) {
     return undivided(suite_for("cargo test", {}), request, "of " + selection);
   }
-  // This also builds the examples, which no part does.
+  // This also checks that the examples compile, which none of the suites does.
   Command build;
   build.words = joined(flags, {"--no-run", "--quiet"});
   Found found;
@@ -153,7 +155,7 @@ class CargoReader final : public Reader {
 
  private:
   struct Case {
-    std::optional<Outcome> outcome;  // nothing: its line is not complete
+    std::optional<Outcome> outcome;  // unset until the verdict has been read
     Duration duration;
     std::string message;
     Output output;
@@ -162,17 +164,18 @@ class CargoReader final : public Reader {
     std::string group;
     Instant began;
     std::map<std::string, Case> cases;
-    std::vector<std::pair<std::string, Instant>> ends;  // since "running 12 tests"
-    std::optional<Instant> running_since;               // nothing after "test result:"
+    std::vector<std::pair<std::string, Instant>> ends;  // finish times since "running 12 tests"
+    std::optional<Instant> running_since;               // reset by "test result:"
     std::string current;                                // the case that the next lines belong to
     std::vector<std::string> listed;                    // the indented lines since "failures:"
-    size_t announced = 0;                               // by "running 12 tests"
-    bool shows_output = false;                          // of the cases, after all have run
+    size_t announced = 0;                               // test count from "running 12 tests"
+    bool shows_output = false;  // in the section with the captured output of the cases
     bool has_harness = false;
-    bool has_failed = false;  // as cargo says
+    bool has_failed = false;  // according to cargo
     Output output;
   };
 
+  // If `line` announces the next test program, returns its group name, and otherwise "".
   [[nodiscard]] std::string group_after(const std::string& line) const {
     const std::string_view text = trimmed(line);
     if (line.starts_with("   " + std::string(kDocTests))) {
@@ -227,7 +230,7 @@ class CargoReader final : public Reader {
       program.current = name;
       take_verdict(std::string_view(line).substr(dots + 5), now);
     } else if (!program.current.empty() && (line.ends_with("ok") || line.ends_with("FAILED"))) {
-      take_verdict(line.ends_with("ok") ? "ok" : "FAILED", now);  // after output of the test
+      take_verdict(line.ends_with("ok") ? "ok" : "FAILED", now);  // test output preceded it
     }
   }
 
@@ -244,7 +247,7 @@ class CargoReader final : public Reader {
     program_.ends.emplace_back(std::exchange(program_.current, {}), now);
   }
 
-  // A test may print what looks like its verdict. The list before the summary is libtest's own.
+  // A test's own output may look like a verdict. The failure list before the summary is reliable.
   void take_failures() {
     for (const std::string& name : std::exchange(program_.listed, {})) {
       if (const auto found = program_.cases.find(name); found != program_.cases.end()) {
@@ -259,8 +262,9 @@ class CargoReader final : public Reader {
            (missing == 0 ? "" : "; no result for " + in_words(missing, "test"));
   }
 
-  // libtest starts the tests in the order of their names, each as soon as one of its threads is
-  // free. So a test began when a certain other one ended.
+  // libtest prints no durations, so they are inferred. It starts tests in name order, each as soon
+  // as a thread is free. With T threads, test number N therefore starts at the (N - T)-th
+  // completion.
   void derive_times() {
     const auto ends = std::exchange(program_.ends, {});
     const Instant began = std::exchange(program_.running_since, {}).value_or(program_.began);
@@ -288,7 +292,8 @@ class CargoReader final : public Reader {
 
   void end_program(Instant now) {
     const bool is_cut = program_.running_since.has_value();
-    // A single thread names the next test before it runs, so the last verdict may be mere output.
+    // With one thread, libtest prints a test's name before running it. The last verdict before a
+    // crash may therefore be output of the test.
     if (is_cut && program_.current.empty() && !program_.ends.empty() && count_threads() == 1) {
       program_.cases[program_.ends.back().first].outcome.reset();
     }
@@ -296,7 +301,8 @@ class CargoReader final : public Reader {
     bool has_failure = false;
     for (auto& [name, each] : program_.cases) {
       Report report;
-      // Other output may have hidden a verdict. A test may also start a program whose tests fail.
+      // Cargo's overall success overrides what was parsed: other output may have hidden a verdict,
+      // or a test may have run a program whose own tests fail.
       const bool is_good = !program_.has_failed && !is_cut;
       report.outcome = each.outcome.value_or(is_cut ? Outcome::kCrashed : Outcome::kFailed);
       report.outcome = is_good && is_failure(report.outcome) ? Outcome::kPassed : report.outcome;
@@ -323,7 +329,7 @@ class CargoReader final : public Reader {
     }
   }
 
-  std::map<std::string, std::string> sources_;  // by "/" and the file name of their program
+  std::map<std::string, std::string> sources_;  // source path by "/" + program name
   Program program_;
 };
 

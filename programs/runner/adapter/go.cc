@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The adapter of `go test`. It reads the events of `go test -json`; a part is one package.
+// The adapter for `go test`. It parses the events of `go test -json` and splits tests by package.
 #include <cstdlib>
 #include <map>
 
@@ -11,7 +11,7 @@
 namespace quorate::runner {
 namespace {
 
-// These flags mean the same for each package alone as for all packages together.
+// Flags that have the same effect whether packages are tested separately or together.
 constexpr std::string_view kGoSwitches[] = {"v",     "short",    "race",     "msan",    "asan",
                                             "cover", "failfast", "fullpath", "trimpath"};
 constexpr std::string_view kGoSettings[] = {
@@ -19,7 +19,7 @@ constexpr std::string_view kGoSettings[] = {
     "tags", "mod",  "vet",   "gcflags", "covermode", "ldflags", "buildvcs"};
 // These change which files belong to a package, so `go list` needs them.
 constexpr std::string_view kGoBuildFlags[] = {"race", "msan", "asan", "tags", "mod"};
-// The word after one of these flags is not its value.
+// Other flags that take no value.
 constexpr std::string_view kGoOtherSwitches[] = {"a",          "c",          "n",        "x",
                                                  "work",       "json",       "benchmem", "buildvcs",
                                                  "modcacherw", "linkshared", "artifacts"};
@@ -30,7 +30,7 @@ struct GoLine {
   std::vector<std::string> packages;
   std::vector<std::string> after;
   std::vector<std::string> build_flags;
-  std::string other;  // a word that may concern all packages together
+  std::string other;  // an argument that prevents splitting by package
 };
 
 GoLine read_go_line(const std::vector<std::string>& words) {
@@ -113,11 +113,11 @@ Result<Found> plan_go(const SuiteRequest& request) {
     return undivided(std::move(whole), request, "go does not list the packages");
   }
   Found found;
-  std::vector<std::string> untested;  // `go test` compiles and vets them, too
+  std::vector<std::string> untested;  // `go test` also compiles and vets these
   for (const std::string& package : packages) {
     if (package.starts_with("+")) {
       found.tests.push_back(suite_for(package.substr(1), {package.substr(1)}));
-      found.tests.back().is_serial = false;  // go runs packages at the same time, too
+      found.tests.back().is_serial = false;  // go also tests packages in parallel
     } else {
       untested.push_back(package);
     }
@@ -195,11 +195,11 @@ class GoReader final : public Reader {
   };
   struct Package {
     std::map<std::string, Started> running;
-    Output output;  // of no test
+    Output output;  // output that belongs to no test
     bool has_failure = false;
   };
 
-  // The stack of a panic comes after the result of its test.
+  // The stack trace of a panic arrives after the result of its test, so it goes to the package.
   static void take_output(Package& package, const std::string& test, const std::string& text) {
     const auto found = package.running.find(test);
     if (!text.starts_with("=== ")) {
@@ -218,7 +218,7 @@ class GoReader final : public Reader {
     options_.on_result(name + "::" + test, std::move(report));
   }
 
-  // Benchmarks have no result of their own, and neither have the tests of a process that dies.
+  // Closes the tests that have no result event: benchmarks, and the tests of a crashed process.
   void end_package(const std::string& name, Report report, Instant now) {
     Package& package = packages_[name];
     const bool has_failed = is_failure(report.outcome);
@@ -240,8 +240,8 @@ class GoReader final : public Reader {
     packages_.erase(name);
   }
 
-  std::map<std::string, Package> packages_;  // those without a result
-  std::map<std::string, Output> builds_;     // messages of the compiler, by import path
+  std::map<std::string, Package> packages_;  // packages that have no result yet
+  std::map<std::string, Output> builds_;     // compiler output, by import path
 };
 
 }  // namespace

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The adapters of Jest and Vitest, which write the same JSON report. A part is one of their shards.
+// The adapters for Jest and Vitest, which write the same JSON report. Tests are split with --shard.
 #include <algorithm>
 #include <cctype>
 #include <cstdlib>
@@ -15,16 +15,16 @@
 namespace quorate::runner {
 namespace {
 
-// The test files of a project, and why its tests must run in one process.
+// The test files of a project, and whether they can be split into shards.
 struct Division {
   std::vector<std::string> files;
-  std::string obstacle;  // empty: they need not
+  std::string obstacle;  // why they cannot; empty if they can
 };
 constexpr const char* kOfCoverage = "coverage is measured over all tests";
 constexpr const char* kOfSetup = "a global setup or teardown must run once";
 constexpr const char* kOfListing = "it does not list its files";
 
-// Prints the files, and then a word for an obstacle.
+// Prints the test files, and then "coverage", "setup" or "none" as the obstacle to sharding.
 constexpr const char* kVitestProbe = R"(
 import { createVitest, parseCLI } from 'vitest/node';
 const { filter, options } = parseCLI(['vitest', 'run', ...process.argv.slice(1)]);
@@ -37,8 +37,8 @@ const paths = files.map((file) => file.moduleId).join('\n');
 process.stdout.write(`\n${paths}\n${word}\n`, () => process.exit(0));
 )";
 
-// A reporter. It prints the errors that the JSON report lacks. It also starts the project's own
-// reporters, which may fail the run, and which any --reporter replaces.
+// A Vitest reporter that prints the errors missing from the JSON report. It also loads the
+// project's own reporters: our --reporter flags replace them, but they may fail the run.
 constexpr const char* kVitestReporter = R"(
 const builtIn = `agent basic blob default dot github-actions hanging-process html json junit minimal
   tap tap-flat tree verbose`.split(/\s+/);
@@ -75,7 +75,7 @@ export default class {
 )";
 constexpr std::string_view kVitestError = "quorate-error ";
 
-// A module in a URL needs no file on the workers.
+// Returns the module as a data: URL, so that no file has to be sent to workers.
 std::string url_of_module(std::string_view text) {
   constexpr std::string_view kDigits = "0123456789ABCDEF";
   std::string url = "data:text/javascript,";
@@ -113,7 +113,7 @@ Division divide_jest(Command command, const SuiteRequest& request) {
   }
   if (std::atoi(text_of(shown, "version").c_str()) < kVersionWithShards ||
       text_of(global, "testSequencer").find("@jest/test-sequencer") == std::string::npos) {
-    return {files, "its version or its test sequencer may have no shards"};
+    return {files, "its version or its test sequencer may not support shards"};
   }
   return {files, files.empty() ? kOfListing : ""};
 }
@@ -128,7 +128,8 @@ Division divide_vitest(Command command, const SuiteRequest& request) {
                                                             : kOfListing};
 }
 
-// `own`: the program and its flags. The user's words come last, since their flags may take lists.
+// `own` is the program with our flags. The user's arguments come last, because a flag among them
+// may take a list of values.
 Result<Found> plan_shards(const Adapter& adapter, const SuiteRequest& request,
                           std::vector<std::string> own,
                           Division (*divide)(Command, const SuiteRequest&)) {
@@ -151,7 +152,7 @@ Result<Found> plan_shards(const Adapter& adapter, const SuiteRequest& request,
   }
   Test whole = make_suite(adapter, name, request, joined(own, request.words));
   whole.command.reports = kReportFile;
-  // The nearest node_modules comes first, as in a script of npm.
+  // As in an npm script, the nearest node_modules/.bin comes first in PATH.
   std::filesystem::path folder;
   for (const std::filesystem::path& part : std::filesystem::path(request.folder)) {
     folder /= part;
@@ -219,14 +220,14 @@ class JestReader final : public Reader {
   Status take_report(const std::string& text) override {
     const boost::json::object report = object_from(text);
     if (!report.contains("testResults")) {
-      return Status(Code::kInvalidArgument, "it is no JSON object with testResults");
+      return Status(Code::kInvalidArgument, "it is not a JSON object with testResults");
     }
     for (const boost::json::value& file : array_of(report, "testResults")) {
       if (file.is_object()) {
         take_file(file.get_object());
       }
     }
-    // Without another failure, the exit code says this, and the whole output is shown.
+    // If no test failed, the exit code already reports these errors, with the complete output.
     if (has_failure_ && errors_.contains("")) {
       Report outside = explained(options_.folder, errors_[""]);
       outside.outcome = Outcome::kFailed;
@@ -272,7 +273,7 @@ class JestReader final : public Reader {
                                         : Outcome::kFailed;
   }
 
-  // The first line of an error is its message, and its stack names the line of the test.
+  // Takes the message from the first line of the errors, and the location from their stack trace.
   [[nodiscard]] Report explained(const std::string& path,
                                  const std::vector<std::string>& errors) const {
     Output output;
@@ -290,7 +291,7 @@ class JestReader final : public Reader {
     return report;
   }
 
-  // Those outside of tests, by the path of their file. An empty path stands for the whole command.
+  // Errors outside of tests, by file path. The empty path stands for the whole command.
   std::map<std::string, std::vector<std::string>> errors_;
   bool has_failure_ = false;
 };

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The reader of JUnit XML, as Maven, Gradle and most other tools write it.
+// The reader for JUnit XML, as written by Maven, Gradle and most other tools.
 #include <boost/property_tree/ptree.hpp>
 #include <boost/property_tree/xml_parser.hpp>
 #include <cstdlib>
@@ -29,7 +29,7 @@ double amount_of(const Element& element, const std::string& name) {
 constexpr std::string_view kJunitFailures[] = {"failure", "error",        "fail",
                                                "failed",  "rerunfailure", "rerunerror"};
 
-// Copies the elements that we know, in lower case and without a namespace. Any other element is
+// Copies the known elements, in lower case and without their namespace. An unknown element is
 // replaced by its children, so that it cannot hide a failure.
 void add_known(const Element& from, Element& to) {
   constexpr std::string_view kOthers[] = {"testsuites", "testsuite",  "testcase",
@@ -88,6 +88,7 @@ class JunitReader final : public Reader {
     return has_failure;
   }
 
+  // Adds a failure for the suite itself if it declares failures that none of its test cases shows.
   [[nodiscard]] bool take_suite(const Element& suite) const {
     const bool has_failure = take_children(suite);
     Report report = report_of(suite);

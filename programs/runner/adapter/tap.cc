@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The reader of the Test Anything Protocol, versions 12 to 14, on the standard output.
+// The reader for the Test Anything Protocol (TAP), versions 12 to 14, on standard output.
 //
-// Subtests are indented by four spaces, and come before the line of the test that they belong to.
+// Subtests are indented by four spaces and precede the result line of their parent.
 #include <cstdlib>
 #include <map>
 
@@ -18,15 +18,15 @@ constexpr size_t kTapIndent = 4;
 struct TapPoint {
   std::string name;
   Report report;
-  size_t number = 0;  // zero: it has none
+  size_t number = 0;  // zero if the line has no number
 };
 
-// The tests of the whole output, or the subtests of one test.
+// One nesting level: the top-level tests, or the subtests of one test.
 struct TapLevel {
   std::optional<size_t> plan;
   size_t count = 0;
 
-  // Returns an empty text if the plan is met.
+  // Returns an error message if the count does not match the plan, and otherwise "".
   [[nodiscard]] std::string miss() const {
     return plan == count ? ""
            : plan        ? "the plan has " + std::to_string(*plan) + " tests, but " +
@@ -39,7 +39,7 @@ bool starts_with_word(std::string_view text, std::string_view word) {
   return text.starts_with(word) && (text.size() == word.size() || text[word.size()] == ' ');
 }
 
-// "not ok 3 - name # todo reason"
+// Parses a result line such as "not ok 3 - name # todo reason".
 std::optional<TapPoint> read_point(std::string_view text) {
   const bool is_ok = starts_with_word(text, "ok");
   if (!is_ok && !starts_with_word(text, "not ok")) {
@@ -57,7 +57,7 @@ std::optional<TapPoint> read_point(std::string_view text) {
     const std::string_view rest = text[at] == '#' ? trimmed(text.substr(at + 1)) : "";
     const std::string directive = lower_case(rest.substr(0, 4));
     if (directive == "skip" || starts_with_word(lower_case(rest.substr(0, 5)), "todo")) {
-      // A skip does not excuse "not ok", as in prove.
+      // As in prove, "not ok" is a failure even with a SKIP directive.
       point.report.outcome = directive == "skip"
                                  ? (is_ok ? Outcome::kSkipped : Outcome::kFailed)
                                  : (is_ok ? Outcome::kUnexpectedPass : Outcome::kExpectedFailure);
@@ -139,7 +139,7 @@ class TapReader final : public Reader {
     error_ = "a block of YAML does not end with '...'";
   }
 
-  // A test fails if its subtests miss their plan.
+  // Closes the levels below `depth`. The parent fails if one of them does not match its plan.
   void end_subtests(Report& parent, size_t depth) {
     for (auto at = levels_.upper_bound(depth); at != levels_.end(); at = levels_.erase(at)) {
       const std::string miss = at->second.miss();
@@ -150,7 +150,7 @@ class TapReader final : public Reader {
     }
   }
 
-  // A test waits for the lines that explain it, and a subtest for the name of its parent.
+  // Results are buffered, because diagnostics follow their test and a parent follows its subtests.
   void take_point(TapPoint point, size_t depth) {
     attach_notes();
     if (!points_.empty() && points_.back().first == 0) {
@@ -164,7 +164,7 @@ class TapReader final : public Reader {
     if (point.name.empty()) {
       point.name = std::to_string(point.number == 0 ? count : point.number);
     }
-    // The parent decides: it may expect its subtests to fail.
+    // Prefix the subtests with their parent's name. A TODO on the parent excuses their failures.
     for (auto at = points_.rbegin(); at != points_.rend() && at->first > depth; ++at) {
       Report& report = at->second.report;
       at->second.name = point.name + " > " + at->second.name;
@@ -189,10 +189,10 @@ class TapReader final : public Reader {
   }
 
   std::vector<std::pair<size_t, TapPoint>> points_;  // not yet reported, with their depth
-  Output notes_;                                     // since the last of them
-  std::optional<Instant> last_at_;                   // of the last test, or of the first line
-  std::optional<size_t> yaml_indent_;                // within a block of YAML
-  std::map<size_t, TapLevel> levels_;                // those that have not ended, by their depth
+  Output notes_;                                     // output since the last result line
+  std::optional<Instant> last_at_;                   // time of the last result or the first line
+  std::optional<size_t> yaml_indent_;                // set while inside a YAML block
+  std::map<size_t, TapLevel> levels_;                // the open levels, by depth
   std::string skip_reason_;
   std::string error_;
 };

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Conclusion: whether a run has passed. Every exit code of 0 after a run comes from here, on one
-// machine and on a cluster.
+// Conclusion: decides whether a run has passed. This is the only source of exit code 0 after a run,
+// both locally and on a cluster.
 //
-// The tool's own checks of the whole run, such as a threshold of coverage, are records of the
-// ledger if they fail. So they count here, and they appear in all reports.
+// A failed check of the whole run, such as a coverage threshold, is a record in the ledger like a
+// failed test. It therefore counts here and appears in all reports.
 #pragma once
 
 #include <cstdint>
@@ -25,15 +25,15 @@ enum class Conclusion : uint8_t {
 
 [[nodiscard]] Conclusion conclude(const Progress& run);
 
-// The name of the record for a failure of pytest that belongs to no test.
+// The record name for a pytest failure that belongs to no test.
 inline constexpr std::string_view kPytestSession = "pytest session";
-// The results of a pytest process that is lost say nothing about the end of its session, which may
-// have failed. So its tests run again, at most so many times.
+// If a pytest process is lost, its session teardown might have failed unnoticed. Its tests are
+// therefore run again, at most this many times.
 inline constexpr int kRepetitionsMax = 10;
 [[nodiscard]] std::string repetition_in_words(size_t tests);
-// Makes the failure for tests whose session still has no known end after that.
+// Returns the failure to record when kRepetitionsMax is exhausted.
 [[nodiscard]] Report loss_of_session(size_t tests);
-// Returns the failure that the end of a pytest process without a file stands for, if any.
+// Returns a failure if a pytest process exited abnormally while it was not running a file.
 [[nodiscard]] std::optional<Report> failure_of_session(const Event& ended);
 
 }  // namespace quorate::runner

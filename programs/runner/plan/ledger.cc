@@ -6,8 +6,7 @@
 namespace quorate::runner {
 namespace {
 
-// The outputs of all failures together have at most this size. Beyond it, only the lines that
-// explain a failure are kept.
+// Limit for the total output of all failures. Beyond it, only the explaining lines are kept.
 constexpr size_t kOutputBytesMax = 64 * 1024 * 1024;
 
 }  // namespace

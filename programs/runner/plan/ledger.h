@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Ledger: every test of a run with its attempts, and the verdict that they add up to.
+// Ledger: records every test of a run with all its attempts.
 //
-// The last attempt counts. A test that failed first and passed later is flaky.
+// The last attempt determines the outcome. A test that first failed and then passed is flaky.
 #pragma once
 
 #include <array>
@@ -16,15 +16,15 @@
 
 namespace quorate::runner {
 
-// The position of a record in the ledger. A suite or a file of pytest has many records.
+// The index of a record in the ledger. A suite or a pytest file has one record per test.
 using RecordId = uint32_t;
 
 struct Attempt {
   Report report;
   uint32_t slot = 0;
   Instant started;
-  std::string worker = {};   // the machine of a cluster that ran it; empty: this machine
-  std::string attempt = {};  // the lease by which it ran there, such as "3-17-4711"
+  std::string worker = {};   // the worker that ran it; empty for a local run
+  std::string attempt = {};  // the cluster's attempt ID, such as "3-17-4711"
 };
 
 struct Record {
@@ -42,14 +42,13 @@ struct Record {
 
 class Ledger {
  public:
-  // By default the output of successful tests is dropped: there are thousands, and it is rarely
-  // read.
+  // By default the output of passed tests is dropped, because it is large in total and rarely read.
   explicit Ledger(uint32_t retries, bool keeps_output = false)
       : retries_(retries), keeps_output_(keeps_output) {}
 
   RecordId add(std::string name);
-  // Records an attempt. Returns whether the test is done; otherwise it must run again, which
-  // `may_retry` allows.
+  // Records an attempt. Returns true if the test is done, and false if it must be retried, which
+  // happens only with `may_retry`.
   bool close(RecordId test, Attempt attempt, bool may_retry = true);
 
   [[nodiscard]] const std::vector<Record>& records() const { return records_; }
@@ -59,7 +58,7 @@ class Ledger {
   }
   [[nodiscard]] size_t failures() const { return failures_; }
 
-  // Tests that failed or turned out to be flaky since the last call, in the order of events.
+  // Returns the tests that have failed or turned out flaky since the last call, in order.
   [[nodiscard]] std::vector<RecordId> drain_updates() { return std::exchange(updates_, {}); }
 
  private:
@@ -73,8 +72,7 @@ class Ledger {
   size_t kept_bytes_ = 0;
 };
 
-// Progress: what a screen shows of a run, whether this machine runs the tests or a cluster does.
-
+// A test that is currently running.
 struct Running {
   std::string name;
   uint32_t slot = 0;
@@ -82,16 +80,17 @@ struct Running {
   std::string worker = {};  // empty: this machine
 };
 
-// A machine of a cluster that runs tests.
+// The state of one worker of a cluster.
 struct WorkerState {
   std::string name;
   uint32_t slots = 0;
-  uint32_t busy = 0;  // processors that tests of any run use
+  uint32_t busy = 0;  // CPUs in use, by tasks of any run
   bool is_lost = false;
   Instant lost_at = {};
-  std::string address = {};  // of its output server
+  std::string address = {};  // address of its output server
 };
 
+// A read-only view of a run for display. Run implements it for local runs, Tracker for a cluster.
 class Progress {
  public:
   virtual ~Progress() = default;
@@ -101,16 +100,16 @@ class Progress {
   [[nodiscard]] virtual bool is_complete() const = 0;
   [[nodiscard]] virtual uint32_t slots() const = 0;
   [[nodiscard]] virtual std::vector<Running> running() const = 0;
-  // Empty if this machine runs the tests.
+  // Empty for a local run.
   [[nodiscard]] virtual std::vector<WorkerState> workers() const { return {}; }
   // Returns how many tests there will be, or zero if that is not known yet.
   [[nodiscard]] virtual size_t planned() const = 0;
-  // Files of pytest, or commands whose tests are not known before they run.
+  // Returns the number of pytest files and suites, whose tests are not known before they run.
   [[nodiscard]] virtual size_t files() const = 0;
   [[nodiscard]] virtual bool has_suites() const = 0;
   [[nodiscard]] virtual size_t files_done() const = 0;
-  // The sum of the recorded times: of the whole plan, and of what is left of it. Zero if too few
-  // tests have one.
+  // Return the total recorded duration of the whole plan and of its remainder. Zero if too few
+  // tests have a recorded duration.
   [[nodiscard]] virtual Duration expected() const = 0;
   [[nodiscard]] virtual Duration expected_left(Instant now) const = 0;
 };

@@ -7,13 +7,13 @@
 namespace quorate::runner {
 namespace {
 
-// Parentheses inside parentheses; the parser calls itself for each.
+// Maximum nesting of parentheses, which bounds the parser's recursion.
 constexpr uint32_t kDepthMax = 200;
 
 }  // namespace
 
-// Builds the program from its end to its beginning is not possible while reading forwards, so each
-// part is a fragment whose open ends are patched when what follows is known.
+// Thompson's construction: each subexpression becomes a fragment whose dangling exits are patched
+// once the following instruction is known.
 class PatternParser {
  public:
   explicit PatternParser(std::string_view text) : text_(text) {}
@@ -34,7 +34,7 @@ class PatternParser {
  private:
   struct Fragment {
     uint32_t start = 0;
-    // Instructions whose way on is open; the flag says which of a split's two ways.
+    // The dangling exits: an instruction, and whether the exit is its `other` branch.
     std::vector<std::pair<uint32_t, bool>> ends;
   };
 
@@ -57,7 +57,7 @@ class PatternParser {
 
   Fragment alternatives() {
     if (++depth_ > kDepthMax) {
-      error_ = "too many parentheses inside each other";
+      error_ = "parentheses are nested too deeply";
       return {};
     }
     Fragment all = sequence();
@@ -72,7 +72,8 @@ class PatternParser {
   }
 
   Fragment sequence() {
-    // An empty sequence matches the empty text: a split with one way does that.
+    // Start with a no-op, so that an empty sequence matches: a split whose branches lead to the
+    // same place.
     Fragment all = single({Pattern::Step::kSplit});
     all.ends.push_back({all.start, true});
     while (error_.empty() && at_ < text_.size() && text_[at_] != '|' && text_[at_] != ')') {
@@ -112,7 +113,7 @@ class PatternParser {
       return inner;
     }
     if (is_repetition(c)) {
-      error_ = std::string("nothing stands before '") + c + "'";
+      error_ = std::string("nothing to repeat before '") + c + "'";
       return {};
     }
     if (c == '^' || c == '$') {
@@ -124,14 +125,14 @@ class PatternParser {
     } else if (c == '.') {
       instruction.bytes.set();
     } else if (c == '\\' && at_ == text_.size()) {
-      error_ = "nothing stands behind the last backslash";
+      error_ = "the pattern ends with a backslash";
     } else {
       instruction.bytes.set(static_cast<uint8_t>(c == '\\' ? text_[at_++] : c));
     }
     return single(instruction);
   }
 
-  // Starts after "[": a ']' that comes first is a member, and a backslash always is one.
+  // Parses a set after "[". A leading ']' and any backslash are ordinary members.
   void read_set(std::bitset<256>& bytes) {
     const bool is_negated = at_ < text_.size() && text_[at_] == '^';
     at_ += is_negated ? 1 : 0;
@@ -202,7 +203,7 @@ bool Scanner::finish() {
   return found_;
 }
 
-// Adds everything that can be reached from `at` without reading a byte.
+// Adds the epsilon closure of `at` to next_: all states reachable without consuming a byte.
 void Scanner::follow(uint32_t at, bool is_end) {
   stack_.push_back(at);
   while (!stack_.empty()) {

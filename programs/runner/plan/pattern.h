@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Pattern: a regular expression in CMake's dialect, matched while the output of a test arrives.
+// Pattern: a regular expression in CMake's dialect, matched incrementally against a test's output.
 //
-// The dialect has . [set] ^ $ * + ? | ( ) and a backslash that makes the next character ordinary.
-// There is no {n} and no \d. '^' and '$' stand for the ends of the whole output, not of a line.
-// The time for matching grows linearly with the output, and memory does not grow: a test may write
-// gigabytes, and std::regex would overflow the stack on much less.
+// The dialect has . [set] ^ $ * + ? | ( ) and backslash escapes, but no {n} and no \d. '^' and '$'
+// anchor to the whole output, not to a line.
+//
+// The matcher simulates a Thompson NFA, so it takes linear time and constant memory. A test may
+// write gigabytes, and std::regex overflows the stack on much less.
 #pragma once
 
 #include <bitset>
@@ -28,19 +29,19 @@ class Pattern {
   struct Instruction {
     Step step = Step::kFound;
     uint32_t next = 0;
-    uint32_t other = 0;  // kSplit: the second way
+    uint32_t other = 0;  // kSplit: the second branch
     std::bitset<256> bytes = {};
   };
   std::vector<Instruction> program_;
   uint32_t start_ = 0;
 };
 
-// Looks for one pattern in a text that arrives in pieces.
+// Searches for one pattern in a text that arrives in pieces.
 class Scanner {
  public:
   explicit Scanner(Pattern pattern);
   void feed(std::string_view piece);
-  // The text is complete: '$' may match now. Returns whether the pattern was found anywhere.
+  // Marks the end of the text, where '$' can match. Returns true if the pattern was found.
   bool finish();
   [[nodiscard]] bool found() const { return found_; }
 
@@ -51,7 +52,7 @@ class Scanner {
   std::vector<uint32_t> states_;
   std::vector<uint32_t> next_;
   std::vector<uint32_t> stack_;
-  std::vector<uint64_t> seen_;  // per instruction: the round in which it was reached
+  std::vector<uint64_t> seen_;  // per instruction: the last round that reached it
   uint64_t round_ = 1;
   bool at_begin_ = true;
   bool found_ = false;

@@ -67,8 +67,8 @@ TEST(pattern, a_wrong_expression_says_what_is_wrong) {
       {"(a", "a '(' has no ')'"},
       {"a)", "a ')' has no '('"},
       {"[a", "a '[' has no ']'"},
-      {"*a", "nothing stands before '*'"},
-      {"a\\", "nothing stands behind the last backslash"},
+      {"*a", "nothing to repeat before '*'"},
+      {"a\\", "the pattern ends with a backslash"},
       {"[b-a]", "a range in [] ends before it begins"}};
   for (const auto& [pattern, error] : rows) {
     EXPECT_EQ(Pattern::compile(pattern).status().message(), error) << pattern;

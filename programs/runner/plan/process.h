@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Process and Event: what the Machine runs, and what it reports about that.
+// Process and Event: what the Machine runs, and what it reports back.
 //
-// A Process is complete: running it needs no other knowledge of the tests. Events refer to a
-// process by its number, and to a test by its name within that process.
+// A Process is self-contained: running it needs no other knowledge of the tests. Events identify a
+// process by its ID, and a test by its name within that process.
 //
-// pytest is the exception. It takes long to start, so one process of the operating system serves a
-// slot, and receives one Process, which is a file, after the other.
+// A Process is normally one OS process. The exception is pytest, which is slow to start: one OS
+// process serves a slot, and each Process is a file that is passed to it.
 #pragma once
 
 #include <cstdint>
@@ -22,26 +22,26 @@ enum class Kind : uint8_t {
   kCommand,  // one test is one process
   kGtest,    // one process runs the tests that `names` lists
   kPytest,   // a file for a pytest process that stays alive between files
-  kSuite,    // one process runs tests that only its results name
+  kSuite,    // one process runs tests that are known only from its results
 };
 
 struct Process {
   uint32_t id = 0;
-  uint32_t slot = 0;                       // from 0; a pytest process belongs to its slot
-  std::vector<TestId> tests;               // of the plan, in their order; empty if it has no plan
-  std::vector<GroupAllocation> resources;  // that the schedule has reserved for it
+  uint32_t slot = 0;                       // zero-based; a pytest process stays in its slot
+  std::vector<TestId> tests;               // in execution order; empty if not from a plan
+  std::vector<GroupAllocation> resources;  // reserved for it by the schedule
   Kind kind = Kind::kCommand;
-  // For kGtest and kPytest, its time limit applies to each test.
+  // For kGtest and kPytest, the command's time limit applies to each test.
   Command command;
-  std::string file;                // kPytest; kSuite: its name
+  std::string file;                // kPytest: the file; kSuite: the suite's name
   std::vector<std::string> names;  // kPytest: empty for all tests of the file
-  bool without_names = false;      // kPytest: all tests but these
-  bool only_lists = false;         // kPytest: import the file and name its tests, but run none
-  bool separates_errors = false;   // kCommand: the standard error is a stream of its own
-  // Processes that the test leaves behind stay: later tests may need them (a server, for example).
+  bool without_names = false;      // kPytest: run all tests except `names`
+  bool only_lists = false;         // kPytest: only collect the file's tests
+  bool separates_errors = false;   // kCommand: keep stderr separate from stdout
+  // Do not kill the test's descendants on exit, because later tests need them (a server, say).
   bool keeps_descendants = false;
-  // kSuite: its folder as the process sees it, and as this program does. They differ on a worker
-  // that got the files from the client.
+  // kSuite: the working directory as seen by the process, and by this program. They differ on a
+  // worker that runs uploaded files in a mount namespace.
   std::string folder;
   std::string own_folder;
 };
@@ -49,15 +49,15 @@ struct Process {
 struct Event {
   enum class Type : uint8_t {
     kFiles,     // pytest has found the files `names`
-    kLog,       // pytest ends; `name` is its log for the controller
-    kBegun,     // the process runs, or has taken the file
+    kLog,       // pytest is exiting; `name` is its log for the controller
+    kBegun,     // the process has started, or has accepted the file
     kFound,     // kPytest: the file has the tests `names`, which belong to `groups`
-    kStarted,   // `name` runs
+    kStarted,   // the test `name` has started
     kResult,    // `name` has ended, with `report`
     kReady,     // the slot is free, though the last result is still to come
-    kComplete,  // kPytest: no more events of this file, and pytest goes on
-    kReturned,  // pytest ended before it began with this file, which must run elsewhere
-    kEnded,     // the process has ended, as `ending` says; no more events of it
+    kComplete,  // kPytest: the file is finished, and the process stays alive
+    kReturned,  // pytest exited before starting this file, which must run elsewhere
+    kEnded,     // the process has exited with `ending`; this is its last event
   };
   Type type = Type::kEnded;
   uint32_t process = 0;  // zero: pytest, outside of any file
@@ -66,8 +66,8 @@ struct Event {
   std::vector<std::string> names = {};
   Report report = {};
   Ending ending = {};
-  std::vector<std::string> groups = {};  // kFound, if the process only lists: see Report::group
-  bool blames_machine = false;           // kEnded: the tool could not even start here
+  std::vector<std::string> groups = {};  // kFound with only_lists: see Report::group
+  bool blames_machine = false;           // kEnded: the tool cannot start on this machine
 };
 
 }  // namespace quorate::runner

@@ -30,8 +30,8 @@ bool Resources::can_hold(const std::vector<ResourceGroup>& groups) const {
   return idle.allocate(groups).has_value();
 }
 
-// Large requirements first, each from the fullest resource that still has room: that leaves whole
-// resources free for the large requirements of other tests.
+// Best-fit decreasing: large requirements first, each from the fullest resource that has room. This
+// leaves whole resources free for the large requirements of other tests.
 std::optional<std::vector<GroupAllocation>> Resources::allocate(
     const std::vector<ResourceGroup>& groups) {
   std::vector<std::pair<size_t, const Requirement*>> order;

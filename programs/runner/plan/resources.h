@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Resources: the resources of a machine according to CTest's resource file (GPUs with slots, for
-// example), and how much of them each test uses.
+// Resources: allocates the resources from a CTest resource specification file, such as GPUs with a
+// number of slots each, to tests.
 #pragma once
 
 #include <cstdint>
@@ -11,7 +11,7 @@
 
 namespace quorate::runner {
 
-// One line of RESOURCE_GROUPS, already expanded: each requirement is met by a single resource.
+// One entry of RESOURCE_GROUPS after expansion. It must be met by a single resource.
 struct Requirement {
   std::string type;
   uint32_t slots = 1;
@@ -23,20 +23,20 @@ struct Allocation {
   std::string id;
   uint32_t slots = 0;
 };
-using GroupAllocation = std::vector<Allocation>;  // of one group
+using GroupAllocation = std::vector<Allocation>;  // the allocations for one ResourceGroup
 
 class Resources {
  public:
   void add(const std::string& type, const std::string& id, uint32_t slots);
-  // Without a resource file, tests run as if they had asked for nothing.
+  // False without a resource file. RESOURCE_GROUPS is then ignored, as in CTest.
   [[nodiscard]] bool known() const { return known_; }
   void set_known() { known_ = true; }
 
-  // The slots of all resources of a type together, by type.
+  // Returns the total number of slots for each type.
   [[nodiscard]] std::map<std::string, uint32_t> totals() const;
-  // True if the groups fit into an idle machine.
+  // Returns true if the groups would fit on the idle machine.
   [[nodiscard]] bool can_hold(const std::vector<ResourceGroup>& groups) const;
-  // Takes what the groups need, or nothing if it is not free.
+  // Allocates all requirements of the groups, or nothing if they do not all fit now.
   [[nodiscard]] std::optional<std::vector<GroupAllocation>> allocate(
       const std::vector<ResourceGroup>& groups);
   void release(const std::vector<GroupAllocation>& groups);
@@ -50,7 +50,7 @@ class Resources {
   bool known_ = false;
 };
 
-// CTEST_RESOURCE_GROUP_COUNT=..., CTEST_RESOURCE_GROUP_0=gpus, CTEST_RESOURCE_GROUP_0_GPUS=id:0,...
+// Returns the CTEST_RESOURCE_GROUP_* environment variables that tell a test its allocation.
 [[nodiscard]] std::vector<std::string> resource_environment(
     const std::vector<GroupAllocation>& groups);
 

@@ -72,10 +72,10 @@ std::string json_lines(const RunFacts& facts, const std::vector<Record>& records
 
 namespace {
 
-// "tests/test_a.py::TestB::test_c" is the test test_c of the class tests.test_a.TestB, and
-// "Suite.name" the test name of the class Suite.
+// Splits a test name into JUnit's class and name: "tests/test_a.py::TestB::test_c" becomes
+// "tests.test_a.TestB" and "test_c"; "Suite.name" becomes "Suite" and "name".
 std::pair<std::string, std::string> class_and_name(const std::string& test) {
-  // A parameter may contain whatever separates the parts.
+  // Ignore separators inside a parameter list.
   const size_t end = std::min(test.find('['), test.size());
   const size_t colons = test.rfind("::", end);
   if (colons == std::string::npos) {
@@ -110,7 +110,7 @@ std::string text_of(const Report& report) {
          (report.output.empty() ? report.detail : report.output);
 }
 
-// An element for one of several attempts.
+// Returns a <rerunFailure> or <flakyFailure> element for one attempt.
 std::string repeated(std::string_view element, const Attempt& attempt, const RunFacts& facts) {
   return opening_of(element, attempt.report) + "<stackTrace>" + escaped(text_of(attempt.report)) +
          "</stackTrace><system-out>on " +
@@ -193,10 +193,10 @@ std::string junit_xml(const RunFacts& facts, const std::vector<Record>& records)
 
 namespace {
 
-constexpr int64_t kWidth = 1'000;  // of the timeline, in its own units
+constexpr int64_t kWidth = 1'000;  // width of the timeline in SVG units
 constexpr int64_t kRow = 22;
 constexpr size_t kSlowestMax = 20;
-// The clocks of a cluster are not exact: boxes of one slot may seem to overlap a little.
+// The clocks of a cluster are not synchronized exactly, so boxes of one slot may overlap a little.
 constexpr Duration kOverlapMax = Duration::millis(20);
 
 constexpr std::string_view kStyle = R"(
@@ -228,8 +228,8 @@ struct Box {
   uint32_t row;
 };
 
-// Returns what one machine ran, in the order in which it began. A box keeps the row of its slot if
-// that is free. A cluster does not tell the slots of attempts that were repeated.
+// Returns the attempts of one worker in start order. Each is drawn in the row of its slot, or in
+// the first free row if that is taken: the cluster does not report the slots of retried attempts.
 std::vector<Box> boxes_of(const std::string& worker, const std::vector<Record>& records) {
   std::vector<Box> boxes;
   for (const Record& record : records) {
@@ -267,7 +267,7 @@ std::string timeline_of(const std::string& worker, const RunFacts& facts,
     rows = std::max(rows, box.row + 1);
     const int64_t x = std::max<int64_t>(0, (attempt.started - facts.began).micros()) * kWidth;
     const int64_t width = attempt.report.duration.micros() * kWidth;
-    // Tenths, so that short tests are not all of the same width.
+    // Widths have one decimal, so that short tests are distinguishable.
     const int64_t tenths = std::max<int64_t>(2, width * 10 / whole);
     text += "<rect class=\"" + std::string(class_of(attempt, *box.record)) + "\" x=\"" +
             std::to_string(x / whole) + "." + std::to_string(x * 10 / whole % 10) + "\" y=\"" +
@@ -285,7 +285,7 @@ std::string timeline(const RunFacts& facts, const std::vector<Record>& records) 
   std::set<std::string> workers;
   for (const Record& record : records) {
     for (const Attempt& attempt : record.attempts) {
-      if (attempt.started != Instant()) {  // otherwise it was refused before it began
+      if (attempt.started != Instant()) {  // otherwise it never started
         workers.insert(attempt.worker);
       }
     }

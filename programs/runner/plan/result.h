@@ -14,25 +14,25 @@ struct RunFacts {
   std::string id;       // "12"
   std::string command;  // "quorate test ctest build"
   std::string machine;
-  std::string date;  // "2026-03-01 14:05:00", for people
+  std::string date;  // for display: "2026-03-01 14:05:00"
   uint32_t slots = 1;
   Instant began;
   Duration duration;
 };
 
-// One object per test and line. DuckDB, jq and pandas read it as it is.
+// Returns one JSON object per test and line, which DuckDB, jq and pandas can read directly.
 [[nodiscard]] std::string json_lines(const RunFacts& facts, const std::vector<Record>& records);
-// The text as JSON, with the quotes. Bytes that are not UTF-8 become question marks.
+// Returns a quoted JSON string. If `text` is not valid UTF-8, its non-ASCII bytes become '?'.
 [[nodiscard]] std::string json_string(std::string_view text);
 
-// Valid against the schemas of Jenkins and Surefire, which accept less than most tools write: one
-// <testsuite> is the root, and the order of the elements is fixed.
+// The result validates against the schemas of Jenkins and Surefire, which are stricter than what
+// most tools write: the root is a single <testsuite>, and the order of elements is fixed.
 [[nodiscard]] std::string junit_xml(const RunFacts& facts, const std::vector<Record>& records);
 
-// One file without references to others: the counts, the failures, and a timeline per slot.
+// Returns a self-contained page with the counts, the failures and a timeline per slot.
 [[nodiscard]] std::string html_page(const RunFacts& facts, const std::vector<Record>& records);
 
-// The text for XML and HTML: without control characters, and with & < > " as entities.
+// Escapes text for XML and HTML: removes control characters and replaces & < > " with entities.
 [[nodiscard]] std::string escaped(std::string_view text);
 
 }  // namespace quorate::runner

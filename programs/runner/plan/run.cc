@@ -27,11 +27,11 @@ void Run::add_program(const std::string& family, Command program) {
 
 void Run::add_test(Test test) {
   if (!schedule_.can_hold(test.groups)) {
-    test.refusal = "the machine has not enough resources for RESOURCE_GROUPS";
+    test.refusal = "the machine does not have enough resources for RESOURCE_GROUPS";
     test.groups.clear();
   }
   if (!test.refusal.empty()) {
-    test.family.clear();  // it must not share a process with others of its program
+    test.family.clear();  // it must not be batched with other tests
   }
   TestState entry;
   if (test.command.adapter.empty()) {
@@ -70,7 +70,7 @@ void Run::repeat_tests(const std::vector<std::string>& names) {
 
 void Run::add_result(const std::string& name, Report report) {
   const auto [known, is_new] = in_files_.try_emplace(name, 0);
-  if (is_new) {  // each worker reports the same
+  if (is_new) {  // every pytest process reports the same error
     known->second = ledger_.add(name);
     ledger_.close(known->second, {std::move(report), 0, Instant()}, false);
   }
@@ -129,7 +129,7 @@ uint32_t Run::free_slot() const {
   return static_cast<uint32_t>(std::find(used.begin(), used.end(), false) - used.begin());
 }
 
-// The schedule has only chosen the tests. This adds everything that the machine needs to run them.
+// The schedule has only chosen the tests. This adds everything that the Machine needs to run them.
 Run::ProcessState Run::describe_process(Process chosen) {
   ProcessState state;
   state.process = std::move(chosen);
@@ -205,7 +205,7 @@ void Run::handle(const Event& event) {
     case Event::Type::kEnded: break;
   }
   ProcessState ended = std::move(state);
-  ended.began = ended.began == Instant() ? event.at : ended.began;  // if it could not start
+  ended.began = ended.began == Instant() ? event.at : ended.began;  // it may never have started
   processes_.erase(found);
   switch (ended.process.kind) {
     case Kind::kCommand: end_command(ended, event); break;
@@ -221,8 +221,8 @@ void Run::stop_after_failures() {
       is_stopped_ || (options_.failures_max > 0 && ledger_.failures() >= options_.failures_max);
 }
 
-// Tests of a file are known when pytest has imported it. After a crash the rest of the file runs
-// again, and its tests have their numbers already.
+// Registers the tests that a process names. Those of a pytest file become known when it is
+// imported. If the file runs again after a crash, its tests reuse their records.
 void Run::find_tests(ProcessState& state, const std::vector<std::string>& names) {
   for (const std::string& name : names) {
     if (state.by_name.contains(name)) {
@@ -237,8 +237,8 @@ void Run::find_tests(ProcessState& state, const std::vector<std::string>& names)
   }
 }
 
-// The results of pytest count at once. Those of other processes count when the process has ended,
-// because its exit code may contradict them.
+// A pytest result is final immediately. Results of other processes become final when the process
+// exits, because its exit code may contradict them.
 void Run::report(ProcessState& state, const Event& event) {
   if (state.process.kind == Kind::kSuite) {
     report_in_suite(state, event.name, event);
@@ -270,7 +270,8 @@ void Run::end_program(const ProcessState& state, const Event& event) {
   const bool any_failed =
       std::any_of(state.reports.begin(), state.reports.end(),
                   [](const auto& each) { return is_failure(each.second.outcome); });
-  // All tests have passed, but the process has not: a leak check at its end, for example.
+  // All tests passed but the process failed, for example in a leak check at exit. With several
+  // tests, each runs again alone to find the culprit.
   const bool is_contradiction = is_whole && !any_failed && !ended_well(event.ending);
   for (size_t at = 0; at < state.process.tests.size(); ++at) {
     const TestId test = state.process.tests[at];
@@ -296,8 +297,8 @@ void Run::end_program(const ProcessState& state, const Event& event) {
   }
 }
 
-// Some tests have no report. The one that was running is to blame. If none was, the process crashed
-// between two tests, and the next one shows by itself whether it is the reason.
+// Handles the tests without a report after a crash. The running test is blamed. If none was
+// running, the next test is the suspect and runs alone to show whether it is the cause.
 void Run::lose_program_tests(const ProcessState& state, const Event& event) {
   std::optional<RecordId> suspect = state.current;
   for (size_t at = 0; at < state.process.tests.size(); ++at) {
@@ -323,6 +324,8 @@ void Run::lose_program_tests(const ProcessState& state, const Event& event) {
   }
 }
 
+// Returns true if a crash does not yet prove that the test is at fault. That is the case after the
+// first SIGKILL, which may come from outside, and if sharing a process may have been the cause.
 bool Run::deserves_another_run(const ProcessState& state, TestId id, const Event& event) {
   TestState& entry = tests_[id];
   if (event.ending.signal == kKillSignal && !event.ending.timed_out && !entry.was_killed) {
@@ -338,11 +341,11 @@ void Run::end_file(ProcessState& state, const Event& event) {
   const TestId test = state.process.tests.front();
   if (event.type == Event::Type::kEnded) {
     lose_file_tests(state, event);
-  } else if (!is_stopped_) {  // otherwise the worker has left out the rest of the file
+  } else if (!is_stopped_) {  // after a stop, pytest skips the rest of the file
     for (const RecordId record_id : state.records) {
       if (!state.reports.contains(record_id)) {
         close_in_file(state, record_id,
-                      failure("pytest ended the file without a result of this test"), event.at);
+                      failure("pytest finished the file without a result for this test"), event.at);
       }
     }
   }
@@ -354,8 +357,8 @@ void Run::end_file(ProcessState& state, const Event& event) {
   finish(test, true);
 }
 
-// A test should run again, but this process does not have it: its id may contain a random value or
-// the time. An earlier failure then remains its result.
+// Closes the tests that should have run again but that this process did not find. A pytest ID may
+// contain a random value or the time. An earlier failure then remains the result.
 void Run::give_up_missing(const ProcessState& state, Instant now) {
   for (const std::string& name : state.process.names) {
     const RecordId record_id = in_files_.find(name)->second;
@@ -370,12 +373,12 @@ void Run::give_up_missing(const ProcessState& state, Instant now) {
   }
 }
 
-// The pytest process has died. What is left of the file goes to a new one.
+// Handles the death of a pytest process. The rest of the file goes to a new process.
 void Run::lose_file_tests(ProcessState& state, const Event& event) {
   if (is_interrupted_) {
     return;
   }
-  if (state.records.empty()) {  // it died while it imported the file
+  if (state.records.empty()) {  // it died while importing the file
     find_tests(state, {state.process.file});
     state.current = state.records.front();
     state.current_began = state.began;
@@ -419,6 +422,7 @@ void Run::report_in_suite(ProcessState& state, const std::string& name, const Ev
   state.has_failure = state.has_failure || is_failure(event.report.outcome);
   const Instant started = std::max(state.began, event.at - event.report.duration);
   state.results.emplace_back(name, Attempt{event.report, state.process.slot, started});
+  // In the last permitted run of a suite, results are final and can be shown immediately.
   if (tests_[state.process.tests.front()].retries == options_.retries) {
     close_in_suite(state);
     stop_after_failures();
@@ -433,8 +437,8 @@ void Run::close_in_suite(ProcessState& state) {
   }
 }
 
-// The report of the event is that of the command. It is a result of its own, unless it says no more
-// than the results of the tests.
+// The event's report describes the command as a whole. It is recorded as a separate result unless
+// failed tests already account for it.
 void Run::end_suite(ProcessState& state, const Event& event) {
   const TestId test = state.process.tests.front();
   TestState& entry = tests_[test];
@@ -455,7 +459,8 @@ void Run::end_suite(ProcessState& state, const Event& event) {
     return;
   }
   close_in_suite(state);
-  // A group has no result when all is well. A test that is missing now keeps its failure.
+  // Close the earlier failures that the last run did not report. A group is reported only when it
+  // fails, so it has now passed. A missing test keeps its failure.
   for (const auto& [name, record_id] : std::exchange(entry.failed_before, {})) {
     const bool is_group = name == state.process.file || name.find("::") == std::string::npos;
     const bool has_passed = is_group && !state.has_failure && !is_interrupted_;
@@ -490,7 +495,7 @@ void Run::close_in_file(const ProcessState& state, RecordId record_id, Report re
   if ((failed && is_interrupted_) || (was_done && (!failed || record.has_failed()))) {
     return;
   }
-  // The tests of a file that could not be imported are unknown, so a retry would not run them.
+  // An import failure is not retried: the file's tests are unknown, so a retry could not name them.
   const bool may_retry = !was_done && record.name != state.process.file;
   const Instant started = now - report.duration;
   if (!ledger_.close(record_id, {std::move(report), state.process.slot, started}, may_retry)) {
@@ -507,6 +512,7 @@ void Run::refuse(TestId id, Report report) {
 void Run::finish(TestId id, bool succeeded) {
   schedule_.finish(id, succeeded);
   const Test& ended = tests_[id].test;
+  // The descendants of a fixture's setup are released when its last dependent test has finished.
   for (const auto* others : {&ended.after, &ended.needs}) {
     for (const TestId other : *others) {
       if (--tests_[other].followers == 0 && tests_[other].process != 0) {

@@ -1,17 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// Run: all tests of one call of `quorate test`, from the plan to the final verdicts.
+// Run: all tests of one local `quorate test` invocation, from the plan to the final verdicts.
 //
-// A state machine without input and output: next_process() names the next process, handle() takes
-// in what happened to it. The rules that matter:
-//   1. A test has passed only if there is a report that says so. A process that ends with code 0
-//      and leaves tests without a report has failed.
-//   2. If a process with several tests crashes, one test is to blame: the one that was running. The
+// It is a state machine without I/O: next_process() returns the next process to start, and handle()
+// receives its events. The rules are:
+//
+//   1. A test passes only if a report says so. If a process exits with code 0 without reporting
+//      a test, that test has failed.
+//   2. If a process with several tests crashes, only the test that was running is blamed. The
 //      others run again.
-//   3. CTest runs each test in a process of its own. So the failure of a test from CTest that
-//      shared a process does not count: the test runs again, as CTest would run it.
-//   4. A retry runs alone. If its process does not have the test, the failure before it counts.
-//   5. A suite is repeated as a whole, and its last run counts. So a retry cannot hide a failed
-//      check of the tool, such as a threshold of coverage.
+//   3. CTest runs each test in its own process. If a CTest test fails in a shared process, the
+//      failure is discarded and the test runs again alone, as CTest would run it.
+//   4. A retry runs alone. If its process does not find the test, the earlier failure stands.
+//   5. A suite is retried as a whole, and its last run counts. A retry therefore cannot hide a
+//      failed check of the tool, such as a coverage threshold.
 #pragma once
 
 #include <cstdint>
@@ -28,22 +29,22 @@
 
 namespace quorate::runner {
 
-// A file of pytest, or some of its tests.
+// A pytest file, or some of its tests.
 struct FilePart {
   std::string file;
   std::vector<std::string> names;  // empty: all
-  bool without_names = false;      // all but these
+  bool without_names = false;      // run all tests except `names`
   Duration expected;               // zero: unknown
-  size_t tests = 0;                // as recorded; zero: unknown
+  size_t tests = 0;                // number of tests in the history; zero: unknown
   std::vector<std::string> locks;  // tests with the same lock never run at the same time
 };
 
 struct RunOptions {
   uint32_t slots = 1;
   uint32_t retries = 0;
-  size_t failures_max = 0;    // stop after so many; zero: never
-  Command pytest;             // how a pytest worker starts
-  bool keeps_output = false;  // also of tests that succeed
+  size_t failures_max = 0;    // stop after this many failures; zero: never
+  Command pytest;             // the command that starts a pytest worker
+  bool keeps_output = false;  // keep the output of passed tests too
   Families families = Families::kDivided;
 };
 
@@ -51,26 +52,26 @@ class Run final : public Progress {
  public:
   Run(RunOptions options, Resources resources);
 
-  // The plan. `program` runs the tests of a family; the n-th call of add_test has the TestId n.
+  // Build the plan. `program` runs the tests of a family. add_test() assigns TestIds in call order.
   void add_program(const std::string& family, Command program);
   void add_test(Test test);
-  // A file for pytest. Files may also be added while the run goes on.
+  // Adds a pytest file. Files may also be added after the run has started.
   void add_file(FilePart part);
-  // Runs tests of pytest again that have their results. Only a failure changes these.
+  // Reruns pytest tests that already have results. A result changes only if the rerun fails.
   void repeat_tests(const std::vector<std::string>& names);
-  // While tests are still being looked for, the run is not over.
+  // Keeps is_over() false while tests are still being collected.
   void expect_files(bool expects) { expects_files_ = expects; }
-  // A result that belongs to no planned test: of a folder that pytest could not read, for example.
+  // Adds a result that belongs to no planned test, such as a directory that pytest cannot collect.
   void add_result(const std::string& name, Report report);
-  // Fails if tests wait for each other in a circle.
+  // Fails if the tests have a dependency cycle.
   [[nodiscard]] Status begin();
 
-  // Returns nothing if no process can start now.
+  // Returns nullopt if no process can start now.
   [[nodiscard]] std::optional<Process> next_process();
   void handle(const Event& event);
-  // No further process starts.
+  // Starts no more processes.
   void stop() { is_stopped_ = true; }
-  // The running tests are being ended too: their failures do not count.
+  // Like stop(), but the caller is also killing the running tests, so their failures are ignored.
   void interrupt() { is_stopped_ = is_interrupted_ = true; }
 
   [[nodiscard]] bool is_over() const {
@@ -86,7 +87,7 @@ class Run final : public Progress {
   [[nodiscard]] std::vector<RecordId> drain_updates() { return ledger_.drain_updates(); }
   [[nodiscard]] const Ledger& ledger() const override { return ledger_; }
   [[nodiscard]] std::vector<Running> running() const override;
-  // Zero if some files of pytest are new.
+  // Zero if some pytest files have no history.
   [[nodiscard]] size_t planned() const override;
   [[nodiscard]] size_t files() const override { return files_; }
   [[nodiscard]] bool has_suites() const override { return has_suites_; }
@@ -94,31 +95,30 @@ class Run final : public Progress {
   [[nodiscard]] Duration expected() const override;
   [[nodiscard]] Duration expected_left(Instant now) const override;
 
-  // After the run was stopped: gives the files that were not imported a record, which says "not
-  // run".
+  // Adds a "not run" record for each file that was never imported. Call it after a stop.
   void record_rest();
 
-  // Returns the ended processes whose descendants no test needs any more.
+  // Returns the finished processes whose descendants are no longer needed by any test.
   [[nodiscard]] std::vector<uint32_t> take_released() { return std::exchange(released_, {}); }
 
  private:
-  // A test of the schedule, and what has happened to it so far.
+  // A scheduled test and its progress.
   struct TestState {
     Test test;
     RecordId record = 0;  // unused for a suite or a file, which have many
-    FilePart part;        // only of a suite or a file
+    FilePart part;        // only for a suite or a file
     bool is_over = false;
-    bool is_repeated = false;  // these tests of a file ran before, or should have
-    bool was_killed = false;   // by SIGKILL, perhaps from outside: it gets a second chance
-    uint32_t followers = 0;    // tests that come after it and have not ended
-    uint32_t process = 0;      // the last one; zero: none yet
-    uint32_t retries = 0;      // of a suite, so far
-    std::map<std::string, RecordId> failed_before;  // in those runs of the suite
+    bool is_repeated = false;  // a further part for tests of a file that was already started
+    bool was_killed = false;   // was killed once by SIGKILL, possibly from outside
+    uint32_t followers = 0;    // unfinished tests that depend on it
+    uint32_t process = 0;      // its latest process; zero: none yet
+    uint32_t retries = 0;      // retries of a suite so far
+    std::map<std::string, RecordId> failed_before;  // failures in its earlier runs
   };
-  // A process that has not ended, and what it has reported so far.
+  // A running process and what it has reported so far.
   struct ProcessState {
     Process process;
-    // In the order in which they run. Except in a file, records[i] is that of process.tests[i].
+    // In execution order. Except for a pytest file, records[i] belongs to process.tests[i].
     std::vector<RecordId> records;
     std::map<std::string, RecordId, std::less<>> by_name;
     std::map<RecordId, Report> reports;
@@ -127,7 +127,7 @@ class Run final : public Progress {
     Instant current_began;
     Duration expected;
     bool holds_slot = true;
-    // The results of a suite wait here while it may have to run again.
+    // The results of a suite, held back until it is certain that the suite will not be retried.
     std::vector<std::pair<std::string, Attempt>> results;
     bool has_failure = false;
   };
@@ -139,7 +139,7 @@ class Run final : public Progress {
   void report(ProcessState& state, const Event& event);
   void stop_after_failures();
 
-  // One per kind of process, when it has ended.
+  // Handle the end of a process, one function for each kind.
   void end_command(const ProcessState& state, const Event& event);
   void end_program(const ProcessState& state, const Event& event);
   void end_file(ProcessState& state, const Event& event);
@@ -162,8 +162,8 @@ class Run final : public Progress {
   Ledger ledger_;
   std::map<std::string, Command> programs_;
   std::vector<TestState> tests_;                           // by TestId
-  std::map<std::string, RecordId, std::less<>> in_files_;  // tests of pytest by name
-  std::map<std::string, TestId> ran_in_;                   // the files of those that have a result
+  std::map<std::string, RecordId, std::less<>> in_files_;  // records of pytest tests, by name
+  std::map<std::string, TestId> ran_in_;                   // the file part that ran each of them
   std::map<uint32_t, ProcessState> processes_;
   std::vector<uint32_t> released_;
   uint32_t last_process_ = 0;

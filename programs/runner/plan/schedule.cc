@@ -10,13 +10,13 @@
 namespace quorate::runner {
 namespace {
 
-// Tests share a process for at most this long: when the run ends, no slot waits longer for another.
+// Maximum expected duration of a shared process. It bounds how long slots idle at the end of a run.
 constexpr Duration kProcessTimeMax = Duration::seconds(1);
-// With fewer tests, a process would take longer to start than to run them.
+// Lower bound for that limit. Below it, process startup would dominate.
 constexpr Duration kProcessLeast = Duration::millis(20);
-// Processes per slot that the rest of the run is divided into.
+// The remaining work is split into about this many processes per slot.
 constexpr uint32_t kShares = 4;
-// Tests without a recorded time may be slow: few of them share a process.
+// Maximum number of tests with an unknown duration in one process, since they may be slow.
 constexpr size_t kUnknownMax = 64;
 
 }  // namespace
@@ -52,7 +52,7 @@ void Schedule::link(TestId id, const std::vector<TestId>& others, bool needs_suc
   }
 }
 
-// Ends tests as if they all ran; what cannot end that way is in a cycle, or behind one.
+// A topological sort. Any test that it does not reach is in a cycle or depends on one.
 std::optional<TestId> Schedule::find_cycle() const {
   std::vector<uint32_t> open(entries_.size());
   std::vector<TestId> free;
@@ -113,7 +113,7 @@ std::optional<Process> Schedule::next_process() {
       process.resources = std::move(*taken);
     }
     fill(process);
-    // The process needs the slots once, however many tests share it.
+    // The process needs its slots only once. Its last test holds them.
     for (size_t at = 0; at < process.tests.size(); ++at) {
       start(process.tests[at]);
       entries_[process.tests[at]].holds_slots = at + 1 == process.tests.size();
@@ -135,7 +135,7 @@ void Schedule::start(TestId id) {
   expected_left_ = expected_left_ - entry.expected;
 }
 
-// Adds neighbours of the first test, which are likely to share what is expensive to set up.
+// Adds neighbours of the first test to the process. They are likely to share expensive setup.
 void Schedule::fill(Process& process) {
   const TestId first = process.tests.front();
   const Entry& model = entries_[first];
@@ -239,7 +239,7 @@ std::optional<TestId> Schedule::take_blocked() {
 
 namespace {
 
-// Follows `needs` until nothing is added. Cleanups follow what they clean up.
+// Extends `wanted` with the needed setup tests and their cleanup tests, until nothing changes.
 void add_needed(const std::vector<Test>& tests, std::vector<bool>& wanted) {
   for (bool grows = true; std::exchange(grows, false);) {
     for (TestId id = 0; id < tests.size(); ++id) {
@@ -283,7 +283,7 @@ std::vector<Test> select(std::vector<Test> tests, std::vector<bool> wanted) {
 
 std::vector<TestId> firsts_of_groups(const std::vector<Test>& tests,
                                      std::vector<TestId> Test::*joins) {
-  // Each test points to an earlier one of its group, and the first one of a group to itself.
+  // Union-find with path halving. The root of each group is its first test.
   std::vector<TestId> parents(tests.size());
   std::iota(parents.begin(), parents.end(), 0);
   const auto first_of = [&parents](TestId id) {
@@ -313,7 +313,7 @@ std::vector<bool> shard_of(const std::vector<Test>& tests, uint32_t index, uint3
   for (const TestId first : firsts) {
     ++sizes[first];
   }
-  // Each group goes to the part that has the fewest tests so far.
+  // Each group goes to the shard with the fewest tests so far.
   std::vector<size_t> loads(count);
   std::vector<size_t> parts(tests.size());
   std::vector<bool> chosen(tests.size());

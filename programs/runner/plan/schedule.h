@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// Schedule: which tests start next on a machine with a number of slots.
+// Schedule: decides which tests start next on a machine with a fixed number of slots. This file
+// also has the functions that select and shard the tests of a plan.
 //
-// The longest test that may start goes first, and tests without a recorded time go before all
-// others: with this order a run reaches its lower bound (docs/guide/tests.md). Short tests of one
-// family share a process, because each process costs time to start.
+// Tests without a recorded duration start first, and then the longest ones. This order keeps the
+// total time close to its lower bound (docs/guide/tests.md). Short tests of one family share a
+// process to save startup time.
 //
-// A test may start when everything it comes after has ended, its locks are free and enough slots
-// are free. Tests are numbered in the order of add(), and may refer to tests that follow.
+// A test may start when all its dependencies have finished, its locks are free and enough slots are
+// free. Tests are numbered in the order of add(), and may depend on tests that are added later.
 #pragma once
 
 #include <cstdint>
@@ -24,7 +25,7 @@
 namespace quorate::runner {
 
 enum class Families : uint8_t {
-  kDivided,  // into processes that are short enough to keep all slots busy
+  kDivided,  // split into processes short enough to keep all slots busy
   kWhole,    // a cluster has already chosen the tests that share a process
 };
 
@@ -33,28 +34,31 @@ class Schedule {
   Schedule(uint32_t slots, Resources resources, Families families = Families::kDivided);
 
   TestId add(const Test& test);
-  // Names a test of a cycle, if there is one. Call it after the last add() of the plan.
+  // If there is a dependency cycle, returns a test that it blocks.
+  // REQUIRES: all tests of the plan have been added.
   [[nodiscard]] std::optional<TestId> find_cycle() const;
   // True if an idle machine has enough resources for the groups.
   [[nodiscard]] bool can_hold(const std::vector<ResourceGroup>& groups) const {
     return !resources_.known() || resources_.can_hold(groups);
   }
 
-  // Returns a process with its tests and resources, or nothing if no test can start now.
+  // Returns a process with its tests and resources, or nullopt if no test can start now.
   [[nodiscard]] std::optional<Process> next_process();
-  // A test that cannot run any more because one that it needs has failed. It counts as ended.
+  // Returns a test that cannot run because a test that it needs has failed. The caller must pass it
+  // to finish().
   [[nodiscard]] std::optional<TestId> take_blocked();
 
-  // The test has its final result.
+  // Records that the test has its final result.
   void finish(TestId id, bool succeeded);
-  // The test runs once more, by itself if `alone`.
+  // Schedules the test again; in its own process if `alone`.
   void repeat(TestId id, bool alone);
-  // pytest has the test's last result still to come, but can take the next file already.
+  // Frees the test's slots early: pytest can accept the next file before it reports the last
+  // result.
   void free_slots(TestId id);
 
   [[nodiscard]] uint32_t slots() const { return slots_; }
   [[nodiscard]] size_t waiting() const { return waiting_; }  // tests that have not started
-  [[nodiscard]] Duration expected_left() const { return expected_left_; }  // of those
+  [[nodiscard]] Duration expected_left() const { return expected_left_; }  // for those tests
 
  private:
   enum class State : uint8_t { kWaiting, kReady, kRunning, kEnded };
@@ -68,12 +72,12 @@ class Schedule {
     std::vector<ResourceGroup> groups;
 
     State state = State::kWaiting;
-    uint32_t open = 0;  // tests that it comes after and that have not ended
+    uint32_t open = 0;  // number of unfinished dependencies
     bool is_blocked = false;
     bool holds_slots = false;
     std::vector<GroupAllocation> resources;
   };
-  // Ordered by what starts first.
+  // Sort key: tests with an unknown duration first, then the longest.
   struct Rank {
     bool is_known;
     int64_t negative_nanos;
@@ -108,19 +112,17 @@ class Schedule {
   Duration expected_left_;
 };
 
-// Select: a part of the tests of a project, with everything that this part needs.
-
-// The wanted tests, what sets up their fixtures, and what cleans them up. The tests refer to the
-// new numbers; a test that only came after one that is gone does not wait for it.
+// Returns the wanted tests together with the setup and cleanup tests of their fixtures. Tests are
+// renumbered, and ordering dependencies on unselected tests are dropped.
 [[nodiscard]] std::vector<Test> select(std::vector<Test> tests, std::vector<bool> wanted);
 
-// Returns, for each test, the first test of its group. Tests are in one group if `needs` or the
-// list `joins` connects them, directly or through others.
+// Returns for each test the first test of its group. Groups are the connected components over
+// `needs` and the list that `joins` points to.
 [[nodiscard]] std::vector<TestId> firsts_of_groups(const std::vector<Test>& tests,
                                                    std::vector<TestId> Test::*joins);
 
-// Part `index` of `count`, counted from 0. It depends on the list alone, so that machines that do
-// not know each other agree. Tests that depend on each other stay together.
+// Returns which tests belong to shard `index` (zero-based) of `count`. The result depends only on
+// the list, so independent machines agree on it. Tests that depend on each other stay together.
 [[nodiscard]] std::vector<bool> shard_of(const std::vector<Test>& tests, uint32_t index,
                                          uint32_t count);
 

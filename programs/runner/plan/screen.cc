@@ -10,7 +10,7 @@ namespace quorate::runner {
 namespace {
 
 constexpr size_t kLabelWidth = 9;
-constexpr size_t kNarrow = 60;  // below, there is no room for what runs
+constexpr size_t kNarrow = 60;  // narrower terminals do not list the running tests
 constexpr size_t kWidthMax = 110;
 constexpr size_t kBarWidth = 40;
 constexpr size_t kNarrowBarWidth = 15;
@@ -21,9 +21,9 @@ constexpr size_t kRunningMax = 8;
 constexpr size_t kWorkersMax = 16;
 constexpr size_t kWorkerWidthMax = 20;
 constexpr size_t kBusyWidth = 11;
-// A test that runs for less has no time beside it.
+// The elapsed time of a running test is shown only after this long.
 constexpr Duration kLong = Duration::seconds(1);
-// Less is left out: "0.00 s left" says nothing.
+// A shorter remaining time is not shown, because "0.00 s left" is useless.
 constexpr Duration kShortest = Duration::millis(50);
 
 std::string_view word_of(Outcome outcome) {
@@ -142,7 +142,7 @@ std::string Screen::time_left(Instant now) const {
   return run_.expected() == Duration() || left < kShortest ? "" : in_words(left) + " left";
 }
 
-// The filled part stands for recorded time. Without it, for tests or files.
+// Progress is measured in recorded time if that is known, and otherwise in tests or files.
 std::string Screen::bar(Instant now) const {
   const size_t width = tty_.width < kNarrow ? kNarrowBarWidth : kBarWidth;
   const int64_t expected = run_.expected().nanos();
@@ -241,7 +241,7 @@ std::string Screen::area(Instant now) const {
   }
   std::vector<Running> running = run_.running();
   const size_t max = std::min(kRunningMax, room);
-  if (running.size() > max) {  // those that have been running longest
+  if (running.size() > max) {  // keep those that have been running longest
     std::sort(running.begin(), running.end(),
               [](const Running& a, const Running& b) { return a.started < b.started; });
     running.resize(max);

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Screen: the terminal output of a run, as text.
+// Screen: formats the terminal output of a run. It only returns text and does no I/O.
 //
-// Tests that pass print nothing. Failures are printed when they happen and stay; below them, a few
-// lines are redrawn: a bar, and what runs at the moment. Without a terminal there is no such area,
-// and failures are printed with their output.
+// Passed tests print nothing. Failures are printed as they happen. Below them is a status area that
+// is redrawn in place, with a progress bar and the running tests. Without a terminal there is no
+// status area, and failures are printed with their output.
 #pragma once
 
 #include <string>
@@ -20,7 +20,7 @@ struct TerminalInfo {
   size_t height = 24;
 };
 
-// "1 failed, 1,376 passed, 8 skipped"
+// Returns a text such as "1 failed, 1,376 passed, 8 skipped".
 [[nodiscard]] std::string counts_in_words(const Ledger& ledger);
 
 class Screen {
@@ -29,15 +29,15 @@ class Screen {
       : run_(run), tty_(info), began_(began) {}
 
   void resize(size_t width, size_t height);
-  // The first line of the run.
+  // Returns the first line of the run.
   [[nodiscard]] std::string opening() const;
-  // Reports a test that failed or turned out to be flaky.
+  // Returns the lines for a test that failed or turned out to be flaky.
   [[nodiscard]] std::string update_text(RecordId test) const;
-  // Reports a worker of the cluster that does not respond any more.
+  // Returns the line for a worker that has stopped responding.
   [[nodiscard]] std::string lost(const std::string& worker, size_t tests) const;
-  // The area below the failures; several lines, each at most as wide as the terminal.
+  // Returns the status area: several lines, none wider than the terminal.
   [[nodiscard]] std::string area(Instant now) const;
-  // Without a terminal: one line from time to time.
+  // Returns the progress line that is printed periodically when there is no terminal.
   [[nodiscard]] std::string progress(Instant now) const;
   [[nodiscard]] std::string summary(Instant now) const;
 

@@ -48,7 +48,8 @@ void Tracker::record_rest(const std::vector<std::string>& unlisted) {
 }
 
 void Tracker::record_progress(const std::vector<TaskUpdate>& updates, Instant now) {
-  // If tasks of a batch ended before this client saw them run, they began one after the other.
+  // Tasks may end before the client has seen them start. Those of one batch ran sequentially, so
+  // the batch started at least the sum of their durations ago.
   std::map<std::string, Duration> lengths;
   for (const TaskUpdate& each : updates) {
     if (each.state == TaskUpdate::State::kEnded && each.report) {
@@ -141,7 +142,7 @@ void Tracker::end(Task& task, const TaskUpdate& update, Instant now) {
     found->second.next = batch.next + update.report->duration;
   }
   task.file.clear();
-  if (task.tests.empty()) {  // nobody could tell which tests it has
+  if (task.tests.empty()) {  // its tests were never discovered
     task.tests.push_back(test_named(update.name));
   }
   for (const RecordId test : task.tests) {
@@ -168,8 +169,9 @@ void Tracker::end_repetition(const TaskUpdate& update) {
                 {std::move(report), 0, Instant(), update.worker, update.attempt}, false);
 }
 
-// Returns the test of each record. The parameters in the id of a pytest test may differ between
-// processes, if they contain the time. Such tests of one function are matched in their order.
+// Returns the ledger entry for each record. The parameters in a pytest ID can differ between
+// processes, for example if they contain the time. Such tests are matched by function name, in
+// order.
 std::vector<RecordId> Tracker::match(const Task& task, const std::vector<Record>& records) {
   const auto function_of = [](const std::string& name) { return name.substr(0, name.find('[')); };
   std::set<std::string_view> reported;
@@ -195,7 +197,7 @@ std::vector<RecordId> Tracker::match(const Task& task, const std::vector<Record>
   return tests;
 }
 
-// The worker recorded when each test began, counted from the begin of the task.
+// The start times in the records are relative to the start of the task.
 void Tracker::close_records(const Task& task, const TaskUpdate& update, const Batch& batch) {
   const std::vector<RecordId> tests = match(task, update.records);
   for (size_t number = 0; number < tests.size(); ++number) {
@@ -213,7 +215,7 @@ void Tracker::close_records(const Task& task, const TaskUpdate& update, const Ba
       ledger_.close(test, std::move(attempt), at + 1 < record.attempts.size());
     }
   }
-  // The task has failed, but the records that fit into its result may not show that.
+  // The task failed, but its records may have been truncated so that they show no failure.
   if (update.report && is_failure(update.report->outcome) &&
       std::none_of(tests.begin(), tests.end(),
                    [this](RecordId test) { return ledger_.records()[test].has_failed(); })) {
@@ -223,7 +225,7 @@ void Tracker::close_records(const Task& task, const TaskUpdate& update, const Ba
     if (!ledger_.records()[test].is_done) {
       Report report;
       report.outcome = Outcome::kFailed;
-      report.message = "the worker has reported no result of this test";
+      report.message = "the worker reported no result for this test";
       ledger_.close(test, {report, batch.slot, batch.next, update.worker, update.attempt}, false);
     }
   }
@@ -240,6 +242,7 @@ std::vector<std::pair<std::string, size_t>> Tracker::take_workers(std::vector<Wo
     const bool is_there =
         std::any_of(workers.begin(), workers.end(),
                     [&known](const WorkerState& each) { return each.name == known.name; });
+    // A departed worker stays in the list, marked as lost, only if it had tests of this run.
     if (is_there || (!known.is_lost && !tests.contains(known.name))) {
       continue;
     }
@@ -265,7 +268,7 @@ uint32_t Tracker::slots() const {
   return slots;
 }
 
-// The first task of a batch that has not ended is the one that runs.
+// In each batch, the running task is the first one that has not ended.
 std::vector<Running> Tracker::running() const {
   std::vector<Running> all;
   for (const auto& [token, batch] : batches_) {

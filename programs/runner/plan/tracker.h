@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tracker: the tests of a run that a cluster executes, as its client sees them.
+// Tracker: the client's view of a run that a cluster executes.
 //
-// The cluster decides what runs where. It tells the client what happened to each task, and the
-// tracker turns this into attempts and verdicts of tests. Most tasks are one test; a task may also
-// consist of several tests, which only the worker tells apart.
+// The cluster schedules the tasks and reports their state changes. The tracker turns these into
+// attempts and verdicts of tests. Most tasks are a single test, but a task may also contain several
+// tests whose results only the worker can separate.
 //
-// The cluster leases short tasks in batches. All tasks of a batch have the same token and run one
-// after the other, so they share a slot in the timeline.
+// The cluster leases short tasks in batches. The tasks of a batch have the same token and run
+// sequentially, so they share a slot in the timeline.
 #pragma once
 
 #include <cstdint>
@@ -22,56 +22,55 @@
 
 namespace quorate::runner {
 
-// The position of a task in its run, from 1 on.
+// The 1-based position of a task in its run.
 using TaskPosition = uint32_t;
 
-// "3-17-4711" belongs to the batch "3-4711": the run and the token identify it.
+// Returns the batch of an attempt, which consists of its run and token: "3-4711" for "3-17-4711".
 [[nodiscard]] std::string batch_of(const std::string& attempt);
 
-// The newest state of a task.
+// The latest state of a task.
 struct TaskUpdate {
   enum class State : uint8_t { kWaiting, kRunning, kEnded };
   TaskPosition task = 0;
   std::string name = {};
   State state = State::kWaiting;
-  std::string worker = {};   // of the newest attempt
-  std::string attempt = {};  // the newest one: "3-17-4711"; its last part is the token
-  // The result that counts, once the task has ended. A cancelled task has none.
+  std::string worker = {};   // worker of the latest attempt
+  std::string attempt = {};  // latest attempt ID: "RUN-TASK-TOKEN"
+  // The final result, once the task has ended. A cancelled task has none.
   std::optional<Report> report = {};
-  uint64_t output_size = 0;  // of the newest attempt, in bytes
+  uint64_t output_size = 0;  // bytes written by the latest attempt
   bool is_flaky = false;     // it failed before it succeeded
-  // Earlier attempts, which do not count. They began before Instant(), which stands for the begin
-  // of the newest one.
+  // Earlier failed attempts. Their start times are relative to the latest attempt, and so negative.
   std::vector<Attempt> failures = {};
-  std::vector<Record> records = {};  // of a task with several tests
-  bool has_records = false;          // they are known, even if there are none
+  std::vector<Record> records = {};  // individual results of a task with several tests
+  bool has_records = false;          // `records` is valid, even if empty
 };
 
 class Tracker final : public Progress {
  public:
   Tracker() : ledger_(UINT32_MAX) {}
 
-  // The n-th call describes task n of the run. Without a test, the worker names the tests of
-  // `file`.
+  // The n-th call describes task n of the run. If `tests` is empty, the worker discovers the tests
+  // of `file`.
   TaskPosition add_task(const std::vector<std::string>& tests, Duration expected,
                         std::string file = {});
-  // Like add_task(), for tests that have their results. Only a failure of this task counts.
+  // Adds a task that repeats tests which already have results. It is recorded only if it fails.
   TaskPosition add_repetition();
   // Adds a test that no worker has to run, because its result is known already.
   void add_result(const std::string& name, Report report);
-  // While tests are still being looked for, their number is unknown.
+  // Sets the progress of test collection. Until it is complete, the number of tests is unknown.
   void set_files(size_t files, size_t done) {
     files_ = files;
     files_done_ = done;
   }
 
-  // For a run that was stopped: files whose tests are not known are in the ledger as tests that did
-  // not run. `unlisted`: files that are not in any task.
+  // For a stopped run: records each file whose tests are unknown as "not run". `unlisted` are the
+  // files that have no task yet.
   void record_rest(const std::vector<std::string>& unlisted);
 
   void record_progress(const std::vector<TaskUpdate>& updates, Instant now);
-  // Updates the list of the cluster's workers. Returns the missing ones that had tests of this run,
-  // and the number of these tests.
+  // Updates the list of workers. Returns the workers that have disappeared while they had tests of
+  // this run, each with the number of those tests.
   std::vector<std::pair<std::string, size_t>> take_workers(std::vector<WorkerState> workers,
                                                            Instant now);
   [[nodiscard]] std::vector<RecordId> drain_updates() { return ledger_.drain_updates(); }
@@ -100,14 +99,14 @@ class Tracker final : public Progress {
     Duration expected;
     std::string file;  // empty if the tests are known
     bool has_ended = false;
-    std::string token = {};  // of the batch in which it runs; empty: it waits
+    std::string token = {};  // key of its batch; empty while it is not running
     bool is_repetition = false;
   };
   // Tasks that one worker runs one after the other.
   struct Batch {
     std::string worker;
     uint32_t slot = 0;
-    Instant next;  // when the next test began
+    Instant next;  // start time of the test that is running now
     std::set<TaskPosition> tasks;
   };
 
@@ -121,18 +120,18 @@ class Tracker final : public Progress {
   [[nodiscard]] uint32_t free_slot(const std::string& worker) const;
 
   Ledger ledger_;
-  std::vector<Task> tasks_;  // by position, from 1 on
+  std::vector<Task> tasks_;  // indexed by position - 1
   size_t ended_ = 0;
   std::map<std::string, Batch> batches_;   // by token; only those with running tasks
-  std::map<std::string, RecordId> names_;  // of tests that the worker named
-  std::vector<WorkerState> workers_;       // by name
-  // Tests that a worker began and did not end, since the last list of workers. If it was lost, they
-  // may run elsewhere before the list shows that.
+  std::map<std::string, RecordId> names_;  // records by test name
+  std::vector<WorkerState> workers_;       // sorted by name
+  // Per worker, the tasks taken away from it since the last take_workers(). The cluster may
+  // reassign the tasks of a lost worker before the list of workers shows the loss.
   std::map<std::string, size_t> left_;
   size_t files_ = 0;
   size_t files_done_ = 0;
   Duration expected_;
-  Duration expected_left_;  // of tasks that have not ended
+  Duration expected_left_;  // for the tasks that have not ended
   size_t tasks_without_time_ = 0;
   bool has_unknown_tests_ = false;
 };

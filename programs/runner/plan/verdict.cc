@@ -10,7 +10,7 @@
 namespace quorate::runner {
 namespace {
 
-// The numbers are Linux's, the same on every architecture that we build for.
+// Linux signal numbers, which are the same on every architecture that we support.
 constexpr std::array<std::string_view, 16> kSignals = {
     "",       "SIGHUP",  "SIGINT",  "SIGQUIT", "SIGILL",  "SIGTRAP", "SIGABRT", "SIGBUS",
     "SIGFPE", "SIGKILL", "SIGUSR1", "SIGSEGV", "SIGUSR2", "SIGPIPE", "SIGALRM", "SIGTERM"};
@@ -28,7 +28,7 @@ bool has_failed(const Rules& rules, const Ending& ending, std::string& why) {
   return ending.exit_code != 0;
 }
 
-// A list whose elements `separator` separates.
+// Appends or prepends `value` to a list with the given separator.
 void join(std::string& list, const std::string& value, char separator, bool in_front) {
   if (list.empty()) {
     list = value;
@@ -39,7 +39,7 @@ void join(std::string& list, const std::string& value, char separator, bool in_f
   }
 }
 
-// "NAME=operation:value"
+// Applies one ENVIRONMENT_MODIFICATION entry: "NAME=operation:value".
 void modify(Environment& environment, const Environment& unmodified, const std::string& text) {
   const size_t equals = text.find('=');
   const size_t colon = equals == std::string::npos ? equals : text.find(':', equals);
@@ -155,7 +155,7 @@ namespace {
 
 constexpr size_t kLinesMax = 10;
 constexpr size_t kMessageBytesMax = 300;
-// The text after "file:line: " where a check has failed.
+// Words that follow "file:line: " in the message of a failed check.
 constexpr std::array<std::string_view, 5> kMarks = {"Failure", "FAILED:", "Assertion ",
                                                     "ERROR:", "error:"};
 
@@ -168,14 +168,14 @@ std::string_view trim(std::string_view text) {
 
 bool is_digit(char c) { return c >= '0' && c <= '9'; }
 
-// The end of "file:12" in a line like "program: file:12: Failure"; npos if there is none.
+// Returns the end of "file:12" in a line like "program: file:12: Failure", or npos.
 size_t end_of_place(std::string_view line) {
   for (const std::string_view mark : kMarks) {
     const size_t at = line.find(mark);
     if (at == std::string_view::npos) {
       continue;
     }
-    // Between the place and the mark there may be the name of a function.
+    // A function name may stand between the location and the marker.
     for (size_t colon = line.rfind(':', at); colon != std::string_view::npos && colon > 1;
          colon = line.rfind(':', colon - 1)) {
       size_t digits = colon;
@@ -217,6 +217,7 @@ void explain(Report& report) {
       continue;
     }
     take_place(lines[at], end, report);
+    // GoogleTest prints only "Failure" on this line, and the actual message on the following ones.
     const bool is_gtest = report.message == "Failure";
     report.message = is_gtest ? "" : report.message;
     report.detail = lines[at];

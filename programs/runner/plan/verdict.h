@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Verdict: what CTest says of a process that has ended, and the environment that it prepares.
+// Verdict: CTest's rules for judging a finished process and for building its environment, and the
+// extraction of the reason for a failure from a test's output.
 #pragma once
 
 #include <cstdint>
@@ -14,7 +15,7 @@ namespace quorate::runner {
 // How a process ended, and what its output contained.
 struct Ending {
   int exit_code = 0;
-  int signal = 0;  // zero: it ended by itself
+  int signal = 0;  // zero: it exited normally
   bool timed_out = false;
   bool could_not_start = false;  // its program could not be executed
   bool found_pass = false;       // one of Rules::pass matched
@@ -22,34 +23,31 @@ struct Ending {
   bool found_skip = false;
 };
 
-// Fills outcome and message. The order of the rules is CTest's: a signal is a failure even if the
-// test is expected to fail, and a pass expression makes the exit code irrelevant.
+// Sets the outcome and the message. The rules apply in CTest's order: a signal is a failure even
+// with WILL_FAIL, and a pass expression overrides the exit code.
 void judge(const Rules& rules, const Ending& ending, Report& report);
 
-// Returns the report of a test whose process ended before the test had a result. It is always a
-// failure. `said` is what is known about the process, such as why it could not start.
+// Returns the failure report for a test whose process exited before the test had a result. `said`
+// is the report of the exit event, which may say why the process could not start.
 [[nodiscard]] Report report_of_crash(Report said, const Ending& ending, Duration duration);
 
-// The message of a program that cannot be executed begins with this. A client of a cluster has only
-// the message to tell that from a failure of the program.
+// Prefix of the message for a program that cannot be executed. A client of a cluster relies on it
+// to distinguish this case from a failure of the program.
 inline constexpr std::string_view kCannotRun = "cannot run ";
 
-// "exit code 3", "signal 11 (SIGSEGV)".
+// Returns a text such as "exit code 3" or "signal 11 (SIGSEGV)".
 [[nodiscard]] std::string describe(const Ending& ending);
 [[nodiscard]] std::string_view name_of_signal(int number);
-// The exit code that a shell would show: 128 and the number of the signal, if one ended the
-// process.
+// Returns the exit code as a shell shows it: 128 + the signal number for a killed process.
 [[nodiscard]] uint32_t code_of(const Ending& ending);
 
 using Environment = std::map<std::string, std::string, std::less<>>;
 
-// The environment of a command: the inherited one with its additions and modifications.
+// Returns `inherited` with the command's additions and modifications applied.
 [[nodiscard]] Environment environment_of(const Command& command, const Environment& inherited);
 
-// Explain: finds in the output of a failed test the lines that say why it failed.
-
-// Fills place, message and detail as far as the output has them and they are not known yet. Knows
-// GoogleTest, Catch2, doctest and assert(); otherwise the last lines are taken for the reason.
+// Extracts place, message and detail from the output of a failed test, unless they are already
+// known. Recognizes GoogleTest, Catch2, doctest and assert(); otherwise uses the last lines.
 void explain(Report& report);
 
 }  // namespace quorate::runner

@@ -11,6 +11,7 @@ namespace {
 constexpr int64_t kMinute = 60;
 constexpr int64_t kHour = 3'600;
 
+// Returns true for a UTF-8 continuation byte.
 bool continues(char byte) { return (static_cast<uint8_t>(byte) & 0xC0U) == 0x80; }
 
 std::string decimal(int64_t whole, int64_t part, size_t digits) {
@@ -21,7 +22,7 @@ std::string decimal(int64_t whole, int64_t part, size_t digits) {
 // Returns the position after the whole escape sequence that begins at `at`.
 size_t skip_escape(std::string_view text, size_t at) {
   ++at;
-  if (at < text.size() && text[at] == ']') {  // ends with BEL or ESC backslash
+  if (at < text.size() && text[at] == ']') {  // OSC sequence; ends with BEL or ESC backslash
     while (at < text.size() && text[at] != '\a' && text[at] != '\x1b') {
       ++at;
     }
@@ -36,7 +37,7 @@ size_t skip_escape(std::string_view text, size_t at) {
   return at + 1;
 }
 
-// Times of two clocks may differ a little, and their difference be negative.
+// Clamps to zero: the difference between two machines' clocks may be negative.
 int64_t millis_of(Duration duration) {
   return std::max<int64_t>(0, duration.micros() + 500) / 1'000;
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Numbers, times and names as people read them.
+// Formats numbers, durations and text for display.
 #pragma once
 
 #include <cstdint>
@@ -17,14 +17,14 @@ namespace quorate::runner {
 // "1 test", "2 tests"
 [[nodiscard]] std::string in_words(uint64_t count, std::string_view noun);
 
-// The width of a text in characters, not in bytes.
+// Returns the number of UTF-8 characters.
 [[nodiscard]] size_t width_of(std::string_view text);
-// The text, cut to `width` characters; the beginning or the end is replaced by "…".
+// Truncate the text to `width` characters, replacing its beginning or its end with "…".
 [[nodiscard]] std::string without_begin(std::string_view text, size_t width);
 [[nodiscard]] std::string without_end(std::string_view text, size_t width);
 
 [[nodiscard]] std::vector<std::string> lines_of(std::string_view text);
-// The text without escape sequences and other control characters, except tabs and line ends.
+// Removes escape sequences and control characters, except for tabs and newlines.
 [[nodiscard]] std::string plain_text(std::string_view text);
 
 }  // namespace quorate::runner
