@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate dev: a cluster on this machine, in one terminal. Each node is a real process, started
-// from this same binary. Its log lines come through a pipe and are printed with its name. A node
-// that is killed or fails is restarted, as by a supervisor, so that one can watch the effects of a
-// crash or a full disk.
+// quorate dev: runs a cluster on this machine, in one terminal. Each node is a separate process of
+// this binary, and its log lines are printed with its name. A node that is killed or fails is
+// restarted as by a supervisor, so that you can watch the effects of a crash or a full disk.
 #include <fcntl.h>
 #include <poll.h>
 #include <sys/file.h>
@@ -55,7 +54,7 @@ two seconds.
 )";
 
 struct DevOptions {
-  int nodes = 0;  // not said: as DIR has them, or kNodes
+  int nodes = 0;  // zero: the number stored in the directory, or kNodes
   int port_offset = 0;
   std::string directory = "data/dev";
   bool fresh = false;
@@ -70,8 +69,8 @@ constexpr int kRespPort = 7000;
 constexpr int kRaftPort = 9000;
 constexpr int kPortOffsetMax = 50'000;
 
-// All nodes stop together. With the usual signal, each would transfer its leaderships to another
-// one that is about to stop.
+// Stops a node without a leadership transfer. All nodes stop together, so SIGTERM would only make
+// each transfer its leaderships to another node that is about to stop.
 constexpr int kStopSignal = SIGUSR1;
 
 struct Child {
@@ -79,10 +78,10 @@ struct Child {
 
   int number = 0;
   pid_t pid = 0;
-  int output = -1;      // the reading end of its log
-  std::string partial;  // a line that has no end yet
+  int output = -1;      // read end of its log pipe
+  std::string partial;  // an incomplete log line
   bool ready = false;
-  bool was_ready = false;  // in this run: what it is told is right
+  bool was_ready = false;  // has been ready before, so its configuration is valid
   bool ended = false;      // it was stopped, or removed from the cluster
   std::optional<SteadyTime> restart_at;
 };
@@ -134,9 +133,9 @@ std::string count_of_nodes(int nodes) {
   return std::to_string(nodes) + (nodes == 1 ? " node" : " nodes");
 }
 
-// With more nodes than it was founded with, a cluster would have some that it does not know; with
-// fewer, it may have no majority. So DIR remembers their number. It is in a file of its own, since
-// a node's directory may have been removed as an experiment.
+// Determines the number of nodes, which must stay as it was at the cluster's creation: additional
+// nodes would not be members, and fewer may have no majority. The number is stored in its own file,
+// because the user may delete a node's directory as an experiment.
 Status settle_nodes(DevOptions& options) {
   int kept = 0;
   if (!options.fresh) {
@@ -145,8 +144,8 @@ Status settle_nodes(DevOptions& options) {
   if (kept != 0 && options.nodes != 0 && options.nodes != kept) {
     return Status(Code::kInvalidArgument, options.directory + " has a cluster of " +
                                               count_of_nodes(kept) +
-                                              ": go on with it without --nodes, or forget it with "
-                                              "--fresh, or take another --dir");
+                                              ": omit --nodes to keep using it, or delete it with "
+                                              "--fresh, or choose another --dir");
   }
   if (options.nodes == 0) {
     options.nodes = kept != 0 ? kept : kNodes;
@@ -158,8 +157,9 @@ std::string directory_of(const DevOptions& options, int node) {
   return options.directory + "/node" + std::to_string(node);
 }
 
-// Removes the data of earlier runs, unless one of them is still running. Each node holds the lock
-// of its directory, and this function holds it meanwhile. Only directories of nodes are removed.
+// Deletes the data of earlier runs, unless a node is still running. A running node holds the lock
+// of its directory; this function holds all the locks while it deletes. Only node directories are
+// removed.
 Status forget_nodes(const DevOptions& options) {
   std::vector<int> locks;
   Status free;
@@ -170,7 +170,7 @@ Status forget_nodes(const DevOptions& options) {
       locks.push_back(lock);
       if (::flock(lock, LOCK_EX | LOCK_NB) != 0) {
         free = Status(Code::kUnavailable, "a cluster is running in " + options.directory +
-                                              ": stop it first, or take another --dir");
+                                              ": stop it first, or choose another --dir");
       }
     }
   }
@@ -225,7 +225,7 @@ Words arguments_of(int number, const DevOptions& options) {
 
 class Cluster {
  public:
-  // `config` is that of any node, for the settings that all have in common.
+  // `config` is the configuration of any one node. Only the settings common to all are used.
   Cluster(DevOptions options, Config config)
       : options_(std::move(options)), config_(std::move(config)) {
     colours_ = isatty(STDOUT_FILENO) == 1;
@@ -272,8 +272,8 @@ class Cluster {
   }
 
   [[noreturn]] static void become_server(const Words& words, int output) {
-    // The nodes have their own process group: ctrl-C only reaches this program, which then stops
-    // them. If this program dies, they get the signal too.
+    // Each node gets its own process group, so that Ctrl-C reaches only this program, which then
+    // stops the nodes. If this program dies, they receive the stop signal from the kernel.
     setpgid(0, 0);
     prctl(PR_SET_PDEATHSIG, kStopSignal);
     dup2(output, STDOUT_FILENO);
@@ -287,7 +287,7 @@ class Cluster {
     _exit(127);
   }
 
-  // Waits for lines, but not for long, so that signals and exits are noticed soon.
+  // Reads log lines. The poll timeout is short, so that signals and exits are noticed promptly.
   void pump() {
     std::vector<pollfd> waiting;
     for (const Child& child : children_) {
@@ -295,7 +295,7 @@ class Cluster {
         waiting.push_back({child.output, POLLIN, 0});
       }
     }
-    const bool stopping = signals_sent_ > 0;  // then a log ends just before its process does
+    const bool stopping = signals_sent_ > 0;  // a log closes just before its process exits
     poll(waiting.data(), waiting.size(), stopping ? 5 : 100);
     for (Child& child : children_) {
       read_lines(child);
@@ -373,6 +373,7 @@ class Cluster {
       return;
     }
     const bool failed = WIFEXITED(status) && WEXITSTATUS(status) == kExitFailed;
+    // A node that fails before it was ever ready is probably misconfigured and is not restarted.
     if (WIFSIGNALED(status) || (failed && child.was_ready)) {
       say(name +
           (failed ? " failed" : " was killed by signal " + std::to_string(WTERMSIG(status))) +
@@ -382,7 +383,7 @@ class Cluster {
     }
     if (WEXITSTATUS(status) == kExitStopped) {
       child.ended = true;
-      say(name + " has ended; the others go on");
+      say(name + " has exited; the other nodes keep running");
       return;
     }
     say(name + " ended with code " + std::to_string(WEXITSTATUS(status)) + "; stopping the rest");
@@ -417,7 +418,7 @@ class Cluster {
     }
     welcomed_ = true;
     say("ready: " + count_of_nodes(options_.nodes) + ". " +
-        (config_.access_control ? "Users and tokens of the cluster get in"
+        (config_.access_control ? "Access requires a user or token of the cluster"
                                 : "Open on this machine to all its users") +
         "; no other machine can reach it.");
     const std::string where = port(kHttpPort, 1);

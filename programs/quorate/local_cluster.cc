@@ -26,7 +26,7 @@ namespace quorate::cli {
 namespace {
 
 constexpr int kInterrupts[] = {SIGINT, SIGTERM, SIGHUP};
-constexpr int kPollTimeoutMillis = 50;  // for a signal, while a command says nothing
+constexpr int kPollTimeoutMillis = 50;  // how often a silent command is checked for signals
 constexpr int kBySignalBase = 128;
 constexpr int kNoSuchProgram = 127;
 
@@ -40,7 +40,8 @@ std::vector<char*> pointers_to(const std::vector<std::string>& words) {
   return pointers;
 }
 
-// Reads to the end of the output, which comes when the last process that could write has ended.
+// Reads until EOF, which comes when the last writer has exited. Returns false on a timeout or
+// signal.
 bool read_all(int source, std::string& text, std::chrono::steady_clock::time_point end) {
   std::array<char, 4096> bytes;
   while (std::chrono::steady_clock::now() < end && !HeldSignals::came()) {
@@ -124,7 +125,7 @@ Output run_line(const std::string& line, const std::string& folder, const Enviro
                 Duration timeout) {
   std::array<int, 2> ends{};
   if (pipe2(ends.data(), O_CLOEXEC) != 0) {
-    return {.code = kNoSuchProgram, .text = "there is no pipe to be had\n"};
+    return {.code = kNoSuchProgram, .text = "cannot create a pipe\n"};
   }
   const pid_t shell = start_program({.words = {"/bin/sh", "-c", line},
                                      .environment = environment,
@@ -136,7 +137,7 @@ Output run_line(const std::string& line, const std::string& folder, const Enviro
   const bool ended = shell > 0 && read_all(ends[0], output.text, end);
   close(ends[0]);
   if (shell <= 0) {
-    return {.code = kNoSuchProgram, .text = "there is no process to be had\n"};
+    return {.code = kNoSuchProgram, .text = "cannot start a process\n"};
   }
   if (!ended) {
     kill(-shell, SIGKILL);
@@ -157,8 +158,8 @@ constexpr int kRedis = 7000;
 constexpr int kPeers = 9000;
 constexpr int kOffsetStep = 10;
 constexpr int kOffsetMax = 900;
-constexpr Duration kStartMax = Duration::seconds(60);  // on a machine with much else to do
-constexpr size_t kLogBytes = 1'500;                    // of a node that does not start
+constexpr Duration kStartMax = Duration::seconds(60);  // generous, for a heavily loaded machine
+constexpr size_t kLogBytes = 1'500;                    // log tail shown if a node does not start
 constexpr int kReportTries = 50;
 constexpr std::chrono::milliseconds kReportPause(100);
 
@@ -284,12 +285,12 @@ Status LocalCluster::start_node(int node) {
   close(log);
   return processes_[index_of(node)] > 0
              ? Status::success()
-             : Status(Code::kUnavailable, "there is no process to be had for a node");
+             : Status(Code::kUnavailable, "cannot start the process of a node");
 }
 
 Status LocalCluster::await_node(int node) const {
   client::HttpClient http({.nodes = {addresses()[index_of(node)]}, .timeout = kStartMax});
-  const auto is_over = [this, node] {  // it has ended, or the person has had enough
+  const auto is_over = [this, node] {  // the node has exited, or the user has interrupted
     siginfo_t info{};
     return HeldSignals::came() || (waitid(P_PID, static_cast<id_t>(process(node)), &info,
                                           WEXITED | WNOHANG | WNOWAIT) == 0 &&

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// LocalCluster: three nodes on this machine, as processes of this same binary, for the duration of
-// the tour. They use the ports of `quorate dev` if those are free, so that the examples of the
-// guide work in a second terminal.
+// LocalCluster: three nodes on this machine for the duration of the tour, as processes of this
+// binary. They use the ports of `quorate dev` if those are free, so that the examples of the guide
+// work in a second terminal.
+//
+// This file also has the functions that run the tour's processes, all of which die with the tour.
 #pragma once
 
 #include <sys/types.h>
@@ -16,11 +18,8 @@
 
 namespace quorate::cli {
 
-// The processes of a tour: nodes, and the commands that it shows. All of them end with the tour,
-// however it ends.
-
-// Ctrl-C and its like, held back until the tour has cleaned up. The destructor lets them through,
-// so that the shell sees a program that was interrupted.
+// Blocks SIGINT, SIGTERM and SIGHUP until the tour has cleaned up. The destructor unblocks them, so
+// that the shell sees that the program was interrupted.
 class HeldSignals {
  public:
   HeldSignals();
@@ -28,13 +27,14 @@ class HeldSignals {
   HeldSignals(const HeldSignals&) = delete;
   HeldSignals& operator=(const HeldSignals&) = delete;
 
+  // Returns true if one of the signals is pending.
   [[nodiscard]] static bool came();
 
  private:
   sigset_t usual_;
 };
 
-// A folder of its own below the system's folder for temporary files; removed with this.
+// A unique temporary directory, which the destructor removes.
 class TemporaryFolder {
  public:
   TemporaryFolder();
@@ -42,7 +42,7 @@ class TemporaryFolder {
   TemporaryFolder(const TemporaryFolder&) = delete;
   TemporaryFolder& operator=(const TemporaryFolder&) = delete;
 
-  // Empty if there is none to be had.
+  // Empty if the directory could not be created.
   [[nodiscard]] const std::string& path() const { return path_; }
 
  private:
@@ -54,20 +54,21 @@ using Environment = std::vector<std::string>;  // "NAME=value"
 struct Program {
   std::vector<std::string> words;  // the first is a path
   Environment environment;
-  std::string folder;  // where it runs
-  int output = -1;     // for standard output and error; input is empty
+  std::string folder;  // working directory
+  int output = -1;     // descriptor for stdout and stderr; stdin is empty
 };
 
-// Its own process group, so that a ctrl-C does not reach it. Not positive if there is no process.
+// Starts the program in its own process group, so that Ctrl-C does not reach it. Returns its PID,
+// or -1 on failure.
 [[nodiscard]] pid_t start_program(const Program& program);
 
 struct Output {
-  int code = 0;      // as a shell says it; kTimedOut
-  std::string text;  // standard output and error, as they came
+  int code = 0;      // exit code as in a shell, or kTimedOut
+  std::string text;  // stdout and stderr, interleaved
 };
 inline constexpr int kTimedOut = 124;
 
-// Runs a line as /bin/sh does. It is killed after `timeout`, or when a signal came.
+// Runs a command with /bin/sh. It is killed after `timeout`, or when a held signal arrives.
 [[nodiscard]] Output run_line(const std::string& line, const std::string& folder,
                               const Environment& environment, Duration timeout);
 
@@ -75,24 +76,24 @@ class LocalCluster {
  public:
   static constexpr int kNodes = 3;
 
-  // `folder` is for their data and logs.
+  // `folder` receives the data and the logs of the nodes.
   LocalCluster(std::string folder, Environment environment);
   // Kills the nodes.
   ~LocalCluster();
   LocalCluster(const LocalCluster&) = delete;
   LocalCluster& operator=(const LocalCluster&) = delete;
 
-  // Returns when all nodes serve. An error includes the last lines of a log.
+  // Waits until all nodes are ready. An error includes the last lines of the failed node's log.
   [[nodiscard]] Status start();
   // The HTTP addresses of the nodes, "127.0.0.1:8001" and so on.
   [[nodiscard]] std::vector<std::string> addresses() const;
   [[nodiscard]] int redis_port(int node) const;
   [[nodiscard]] pid_t process(int node) const { return processes_[index_of(node)]; }
-  // Kills a node like `kill -9`: it has no chance to save anything.
+  // Kills a node with SIGKILL, so that it cannot save anything.
   void kill_node(int node);
-  // Returns when the node serves.
+  // Starts a killed node and waits until it is ready.
   [[nodiscard]] Status restart_node(int node);
-  // Waits for a few seconds at most until node 1 has learned that all nodes are ready.
+  // Waits up to a few seconds until node 1 reports all nodes as ready.
   void await_reports() const;
 
  private:
@@ -103,7 +104,7 @@ class LocalCluster {
 
   const std::string folder_;
   const Environment environment_;
-  int offset_ = 0;  // of the ports
+  int offset_ = 0;  // added to all ports
   std::array<pid_t, kNodes> processes_{};
 };
 

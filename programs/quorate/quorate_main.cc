@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// main of the program `quorate`: finds the command and runs it.
+// The entry point of `quorate`: dispatches to the command named by the first argument.
 #include <algorithm>
 #include <deque>
 #include <functional>
@@ -35,7 +35,7 @@ using quorate::server::Words;
 
 using quorate::cli::CompletionItem;
 
-// A word after "quorate". Help, completion and the command itself all come from this table.
+// A top-level command. Help, completion and dispatch all use the same table of these.
 struct Topic {
   std::string_view name;
   std::string_view summary;
@@ -43,7 +43,7 @@ struct Topic {
   std::span<const quorate::cli::Command> commands = {};
   std::vector<CompletionItem> words = {};
   std::vector<CompletionItem> flags = {};
-  std::string_view heading = {};  // above it in the help
+  std::string_view heading = {};  // printed above this entry in the help
 };
 
 template <quorate::cli::Exit (*run)(const Words&, quorate::cli::Io&)>
@@ -75,10 +75,10 @@ std::vector<CompletionItem> test_items() {
           {"ctest", "the tests of a CMake project"},
           {"gtest", "the tests of GoogleTest programs"},
           {"list", "one command per line of a file"},
-          {"results", "of an earlier run"},
-          {"rerun", "what did not run"},
+          {"results", "show the results of an earlier run"},
+          {"rerun", "run the tests that a stopped run left out"},
           {"flaky", "tests that fail now and then"},
-          {"output", "all that a test has written"},
+          {"output", "print the complete output of a test"},
           {"audit", "proves that a run on a cluster lost no test"}};
 }
 
@@ -123,15 +123,16 @@ std::vector<Topic> demo_topics() {
            quorate::server::dev_main,
            {},
            {},
-           {{"--nodes", "how many"},
-            {"--dir", "where they keep their data"},
+           {{"--nodes", "number of nodes"},
+            {"--dir", "data directory"},
             {"--port-offset", "added to each port"},
-            {"--fresh", "forget an earlier run"},
+            {"--fresh", "delete the data of earlier runs"},
             {"--verbose", "all log lines"},
-            {"--help", "more"}}}};
+            {"--help", "show the help"}}}};
 }
 
-// Services with commands that are more than their verbs have a main of their own.
+// Services with hand-written commands have their own entry point. Commands for all other services
+// are generated from their verbs.
 std::vector<Topic> service_topics() {
   namespace cli = quorate::cli;
   std::vector<Topic> all = {
@@ -163,7 +164,7 @@ std::vector<Topic> service_topics() {
       found->summary = service.name.about;
       continue;
     }
-    static std::deque<std::vector<cli::Command>> commands;  // of the process
+    static std::deque<std::vector<cli::Command>> commands;  // the topics keep references
     const std::vector<cli::Command>& own = commands.emplace_back(cli::verb_commands(service, {}));
     all.push_back({service.name.one, service.name.about,
                    [&service, &own](const Words& words) {
@@ -184,9 +185,9 @@ std::vector<Topic> node_topics() {
            "check a configuration, or show all settings",
            quorate::server::config_main,
            {},
-           {{"check", "whether a server would start with it"},
-            {"show", "what is in effect"},
-            {"keys", "every key as a table"}},
+           {{"check", "check that a server would start"},
+            {"show", "show the effective settings"},
+            {"keys", "list all settings"}},
            server_flags()},
           {"certs",
            "create certificates for TLS",
@@ -194,22 +195,23 @@ std::vector<Topic> node_topics() {
            {},
            {{"node", "certificates of nodes"},
             {"client", "certificates of clients"},
-            {"show", "what the directory holds"}},
-           {{"--dir", "where they are"}, {"--hosts", "by which clients reach the nodes"}}},
+            {"show", "list the certificates"}},
+           {{"--dir", "certificate directory"}, {"--hosts", "host names of the nodes"}}},
           {"audit",
            "check an audit log",
            quorate::server::audit_main,
            {},
-           {{"verify", "its chain of hashes"}},
-           {{"--after", "the chain of what came before"}, {"--with", "a chain that it must have"}}},
+           {{"verify", "verify its hash chain"}},
+           {{"--after", "chain hash of the preceding log"},
+            {"--with", "a chain hash that it must contain"}}},
           {"bench",
            "measure this machine",
            run_client<run_bench>,
            {},
            {{"core"}, {"kv"}, {"embedded"}, {"lock"}, {"queue"}, {"cache"}, {"tasks"}},
            {{"--quick", "end within 40 seconds"},
-            {"--json", "also to a file"},
-            {"--only", "one row"},
+            {"--json", "also write a JSON file"},
+            {"--only", "run only one row"},
             {"--dir", "where the nodes keep their data"}}}};
 }
 
@@ -227,7 +229,7 @@ std::vector<Topic> cluster_topics() {
       {"backup", "save keys and queues while the cluster serves", run_client<cli::backup_main>,
        cli::backup_commands()},
       {"restore",
-       "restore a backup, or any moment of an archive",
+       "restore a backup, or an archive to any point in time",
        run_client<cli::restore_main>,
        {},
        {},
@@ -251,7 +253,7 @@ std::vector<Topic> other_topics() {
           {"version", "print the version", run_version}};
 }
 
-// In the order of the help; the first of each part has its heading.
+// Returns the topics in the order of the help. The first topic of each section has the heading.
 const std::vector<Topic>& topics() {
   static const std::vector<Topic> kTopics = [] {
     const std::pair<std::string_view, std::vector<Topic> (*)()> kParts[] = {
@@ -305,8 +307,8 @@ int unknown(const std::string& name) {
   return 2;
 }
 
-// "quorate --node a:8001 kv get x": flags of every command may stand in front. They go behind the
-// command, where no other word can stand between a flag and its value.
+// Common flags may precede the command: "quorate --node a:8001 kv get x". This moves them behind
+// the first two words, where the command's parser expects them.
 Words with_flags_behind(Words words) {
   Words flags;
   while (!words.empty() && words[0].starts_with("--")) {
@@ -337,7 +339,7 @@ int main(int count, char** arguments) {
     (words.empty() ? std::cerr : std::cout) << help();
     return words.empty() ? 2 : 0;
   }
-  if (helps) {  // "help kv put" is "kv help put"
+  if (helps) {  // "help kv put" becomes "kv help put"
     words.erase(words.begin());
     words.insert(words.begin() + 1, "help");
   }

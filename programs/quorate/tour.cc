@@ -427,7 +427,7 @@ class Tour {
   }
 
   bool fail(const std::string& text) {
-    session_.io().error("quorate: the tour ends here. " + text);
+    session_.io().error("quorate: the tour has failed. " + text);
     return false;
   }
 

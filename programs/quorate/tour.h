@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate tour: shows each service on a cluster of its own.
+// quorate tour: demonstrates each service on a temporary cluster.
 #pragma once
 
 #include <span>

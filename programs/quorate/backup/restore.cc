@@ -140,8 +140,11 @@ void Collections::add_entry(uint64_t group, uint64_t keyspace, const boost::json
   Group& into = groups_[group];
   if (is_row(entry)) {
     const std::string row = get_bytes(entry, "row").substr(0, state::Table::kKeyBytesMax);
-    entry.contains("gone") ? (void)into.rows.erase(row)
-                           : into.rows.put(row, get_bytes(entry, "value"));
+    if (entry.contains("gone")) {
+      (void)into.rows.erase(row);
+    } else {
+      into.rows.put(row, get_bytes(entry, "value"));
+    }
     return;
   }
   const std::optional<redis::Type> type = kv::type_named(get_bytes(entry, "key_type"));
@@ -168,7 +171,11 @@ Status Collections::restore_keys(Session& session, uint64_t keyspace, const std:
     Strings keys;
     for (const auto& [key, stored] : group.heads[keyspace]) {
       if (key.starts_with(wishes.prefix)) {
-        stored.expires <= image.now ? (void)++count.ended : keys.push_back(key);
+        if (stored.expires <= image.now) {
+          ++count.ended;
+        } else {
+          keys.push_back(key);
+        }
         if (stored.expires > image.now && !has_all_rows(group.rows, stored.head)) {
           return Status(Code::kCorrupted, "the backup lacks elements of the key " + shown(key));
         }
