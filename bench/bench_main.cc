@@ -54,7 +54,7 @@ int usage(const char* complaint) {
   return 2;
 }
 
-// "1,3,5", and also "1 3 5": the following words as long as they are numbers.
+// Parses "1,3,5" or "1 3 5": consumes the following arguments as long as they are numbers.
 bool read_sizes(int argc, char** argv, int& at, std::vector<uint32_t>& sizes) {
   constexpr uint32_t kNodesMax = 9;
   sizes.clear();
@@ -71,7 +71,7 @@ bool read_sizes(int argc, char** argv, int& at, std::vector<uint32_t>& sizes) {
   return !sizes.empty();
 }
 
-// `at`: the option; afterwards its last word.
+// `at` is the index of the option, and is advanced to its last argument.
 bool read_option(int argc, char** argv, int& at, Arguments& arguments) {
   const std::string_view word = argv[at];
   if (word == "--quick") {

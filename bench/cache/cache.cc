@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// bench cache: 200 clients that read and write keys through the caches of three nodes, by HTTP and
-// by the Redis protocol. A read is stale if its value was replaced before the client asked,
-// and that ends the run.
+// bench cache: 200 clients read and write keys through the caches of three nodes, over HTTP and
+// RESP. A read is stale if its value was overwritten before the client sent the request. A stale
+// read fails the run.
 #include <unistd.h>
 
 #include <algorithm>
@@ -65,7 +65,7 @@ std::string rated_key(const std::string& prefix, uint64_t number) {
   return prefix + "-" + std::to_string(number);
 }
 
-// The policy sees the same reads as the node.
+// Feeds the same reads to the node and to a Policy, to compare their hit rates.
 class Reads final : public Conversation {
  public:
   Reads(coherence::Eviction eviction, std::string prefix, size_t keys)
@@ -86,7 +86,7 @@ class Reads final : public Conversation {
   }
 
   uint64_t found = 0;
-  uint64_t hits = 0;  // of the policy
+  uint64_t hits = 0;  // hits of the Policy
 
  private:
   const std::string prefix_;
@@ -96,7 +96,7 @@ class Reads final : public Conversation {
   std::string request_;
 };
 
-// This is the node's own count.
+// Returns the hit count that the node itself reports.
 uint64_t hits_of(uint16_t port) {
   const std::string all =
       http_ask(QuorateStore::http_of(port), http_request("GET", "/v1/caches/default"));
@@ -120,7 +120,7 @@ void measure_hit_rates(Report& report, const Arguments& arguments, const Quorate
       return Words{"SET", rated_key(prefix, key), prefix};
     });
     Reads load(eviction, prefix, keys);
-    run_closed_loop({port}, 1, {requests / 3}, load);  // until the memory is full
+    run_closed_loop({port}, 1, {requests / 3}, load);  // warm up the cache
     const uint64_t before = hits_of(port);
     load.found = load.hits = 0;
     run_closed_loop({port}, 1, {requests}, load);
@@ -137,9 +137,8 @@ void measure_hit_rates(Report& report, const Arguments& arguments, const Quorate
 
 void measure_embedded_hits(Report& report, const Arguments& arguments,
                            const std::string& directory) {
-  constexpr int kTogether = 20;  // a look at the clock takes a fifth of a hit
-  // A node that was just started lets nobody cache values until the leases that an earlier leader
-  // may have given have ended.
+  constexpr int kTogether = 20;  // reading the clock costs a fifth of a hit
+  // A newly started node allows no caching until any leases of an earlier leader have expired.
   constexpr auto kOldLeases = std::chrono::seconds(6);
   DatabaseOptions options = {.directory = directory};
   if (arguments.smallest) {
@@ -190,7 +189,7 @@ Conversation::Heard hear_http(std::string_view answer, std::string_view& body) {
                                                         : Conversation::Heard::kWrong;
 }
 
-// The body of a value keeps its line end.
+// `body` includes the trailing CRLF.
 Conversation::Heard hear_resp(std::string_view answer, std::string_view& body) {
   if (resp_size(answer) == 0) {
     return Conversation::Heard::kPart;
@@ -200,15 +199,15 @@ Conversation::Heard hear_resp(std::string_view answer, std::string_view& body) {
                                           : Conversation::Heard::kWrong;
 }
 
-// Each write has a number, which stands at the front of its value. A value is stale for a reader if
-// another write began after its own had been acknowledged, and was acknowledged before the reader
-// asked.
+// A read/write workload that detects stale reads. Each value starts with the number of its write. A
+// value is stale if another write started after that write was acknowledged, and was itself
+// acknowledged before the read was sent.
 class Mixed final : public Conversation {
  public:
   Mixed(Speech speech, size_t keys)
       : speech_(speech), zipf_(keys), replaced_(keys), acknowledged_(1), asked_(kCacheClients) {}
 
-  // Begins another run over the same keys, whose values stay known.
+  // Starts another run over the same keys, keeping the history of their writes.
   void begin(uint64_t reads_percent) {
     reads_percent_ = reads_percent;
     reads = writes = Histogram();
@@ -238,7 +237,7 @@ class Mixed final : public Conversation {
     question.begun = ++now_;
     question.replaced = replaced_[question.key];
     question.sent = Time::now();
-    // Each protocol has its own keys: the numbers of the other one's writes mean nothing here.
+    // Each protocol uses its own keys, because it numbers its writes independently.
     const std::string key =
         (speech_ == Speech::kResp ? "resp-" : "key-") + std::to_string(question.key);
     if (question.reads) {
@@ -269,8 +268,8 @@ class Mixed final : public Conversation {
     ++now_;
     if (question.reads) {
       const size_t write = std::strtoull(std::string(body.substr(0, 20)).c_str(), nullptr, 10);
-      // Nothing deletes a key, and what no cache has is read from the keyspace. So a response
-      // without a value, or with one of an earlier load, comes only before the first write.
+      // Keys are never deleted, and a cache miss reads from the keyspace. A missing value, or one
+      // from an earlier workload, is therefore valid only before the key's first write.
       const bool is_known = write != 0 && write < acknowledged_.size();
       const bool is_stale =
           is_known ? acknowledged_[write] != 0 && acknowledged_[write] < question.replaced
@@ -292,7 +291,7 @@ class Mixed final : public Conversation {
     size_t key = 0;
     bool reads = false;
     uint64_t begun = 0;
-    uint64_t replaced = 0;  // of the key, when this was sent
+    uint64_t replaced = 0;  // replaced_[key] when the request was sent
     size_t write = 0;
     Time::time_point sent = {};
   };
@@ -301,11 +300,11 @@ class Mixed final : public Conversation {
   uint64_t reads_percent_ = 0;
   const Zipf zipf_;
   Prng prng_{7};
-  uint64_t now_ = 0;                    // counts what happens
-  std::vector<uint64_t> replaced_;      // of each key: when the last acknowledged write began
-  std::vector<uint64_t> acknowledged_;  // of each write: when; 0: not yet
+  uint64_t now_ = 0;                    // logical clock
+  std::vector<uint64_t> replaced_;      // per key: start of the last acknowledged write
+  std::vector<uint64_t> acknowledged_;  // per write: time of its response; 0: pending
   std::vector<Question> asked_;
-  std::vector<size_t> unread_;  // by find_written()
+  std::vector<size_t> unread_;  // keys that find_written() has yet to read
   uint64_t found_ = 0;
   std::string request_;
 };
@@ -323,7 +322,7 @@ class CacheBench {
         store_(arguments, directory + "/nodes", kNodes) {}
 
   void run() {
-    // Each node keeps at most 1,000 values, because the figures to compare with were measured so.
+    // Each node caches at most 1,000 values, as in the published results that we compare with.
     RedisClient(store_.leader()).ask({"CACHE.SET", "default", "ENTRIES", "1000"});
     mixed({"cache_http", "HTTP", 25'000, arguments_.sized(1'000'000U, 60'000, 800)}, Speech::kHttp);
     mixed({"cache_resp", "by RESP", 60'000, arguments_.sized(3'000'000U, 150'000, 800)},
@@ -381,8 +380,8 @@ class CacheBench {
         load.find_written(ports(speech)));
   }
 
-  // One client asks a node that does not lead its keys: first for one key again and again, then for
-  // keys that nobody has read.
+  // One client reads from a node that does not lead its keys: first one key repeatedly (hits), then
+  // keys that have never been read (misses).
   void one_client() {
     if (!arguments_.wants("cache_hit_p50") && !arguments_.wants("cache_miss_p50")) {
       return;

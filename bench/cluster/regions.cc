@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// bench regions: three nodes with a relay between them, at several round trips R.
+// bench regions: three nodes connected through a delaying relay, at several round-trip times R.
 //
-// Up to 70 ms the figures stand beside published ones, whose round trips are not known: we assume
-// 2 ms for one region, 30 ms for a country, and 70 ms for the world. Beyond that, each bar follows
-// from R. Clients are next to the node that they ask.
+// Up to 70 ms, the results are compared with published ones whose round-trip times are unknown: we
+// assume 2 ms for one region, 30 ms for a country and 70 ms for the world. Beyond that, each target
+// is derived from R. Clients have no delay to the node that they use.
 #include <algorithm>
 #include <atomic>
 #include <thread>
@@ -30,7 +30,7 @@ struct PublishedRegion {
 constexpr PublishedRegion kPublishedRegions[] = {
     {2, 15.2, 3'850, 2.4}, {30, 42.5, 1'860, 5.8}, {70, 98.7, 820, 12.3}};
 
-// One cluster, and what can be measured with it.
+// A cluster with a given round-trip time, and the measurements on it.
 class Regions {
  public:
   Regions(Report& report, const Arguments& arguments, const std::string& directory,
@@ -138,7 +138,7 @@ class Regions {
     report_.add(std::move(row), proof);
   }
 
-  // The first request may have to wake its group.
+  // Measures the median latency. The first request is not timed, because it may wake an idle group.
   void time(Row row, uint16_t port, const Words& words) {
     RedisClient client(port);
     client.ask(words);
@@ -153,7 +153,8 @@ class Regions {
         {"values read back", client.ask({"GET", "key"}) == bulk("value") ? 1u : 0u, 1});
   }
 
-  // A read is due every 20 ms. Those that were due during a slow one count as slow, too.
+  // A read is due every 20 ms. Reads that were due during a slow one also count as slow, to avoid
+  // coordinated omission.
   void count_local(const char* id, uint16_t port, const Words& words) {
     constexpr double kGapMillis = 20;
     RedisClient client(port);
@@ -168,7 +169,11 @@ class Regions {
       const Time::time_point begun = Time::now();
       found += client.ask(words) == bulk("value") ? 1 : 0;
       const double millis = micros_since(begun) / 1e3;
-      millis < trip_ / 2 ? local += 1 : slow += 1 + millis / kGapMillis;
+      if (millis < trip_ / 2) {
+        local += 1;
+      } else {
+        slow += 1 + millis / kGapMillis;
+      }
       std::this_thread::sleep_for(std::chrono::duration<double, std::milli>(kGapMillis));
     }
     add({id, words[0] + " " + words[1] + " at another node, served there",
@@ -253,7 +258,7 @@ class Regions {
         {"values read back", written, seconds.size()});
   }
 
-  // Sends 30 values a second, without waiting for their responses. Returns their number.
+  // Sends 30 values per second without waiting for responses. Returns how many it sent.
   static uint64_t write_steadily(uint16_t port, const std::string& value,
                                  const std::atomic<bool>& ends) {
     RedisClient client(port);

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// bench scale: what more nodes bring.
+// bench scale: how throughput grows with the number of nodes.
 //
-// All nodes share the cores of this machine, so the measured rates cannot grow. What can is the
-// rate for each processor second of the busiest node: that of a cluster with a core for each node.
+// All nodes share the cores of this machine, so the measured rates cannot grow. The bench therefore
+// also reports operations per CPU second of the busiest node, which is the rate that a cluster with
+// one core per node would reach.
 #include <algorithm>
 #include <cmath>
 #include <cstdio>
@@ -25,7 +26,7 @@
 namespace quorate::bench {
 namespace {
 
-// Sends what a function makes, and accepts all responses but errors.
+// Sends the commands that a function generates, and accepts any response except an error.
 class MadeRequests final : public Conversation {
  public:
   MadeRequests(uint32_t pipeline, std::function<Words(size_t client)> make)
@@ -64,7 +65,7 @@ struct Work {
 struct Scaled {
   double per_second;
   double per_busiest_second;
-  double cpu_us;  // of all nodes, for an operation
+  double cpu_us;  // CPU time per operation, summed over all nodes
   Proof proof;
 };
 
@@ -133,8 +134,8 @@ class Scale {
     return {ran.operations, ran.seconds, read_back_of(written, value)};
   }
 
-  // Each client writes to one group, at its leader, as a client for Redis Cluster does. Each node
-  // has the same number of clients at all sizes, because fewer would make its batches smaller.
+  // Each client writes to one group at its leader, as a Redis Cluster client does. The number of
+  // clients per node is constant, because fewer clients would mean smaller batches.
   Work keys() {
     constexpr uint32_t kPipeline = 16;
     std::vector<std::string> tags(groups_);
@@ -158,7 +159,7 @@ class Scale {
   }
 
  private:
-  // The statistics of a domain are those of its whole group.
+  // The statistics returned for a domain cover its whole group, so each group is counted once.
   [[nodiscard]] uint64_t count_grants(uint32_t domains) const {
     std::vector<uint64_t> grants(groups_);
     for (uint32_t domain = 0; domain < domains; ++domain) {
@@ -204,7 +205,7 @@ std::string cost_note(const Scaled& scaled) {
   return note;
 }
 
-// The formula of docs/guide/capacity.md. Its constant comes from a run of its own with three nodes.
+// Checks the formula of docs/guide/capacity.md. Its constant comes from a separate 3-node run.
 std::vector<Comparison> measure_sizes(Report& report, const Arguments& arguments,
                                       const std::string& directory) {
   std::vector<Comparison> tables = {
@@ -246,8 +247,8 @@ std::vector<Comparison> measure_sizes(Report& report, const Arguments& arguments
   return tables;
 }
 
-// The nodes are the processes of one server. Their ports for each other have an address that no
-// other bench uses.
+// The nodes are the processes of one server. Their Raft ports use a loopback address that no other
+// bench uses.
 void measure_idle_nodes(Report& report, const Arguments& arguments, const std::string& directory) {
   const uint64_t nodes = arguments.sized(50, 10, 2);
   const uint16_t base = take_ports();
@@ -269,7 +270,7 @@ void measure_idle_nodes(Report& report, const Arguments& arguments, const std::s
   };
   http_insist({port}, http_request("GET", "/readyz"));
   const std::chrono::duration<double> span(arguments.sized(20.0, 3, 0.1));
-  std::this_thread::sleep_for(span);  // replicas and leaders move to their places
+  std::this_thread::sleep_for(span);  // wait for rebalancing
   std::vector<double> before;
   std::vector<double> after;
   wait_for("the metrics of all nodes", [&] { return (before = cpu_seconds()).size() == nodes; });

@@ -22,7 +22,7 @@ constexpr size_t kBlock = 4096;
 constexpr off_t kFileBytes = 16 * 1024 * 1024;
 constexpr size_t kAnswer = 128;
 
-// A file that is written through once, so that later writes only overwrite.
+// A file that is filled once, so that later writes only overwrite and change no metadata.
 class Log {
  public:
   Log(const std::string& path, size_t bytes)
@@ -70,7 +70,7 @@ void follow(const std::string& path, uint16_t port, size_t bytes) {
   close(fd);
 }
 
-// One of the two answers is enough; the other is read before the next round, as by a leader.
+// Like a leader, waits for only one of the two responses. The other is read in a later round.
 bool lead_round(const int followers[2], int owed[2], const std::string& message, Log& log) {
   std::string answer(kAnswer, '\0');
   for (int i = 0; i < 2; ++i) {
@@ -135,7 +135,7 @@ Latency measure_bare_round(const std::string& directory, int rounds, size_t byte
     if (children[i] == 0) {
       close(listener);
       if (i == 1) {
-        close(followers[0]);  // else the first follower would never see the end of the run
+        close(followers[0]);  // otherwise the first follower never sees EOF
       }
       follow(directory + "/bare-follower-" + std::to_string(i), port, bytes);
       _exit(0);

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// The bare limit of a replicated write on this machine, measured in the run that is judged by it.
+// The hardware baseline for a replicated write, measured in the same run that is compared with it.
 //
-// sync:  one process overwrites 4 KiB of a written file and calls fdatasync.
-// round: three processes, each with its own file, over loopback TCP: the first sends `bytes` to the
-//        other two, writes as many and syncs itself, and is done when one of them has answered that
-//        it has written and synced too. Nothing else: no log, no checksum, no state. What a
-//        consensus round costs above this is what our code costs.
+// sync:  one process overwrites 4 KiB of a preallocated file and calls fdatasync.
+// round: three processes with one file each, over loopback TCP. The first sends `bytes` to the
+//        other two, writes and syncs the same amount, and waits until one of them has also
+//        synced. There is no log, checksum or state machine, so whatever a consensus round
+//        costs above this is the cost of our code.
 #pragma once
 
 #include <string>
@@ -20,7 +20,8 @@ struct Latency {
   double mean_us = 0;
 };
 
-// REQUIRES: `directory` exists and is writable. Throws nothing; zero figures mean it failed.
+// These return all zeros on failure.
+// REQUIRES: `directory` exists and is writable.
 [[nodiscard]] Latency measure_bare_sync(const std::string& directory, int rounds);
 [[nodiscard]] Latency measure_bare_round(const std::string& directory, int rounds,
                                          size_t bytes = 128);

@@ -20,12 +20,11 @@
 namespace quorate::bench {
 namespace {
 
-constexpr size_t kAnswerBytes = 4096;  // that are received at once
+constexpr size_t kAnswerBytes = 4096;  // receive buffer per client
 
-// Moves the bytes of all clients. The load shares its machine with the servers that it measures, so
-// each system call that it makes takes time from them. With io_uring, one call sends the requests
-// of many clients and receives their answers. Where the kernel forbids io_uring, EpollTraffic needs
-// two calls for each request.
+// Socket I/O for all clients. The load shares the machine with the servers that it measures, so
+// each of its system calls takes time from them. With io_uring, one call sends the requests of many
+// clients and receives their responses. EpollTraffic, the fallback, needs two calls per request.
 class Traffic {
  public:
   // `bytes` are valid during the call.
@@ -33,7 +32,7 @@ class Traffic {
 
   virtual ~Traffic() = default;
 
-  // The request leaves now or with the next wait().
+  // The request is sent now or by the next wait().
   [[nodiscard]] virtual bool send(size_t client, std::string_view request) = 0;
   // Waits for at most a second until some clients have received bytes, and passes these on.
   // Returns false if a connection has failed.
@@ -78,8 +77,8 @@ class EpollTraffic final : public Traffic {
   bool is_watched_ = true;
 };
 
-// The kernel touches the buffers of the clients only within wait() and send() (DEFER_TASKRUN). So
-// they may be freed while answers are still on their way.
+// With DEFER_TASKRUN, the kernel touches the clients' buffers only inside wait() and send(). They
+// may therefore be freed while responses are still in flight.
 class RingTraffic final : public Traffic {
  public:
   explicit RingTraffic(const std::vector<int>& descriptors) : clients_(descriptors.size()) {
@@ -93,7 +92,7 @@ class RingTraffic final : public Traffic {
     }
   }
 
-  // False if the kernel has no io_uring, or only an old one.
+  // Returns false if io_uring is unavailable or too old.
   [[nodiscard]] bool open() {
     io_uring_params options{};
     options.flags = IORING_SETUP_SINGLE_ISSUER | IORING_SETUP_DEFER_TASKRUN | IORING_SETUP_CQSIZE;
@@ -139,13 +138,13 @@ class RingTraffic final : public Traffic {
 
  private:
   static constexpr unsigned kEntries = 256;
-  // The servers begin with the requests of these while the load prepares those of the next.
+  // Small batches let the servers work on one batch while the load prepares the next.
   static constexpr unsigned kClientsAtOnce = 32;
   static constexpr uint64_t kFailedSend = UINT64_MAX;
 
   struct Client {
     int descriptor = -1;
-    std::string request;  // until it is sent
+    std::string request;  // must stay valid until it is sent
     std::array<char, kAnswerBytes> answer;
   };
 
@@ -161,7 +160,7 @@ class RingTraffic final : public Traffic {
     io_uring_sqe* const entry = next_entry();
     std::array<char, kAnswerBytes>& answer = clients_[client].answer;
     io_uring_prep_recv(entry, clients_[client].descriptor, answer.data(), answer.size(), 0);
-    entry->ioprio |= IORING_RECVSEND_POLL_FIRST;  // the answer is hardly ever there yet
+    entry->ioprio |= IORING_RECVSEND_POLL_FIRST;  // the response is rarely there yet
     entry->user_data = client;
   }
 
@@ -170,7 +169,7 @@ class RingTraffic final : public Traffic {
   bool is_open_ = false;
 };
 
-// Client n has the n-th descriptor, which must stay open while the result lives.
+// Client n uses descriptors[n], which must stay open during the lifetime of the result.
 std::unique_ptr<Traffic> open_traffic(const std::vector<int>& descriptors) {
   auto ring = std::make_unique<RingTraffic>(descriptors);
   if (ring->open()) {
@@ -193,7 +192,7 @@ class ClosedLoop {
   ~ClosedLoop() {
     traffic_.reset();
     for (const int descriptor : descriptors_) {
-      shutdown(descriptor, SHUT_RDWR);  // the kernel may still receive, which keeps it open
+      shutdown(descriptor, SHUT_RDWR);  // a pending receive would keep the socket open
       close(descriptor);
     }
   }
@@ -243,7 +242,7 @@ class ClosedLoop {
 
   Conversation& conversation_;
   std::vector<int> descriptors_;
-  std::vector<std::string> answers_;  // in the making
+  std::vector<std::string> answers_;  // partial responses
   std::vector<Time::time_point> sent_at_;
   std::unique_ptr<Traffic> traffic_;
   Extent extent_;

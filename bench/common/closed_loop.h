@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Closed loop: clients with a connection each that send a request, wait for the answer, and
-// continue. The same program loads every server in a comparison, whatever protocol it speaks. So
-// the cost of the load, on a machine that it shares with the servers, is the same on both sides.
+// Closed-loop load: each client has one connection, sends a request, waits for the response, and
+// repeats. The same code loads every server in a comparison, whatever its protocol, so the load
+// generator takes the same share of the machine on both sides.
 #pragma once
 
 #include <cmath>
@@ -14,24 +14,24 @@
 
 namespace quorate::bench {
 
-// The requests of clients, each of which sends one after the other.
+// Generates the requests of all clients and checks the responses.
 class Conversation {
  public:
   enum class Heard : uint8_t {
-    kPart,   // the answer has not come whole
-    kWhole,  // it was done
-    kWrong,  // it was refused, or makes no sense
+    kPart,   // the response is incomplete
+    kWhole,  // the request succeeded
+    kWrong,  // an error or an invalid response
   };
   virtual ~Conversation() = default;
-  // Called before the first request of each run, whose connections are new.
+  // Called at the start of each run, which uses new connections.
   virtual void on_connect(size_t /*clients*/) {}
   // The result is valid until the next call.
   [[nodiscard]] virtual std::string_view next(size_t client) = 0;
-  // `answer` has all bytes that have come since the request.
+  // `answer` contains all bytes received since the request.
   [[nodiscard]] virtual Heard hear(size_t client, std::string_view answer) = 0;
 };
 
-// The clients stop sending at whichever of the two they reach first.
+// The clients stop sending when either limit is reached.
 struct Extent {
   uint64_t operations = UINT64_MAX;
   double seconds = HUGE_VAL;
@@ -45,8 +45,8 @@ struct Ran {
   [[nodiscard]] double per_second() const { return static_cast<double>(operations) / seconds; }
 };
 
-// Returns when every request has its response. A wrong response or a lost connection ends the run.
-// Client n is connected to ports[n % ports.size()].
+// Returns when every request has its response. An error response or a lost connection fails the
+// run. Client n connects to ports[n % ports.size()].
 Ran run_closed_loop(const std::vector<uint16_t>& ports, uint32_t clients, Extent extent,
                     Conversation& conversation);
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The client has only as much of HTTP/2 (RFC 9113) and of protocol buffers as these calls need.
+// The client implements only as much of HTTP/2 (RFC 9113) and protocol buffers as these calls need.
 #include "bench/common/etcd.h"
 
 #include <algorithm>
@@ -18,7 +18,7 @@ constexpr uint64_t kEtcdKeys = 100'000;
 
 // ---- protocol buffers ---------------------------------------------------------------------------
 
-// Their numbers and byte strings have the form that base/codec.h writes.
+// Protobuf varints and byte strings have the same encoding as in base/codec.h.
 
 std::string proto_field(uint64_t tag, uint64_t number) {
   std::string field;
@@ -59,7 +59,7 @@ ProtoField field_in(std::string_view message, uint64_t tag) {
 // One connection, with one call at a time.
 class Channel {
  public:
-  // The bytes to send. They are valid until the next call.
+  // Returns the bytes to send, which are valid until the next call.
   std::string_view call(const std::string& method, const std::string& message) {
     sent_ = std::exchange(owed_, {});
     if (stream_ == 1) {
@@ -79,8 +79,8 @@ class Channel {
     return sent_;
   }
 
-  // `answer` has all bytes since the call. Returns the message once the call has ended. An error
-  // has no message, only trailers, and ends the run.
+  // `answer` contains all bytes received since call(). Returns the message once the call is
+  // complete. An error response has only trailers and no message, and fails the run.
   std::optional<std::string> hear(std::string_view answer) {
     unread_ += answer.substr(std::exchange(seen_, answer.size()));
     bool has_ended = false;
@@ -113,7 +113,7 @@ class Channel {
   static std::string frame(char type, char flags, uint32_t stream, const std::string& payload) {
     return big_endian(payload.size()).substr(1) + type + flags + big_endian(stream) + payload;
   }
-  // A header is sent once, and then by its index in the server's table, as other clients do it.
+  // As in other clients, a header is sent once and then referenced in HPACK's dynamic table.
   std::string header(const std::string& name, const std::string& value) {
     constexpr ptrdiff_t kNewestIndex = 62;
     const auto known = std::find(table_.rbegin(), table_.rend(), value);
@@ -144,7 +144,7 @@ class Channel {
   std::vector<std::string> table_;
   std::string method_;
   std::string sent_;
-  std::string owed_;  // acknowledgements, which leave with the next call
+  std::string owed_;  // acknowledgements to send with the next call
   std::string unread_;
   std::string data_;
   size_t seen_ = 0;
@@ -242,13 +242,13 @@ Side etcd_puts(const EtcdStore& store, uint32_t clients) {
   return {&store, std::make_unique<Calls>(put, [](size_t, const std::string&) {}), check, clients};
 }
 
-// A lock writes a key, and an unlock deletes it. So each of them makes a revision.
+// A lock writes a key and an unlock deletes it, so each request creates one revision.
 Side etcd_locks(const EtcdStore& store, uint32_t clients) {
   const uint16_t port = store.leader();
   for (uint64_t lease = 1; lease <= clients; ++lease) {
     (void)ask_etcd(port, "Lease/LeaseGrant", proto_field(1, 3'600) + proto_field(2, lease));
   }
-  const auto held = std::make_shared<std::vector<std::string>>(clients);  // the key of each
+  const auto held = std::make_shared<std::vector<std::string>>(clients);  // each client's lock key
   const auto make = [held](size_t client) {
     const std::string& key = (*held)[client];
     return key.empty() ? Calls::Call("/v3lockpb.Lock/Lock",

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// etcd as a peer, and load on it by its own protocol: gRPC, with a connection for each client.
+// An etcd cluster for comparisons, and workloads for it over gRPC with one connection per client.
 #pragma once
 
 #include <cstdint>
@@ -13,14 +13,14 @@ namespace quorate::bench {
 class EtcdStore final : public Store {
  public:
   explicit EtcdStore(const std::string& directory);
-  // "none" if it is not in PATH.
+  // Returns "none" if etcd is not in PATH.
   [[nodiscard]] static std::string version();
   [[nodiscard]] uint16_t leader() const override;
 };
 
-// Puts of the keys and values that set_workload() has.
+// Puts with the same keys and values as set_workload().
 [[nodiscard]] Side etcd_puts(const EtcdStore& store, uint32_t clients);
-// Each client locks and unlocks a lock of its own, under a lease of its own.
+// Each client locks and unlocks its own lock, under its own lease.
 [[nodiscard]] Side etcd_locks(const EtcdStore& store, uint32_t clients);
 
 }  // namespace quorate::bench

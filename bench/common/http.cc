@@ -15,7 +15,7 @@ constexpr std::string_view kLength = "Content-Length: ";
 constexpr std::string_view kHeadEnd = "\r\n\r\n";
 constexpr std::string_view kGood = "HTTP/1.1 200";
 
-// The whole response; empty if the connection failed.
+// Returns the complete response, or "" if the connection failed.
 std::string http_exchange(uint16_t port, const std::string& request) {
   const int descriptor = connect_to(port);
   std::string answer;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// HTTP for the clients of benches: requests as bytes, and whether a response is there.
+// A minimal HTTP/1.1 client for benches: builds requests and detects complete responses.
 #pragma once
 
 #include <cstdint>
@@ -14,20 +14,19 @@ namespace quorate::bench {
 
 [[nodiscard]] std::string http_request(std::string_view method, std::string_view path,
                                        std::string_view body = {});
-// The size of the response at the front of `heard`; zero if a part of it is missing.
+// Returns the size of the response at the front of `heard`, or zero if it is incomplete.
 [[nodiscard]] size_t http_size(std::string_view heard);
-// The body of one whole response.
+// Returns the body of a complete response.
 [[nodiscard]] std::string_view http_body(std::string_view response);
-// Sends the request over a connection of its own, and returns the body of the response. An error
-// ends the run.
+// Sends the request on a new connection and returns the response body. An error fails the run.
 std::string http_ask(uint16_t port, const std::string& request);
-// Sends the request to one port after the other until it succeeds; for servers that are starting
-// or electing a leader.
+// Retries the request on each port in turn until it succeeds. For servers that are starting or
+// electing a leader.
 std::string http_insist(const std::vector<uint16_t>& ports, const std::string& request);
-// The number in the first field of this name. A missing field ends the run.
+// Returns the number in the first field with this name. A missing field fails the run.
 [[nodiscard]] uint64_t json_number(const std::string& json, const std::string& field);
 
-// Clients that send the requests that make() gives them.
+// Clients that send the requests that `make` returns.
 class HttpConversation final : public Conversation {
  public:
   using Make = std::function<std::string(size_t client)>;

@@ -20,8 +20,8 @@
 
 namespace quorate::bench {
 
-// The black-box tests use the ports below 31,000, and the kernel those from 32,768. The name of an
-// abstract socket is the reservation, because the kernel frees it when the process ends.
+// Black-box tests use the ports below 31,000, and the kernel those from 32,768. A block is reserved
+// by binding an abstract socket, whose name the kernel frees when the process exits.
 uint16_t take_ports() {
   const int descriptor = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
   for (int block = 0; block < 50; ++block) {
@@ -73,7 +73,8 @@ bool send_all(int descriptor, std::string_view bytes) {
   return true;
 }
 
-// The end of an io_uring interrupts its thread, and a read with a time limit does not restart.
+// Retries on EINTR: closing an io_uring interrupts its thread, and a recv() with a timeout is not
+// restarted automatically.
 bool read_more(int descriptor, std::string& heard) {
   std::array<char, 65'536> bytes;
   ssize_t got = 0;
@@ -104,7 +105,7 @@ std::string command_of(const Words& words) {
   return text;
 }
 
-// Walks over the elements of a response, of which arrays add more.
+// `left` counts the elements still to be skipped. An array header adds its elements to it.
 size_t resp_size(std::string_view heard) {
   size_t at = 0;
   for (int64_t left = 1; left > 0; --left) {

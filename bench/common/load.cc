@@ -45,7 +45,7 @@ std::vector<std::string> arguments_of(const HostOptions& options) {
 
 constexpr int kNodeArguments = 13;
 
-// Hands what this node leads to the preferred node, again and again until that has it.
+// Every 200 ms, transfers all leaderships of this node to the preferred node.
 void yield_leadership(Host& host, NodeId preferred) {
   for (const GroupId id : host.node->group_ids()) {
     node::Group* const group = host.node->group(id);
@@ -133,14 +133,14 @@ void Host::await(std::string_view what, const std::function<bool()>& condition) 
 }
 
 bool Host::leads_all() {
-  // Before the cluster is founded there are no groups, not even on other nodes.
+  // Until the cluster has been created, no node has any groups.
   bool all = !node->founding().is_pending() && node->group_ids().size() >= node->groups();
   for (const GroupId id : node->group_ids()) {
     node::Group* const group = node->group(id);
     const std::vector<NodeId>& voters = group->raft().config().voters;
     const bool votes = std::find(voters.begin(), voters.end(), node->id()) != voters.end();
     if (id == meta::kMetaGroup && !votes) {
-      continue;  // it has five voters at most, and a learner never leads
+      continue;  // it has at most five voters, and a learner never leads
     }
     all = all && group->leads() && group->applied() >= group->raft().last_index();
   }
@@ -255,7 +255,7 @@ class Clients {
     kv::encode(kv::Command(std::move(many)), body_);
   }
 
-  // This does not use printf, because that would take a noticeable share of the processor.
+  // Avoids printf, which would take a noticeable share of the CPU.
   static void make_key(std::string& key, uint64_t number) {
     key.assign("key000000000");
     for (size_t at = key.size(); number > 0; number /= 10) {
@@ -359,7 +359,8 @@ Cluster::Cluster(const HostOptions& options, uint32_t members) {
   own.priority = 10;
   host_ = std::make_unique<Host>(own);
   host_->await("the node with the load to lead", [this] { return host_->leads_all(); });
-  // A node that has just begun writes its spare segments ahead; the figures are of what follows.
+  // A new node preallocates its spare segments. Wait for that, so that it does not affect the
+  // results.
   (void)host_->run_until(
       [&] { return !own.waits_for_spares || own.is_smallest || settled(own.directory, members); },
       Duration::seconds(20));

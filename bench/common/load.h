@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Load: closed-loop clients on the loop of the node that they talk to (the "embedded" clients of
-// the table: code inside the leader's process, calling back without a thread in between).
+// Embedded load: closed-loop clients that run on the event loop of the leader that they write to,
+// with no network or thread in between. This file also has the nodes for such a cluster.
 #pragma once
 
 #include <functional>
@@ -22,26 +22,24 @@
 
 namespace quorate::bench {
 
-// Host: one real node with its own loop, log files and sockets, for benches.
-//
-// A bench's cluster is one node in the bench's own process, where the load runs, and the others in
-// processes of their own (this executable again, as "bench node ..."). All talk over loopback TCP.
-
+// A Host is one real node with its own event loop, log files and sockets. A bench's cluster has one
+// node in the bench's process, where the load runs. The others are separate processes of this
+// executable ("bench node ..."). They communicate over loopback TCP.
 struct HostOptions {
   uint32_t id = 1;
-  uint32_t members = 3;  // of the cluster: nodes 1..members; 0 for a gateway that holds nothing
+  uint32_t members = 3;  // the cluster has nodes 1..members; 0: a gateway without data
   uint32_t known = 3;    // nodes that the gateway knows
   uint32_t groups = 12;
   uint16_t port = 0;      // node n listens on port + n
-  std::string directory;  // of the cluster; node n uses directory/n
+  std::string directory;  // node n uses directory/n
   int priority = 0;
   int64_t spin_us = 200;
   int64_t snapshot_mb = 64;
-  bool is_smallest = false;  // needs little processor time, and elects late
-  uint32_t prefer = 0;       // a Child hands leadership to this node; 0: it keeps what it gets
-  bool waits_for_spares =
-      true;             // a Cluster waits until its nodes have written their spare segments ahead
-  bool places = false;  // runs its part of the cluster's placement, as a server does
+  bool is_smallest = false;  // use little CPU time and long election timeouts
+  uint32_t prefer = 0;       // a Child transfers leadership to this node; 0: never
+  // A Cluster waits until its nodes have preallocated their spare log segments.
+  bool waits_for_spares = true;
+  bool places = false;  // run replica placement, as a server does
 };
 
 [[nodiscard]] std::string address_of(const HostOptions& options, uint32_t node);
@@ -55,9 +53,9 @@ class Host {
   Host& operator=(const Host&) = delete;
 
   void run_for(Duration duration);
-  // False if it did not come true in time. The condition is looked at every millisecond.
+  // Checks the condition every millisecond. Returns false if it is not true within `limit`.
   [[nodiscard]] bool run_until(const std::function<bool()>& condition, Duration limit);
-  // The same, but it ends the run after kTimeoutSeconds.
+  // Like run_until(), but fails the run after kTimeoutSeconds.
   void await(std::string_view what, const std::function<bool()>& condition);
   // True if this node leads every group, and has applied its log.
   [[nodiscard]] bool leads_all();
@@ -68,7 +66,7 @@ class Host {
   std::unique_ptr<os::Net> net;
   state::Registry registry;
   std::unique_ptr<node::Node> node;
-  std::unique_ptr<node::Placement> placement;  // or none
+  std::unique_ptr<node::Placement> placement;  // null unless HostOptions::places
 
  private:
   [[nodiscard]] node::Options node_options(const HostOptions& options) const;
@@ -81,7 +79,7 @@ class Child {
 
   void start();
   void kill() { program_.reset(); }
-  // REQUIRES: it runs.
+  // REQUIRES: the process is running.
   [[nodiscard]] double cpu_seconds() const { return program_->cpu_seconds(); }
 
  private:
@@ -93,16 +91,16 @@ struct LoadOptions {
   uint32_t clients = 1;  // each has one request in flight
   size_t value_bytes = 256;
   uint32_t batch = 1;       // items of one put_many; 1: put
-  uint32_t keys = 100'000;  // drawn from evenly
-  bool by_slot = true;      // a key goes to its slot's group; else client i to group i mod groups
+  uint32_t keys = 100'000;  // size of the key space; uniform distribution
+  bool by_slot = true;      // route by slot; otherwise client i uses group i mod groups
 };
 
 struct LoadResult {
   uint64_t items = 0;  // keys written by acknowledged requests
   uint64_t requests = 0;
   double seconds = 0;
-  double cpu_seconds = 0;      // of all processes of the cluster, the load among them
-  uint64_t syncs = 0;          // of the node with the load
+  double cpu_seconds = 0;      // all processes of the cluster, including the load
+  uint64_t syncs = 0;          // log syncs on the node with the load
   Histogram latency;           // ns per request
   std::optional<Proof> proof;  // run_load() sets it
 
@@ -113,7 +111,7 @@ struct LoadResult {
 
 class Cluster;
 
-// Ends the run if a write has failed or was refused.
+// Fails the run if a write has failed or was rejected.
 void require_done(const Status& status, std::string_view answer);
 
 struct StoredKey {
@@ -124,11 +122,11 @@ struct StoredKey {
 [[nodiscard]] Proof find_keys(Host& host, const std::vector<StoredKey>& keys,
                               std::string_view value, state::ReadMode mode = {});
 
-// Runs for `duration` after a warm-up of a fifth of it, then waits for what is in flight. At last
-// it reads the key that each client wrote last.
+// Warms up for a fifth of `duration`, measures for `duration`, and waits for the requests in
+// flight. Finally reads back the last key that each client wrote.
 [[nodiscard]] LoadResult run_load(Cluster& cluster, const LoadOptions& options, Duration duration);
 
-// Nodes 2..n as processes, node 1 here, leading every group.
+// Node 1 runs in this process and leads every group. Nodes 2..n are child processes.
 class Cluster {
  public:
   Cluster(const HostOptions& options, uint32_t members);

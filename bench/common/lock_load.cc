@@ -34,14 +34,14 @@ bool is_good(LockProtocol protocol, const std::string& answer) {
 struct Resource {
   uint32_t readers = 0;
   uint32_t writers = 0;
-  Time::time_point released = {};  // by somebody, last
+  Time::time_point released = {};  // time of the last release
 };
 
 struct Worker {
   int descriptor = -1;
-  size_t port = 0;  // which of the ports
+  size_t port = 0;  // index into the ports
   uint32_t number = 0;
-  uint64_t life = 0;  // with each connection another owner
+  uint64_t life = 0;  // incremented to continue as a new owner
   bool releasing = false;
   bool shared = false;
   bool inside = false;
@@ -51,7 +51,7 @@ struct Worker {
   std::string heard = {};
 };
 
-// A worker that is inside; `life` distinguishes it from later ones with the same number.
+// A worker that holds a lock. `life` distinguishes it from later incarnations of that worker.
 struct Stay {
   uint32_t number;
   uint64_t life;
@@ -99,9 +99,10 @@ class LockLoad {
     }
   }
 
+  // Fails the run unless a failure has been injected.
   void note_error(std::string_view what) const { require(fault_at_ != Time::time_point(), what); }
 
-  // The load shares the processors with the servers, so idle workers must cost nothing.
+  // The load shares the CPUs with the servers, so idle workers must cost nothing.
   void turn() {
     connect_lost();
     std::array<epoll_event, kEventsMax> events;
@@ -115,9 +116,8 @@ class LockLoad {
     let_go();
   }
 
-  // Workers release their locks when they have held them for long enough. If that is no time at
-  // all, they do so after all answers of this turn were read, so that two holders at once are
-  // noticed.
+  // Releases the locks whose hold time is over. Even with a hold time of zero, this runs only after
+  // all responses of this iteration were read, so that two simultaneous holders are detected.
   void let_go() {
     const Time::time_point now = Time::now();
     while (!inside_.empty() && inside_.front().until <= now) {
@@ -162,8 +162,8 @@ class LockLoad {
     worker.reconnect_at = Time::now() + kReconnectPause;
     lost_.push_back(worker.number);
   }
-  // Its lock stays held until the lease is over. The worker does not count as a holder any more,
-  // because it cannot know whether it is one.
+  // Closes the connection. The lock stays held until its lease expires, but the worker no longer
+  // counts as a holder, because it cannot know whether it still is one.
   void drop(Worker& worker) {
     if (worker.descriptor >= 0) {
       close(worker.descriptor);
@@ -200,8 +200,8 @@ class LockLoad {
                                    R"(","wait":"30s","lease":"60s"})"));
     }
   }
-  // The worker stops being a holder before it sends this. Else the next holder could seem to be a
-  // second one.
+  // The worker leaves the resource before it sends the release. Otherwise the next holder could
+  // appear to violate mutual exclusion.
   void release(Worker& worker) {
     leave(worker);
     resources_[worker.resource].released = Time::now();
@@ -276,7 +276,7 @@ class LockLoad {
     result_.longest_gap_ms =
         std::max(result_.longest_gap_ms, seconds_between(last_grant_, now) * 1e3);
     last_grant_ = now;
-    if (resource.released > worker.sent) {  // it waited when somebody let go
+    if (resource.released > worker.sent) {  // it was waiting at the time of the release
       result_.hand_over.record(nanos_between(resource.released, now));
     }
   }
@@ -293,14 +293,14 @@ class LockLoad {
   Prng prng_;
   std::vector<Resource> resources_;
   std::vector<Worker> workers_;
-  std::deque<Stay> inside_;     // in the order in which they leave
-  std::vector<uint32_t> lost_;  // numbers of those without a connection
+  std::deque<Stay> inside_;     // in order of release time
+  std::vector<uint32_t> lost_;  // workers without a connection
   const int ready_ = epoll_create1(EPOLL_CLOEXEC);
   LockLoadResult result_;
   Time::time_point begun_;
   Time::time_point last_grant_;
   Time::time_point fault_at_ = {};
-  bool has_granted_ = false;  // a request that was sent after the fault
+  bool has_granted_ = false;  // a request sent after the failure was granted
 };
 
 }  // namespace

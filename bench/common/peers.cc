@@ -71,7 +71,7 @@ void Relay::run() {
   }
 }
 
-// New connections may wait for the longest pause.
+// The listeners are not polled, so a new connection may wait for up to 10 ms.
 void Relay::wait() {
   Time::time_point until = Time::now() + std::chrono::milliseconds(10);
   std::vector<pollfd> watched;
@@ -141,8 +141,8 @@ bool Relay::deliver(Direction& direction) {
 
 namespace {
 
-// Leaders move to where they are preferred once they have led for three seconds, one of a node each
-// third of a second. A client that asked before that would be at a node that forwards.
+// A leader moves to its preferred node after leading for three seconds, at three transfers per
+// second and node. A client that looked up the leader earlier would end up at a forwarding node.
 constexpr auto kBalanceBegins = std::chrono::milliseconds(3'500);
 constexpr auto kLeaderPollInterval = std::chrono::milliseconds(250);
 constexpr int kStablePolls = 5;
@@ -359,7 +359,7 @@ void QuorateStore::lose_node(uint16_t port) {
   std::filesystem::remove_all(directory_ + "/" + std::to_string(place_of(port) + 1));
 }
 
-// In the smallest size, only requests that are tried again follow a restart.
+// With --smallest, all requests after a restart are retried, so balance does not matter.
 void QuorateStore::wait_until_stable() const {
   wait_until_ready();
   if (!is_smallest_) {
@@ -463,7 +463,7 @@ std::string RabbitCluster::installed() {
   return std::filesystem::exists(server) ? server : std::string();
 }
 
-// All of its files, and its directory of node names, are of this run alone.
+// All its files and its epmd (the Erlang name server) are private to this run.
 RabbitCluster::RabbitCluster(const std::string& directory)
     : epmd_port_(std::to_string(ports_.front() + 200)) {
   const int port = ports_.front() - 1;
@@ -484,7 +484,7 @@ RabbitCluster::RabbitCluster(const std::string& directory)
         std::vector<std::string>{
             "/usr/bin/env", "HOME=" + home, "ERL_EPMD_PORT=" + epmd_port_,
             "ERL_EPMD_ADDRESS=127.0.0.1",
-            "RUNNING_UNDER_SYSTEMD=1",  // then it is one process, which can be killed
+            "RUNNING_UNDER_SYSTEMD=1",  // keeps it a single process that can be killed
             "RABBITMQ_NODENAME=" + rabbit_node(node), "RABBITMQ_NODE_IP_ADDRESS=127.0.0.1",
             "RABBITMQ_NODE_PORT=" + std::to_string(port + node),
             "RABBITMQ_DIST_PORT=" + std::to_string(port + 100 + node),
@@ -493,12 +493,12 @@ RabbitCluster::RabbitCluster(const std::string& directory)
             "RABBITMQ_ENABLED_PLUGINS_FILE=" + home + "/plugins", installed()},
         own + ".log"));
     if (node == 1) {
-      std::this_thread::sleep_for(std::chrono::seconds(2));  // it writes the cookie of all
+      std::this_thread::sleep_for(std::chrono::seconds(2));  // node 1 writes the shared cookie
     }
   }
 }
 
-// The last of its nodes leaves the process that knows their names behind.
+// epmd outlives the nodes, so it must be stopped separately.
 RabbitCluster::~RabbitCluster() {
   programs_.clear();
   (void)output_of("ERL_EPMD_PORT=" + epmd_port_ + " epmd -kill 2>/dev/null");

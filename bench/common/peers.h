@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Peers: servers in processes of their own, ours and those that it is compared with.
+// Server processes for benches: Quorate, and the systems that it is compared with.
 #pragma once
 
 #include <sys/types.h>
@@ -24,28 +24,28 @@
 
 namespace quorate::bench {
 
-// Relay: distance between nodes on one machine. Each node advertises a port of the relay, which
-// delays all bytes by half of the round trip, and by up to a tenth more.
+// Simulates network latency between nodes on one machine. Each node advertises a port of the relay,
+// which delays all bytes by half the round-trip time plus up to 10 % jitter.
 //
-// It has no limit of bandwidth and no congestion window, so a real network moves bulk more slowly.
-
+// It has no bandwidth limit and no congestion window, so bulk transfers are slower on a real
+// network.
 class Relay {
  public:
   explicit Relay(std::chrono::milliseconds round_trip);
   ~Relay();
 
-  // The port of the relay that leads to this port.
+  // Returns the relay port that forwards to `target`.
   [[nodiscard]] uint16_t port_to(uint16_t target);
-  // So many packets of a million come two round trips late, as after a loss.
+  // Delays `ppm` packets per million by two extra round trips, as after a packet loss.
   void set_late(uint32_t ppm) { late_ppm_ = ppm; }
 
  private:
   struct Direction {
     int source = -1;
     int target = -1;
-    std::deque<std::pair<Time::time_point, std::string>> flying = {};  // an empty one is the end
-    bool has_ended = false;                                            // at the source
-    bool is_blocked = false;                                           // at the target
+    std::deque<std::pair<Time::time_point, std::string>> flying = {};  // an empty string marks EOF
+    bool has_ended = false;                                            // the source is at EOF
+    bool is_blocked = false;  // the target's buffer is full
   };
   struct Connection {
     Direction there;
@@ -56,14 +56,14 @@ class Relay {
   void wait();
   void accept_all();
   void read_from(Direction& direction);
-  // False if the connection has ended.
+  // Returns false if the connection has ended.
   [[nodiscard]] static bool deliver(Direction& direction);
 
   const std::chrono::microseconds round_trip_;
   std::atomic<uint32_t> late_ppm_ = 0;
   std::atomic<bool> ends_ = false;
   std::mutex mutex_;                        // guards listeners_
-  std::map<uint16_t, Listener> listeners_;  // by the target
+  std::map<uint16_t, Listener> listeners_;  // by target port
   std::list<Connection> connections_;
   Prng prng_{1};
   std::string buffer_ = std::string(1 << 18, '\0');
@@ -87,13 +87,13 @@ class Program {
 };
 
 [[nodiscard]] double cpu_seconds_of(pid_t pid);
-// The full path, or nothing.
+// Returns the full path of a program in PATH, or "".
 [[nodiscard]] std::string find_program(const std::string& name);
-// The program that is measured: the `quorate` beside this one, or else that on the PATH.
+// Returns the program to measure: the `quorate` next to this executable, or else the one in PATH.
 [[nodiscard]] std::string quorate_program();
-// Standard output; nothing if it failed.
+// Returns the stdout of a shell command, or "" if it fails.
 [[nodiscard]] std::string output_of(const std::string& command);
-// The first word of the form 1.2.3; "none" if there is none.
+// Returns the first word of the form 1.2.3, or "none".
 [[nodiscard]] std::string version_in(const std::string& text);
 
 // A server, or several that form one cluster.
@@ -101,16 +101,16 @@ class Store {
  public:
   explicit Store(uint32_t nodes);
   virtual ~Store() = default;
-  // The port of each node, for clients.
+  // The client port of each node.
   [[nodiscard]] const std::vector<uint16_t>& ports() const { return ports_; }
-  // The port at which keys are written without a detour.
+  // The port of the node that handles writes without forwarding.
   [[nodiscard]] virtual uint16_t leader() const { return ports_.front(); }
-  // The sum of all its processes.
+  // The total over all processes.
   [[nodiscard]] double cpu_seconds() const;
   [[nodiscard]] std::vector<double> cpu_seconds_of_each() const;
-  // The memory of the largest of them.
+  // The memory of the largest process.
   [[nodiscard]] double resident_mb() const;
-  // Waits until its work in the background is done, but only for some seconds.
+  // Waits, for a few seconds at most, until background work is done.
   void wait_until_idle() const;
 
  protected:
@@ -122,14 +122,14 @@ class Store {
 class RedisStore final : public Store {
  public:
   explicit RedisStore(const std::string& directory);
-  // Null if it is not in PATH.
+  // Returns null if redis-server is not in PATH.
   [[nodiscard]] static std::unique_ptr<RedisStore> start(const std::string& directory);
   [[nodiscard]] static std::string version();
 };
 
-// This program's server, with default settings except for the given flags. A node is named by its
-// port for Redis clients. The cluster needs time to settle, in which others may be measured: a
-// request for a leader waits until it has settled.
+// A Quorate cluster with default settings except for the given flags. A node is identified by its
+// RESP port. The cluster balances its leaders in the background, so other measurements can run
+// meanwhile; leader() and leader_of_name() wait for that.
 class QuorateStore final : public Store {
  public:
   QuorateStore(const Arguments& arguments, const std::string& directory, uint32_t nodes,
@@ -137,7 +137,7 @@ class QuorateStore final : public Store {
   ~QuorateStore() override { settled_.wait(); }
 
   void kill_node(uint16_t port) { programs_[place_of(port)].reset(); }
-  // Kills it, and removes its data.
+  // Kills the node and deletes its data.
   void lose_node(uint16_t port);
   // Restarts the node and waits until the cluster has settled with it.
   void start_node(uint16_t port) {
@@ -145,9 +145,9 @@ class QuorateStore final : public Store {
     wait_until_stable();
   }
   void launch_node(uint16_t port);
-  // Waits until all nodes are ready, and the leaders do not move any more.
+  // Waits until all nodes are ready and the leaders have stopped moving.
   void wait_until_stable() const;
-  // A node that pauses is silent, and keeps its connections.
+  // Sends SIGSTOP or SIGCONT. A paused node keeps its connections open.
   void pause_node(uint16_t port, bool pauses) const;
 
   [[nodiscard]] static uint16_t http_of(uint16_t port) { return static_cast<uint16_t>(port + 100); }
@@ -159,7 +159,7 @@ class QuorateStore final : public Store {
   [[nodiscard]] uint16_t other_than(uint16_t port) const {
     return ports_[(place_of(port) + 1) % ports_.size()];
   }
-  // Returns the body of the response to a GET, from any node that runs.
+  // Returns the body of the response to a GET, from any running node.
   [[nodiscard]] std::string get(const std::string& path) const;
   [[nodiscard]] double metric(uint16_t port, const std::string& name) const;
 
@@ -176,26 +176,27 @@ class QuorateStore final : public Store {
   std::shared_future<void> settled_;
 };
 
-// Another message queue, three nodes on this machine.
+// A three-node cluster of another message broker on this machine.
 class Broker : public Store {
  public:
   Broker() : Store(3) {}
   void wait_until_ready(const MakeWire& wire, const char* name) const;
 };
 
-// RabbitMQ as the package of the distribution has it.
+// RabbitMQ as installed by the distribution's package.
 class RabbitCluster final : public Broker {
  public:
   explicit RabbitCluster(const std::string& directory);
   ~RabbitCluster() override;
-  // The folder of its scripts; empty: it is not installed.
+  // Returns the path of the server script, or "" if it is not installed.
   [[nodiscard]] static std::string installed();
 
  private:
   const std::string epmd_port_;
 };
 
-// NATS with JetStream that syncs each message, as RabbitMQ and we do; by default it does not.
+// NATS JetStream, configured to sync every message as RabbitMQ and Quorate do. By default it does
+// not.
 class NatsCluster final : public Broker {
  public:
   explicit NatsCluster(const std::string& directory);

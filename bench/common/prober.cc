@@ -17,12 +17,12 @@
 namespace quorate::bench {
 namespace {
 
-// Before the prober.
+// A higher priority than the prober's.
 constexpr int kRank = 2;
-// A host that polls for the next wake-up of a core counts that as work. So a core that wakes up
-// every 200 us looks busy all the time, and the host suspends it for that.
+// A hypervisor that polls for a core's next wakeup counts that as work. With wakeups every 200 us,
+// the core would look permanently busy and be throttled.
 constexpr Duration kSleep = Duration::millis(1);
-// A wake-up on a core that is free takes a tenth of this.
+// A wakeup on an idle core takes a tenth of this.
 constexpr Duration kLate = Duration::micros(300);
 
 bool stay_on(unsigned core) {
@@ -96,7 +96,7 @@ Duration Standstills::within(Instant begin, Instant end) const {
 namespace {
 
 constexpr size_t kProbeValueBytes = 100;
-// A probe without an answer by then has failed.
+// A probe without a response within this time has failed.
 constexpr Duration kProbeTimeout = Duration::seconds(kTimeoutSeconds);
 
 }  // namespace
@@ -113,7 +113,7 @@ struct Prober::Link {
   const Duration distance;
   Instant next;
   bool writes = false;
-  std::deque<Instant> waiting;  // when each request under way was due
+  std::deque<Instant> waiting;  // due times of the requests in flight
   std::string answer;
 };
 
@@ -132,7 +132,7 @@ void Prober::stop() {
 }
 
 void Prober::run() {
-  // A client on another machine would not wait for a processor behind the load that it measures.
+  // A client on another machine would not compete for the CPU with the load that it measures.
   (void)take_rank(1);
   const std::string value(kProbeValueBytes, 'p');
   const Instant begin = clock_.now();
@@ -183,7 +183,7 @@ void Prober::ask_due(Link& link, Instant now) {
   require(send_all(link.descriptor, requests), "a probe has lost its connection");
 }
 
-// "+OK" of a write, "$100" and a line of a read.
+// A write is answered with "+OK", and a read with "$100" and the value.
 void Prober::hear(Link& link) {
   require(read_more(link.descriptor, link.answer), "a probe has lost its connection");
   const Instant now = clock_.now();
@@ -203,7 +203,7 @@ Seen Prober::seen(Instant begin, Instant end, const Standstills* standstills) co
   Seen seen;
   std::vector<Duration> all;
   for (const Probe& probe : probes_) {
-    // One that was asked before and answered within stood in the way of it just as well.
+    // Include the probes that were due before the interval but completed within it.
     if (probe.due < end && probe.due + probe.took >= begin) {
       const Duration took =
           standstills == nullptr

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A client that looks for pauses: reads and writes of one key each, due at even distances, whether
-// or not those before them were answered.
+// Prober: an open-loop client that detects latency spikes. It reads and writes one key at fixed
+// intervals, whether or not earlier requests have completed.
 #pragma once
 
 #include <atomic>
@@ -15,15 +15,13 @@
 
 namespace quorate::bench {
 
-// Standstills: measures when the machine itself was suspended. The host of a virtual machine takes
-// a core away for milliseconds, whatever its programs do. A thread for each core sleeps and wakes
-// up all the time, with priority over every other program. If it wakes up late, all other threads
-// on that core were late for the same reason. Without the right to use real-time priorities,
-// nothing is measured.
-
-// Runs this thread before all that have no such rank; false if that is not permitted.
+// Gives this thread the real-time priority `rank`. Returns false if that is not permitted.
 [[nodiscard]] bool take_rank(int rank);
 
+// Measures when the machine itself was suspended: a hypervisor can take a core away for
+// milliseconds. One real-time thread per core sleeps and wakes continuously. If it wakes late, all
+// other threads on that core were delayed too. Without the right to use real-time priorities,
+// nothing is measured.
 class Standstills {
  public:
   Standstills();
@@ -31,10 +29,10 @@ class Standstills {
   Standstills(const Standstills&) = delete;
   Standstills& operator=(const Standstills&) = delete;
 
-  // Ends the watch. REQUIRES: once, and before within().
+  // Stops measuring. Must be called before within().
   void stop();
   [[nodiscard]] bool watched() const { return watched_; }
-  // How long any core was suspended between the two times.
+  // Returns for how long any core was suspended between the two times.
   [[nodiscard]] Duration within(Instant begin, Instant end) const;
 
  private:
@@ -49,7 +47,7 @@ class Standstills {
   std::atomic<bool> ends_ = false;
   std::atomic<bool> watched_ = true;
   std::mutex mutex_;
-  std::vector<Span> spans_;  // once stopped: in order, none meets another
+  std::vector<Span> spans_;  // sorted and disjoint after stop()
   std::vector<std::thread> threads_;
 };
 
@@ -59,7 +57,7 @@ struct Probe {
   bool writes = false;
 };
 
-// The result of the probes that were due within some time.
+// The results of the probes in a time interval.
 struct Seen {
   size_t probes = 0;
   Duration p999;
@@ -67,7 +65,7 @@ struct Seen {
   Duration longest_write;
 };
 
-// Reads and writes go over a connection each, so that none waits for the other's disk.
+// Reads and writes use separate connections, so that a read never waits for a write's sync.
 class Prober {
  public:
   struct Rates {
@@ -79,9 +77,9 @@ class Prober {
   Prober(const Prober&) = delete;
   Prober& operator=(const Prober&) = delete;
 
-  // Ends the probing. REQUIRES: once, and before seen().
+  // Stops probing. Must be called before seen().
   void stop();
-  // Leaves out the time in which the machine stood still, if that was measured.
+  // If `standstills` is given, the time during which the machine was suspended is subtracted.
   [[nodiscard]] Seen seen(Instant begin, Instant end,
                           const Standstills* standstills = nullptr) const;
 

@@ -22,10 +22,10 @@ namespace {
 
 constexpr auto kTurnLongest = std::chrono::milliseconds(5);
 constexpr auto kComeBackPause = std::chrono::milliseconds(20);
-// Without any progress for so long, what has not come by now does not come.
+// After this long without progress, undelivered messages count as lost.
 constexpr auto kQueueTimeout = std::chrono::seconds(kTimeoutSeconds / 2);
-// An acknowledgement without an answer was accepted if its message is not delivered again for this
-// many leases.
+// An acknowledgement without a response counts as accepted if its message is not redelivered within
+// this many lease periods.
 constexpr uint32_t kLeasesOfDoubt = 2;
 constexpr int kAnswersMax = 256;
 
@@ -36,10 +36,10 @@ struct QueueClient {
   uint32_t queue = 0;
   int descriptor = -1;
   size_t port = 0;
-  std::deque<Asked> asked = {};  // what has no answer yet, in order
-  Batch batch = {};              // of a producer: what it sends, until that is confirmed
+  std::deque<Asked> asked = {};  // requests in flight, in order
+  Batch batch = {};              // a producer's unconfirmed batch
   std::vector<Taken> taken = {};
-  Time::time_point due = {};  // when its request was
+  Time::time_point due = {};  // when its current request was due
   Time::time_point again = {};
   std::string heard = {};
 };
@@ -48,7 +48,7 @@ struct Message {
   Time::time_point due = {};
   bool is_sent = false;
   bool is_settled = false;
-  bool is_doubtful = false;  // the answer to its acknowledgement was lost
+  bool is_doubtful = false;  // the response to its acknowledgement was lost
   uint32_t deliveries = 0;
 };
 
@@ -97,11 +97,11 @@ class QueueLoad {
   }
 
  private:
-  // ---- what is to be done -----------------------------------------------------------------------
+  // ---- scheduling -------------------------------------------------------------------------------
 
   enum class Phase : uint8_t { kStock, kMeasure, kDrain };
 
-  // Producers alone, as fast as they can.
+  // Enqueues the stock as fast as possible, without consumers.
   void stock_up() {
     phase_ = Phase::kStock;
     progress_ = Time::now();
@@ -118,7 +118,7 @@ class QueueLoad {
     });
   }
   [[nodiscard]] bool has_fault() const { return first_after_fault_ != 0; }
-  // The time alone does not end a measurement, because a slow machine may have done nothing in it.
+  // Time alone does not end a measurement, because a slow machine may not have done anything yet.
   [[nodiscard]] bool has_measured() const {
     return options_.fault ? recovered_.size() == options_.queues : result_.settled > 0;
   }
@@ -151,13 +151,13 @@ class QueueLoad {
            (worker.produces || options_.stock > 0);
   }
 
-  // Begins what the worker does next, if it is to do something now.
+  // Starts the worker's next request, or queues the worker until one is due.
   void go_on(QueueClient& worker) {
     if (worker.descriptor < 0 || !worker.asked.empty()) {
       return;
     }
     if (worker.produces && worker.batch.first != 0) {
-      ask(worker, Asked::kSend);  // once more: its fate is not known
+      ask(worker, Asked::kSend);  // retry: the outcome is unknown
     } else if (keeps_rate(worker)) {
       idle_[worker.produces ? 0 : 1].push_back(worker.number);
     } else {
@@ -181,7 +181,7 @@ class QueueLoad {
     }
   }
 
-  // Due requests go to free clients; the others wait, and are late.
+  // Assigns due requests to idle clients. If none is idle, the delay counts as latency.
   void keep_rate(Time::time_point now) {
     const auto distance = std::chrono::nanoseconds(
         options_.per_second > 0 ? static_cast<int64_t>(1e9 / options_.per_second) : 0);
@@ -275,7 +275,7 @@ class QueueLoad {
     }
     worker.asked.clear();
     worker.heard.clear();
-    worker.taken.clear();  // their leases end, and somebody else gets them
+    worker.taken.clear();  // their leases expire, and they are redelivered
     move_on(worker);
   }
 
@@ -331,7 +331,7 @@ class QueueLoad {
     go_on(worker);
   }
 
-  // ---- answers ----------------------------------------------------------------------------------
+  // ---- responses --------------------------------------------------------------------------------
 
   void hear(QueueClient& worker, std::string_view answer) {
     const Asked asked = worker.asked.front();
@@ -339,7 +339,7 @@ class QueueLoad {
     const Time::time_point now = Time::now();
     if (!worker.wire->is_good(answer)) {
       require(options_.fault != nullptr, "a client got the response " + std::string(answer));
-      cut(worker);  // another node may know better
+      cut(worker);  // try another node
     } else if (asked == Asked::kSend) {
       confirm_sent(worker, now);
     } else if (asked == Asked::kTake) {
@@ -401,14 +401,14 @@ class QueueLoad {
   const QueueLoadOptions options_;
   Phase phase_ = Phase::kMeasure;
   std::vector<QueueClient> workers_;
-  std::vector<uint32_t> lost_;                // numbers of those without a connection
+  std::vector<uint32_t> lost_;                // clients without a connection
   std::array<std::deque<uint32_t>, 2> idle_;  // producers and consumers that wait for their turn
   std::array<Time::time_point, 2> next_due_ = {};
-  std::vector<Message> messages_;                // by number, less one
+  std::vector<Message> messages_;                // indexed by message number - 1
   int64_t open_ = 0;                             // sent and not settled
-  std::vector<Time::time_point> last_delivery_;  // of each queue
-  uint64_t first_after_fault_ = 0;               // the number of that message
-  std::set<uint32_t> recovered_;                 // queues that have delivered such a one
+  std::vector<Time::time_point> last_delivery_;  // per queue
+  uint64_t first_after_fault_ = 0;               // first message number after the failure
+  std::set<uint32_t> recovered_;                 // queues that have delivered such a message
   const int ready_ = epoll_create1(EPOLL_CLOEXEC);
   std::string request_;
   std::array<char, 262'144> bytes_ = {};

@@ -18,7 +18,7 @@ namespace {
 constexpr std::string_view kMark = "m=";
 constexpr size_t kNumberDigits = 12;
 constexpr std::string_view kRespLineEnd = "\r\n";
-// Longer than any pause of a test, shorter than what servers allow.
+// Long-poll timeout: longer than any pause in a bench, and below the servers' limits.
 constexpr std::string_view kWaitSecondsWord = "20";
 constexpr std::string_view kWaitWord = "20000";
 
@@ -150,7 +150,7 @@ uint64_t QueueWire::number_in(std::string_view text) {
 std::unique_ptr<QueueWire> http_wire(size_t bytes) { return std::make_unique<HttpWire>(bytes); }
 std::unique_ptr<QueueWire> resp_wire(size_t bytes) { return std::make_unique<RespWire>(bytes); }
 
-// AMQP 0-9-1, as much of it as the load on quorum queues needs. Numbers are big-endian.
+// The subset of AMQP 0-9-1 that the workload on quorum queues needs. Numbers are big-endian.
 //
 //   frame   = type u8, channel u16, size u32, payload, 0xCE
 //   method  = class u16, method u16, arguments          (type 1)
@@ -220,7 +220,7 @@ std::string method(uint16_t channel, uint64_t what, const std::string& arguments
 struct Frame {
   char type = 0;
   std::string_view payload = {};
-  size_t size = 0;  // zero: a part is missing
+  size_t size = 0;  // zero if the frame is incomplete
   [[nodiscard]] bool is(uint64_t what) const {
     return type == kMethodFrame && read_number(payload, 0, 4) == what;
   }
@@ -282,7 +282,7 @@ class AmqpWire final : public QueueWire {
     first_ = sent_ + 1;
     sent_ += batch.count;
   }
-  // Deliveries come by themselves.
+  // The broker pushes deliveries without a request.
   void consume(std::string_view, const Take&, std::string&) override {}
   void acknowledge(std::string_view, const std::vector<Taken>& taken, std::string& out) override {
     constexpr uint64_t kAllBefore = 1;
@@ -300,7 +300,7 @@ class AmqpWire final : public QueueWire {
     std::vector<Taken> all;
     for (Frame frame = frame_at(answer); frame.size > 0; frame = frame_at(answer)) {
       if (frame.is(kDeliver)) {
-        const size_t tag = 5 + read_number(frame.payload, 4, 1);  // behind that of the consumer
+        const size_t tag = 5 + read_number(frame.payload, 4, 1);  // after the consumer tag
         all.push_back({std::string(frame.payload.substr(tag, 8)), UINT64_MAX});
       } else if (frame.type == kBodyFrame && !all.empty()) {
         all.back().number = number_in(frame.payload);
@@ -329,14 +329,14 @@ class AmqpWire final : public QueueWire {
     return send_all(descriptor, frames) && hear(descriptor, answer);
   }
 
-  // Confirmations come in any order, each for one message or for all up to one.
+  // Publisher confirms arrive in any order. Each covers one message, or all messages up to its tag.
   [[nodiscard]] size_t confirmed(std::string_view heard) const {
     std::vector<bool> is_there(sent_ - first_ + 1);
     size_t size = 0;
     for (Frame frame = frame_at(heard); frame.size > 0; frame = frame_at(heard.substr(size))) {
       size += frame.size;
       if (!frame.is(kAck)) {
-        return size;  // is_good() says that it is not
+        return size;  // is_good() will reject it
       }
       const uint64_t tag = read_number(frame.payload, 4, 8);
       const bool all_before = read_number(frame.payload, 12, 1) != 0;
@@ -349,7 +349,7 @@ class AmqpWire final : public QueueWire {
     }
     return 0;
   }
-  // All messages that are there whole.
+  // Returns the size of all complete messages.
   [[nodiscard]] size_t delivered(std::string_view heard) const {
     size_t size = 0;
     size_t whole = 0;
@@ -362,7 +362,7 @@ class AmqpWire final : public QueueWire {
     return whole;
   }
 
-  uint64_t first_ = 0;  // tags of what was sent last
+  uint64_t first_ = 0;  // delivery tags of the last batch: first_..sent_
   uint64_t sent_ = 0;
 };
 
@@ -370,8 +370,8 @@ class AmqpWire final : public QueueWire {
 
 std::unique_ptr<QueueWire> amqp_wire(size_t bytes) { return std::make_unique<AmqpWire>(bytes); }
 
-// The protocol of NATS, as much of it as the load on JetStream needs. A request is a message that
-// names a subject for its answer.
+// The subset of the NATS protocol that the workload on JetStream needs. A request is a message with
+// a reply subject.
 //
 //   client  PUB subject [reply] size\r\nbody\r\n
 //   server  MSG subject sid [reply] size\r\nbody\r\n, HMSG ... size-of-headers size\r\n...
@@ -393,7 +393,7 @@ std::string publish(const std::string& subject, std::string_view reply, std::str
 struct Event {
   std::string_view head = {};
   std::string_view body = {};
-  size_t size = 0;  // zero: a part is missing
+  size_t size = 0;  // zero if the event is incomplete
   [[nodiscard]] bool is_message() const { return head.starts_with("MSG "); }
 };
 Event event_at(std::string_view text) {
@@ -452,7 +452,8 @@ class NatsWire final : public QueueWire {
     }
     sent_ = batch.count;
   }
-  // A request stays until as many messages have come as it wants, so a new one waits for that.
+  // A pull request stays open until all its messages have arrived, so send a new one only after
+  // that.
   void consume(std::string_view queue, const Take& consume, std::string& out) override {
     if (asked_ == 0) {
       asked_ = consume.limit;
@@ -470,7 +471,7 @@ class NatsWire final : public QueueWire {
   size_t whole(Asked asked, std::string_view heard) override {
     size_t size = 0;
     uint32_t count = 0;
-    bool has_ended = false;  // the request: its time is over
+    bool has_ended = false;  // the pull request has expired
     const uint32_t max = asked == Asked::kSend ? sent_ : UINT32_MAX;
     for (Event event = event_at(heard); event.size > 0 && count < max;
          event = event_at(heard.substr(size))) {
@@ -503,7 +504,7 @@ class NatsWire final : public QueueWire {
   [[nodiscard]] bool answers_settle() const override { return false; }
 
  private:
-  // Reads events until one has the text; a few hundred bytes, of which nothing follows.
+  // Reads until `text` has arrived. Only for the setup, when no other data follows.
   static bool hear(int descriptor, std::string_view text) {
     std::string heard;
     while (heard.find(text) == std::string::npos || !heard.ends_with(kNatsLineEnd)) {
@@ -519,8 +520,8 @@ class NatsWire final : public QueueWire {
   }
 
   std::string inbox_;
-  uint32_t sent_ = 0;   // in the last batch
-  uint32_t asked_ = 0;  // messages that may still come to the last request
+  uint32_t sent_ = 0;   // messages in the last batch
+  uint32_t asked_ = 0;  // messages outstanding for the last pull request
 };
 
 }  // namespace

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Queue wires: how one client of the load on queues talks to a server: requests as bytes, and what
-// the answers say. One class for each protocol, so that the same program loads all servers that are
-// compared.
+// QueueWire: encodes the requests and decodes the responses of one queue client. There is one
+// subclass per protocol, so that the same workload can run against all compared servers.
 //
-// Each message begins with its number, so that the load can tell what was lost or came twice.
+// Each message starts with its number, so that the workload can detect losses and duplicates.
 #pragma once
 
 #include <cstddef>
@@ -35,16 +34,16 @@ enum class Asked : uint8_t { kSend, kTake, kSettle };
 
 class QueueWire {
  public:
-  // `bytes`: of each message.
+  // `bytes` is the size of each message.
   explicit QueueWire(size_t bytes) : bytes_(bytes) {}
   virtual ~QueueWire() = default;
   QueueWire(const QueueWire&) = delete;
   QueueWire& operator=(const QueueWire&) = delete;
 
   struct Opening {
-    std::string_view queue;  // its characters need no escape
+    std::string_view queue;  // must not need escaping
     bool produces = false;
-    uint32_t limit = 1;  // of messages that it takes at once
+    uint32_t limit = 1;  // maximum number of messages per consume
   };
   // Prepares a new connection; blocks. Returns false if the server does not respond as expected.
   [[nodiscard]] virtual bool open(int descriptor, const Opening& opening) {
@@ -52,25 +51,25 @@ class QueueWire {
     return true;
   }
 
-  // These append a request. `names`: messages carry ids, so that the server knows a repeated one.
+  // These append a request to `out`. With `names`, messages carry IDs for deduplication.
   virtual void send(std::string_view queue, const Batch& batch, bool names, std::string& out) = 0;
   virtual void consume(std::string_view queue, const Take& consume, std::string& out) = 0;
   virtual void acknowledge(std::string_view queue, const std::vector<Taken>& taken,
                            std::string& out) = 0;
 
-  // The size of the whole answer at the front of what has come; zero if a part is missing.
+  // Returns the size of the response at the front of `heard`, or zero if it is incomplete.
   [[nodiscard]] virtual size_t whole(Asked asked, std::string_view heard) = 0;
   [[nodiscard]] virtual bool is_good(std::string_view answer) const = 0;
-  // The messages in the answer to consume().
+  // Returns the messages in a response to consume().
   [[nodiscard]] virtual std::vector<Taken> taken(std::string_view answer) const = 0;
-  // True if a client may send the next request before it has the answer to the last one.
+  // True if a client may send the next request before the previous response has arrived.
   [[nodiscard]] virtual bool pipelines() const = 0;
-  // Otherwise a message is done with when that was said.
+  // False if the protocol has no response to an acknowledgement; it then counts once it is sent.
   [[nodiscard]] virtual bool answers_settle() const { return true; }
 
  protected:
   void add_body(uint64_t number, std::string& out) const;
-  // In the text behind its mark.
+  // Parses the message number that follows the marker.
   [[nodiscard]] static uint64_t number_in(std::string_view text);
 
   const size_t bytes_;
@@ -81,7 +80,7 @@ using MakeWire = std::function<std::unique_ptr<QueueWire>()>;
 [[nodiscard]] std::unique_ptr<QueueWire> resp_wire(size_t bytes);
 // RabbitMQ: quorum queues, whose messages are confirmed when they are on the disks of a majority.
 [[nodiscard]] std::unique_ptr<QueueWire> amqp_wire(size_t bytes);
-// NATS JetStream: a stream of three copies for each queue.
+// NATS JetStream: one stream with three replicas for each queue.
 [[nodiscard]] std::unique_ptr<QueueWire> nats_wire(size_t bytes);
 
 }  // namespace quorate::bench

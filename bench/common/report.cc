@@ -71,7 +71,7 @@ std::string processor_model() {
   return "unknown";
 }
 
-// Ten thousand clients have a connection each.
+// Some benches open 10,000 connections.
 void allow_many_files() {
   rlimit files = {};
   if (getrlimit(RLIMIT_NOFILE, &files) == 0) {
@@ -240,7 +240,7 @@ namespace {
 constexpr double kPlotWidth = 1'000;
 constexpr double kPlotHeight = 260;
 constexpr double kTextHeight = 40;
-constexpr double kGap = 0.25;  // of the room of a group of bars
+constexpr double kGap = 0.25;  // fraction of the width of a group of bars
 
 constexpr const char* kStyle = R"(
 :root { color-scheme: light dark; --line: #8884; --theirs: #9a9a9a; --ours: #2f6fde; }
@@ -294,8 +294,8 @@ Cell cell_of(const Comparison::Line& line, uint32_t nodes) {
   return found == line.cells.end() ? Cell() : found->second;
 }
 
-// A group of bars per line, a pair of bars per size. The scale is logarithmic: the figures of a
-// table can be thousands of times apart.
+// Draws one group of bars per line, and one pair of bars per column. The scale is logarithmic,
+// because the values of a table can differ by a factor of thousands.
 std::string plot_of(const Comparison& table) {
   double min = HUGE_VAL;
   double max = 0;

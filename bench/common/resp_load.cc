@@ -10,13 +10,13 @@ namespace {
 
 constexpr uint64_t kReadBackMax = 20'000;
 
-// The step has no factor in common with a power of ten.
+// The step is coprime to ten, so the sequence visits every number before it repeats.
 uint64_t number_after(uint64_t number, uint64_t numbers) {
   constexpr uint64_t kStep = 618'033'988'749;
   return (number + kStep) % numbers;
 }
 
-// The load shares the processors with the servers, so a request is only changed in place.
+// Requests are patched in place, because the load shares the CPUs with the servers.
 void write_digits(uint64_t number, char* digits) {
   for (size_t at = kNumber.size(); at > 0; number /= 10) {
     digits[--at] = static_cast<char>('0' + number % 10);

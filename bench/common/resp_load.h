@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Comparisons with a peer: the same closed loop loads each server by turns, so that a slow moment
-// of the machine hits all of them. The turn with the median rate counts.
+// Comparisons with another server. The same closed loop runs against each server in alternation, so
+// that a slow phase of the machine affects all of them. The round with the median rate is reported.
 #pragma once
 
 #include <cstdint>
@@ -16,7 +16,7 @@
 
 namespace quorate::bench {
 
-// Looks for the data of so many requests.
+// Verifies that the data of `requests` requests is stored.
 using Check = std::function<Proof(uint64_t requests)>;
 
 // One server of a comparison, with its clients.
@@ -25,7 +25,7 @@ struct Side {
   std::unique_ptr<Conversation> conversation;
   Check check;
   uint32_t clients = 50;
-  uint32_t pipeline = 1;  // requests in an operation of the conversation
+  uint32_t pipeline = 1;  // requests per operation of the conversation
   uint64_t requests_max = UINT64_MAX;
 };
 
@@ -33,19 +33,19 @@ struct Measured {
   double per_second;
   double p50_ms;
   double p99_ms;
-  double cpu_us;  // of all processes of the server, for each request
+  double cpu_us;  // CPU time per request, over all processes of the server
   Proof proof;
 };
 
 // Returns a result for each side.
 [[nodiscard]] std::vector<Measured> by_turns(const Arguments& arguments, std::vector<Side> sides);
-// Adds the row, whose value is the first rate over the second. Without a second one, the peer is
-// not installed, and the row is skipped.
+// Adds a row whose value is the first rate divided by the second. If there is no second result, the
+// other server is not installed and the row is skipped.
 void add_ratio(Report& report, Row row, const std::vector<Measured>& measured);
 
-// ---- loads of one command of Redis --------------------------------------------------------------
+// ---- workloads of a single Redis command --------------------------------------------------------
 
-// A request replaces this part of a word by its number, which has as many digits.
+// A placeholder in arguments. Each request replaces it with its own 12-digit number.
 inline const std::string kNumber = "############";
 inline constexpr uint64_t kAllNumbers = 1'000'000'000'000;
 
@@ -54,23 +54,23 @@ inline constexpr uint64_t kAllNumbers = 1'000'000'000'000;
 struct Workload {
   Words words;
   std::string response;  // every response must begin with this
-  // Stores what the load needs, at this port.
+  // Stores the data that the workload needs through this port, and returns the check.
   std::function<Check(uint16_t port)> prepare;
-  // A power of ten. Requests take each number below it once, in no order, before one repeats.
+  // A power of ten. Requests use each number below it once, in scrambled order, before any repeats.
   uint64_t numbers = kAllNumbers;
   uint64_t requests_max = UINT64_MAX;
   uint32_t clients = 50;
   uint32_t pipeline = 1;
 };
 
-// Empties the store, and prepares it.
+// Flushes the store and prepares it for the workload.
 [[nodiscard]] Side side_of(const Store& store, const Workload& workload);
 // Measures our store, and Redis unless it is null.
 [[nodiscard]] std::vector<Measured> beside_redis(const Arguments& arguments, const Store& ours,
                                                  const Store* redis, const Workload& workload);
-// This check sends `words` with the first numbers of the load, and expects `response` for each.
+// Returns a check that sends `words` with the workload's first numbers and expects `response`.
 [[nodiscard]] Check read_back(uint16_t port, Words words, std::string response, uint64_t numbers);
-// SET of 100 bytes under 100,000 keys.
+// SET with 100-byte values over 100,000 keys.
 [[nodiscard]] Workload set_workload();
 
 }  // namespace quorate::bench

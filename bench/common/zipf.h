@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Zipf: numbers below a bound, the smaller the more frequent, as keys of most caches are.
+// Zipf: draws numbers below a bound with a Zipf distribution, like the keys of most caches.
 #pragma once
 
 #include <algorithm>

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// bench core: the performance of the consensus core, end to end: real nodes, their own log files,
-// loopback TCP, a sync for every commit. There is one function per row of the table.
+// bench core: end-to-end performance of the consensus core, with real nodes, separate log files,
+// loopback TCP and a sync for every commit.
 #include <stdlib.h>
 #include <unistd.h>
 
@@ -29,9 +29,8 @@
 
 namespace quorate::bench {
 
-// The rows of bench core, one function each. Every row starts a cluster of its own in a directory
-// of its own, so that rows do not disturb each other and can be run alone.
-
+// One function per row. Every row starts its own cluster in its own directory, so that rows do not
+// disturb each other and can be run alone.
 class CoreBench {
  public:
   CoreBench(Report& report, const Arguments& arguments, std::string directory)
@@ -56,7 +55,7 @@ class CoreBench {
     return Duration::millis(arguments_.sized(full_ms, quick_ms, 10));
   }
   [[nodiscard]] LoadResult load64(uint32_t members, uint32_t groups);
-  // Three nodes as processes, and a gateway here that holds nothing and forwards everything.
+  // Three nodes as child processes, and a gateway in this process that forwards all requests.
   struct Outside;
   struct Spread {
     LoadResult few;   // 4,096 clients
@@ -71,12 +70,12 @@ class CoreBench {
   const uint16_t ports_ = take_ports();
   const std::string directory_;
   int clusters_ = 0;
-  double put64_ = 0;  // of this run, if that row has run
+  double put64_ = 0;  // result of put64(), if it has run
 };
 
-// The rows of bench core whose nodes are all processes of their own, most of them because processes
-// die. The client stays outside: a gateway node that holds nothing forwards its requests, as any
-// node of a larger cluster would.
+// In the following rows all nodes are child processes, mostly so that they can be killed. The
+// client uses a gateway node without replicas, which forwards requests like any node of a larger
+// cluster.
 
 namespace {
 
@@ -106,7 +105,7 @@ struct CoreBench::Outside {
     host = std::make_unique<Host>(options);
   }
 
-  // Makes one durable put; returns the node that answered.
+  // Makes one durable put. Returns the node that responded, or no node on failure.
   NodeId write(Duration limit) {
     bool done = false;
     NodeId answered;
@@ -125,7 +124,7 @@ struct CoreBench::Outside {
     }
     return answered;
   }
-  // Tries again while there is no leader. Returns the node that answered.
+  // Retries while there is no leader. Returns the node that responded.
   NodeId write_until_done() {
     NodeId answered;
     wait_for("a write", [&] { return !(answered = write(Duration::seconds(5))).none(); });
@@ -163,12 +162,12 @@ struct CoreBench::Outside {
   std::vector<std::unique_ptr<Child>> nodes;
   std::unique_ptr<Host> host;
   std::string value = std::string(100, 'v');
-  std::vector<StoredKey> stored;  // each single key, and one of each batch
+  std::vector<StoredKey> stored;  // every single key, and one key of each batch
 };
 
 namespace {
 
-// One put after the other, through a gateway, and how long each took.
+// Sends one put at a time through a gateway, and records the latencies.
 class SteadyWriter {
  public:
   explicit SteadyWriter(Host& host) : host_(host) {}
@@ -204,7 +203,7 @@ class SteadyWriter {
   Histogram latency_;
 };
 
-// An idle cluster has no data, so this shows that it serves.
+// An idle cluster has no data to verify, so this checks that it serves requests.
 Proof write_and_read(const QuorateStore& store) {
   RedisClient(store.leader()).ask({"SET", "idle", "1"});
   return {"keys read back",
@@ -218,7 +217,8 @@ void announce(Host& joining, const HostOptions& options) {
   joining.placement->propose(knock, [](const meta::Answer&) {});
 }
 
-// A voter of every group, with all that is committed as far as it knows applied.
+// Returns true if the node is a voter of every group and has applied all entries it knows
+// committed.
 bool holds_everything(Host& host) {
   for (uint32_t g = 1; g <= host.node->groups(); ++g) {
     const node::Group* const group = host.node->group(GroupId(g));
@@ -236,7 +236,7 @@ bool holds_everything(Host& host) {
 
 }  // namespace
 
-// The leader is killed; the time until the first write begun after the kill is acknowledged.
+// Measures the time from killing the leader until the first later write is acknowledged.
 void CoreBench::failover() {
   Outside cluster(fresh(1));
   Host& host = *cluster.host;
@@ -263,8 +263,8 @@ void CoreBench::failover() {
       proof);
 }
 
-// Servers as they are by default: with HTTP, the Redis protocol, placement and every service. With
-// the groups of a large cluster, and with those of a small one; both settle at the same time.
+// Measures idle servers with default settings (HTTP, RESP, placement and all services), once with
+// many groups and once with few. Both clusters settle at the same time.
 void CoreBench::idle() {
   const uint32_t groups = arguments_.sized(10'000, 1'000, 16);
   const QuorateStore large(arguments_, directory_ + "/idle_groups", 3,
@@ -276,7 +276,7 @@ void CoreBench::idle() {
          Better::kLower, ""},
         proof);
   }
-  (void)large.leader();  // once it has settled
+  (void)large.leader();  // waits until it has settled
   std::this_thread::sleep_for(std::chrono::milliseconds(arguments_.sized(10'000, 800, 0)));
   const double before = large.cpu_seconds();
   const auto begun = std::chrono::steady_clock::now();
@@ -312,8 +312,9 @@ void CoreBench::restart() {
       proof);
 }
 
-// A node joins a cluster of two like a server does: it is announced, gets the meta group, and then
-// a replica of every group by placement. Meanwhile a client outside writes, one put at a time.
+// A node joins a cluster of two as a server does: it is announced, receives the meta group, and
+// then gets a replica of every group through placement. Meanwhile a client writes one put at a
+// time.
 void CoreBench::catch_up() {
   const uint32_t megabytes = arguments_.sized(1024, 96, 1);
   HostOptions options = fresh(arguments_.sized(12, 12, 2));
@@ -328,7 +329,7 @@ void CoreBench::catch_up() {
   Host joining(options);
   const Instant begun = joining.clock.now();
   announce(joining, options);
-  cluster.host->node->set_peer(NodeId(3), address_of(options, 3));  // soon it leads groups, too
+  cluster.host->node->set_peer(NodeId(3), address_of(options, 3));  // it will lead groups too
   SteadyWriter writer(*cluster.host);
   std::atomic<bool> over = false;
   std::atomic<bool> has_stopped = false;
@@ -363,7 +364,7 @@ HostOptions CoreBench::fresh(uint32_t groups) {
   HostOptions options;
   options.groups = groups;
   options.directory = directory_ + "/cluster" + std::to_string(++clusters_);
-  // The ports of the cluster before may not be free yet.
+  // The ports of the previous cluster may not be free yet.
   options.port = static_cast<uint16_t>(ports_ + clusters_ % 3 * 100);
   options.is_smallest = arguments_.smallest;
   return options;
@@ -396,7 +397,7 @@ LoadResult CoreBench::load64(uint32_t members, uint32_t groups) {
 }
 
 void CoreBench::put64() {
-  constexpr size_t kCommandBytes = 300;  // the value, its key and what frames them
+  constexpr size_t kCommandBytes = 300;  // value, key and framing
   const int rounds = arguments_.sized(2000, 300, 5);
   const Latency before = measure_bare_round(directory_, rounds, 64 * kCommandBytes);
   const LoadResult result = load64(3, 12);
@@ -437,7 +438,7 @@ void CoreBench::bulk(uint32_t members) {
 
 void CoreBench::lease_reads() {
   HostOptions host_options = fresh(12);
-  host_options.waits_for_spares = false;  // what is measured writes nothing
+  host_options.waits_for_spares = false;  // the measured part does not write
   Cluster cluster(host_options, 3);
   Host& host = cluster.host();
   std::vector<std::string> keys;
@@ -457,7 +458,7 @@ void CoreBench::lease_reads() {
   uint64_t reads = 0;
   uint64_t found = 0;
   uint64_t refused = 0;
-  // Reads go in slices of a millisecond, so that the node's loop keeps its lease alive in between.
+  // Read in slices of about a millisecond, so that the node's loop can renew its lease in between.
   while (host.clock.now() < end || reads == refused) {
     for (int i = 0; i < 2000; ++i) {
       const std::string& key = keys[reads++ % keys.size()];
@@ -482,7 +483,7 @@ void CoreBench::lease_reads() {
 }
 
 void CoreBench::scale() {
-  // In a quick run the figure of the row before serves as the base.
+  // A quick run reuses the result of put64() as the baseline.
   const double three = arguments_.quick && put64_ > 0 ? put64_ : load64(3, 12).per_second();
   const LoadResult five = load64(5, 12);
   const LoadResult seven = load64(7, 12);
@@ -556,7 +557,7 @@ const std::vector<Part>& parts() {
   return all;
 }
 
-// False, and says what there is, if there is no such row.
+// If --only matches no row, lists the rows and returns false.
 bool check_only(const Arguments& arguments) {
   std::string known;
   for (const Part& part : parts()) {

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Measures the cost of the log over the bare disk: flushes against a plain overwrite and sync of 4
-// KiB, many groups per flush, large payloads, and the speed of recovery.
+// Measures the overhead of the log over the raw disk: flushes compared with a plain 4 KiB overwrite
+// and sync, many groups per flush, large payloads, and the speed of recovery.
 //
 //   quorate-wal-bench [directory on the disk to measure]
 //
-// It makes and removes a directory "quorate-wal-bench" there.
+// It creates and removes a directory "quorate-wal-bench" there.
 #include <sys/resource.h>
 
 #include <algorithm>
@@ -43,7 +43,7 @@ class Bench {
   }
 
   using Start = std::function<void(UniqueFunction<void(Status)>)>;
-  // Starts and waits `times` times; the times it took, sorted, and the CPU of each in the mean.
+  // Runs the operation `times` times, and prints latency percentiles and the mean CPU time.
   void measure(const std::string& what, int times, double bytes_each, const Start& start) {
     std::vector<Duration> took;
     const Duration cpu_before = cpu_used();
@@ -59,7 +59,7 @@ class Bench {
     const double cpu = micros(cpu_used() - cpu_before) / times;
     std::sort(took.begin(), took.end());
     const double p50 = micros(took[took.size() / 2]);
-    // On a busy machine the best tenth says more than the median.
+    // On a busy machine, p10 is more informative than the median.
     std::printf("%-46s p10 %7.1f  p50 %7.1f  p99 %8.1f us  cpu %7.1f us", what.c_str(),
                 micros(took[took.size() / 10]), p50, micros(took[took.size() * 99 / 100]), cpu);
     if (bytes_each > 0) {
@@ -79,7 +79,7 @@ class Bench {
     loop_.start(clock_.now() + duration, [this] { loop_.stop(); });
     loop_.run();
   }
-  // Spare segments are written ahead; the figures are of what follows.
+  // Waits for the preallocation of spare segments, so that it does not affect the results.
   void wait_for_spares() {
     for (int i = 0; i < 600 && !std::filesystem::exists(root_ + "/wal/spare-2"); ++i) {
       idle(Duration::millis(100));
@@ -122,7 +122,7 @@ void plain_writes(Bench& bench) {
   }
 }
 
-// Appends to `groups` groups, one entry each, and flushes; compacts what is old.
+// Each round appends one entry to each of `groups` groups and flushes. Old entries are compacted.
 class Load {
  public:
   Load(wal::Wal& wal, uint32_t groups, size_t bytes)

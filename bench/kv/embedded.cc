@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// bench embedded: what one caller on the thread of a node (Database::run_on_loop) waits for a put,
-// a get, a delete and a touch, in clusters of one, three, five and seven nodes that share the
-// machine's cores. The blocking calls of Database, made on other threads, add a switch of threads
-// there and one back.
+// bench embedded: the latency of put, get, delete and touch for one caller on the thread of a node
+// (Database::run_on_loop), in clusters of 1, 3, 5 and 7 nodes that share the machine's cores. The
+// blocking calls of Database add two thread switches to this.
 //
-// The bars are what Concord, a replicated store that lives inside applications too, publishes of
-// itself, on a machine of its own and without a sync of each write; ours are durable on a majority
-// before they are answered. Such a comparison says where we stand and proves nothing. What one sync
-// takes here stands among the facts: no write of one node can be faster.
+// The targets are the published results of Concord, another embedded replicated store, measured on
+// a different machine and without syncing each write. Our writes are durable on a majority before
+// they return. Such a comparison is only a rough guide. The report includes the latency of one
+// sync, which is the lower bound for a write.
 //
-// The rows of bench kv on reads at a follower are here too.
+// This file also has the rows of bench kv for reads on a follower.
 #include <unistd.h>
 
 #include <algorithm>
@@ -29,7 +28,7 @@
 namespace quorate::bench {
 namespace {
 
-constexpr double kNothing = std::numeric_limits<double>::infinity();  // is published
+constexpr double kNothing = std::numeric_limits<double>::infinity();  // no result was published
 
 struct Size {
   uint32_t nodes;
@@ -49,7 +48,7 @@ void require_ok(const Status& status) {
   }
 }
 
-// One request after the other, each as soon as the one before it is answered.
+// Sends requests one at a time, each as soon as the previous one has completed.
 class Caller {
  public:
   using Answered = std::function<void(const Status& status, uint64_t keys)>;
@@ -58,8 +57,8 @@ class Caller {
   Caller(Host& host, size_t requests) : host_(host), api_(*host.node), requests_(requests) {}
 
   struct Asked {
-    std::vector<double> took;  // in order of size
-    uint64_t keys = 0;         // that the responses have found
+    std::vector<double> took;  // latencies, sorted
+    uint64_t keys = 0;         // keys found, according to the responses
   };
 
   Asked run(const Ask& ask) {
@@ -73,7 +72,7 @@ class Caller {
   }
 
  private:
-  // In a turn of its own, for an answer may come inside the call.
+  // Deferred, because the callback may run inside the call, which would recurse.
   void next() {
     host_.loop.defer([this] {
       char key[32];
@@ -83,7 +82,11 @@ class Caller {
         took_.push_back(micros_since(begin));
         require_ok(status);
         keys_ += keys;
-        took_.size() < requests_ ? next() : host_.loop.stop();
+        if (took_.size() < requests_) {
+          next();
+        } else {
+          host_.loop.stop();
+        }
       });
     });
   }
@@ -102,7 +105,7 @@ auto answer_to(const Caller::Answered& answered) {
     if constexpr (requires { answer->count; }) {
       answered(answer.status(), answer.ok() ? answer->count : 0);
     } else {
-      answered(answer.status(), 1);  // a missing key is a refusal
+      answered(answer.status(), 1);  // a missing key is an error
     }
   };
 }
@@ -174,18 +177,17 @@ class EmbeddedBench {
   const std::string directory_;
 };
 
-// ---- reads where nothing is led ----------------------------------------------------------------
+// ---- reads on a follower ------------------------------------------------------------------------
 //
-// These rows show what a read costs an application that embeds one of three nodes, on that node's
-// thread, when the node only follows. It is in this process, and the two others are processes of
-// their own, one of which leads every group. Eventual reads take this node's copy as it is. Bounded
-// reads take it while it is provably no older than the bound; when it is not, one of them asks the
-// leader and proves it again. Reads of the level `follower` all wait for the leader, and have no
-// row.
+// These rows measure reads by an application that embeds a follower, on that node's thread. The
+// other two nodes are separate processes, and one of them leads every group. Eventual reads use the
+// local copy as it is. Bounded reads use it while it is provably no older than the bound; otherwise
+// one read asks the leader and renews that proof. Reads at the level `follower` always wait for the
+// leader, and have no row.
 
 constexpr uint32_t kLeader = 2;
 constexpr size_t kKeysAtOnce = 500;
-// One read is shorter than a look at the clock.
+// Reads are timed in runs, because one read is faster than reading the clock.
 constexpr size_t kReadsOfRun = 100;
 constexpr Duration kBound = Duration::millis(100);
 
@@ -210,15 +212,15 @@ class FollowerReads {
     }
   }
 
-  // Afterwards this node follows in every group, and has every key.
+  // Afterwards this node is a follower in every group and has every key.
   void prepare() {
     host_.await("the node to follow", [this] { return follows(); });
     store();
     host_.await("the node to have all keys", [this] { return has_all(); });
   }
 
-  // The median over many runs, each in a turn of its own, so that the node can do its work between
-  // them. Runs with an answer of another node count as well.
+  // Returns the median over many runs. Each run is one loop iteration, so that the node can work in
+  // between. Runs that needed a response from another node are included.
   [[nodiscard]] double median_micros(state::ReadMode mode) {
     took_.clear();
     here_ = answered_ = 0;
@@ -295,7 +297,11 @@ class FollowerReads {
     }
     took_.push_back(micros_since(begin) / kReadsOfRun);
     in_run_ = false;
-    took_.size() < runs_ ? host_.loop.defer([this, mode] { run(mode); }) : host_.loop.stop();
+    if (took_.size() < runs_) {
+      host_.loop.defer([this, mode] { run(mode); });
+    } else {
+      host_.loop.stop();
+    }
   }
 
   const size_t runs_;

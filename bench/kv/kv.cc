@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// bench kv: the key-value store by the Redis protocol, beside Redis and etcd on the same machine in
-// the same run. All servers and the load share the machine's cores. The rates of three nodes
-// against Redis are in redis.cc.
+// bench kv: the key-value store over RESP, compared with Redis and etcd on the same machine in the
+// same run. All servers and the load share the machine's cores. See redis.cc for the throughput of
+// three nodes compared with Redis.
 #include <sys/epoll.h>
 #include <unistd.h>
 
@@ -30,35 +30,33 @@
 
 namespace quorate::bench {
 
-// A store of sessions: ten thousand connections, one per session, that read and refresh it.
-
+// A session-store workload: one connection per session, which reads and refreshes its key.
 struct SessionLoad {
   uint32_t sessions = 10'000;
-  uint32_t reads_percent = 70;  // the others write the session anew
+  uint32_t reads_percent = 70;  // the other requests rewrite the session
   uint32_t lifetime_s = 1'800;
-  Duration lasts = Duration::seconds(5);       // at each rate
-  std::vector<uint32_t> rates = {3'000};       // requests a second, one after the other
-  Duration p999_max = Duration::seconds(100);  // a rate that takes longer is the last one
+  Duration lasts = Duration::seconds(5);       // duration of each rate
+  std::vector<uint32_t> rates = {3'000};       // requests per second, tried in order
+  Duration p999_max = Duration::seconds(100);  // stop after a rate that exceeds this p99.9
 };
 
 struct SessionResult {
   uint32_t per_second = 0;
-  Histogram seconds;  // from when a request was due, not from when it could be sent
-  Histogram reads;    // of them
-  Histogram moving;   // less what the machine itself stood still, if that was watched
+  Histogram seconds;  // latency from the due time, not from the send time
+  Histogram reads;    // the same for reads only
+  Histogram moving;   // without the time that the machine was suspended
 };
 
-// The requests are due at even distances, whether or not those before them were answered. Returns
-// one result for each rate that was tried.
+// An open-loop load: requests are due at fixed intervals. Returns one result for each rate tried.
 [[nodiscard]] std::vector<SessionResult> run_sessions(uint16_t port, const SessionLoad& load);
 [[nodiscard]] Proof find_sessions(uint16_t port, const SessionLoad& load);
 
 namespace {
 
-// A request without an answer by then has failed.
+// A request without a response within this time has failed.
 constexpr Duration kSessionTimeout = Duration::seconds(kTimeoutSeconds);
 constexpr size_t kSessionValueBytes = 100;
-// Sessions that are begun at once, so that no backlog of a listener overflows.
+// Limits concurrent initial writes, so that the server's listen backlog does not overflow.
 constexpr size_t kBeginAtOnce = 64;
 
 std::string session_key(uint64_t number) { return "session:" + std::to_string(number); }
@@ -116,7 +114,7 @@ class Sessions {
     int descriptor = -1;
     std::string get;
     std::string set;
-    std::string answer;  // in the making
+    std::string answer;  // a partial response
     Instant due;
     bool waits = false;
     bool writes = false;
@@ -132,7 +130,7 @@ class Sessions {
     }
   }
 
-  // Each session is written once; its time is not counted.
+  // Writes each session once. These writes are not measured.
   void begin_all() {
     for (Session& session : all_) {
       wait_until_at_most(kBeginAtOnce - 1);
@@ -162,7 +160,7 @@ class Sessions {
     wait_until_at_most(0);
   }
 
-  // If most sessions wait, the next request is late, which counts as its latency.
+  // If most sessions are busy, the next request is delayed, and the delay counts as its latency.
   Session& idle_one() {
     wait_until_at_most(all_.size() / 2);
     while (true) {
@@ -220,9 +218,9 @@ class Sessions {
 
 std::vector<SessionResult> run_sessions(uint16_t port, const SessionLoad& load) {
   std::vector<SessionResult> results;
-  // In a thread of its own, for processes inherit the rank of who begins them.
+  // Uses a separate thread, because child processes would inherit the real-time priority.
   std::thread client([&] {
-    // Clients elsewhere do not wait for a core behind the servers that they ask.
+    // Clients on other machines would not compete with the servers for a core.
     (void)take_rank(1);
     results = Sessions(port, load).run();
   });
@@ -319,7 +317,7 @@ class KvBench {
                 batch.proof);
   }
 
-  // Each is reached at its leader and by its own protocol: etcd by gRPC, ours by RESP.
+  // Each is accessed at its leader with its own protocol: etcd with gRPC, Quorate with RESP.
   void against_etcd() {
     if (!arguments_.wants("etcd_put64_x")) {
       return;
@@ -339,10 +337,10 @@ class KvBench {
               by_turns(arguments_, std::move(sides)));
   }
 
-  // A closed loop at full load says nothing about waiting, so the load keeps a rate: the one that
-  // is stated, and, with time enough, higher ones until p99.9 is over the bar. Three writes of ten
-  // requests wait for the disk, so its own tail is most of theirs, at whatever rate. The row counts
-  // it, and its note tells it: of rounds in which three processes do nothing but write and sync.
+  // A saturated closed loop says nothing about latency, so this load has a fixed rate: first the
+  // stated one and then, if there is time, higher ones until p99.9 exceeds the target. 30 % of the
+  // requests are writes, so the tail latency of the disk dominates at any rate. It counts towards
+  // the result; the note shows it separately, as measured by measure_bare_round().
   void sessions() {
     constexpr double kBarMs = 5;
     const bool wants_rates =
@@ -409,7 +407,7 @@ int run_kv(const Arguments& arguments) {
                      report.fact("redis", RedisStore::version());
                      report.fact("etcd", EtcdStore::version());
                      report.header();
-                     // The servers settle while the rows are measured that need none of them.
+                     // The servers settle while the rows that do not need them are measured.
                      KvBench servers(report, arguments, directory);
                      const std::function<void()> pauses =
                          begin_kv_pauses(report, arguments, directory);

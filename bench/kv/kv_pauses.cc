@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// One node, a process with its own log, and a client that reads and writes at even distances over
-// connections of its own. A pause is the longest wait of a probe beyond the longest of a time of
-// equal length in which everything else was the same, for disks and schedulers have pauses too.
-// Writes wait for the disk, reads do not; both are told, and the worse one is judged.
+// Measures the pauses that a client sees on one node, using a Prober. A pause is the longest probe
+// latency minus the longest one in a baseline interval of equal length, because disks and
+// schedulers cause pauses too. Reads and writes are reported separately, and the worse of the two
+// is judged.
 //
-// The longest of some thousand waits is mostly chance: on a virtual machine, two seconds without a
-// snapshot differ from the previous two by several milliseconds. So several snapshots are measured,
-// each compared with the seconds before it, and the medians count: a pause that half of the
-// snapshots have is seen in full. The time in which the machine itself was suspended
-// (standstills.h) is subtracted from every wait, with and without a snapshot.
+// The maximum of a few thousand latencies is mostly noise: on a virtual machine, two consecutive
+// intervals without a snapshot differ by several milliseconds. Several snapshots are therefore
+// measured, each against the interval before it, and the medians are compared. A pause that occurs
+// in half of the snapshots shows in full. The time during which the machine itself was suspended
+// (Standstills in prober.h) is subtracted from every latency.
 #include "bench/common/benches.h"
 
 #include <algorithm>
@@ -35,26 +35,26 @@ constexpr size_t kKeysOfPauses = 1'000'000;
 
 struct ExpiryPlan {
   size_t keys;
-  Duration ends_within;    // all keys end within this time
-  Duration stored_within;  // in this time all keys are stored, and the node at rest is measured
+  Duration ends_within;    // all keys expire within this time
+  Duration stored_within;  // time to store the keys and measure the baseline
 };
-// Nine seconds leave one of the ten for keys that are late.
+// Nine seconds leave one of the ten for keys that expire late.
 constexpr ExpiryPlan kExpiry = {kKeysOfPauses, Duration::seconds(9), Duration::seconds(30)};
 constexpr ExpiryPlan kSmallestExpiry = {1'000, Duration::millis(100), Duration::millis(500)};
-// The first of them may be gone in the moment in which it is due.
+// The keys are counted this long before the first one expires.
 constexpr Duration kCountedBefore = Duration::millis(200);
-// Writes beside a snapshot: they make the log grow, which is what it is made for.
+// The background writes that grow the log and so trigger snapshots.
 constexpr size_t kWritesAtOnce = 100;
 constexpr Duration kWritesPause = Duration::millis(2);
 constexpr Duration kSnapshotsWithin = Duration::seconds(kTimeoutSeconds);
 
-// Snapshots of so many keys, far enough apart that as much time lies before each as it takes.
+// The snapshots must be far enough apart that each has a baseline interval of its own length.
 struct SnapshotPlan {
   size_t keys;
   size_t snapshots;
-  const char* log_bytes;     // one for each so much, in place of as much as the state
-  Duration settles;          // after the keys were stored, until what that left behind is done
-  Duration released_within;  // what it replaces, an older one and a part of the log, goes after it
+  const char* log_bytes;     // log growth that triggers a snapshot
+  Duration settles;          // wait for background work after storing the keys
+  Duration released_within;  // time to delete the old snapshot and log afterwards
 };
 constexpr SnapshotPlan kSnapshots = {kKeysOfPauses, 7, "36MiB", Duration::seconds(4),
                                      Duration::seconds(1)};
@@ -64,7 +64,7 @@ constexpr SnapshotPlan kSmallestSnapshots = {20'000, 1, "1MiB", {}, Duration::mi
 
 std::string pause_key(size_t number) { return "key:" + digits_of(number); }
 
-// All keys but that of the prober.
+// Returns the number of keys, excluding the prober's.
 uint64_t count_keys(uint16_t port) { return RedisClient(port).ask_number({"DBSIZE"}) - 1; }
 
 void sleep_for(Duration time) {
@@ -82,13 +82,13 @@ std::string told(const char* when, const Seen& seen) {
   return text;
 }
 
-// The longest wait of `with` beyond that of `without`, for reads or writes, whichever is worse.
+// Returns how much longer the longest latency of `with` is, for the worse of reads and writes.
 double pause_ms(const Seen& with, const Seen& without) {
   return std::max({millis_of_pause(with.longest_read - without.longest_read),
                    millis_of_pause(with.longest_write - without.longest_write), 0.0});
 }
 
-// ---- a million keys end within ten seconds ------------------------------------------------------
+// ---- a million keys expire within ten seconds ---------------------------------------------------
 
 class ExpiryPause {
  public:
@@ -105,7 +105,7 @@ class ExpiryPause {
   }
 
  private:
-  // False if the machine was too slow to store and count the keys before the first one was due.
+  // Returns false if the machine was too slow to store and count the keys before the first expired.
   bool measure(Duration stored_within) {
     const uint16_t port = node_.leader();
     const Instant first_end = clock_.now() + stored_within;
@@ -164,7 +164,7 @@ class ExpiryPause {
 
 // ---- a snapshot ---------------------------------------------------------------
 
-// A writer that makes the log grow until snapshots have been made.
+// Writes continuously to trigger snapshots, and measures the pauses that they cause.
 class SnapshotPause {
  public:
   SnapshotPause(Report& report, const Arguments& arguments, const std::string& directory)
@@ -205,7 +205,7 @@ class SnapshotPause {
     RedisClient client(node_.leader());
     Instant next = clock_.now();
     for (size_t number = 0; !ends; number += kWritesAtOnce) {
-      // Keys all over the table, so that many have to be set aside for the image.
+      // Spread over the table, so that many old values must be preserved for the snapshot.
       client.ask_many(kWritesAtOnce, [&](uint64_t at) { return put_of((number + at) * 7'919); });
       written += kWritesAtOnce;
       next = next + kWritesPause;
@@ -223,8 +223,8 @@ class SnapshotPause {
     return false;
   }
 
-  // Returns the snapshots that began during this call; the name of the file shows that one is being
-  // made.
+  // Returns the intervals of the snapshots that started during this call. A snapshot in progress is
+  // recognized by its ".new" file.
   [[nodiscard]] std::vector<Span> watch_snapshots() const {
     const Instant begin = clock_.now();
     std::vector<Span> made;
@@ -246,7 +246,7 @@ class SnapshotPause {
     return made;
   }
 
-  // The middle of each of `seen`.
+  // Returns the median of each latency over `seen`.
   static Seen middle_of(const std::vector<Seen>& seen) {
     const auto middle = [&seen](Duration Seen::*part) {
       std::vector<Duration> parts;
@@ -263,7 +263,7 @@ class SnapshotPause {
     return result;
   }
 
-  // Compares all snapshots with the times before them, without what `standstills` explain.
+  // Returns the medians during the snapshots and before them, with `standstills` subtracted.
   static std::pair<Seen, Seen> compare(const Prober& prober, const std::vector<Span>& made,
                                        const Standstills* standstills) {
     std::vector<Seen> with;
@@ -304,7 +304,7 @@ class SnapshotPause {
   const os::Clock clock_;
   const fs::path snapshots_;
   const QuorateStore node_;
-  std::optional<Standstills> standstills_;  // watched while it runs
+  std::optional<Standstills> standstills_;  // set while run() measures
 };
 
 }  // namespace

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// The rows of bench kv on the work of one replica with a million keys of 100 B.
+// The rows of bench kv that measure one replica with a million keys of 100 bytes.
 //
-// The machine is used in the same way as by the node, one command or one chunk after the other. So
-// the longest of these steps is the longest time for which it blocks the loop. Everything runs on
-// one thread, without disk and network; the rows of bench core include those.
+// The state machine is driven as a node drives it, one command or snapshot chunk at a time, so the
+// longest step is the longest time for which it blocks the event loop. Everything runs on one
+// thread without disk and network; bench core includes those.
 #include <time.h>
 
 #include <algorithm>
@@ -24,8 +24,8 @@ constexpr size_t kKeyBytes = 16;
 constexpr size_t kStateValueBytes = 100;
 constexpr Stamp kBegin = Stamp::from_millis(1'000'000'000);
 
-// Steps records how long each of many steps took, and the longest of them in this thread's own
-// time. The two differ if other programs use the cores, too.
+// Records the wall time of each step, and the longest thread CPU time of any step. The two differ
+// if other programs compete for the core.
 class Steps {
  public:
   template <class F>
@@ -115,8 +115,8 @@ class StateBench {
     }
   }
 
-  // Four writes of keys all over the table between two chunks, so that many of them have to be set
-  // aside for the image.
+  // Between two chunks, writes four keys spread over the table, so that many old values must be
+  // preserved for the snapshot.
   void snapshot(kv::State& state) {
     const size_t chunk_bytes = node::Options().snapshot_step_bytes;
     Steps steps;
@@ -144,7 +144,8 @@ class StateBench {
         {"keys read back", count_found(state, keys_), keys_});
   }
 
-  // All keys end within ten seconds; the leader's commands come as they become due.
+  // All keys expire within ten seconds. The leader's expiry commands are applied as they become
+  // due.
   void expiry() {
     if (!arguments_.wants("kv_expiry") && !arguments_.wants("kv_expiry_step")) {
       return;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// bench redis: the commands of Redis at the leader of three nodes, beside one Redis that syncs each
-// write. That Redis has no replica, so it promises less.
+// bench redis: Redis commands at the leader of three nodes, compared with one Redis server that
+// syncs each write. That Redis has no replica, so it guarantees less.
 //
-// Three nodes and the load share the machine, so the ratios differ from one machine to the next.
-// If SET is slower than in Redis, the bar of every other ratio is lowered by the same factor.
+// The three nodes and the load share the machine, so the ratios vary between machines. If SET is
+// slower than in Redis, the target of every other ratio is lowered by the same factor.
 #include <algorithm>
 #include <atomic>
 #include <chrono>
@@ -20,8 +20,8 @@
 namespace quorate::bench {
 namespace {
 
-// A limiter that permits ARGV[2] calls in any window of ARGV[3] seconds. Its list has the times of
-// the last calls.
+// A rate limiter that permits ARGV[2] calls in any window of ARGV[3] seconds. Its list holds the
+// times of the most recent calls.
 constexpr const char* kLimiter = R"(
 local now, limit, window = tonumber(ARGV[1]), tonumber(ARGV[2]), tonumber(ARGV[3])
 local oldest = redis.call('LINDEX', KEYS[1], limit - 1)
@@ -41,7 +41,7 @@ return 1)";
 std::string element_of(uint64_t number) { return "elem" + digits_of(number); }
 
 struct Collection {
-  const char* name;  // also of its key
+  const char* name;  // also used as its key
   const char* add;
   const char* count;
   double bytes_bar;
@@ -57,7 +57,7 @@ Proof count_elements(uint16_t port, const Collection& type, uint64_t expected) {
           RedisClient(port).ask_number({type.count, type.name}), expected};
 }
 
-// The field of a hash and its value have 16 bytes each, as has the value of a stream's one field.
+// Hash fields, hash values and the value of a stream's single field have 16 bytes each.
 Proof fill(uint16_t port, const Collection& type, uint64_t elements) {
   const uint64_t each = &type == &kStream ? 1 : 100;
   RedisClient(port).ask_many(elements / each, [&type, each](uint64_t command) {
@@ -126,7 +126,7 @@ Workload ranging(uint64_t members) {
           prepare};
 }
 
-// No user reaches the limit, so each call is in a list afterwards.
+// No user reaches the limit, so every call leaves one list element.
 Workload limiting(uint16_t ours) {
   constexpr uint64_t kUsers = 1'000;
   constexpr uint64_t kLimit = 1'000;
@@ -179,8 +179,8 @@ Workload publishing() {
           }};
 }
 
-// The longest time, in milliseconds, that a client waits for `command` while `action` runs. The
-// client sends it once before, again and again meanwhile, and once afterwards.
+// Returns the longest latency of `command`, in milliseconds, while `action` runs. The command is
+// sent once before, repeatedly during the action, and once afterwards.
 double longest_wait(uint16_t port, const std::function<void(RedisClient&)>& command,
                     const std::function<void()>& action) {
   RedisClient client(port);
@@ -202,7 +202,7 @@ double longest_wait(uint16_t port, const std::function<void(RedisClient&)>& comm
   return longest_us / 1e3;
 }
 
-// PING waits for the loop and nothing else, so its longest wait is about the longest turn.
+// PING waits only for the event loop, so its longest latency approximates the longest iteration.
 double longest_turn(uint16_t port, const std::function<void()>& action) {
   return longest_wait(
       port, [](RedisClient& client) { client.ask({"PING"}); }, action);
@@ -288,7 +288,7 @@ class RedisBench {
     return measured;
   }
 
-  // Half of the clients block on empty lists, and half subscribe; at all nodes.
+  // Half of the clients block on empty lists and half subscribe, spread over all nodes.
   void waiting_clients() {
     if (!arguments_.wants("waiting_entries")) {
       return;
@@ -306,7 +306,7 @@ class RedisBench {
         client.send(command_of({"BLPOP", digits_of(at), "0"}));
       }
     }
-    // A pop is tried once before it blocks, and that is an entry.
+    // A pop is attempted once before it blocks, which costs one log entry.
     const std::chrono::milliseconds time(arguments_.sized(2'000, 1'000, 20));
     std::this_thread::sleep_for(time / 2);
     const double before = three_->metric(leader, kApplied);
@@ -327,7 +327,8 @@ class RedisBench {
                 {"clients woken afterwards", woken, count});
   }
 
-  // The client of a follower must see no error, and each of its commands must count once.
+  // A client of a follower must see no error, and each of its commands must be applied exactly
+  // once.
   void failover() {
     if (!arguments_.wants("failover_pause")) {
       return;
@@ -352,7 +353,7 @@ class RedisBench {
         {"increments", RedisClient(three_->leader()).ask_number({"INCRBY", "counter", "0"}), sent});
   }
 
-  // The rows below have one node, so that no other node takes its processor away.
+  // The rows below use one node, so that no other node competes for its CPU.
   QuorateStore& one() {
     if (one_ == nullptr) {
       one_ = std::make_unique<QuorateStore>(arguments_, directory_ + "/one", 1);
@@ -360,7 +361,8 @@ class RedisBench {
     return *one_;
   }
 
-  // A node stops an endless script after 5 s and undoes it. In smaller runs, the script ends.
+  // A node aborts an endless script after 5 s and rolls it back. In smaller runs the script
+  // finishes.
   void long_script() {
     if (!arguments_.wants("turn_script")) {
       return;
@@ -383,8 +385,8 @@ class RedisBench {
                 {"keys as the script must leave them", is_right ? 1U : 0U, 1});
   }
 
-  // Each type gets a new node, and is measured when no snapshot holds old rows. The resident size
-  // also grows by the buffers of the log, so it is only in the note.
+  // Each type gets a new node, which is measured when no snapshot retains old rows. The resident
+  // size also includes log buffers, so it appears only in the note.
   void memory() {
     const uint64_t elements = arguments_.sized(1'000'000, 50'000, 1'000);
     for (const Collection* const type : {&kList, &kSet, &kHash, &kSorted, &kStream}) {
@@ -422,7 +424,7 @@ class RedisBench {
     return one().metric(one().leader(), "quorate_state_bytes");
   }
 
-  // DEL returns at once, and the node frees the members afterwards. That time counts too.
+  // DEL returns immediately, and the node frees the members afterwards. That phase is measured too.
   void long_delete() {
     if (!arguments_.wants("turn_del")) {
       return;

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// bench lock: locks over HTTP and by the Redis protocol, against what the original systems reached,
-// and beside etcd's locks and Redis's SET NX PX. All servers and the load share the machine's
-// cores.
+// bench lock: locks over HTTP and RESP, compared with published results, with etcd's locks and with
+// Redis's SET NX PX. All servers and the load share the machine's cores.
 #include <unistd.h>
 
 #include <algorithm>
@@ -26,7 +25,7 @@ namespace {
 
 constexpr uint32_t kP50 = 500'000;
 constexpr uint32_t kP99 = 990'000;
-// The number of the domain of all names, as its place among the groups goes by.
+// The name of the default lock domain, which determines its group.
 constexpr const char* kDomain = "0";
 
 class LockBench {
@@ -68,10 +67,10 @@ class LockBench {
     store_.reset();
     store_ =
         std::make_unique<QuorateStore>(arguments_, directory_ + "/" + std::to_string(nodes), nodes);
-    (void)store_->leader();  // once it has settled
+    (void)store_->leader();  // waits until it has settled
   }
-  // HTTP over all nodes, as behind a balancer; RESP at the node that leads, as clients that know
-  // the slot map do.
+  // HTTP clients use all nodes, as behind a load balancer. RESP clients use the leader, as clients
+  // that know the slot map do.
   [[nodiscard]] LockLoadOptions load(LockProtocol protocol) {
     LockLoadOptions options;
     // Locks that are still held when a run ends must not disturb the next one.
@@ -88,7 +87,7 @@ class LockBench {
   [[nodiscard]] uint64_t grants() const {
     return json_number(store_->get("/v1/locks:stats"), "grants");
   }
-  // The cluster has also granted requests whose responses the load did not wait for.
+  // The cluster's count may be higher, because the load does not wait for its last responses.
   std::pair<LockLoadResult, Proof> measure(const LockLoadOptions& options) {
     const uint64_t before = grants();
     const LockLoadResult result = run_lock_load(options);
@@ -158,7 +157,7 @@ class LockBench {
                 proof);
   }
 
-  // A few clients that always wait for each other, at all nodes.
+  // A few clients, spread over all nodes, that always contend for one lock.
   void hand_over() {
     if (!arguments_.wants("lock_hand_over")) {
       return;
@@ -202,10 +201,10 @@ class LockBench {
     }
   }
 
-  // In each round A waits for a lock of B in one domain, and B releases it at the same moment at
-  // which it requests a lock of A in another domain. A search that reads the domains one after the
-  // other may see a cycle that never existed. A has waited for about as long as it takes until a
-  // search begins.
+  // Checks for false deadlocks. In each round, A waits for a lock of B in one domain. B releases it
+  // and at the same time requests a lock of A in another domain. A detector that reads the domains
+  // one after the other could see a cycle that never existed. A's wait is timed to be about the
+  // delay after which detection starts.
   void no_deadlocks() {
     if (!arguments_.wants("lock_deadlocks_false")) {
       return;
@@ -261,7 +260,7 @@ class LockBench {
                 {"waits that have ended", granted + false_ones, 2 * rounds * pairs});
   }
 
-  // A domain whose group another node leads than that of the domain 0.
+  // Returns a domain whose group has a different leader than that of domain 0.
   [[nodiscard]] std::string domain_elsewhere() const {
     const uint16_t first = store_->leader_of_name(kDomain);
     for (int domain = 1; domain < 100; ++domain) {
@@ -272,8 +271,8 @@ class LockBench {
     return "1";
   }
 
-  // The pattern for a single Redis that syncs, without the release, which would be a second call:
-  // one of our locks is acquired and released in the time of two of its calls.
+  // Compares with the usual locking pattern on a single Redis that syncs. Only its acquire is
+  // measured; each of our acquires and releases counts as one operation.
   void against_redis() {
     if (!arguments_.wants("lock_redis")) {
       return;
@@ -338,10 +337,10 @@ class LockBench {
       LockLoadOptions options = load(LockProtocol::kResp);
       options.ports = store_->ports();
       options.seconds = arguments_.sized(5.0, 2.5, 0.1);
-      // The clients of a dead leader keep their locks until the lease expires. With many locks, few
-      // others wait for that, so the gap is that of the cluster.
+      // The clients of a dead leader keep their locks until their leases expire. With many locks,
+      // few other clients wait for those, so the gap measures the cluster's failover.
       options.resources = 400;
-      options.hold_ms = 2;  // a second holder is seen while the first is inside
+      options.hold_ms = 2;  // long enough to detect a second holder
       const uint16_t leader = store_->leader_of_name(kDomain);
       options.fault = [this, leader] { store_->kill_node(leader); };
       const auto [result, proof] = measure(options);

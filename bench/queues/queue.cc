@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// bench queue: messages through queues, sent, delivered and acknowledged, over HTTP and by the
-// Redis protocol. All servers and the load share the machine's cores.
+// bench queue: messages that are sent, delivered and acknowledged, over HTTP and RESP. All servers
+// and the load share the machine's cores.
 #include <algorithm>
 #include <cmath>
 #include <cstdio>
@@ -28,7 +28,7 @@ constexpr uint32_t kBatch = 32;
 constexpr uint32_t kMedianPart = 500'000;
 constexpr uint32_t kTailPart = 990'000;
 
-// The last line of Locust's table has the sums, and the first one their names.
+// Returns the "Aggregated" line of Locust's CSV file by column name.
 std::map<std::string, double> sums_of_locust(const std::string& path) {
   std::ifstream file(path);
   std::string names;
@@ -58,7 +58,7 @@ class QueueBench {
 
   void run() {
     store_ = std::make_unique<QuorateStore>(arguments_, directory_ + "/three", kQueueNodes);
-    (void)store_->leader();  // once it has settled
+    (void)store_->leader();  // waits until it has settled
     through_http();
     in_batches();
     at_a_rate();
@@ -73,7 +73,7 @@ class QueueBench {
  private:
   [[nodiscard]] bool is_short() const { return quick_ && arguments_.only.empty(); }
 
-  // Clients use HTTP and all nodes, as behind a balancer.
+  // Clients use HTTP and all nodes, as behind a load balancer.
   [[nodiscard]] QueueLoadOptions http_load() {
     QueueLoadOptions options;
     options.wire = [] { return http_wire(kBodyBytes); };
@@ -83,7 +83,7 @@ class QueueBench {
     options.ports = store_->http_ports();
     return options;
   }
-  // Clients use RESP and the node that leads their queue, as those that know the slot map do.
+  // Clients use RESP and the leader of their queue, as clients that know the slot map do.
   [[nodiscard]] QueueLoadOptions resp_load() {
     QueueLoadOptions options = http_load();
     options.wire = [] { return resp_wire(kBodyBytes); };
@@ -133,8 +133,8 @@ class QueueBench {
     return text;
   }
 
-  // Consumers that always find a message tell what taking one costs; those that wait for one tell
-  // how long it is under way.
+  // With a stock of messages, this measures the latency of a dequeue. With waiting consumers, it
+  // measures the time from enqueue to delivery.
   void at_a_rate() {
     constexpr double kRate = 1'000;
     if (!arguments_.wants("queue_p50")) {
@@ -162,9 +162,9 @@ class QueueBench {
         waiting.delivery, 2);
   }
 
-  // Other brokers get the same load in batches, each by its own protocol. They also have a message
-  // on the disks of a majority before they confirm it. They start too slowly for --quick, which
-  // measures them only if --only names them.
+  // Other brokers get the same batched load, each over its own protocol. They too confirm a message
+  // only when a majority has synced it. They start too slowly for --quick, which measures them only
+  // if --only selects them.
   static constexpr const char* kTooSlow = "too slow for --quick; --only measures it";
   void against_rabbitmq() {
     if (!arguments_.wants("queue_rabbitmq")) {
@@ -214,8 +214,8 @@ class QueueBench {
         ours.proof());
   }
 
-  // Locks, queues and the cache by the calls of older services, as their users mix them. What
-  // counts begins when all users are there: the start of fifty at once keeps Locust itself busy.
+  // A mix of lock, queue and cache requests through the compatibility routes. The measurement
+  // starts once all users exist, because starting fifty at once saturates Locust itself.
   void older_calls() {
     if (!arguments_.wants("queue_locust")) {
       return;
@@ -247,8 +247,8 @@ class QueueBench {
                  requests - static_cast<uint64_t>(sums.at("Failure Count")), requests});
   }
 
-  // The node that leads a queue of the load is killed. Messages that its clients had taken are
-  // delivered again, which is no fault. Producers repeat each message whose outcome is unknown.
+  // Kills the leader of one queue. Messages that its clients had consumed are redelivered, which is
+  // expected. Producers retry each message whose outcome is unknown.
   void node_killed() {
     if (!arguments_.wants("queue_killed")) {
       return;
@@ -271,8 +271,9 @@ class QueueBench {
                 result.proof());
   }
 
-  // Bodies move to files beyond a bound. From then on memory grows only by what a node keeps of
-  // each message, and now and then by some megabytes for a snapshot. So the second look is late.
+  // Beyond a limit, message bodies are spilled to files. Memory then grows only by the metadata of
+  // each message, and occasionally by some megabytes for a snapshot. The two samples are therefore
+  // far apart.
   void waiting() {
     if (!arguments_.wants("queue_waiting")) {
       return;
@@ -322,7 +323,7 @@ class QueueBench {
   const std::string directory_;
   std::unique_ptr<QuorateStore> store_;
   uint32_t runs_ = 0;
-  double server_cpu_us_ = 0;  // of the last run, per message
+  double server_cpu_us_ = 0;  // per message, in the last run
 };
 
 }  // namespace

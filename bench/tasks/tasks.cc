@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // bench tasks: runs and workers over HTTP, on three nodes. All servers and the load share the
-// machine's cores. The bars are those of a coordinator for distributed tests that does not sync its
-// log, or higher.
+// machine's cores. The targets are at least the published results of a coordinator for distributed
+// tests that does not sync its log.
 #include <fcntl.h>
 #include <spawn.h>
 #include <sys/wait.h>
@@ -26,7 +26,7 @@ namespace {
 
 constexpr uint32_t kTaskNodes = 3;
 constexpr uint32_t kConnections = 50;
-// The pool whose name decides which group has all of this.
+// The pool's name determines the group that holds its runs and workers.
 constexpr const char* kPool = "default";
 constexpr uint64_t kBulksOfRun = 500;  // a run can have a million tasks
 
@@ -43,7 +43,7 @@ std::string tasks_body(uint64_t count) {
   return R"({"tasks":[)" + tasks + "]}";
 }
 
-// Runs this program without its output, and returns its exit code.
+// Runs `quorate` with its output discarded, and returns its exit code.
 int run_quorate(std::vector<std::string> words) {
   words.insert(words.begin(), quorate_program());
   std::vector<char*> arguments;
@@ -86,7 +86,7 @@ class TaskBench {
         store_(arguments, directory + "/tasks", kTaskNodes) {}
 
   void run() {
-    update();  // its workers would also take the tasks that the other rows leave
+    update();  // first: its workers would lease the other rows' tasks
     exec();
     submit();
     query();
@@ -96,7 +96,7 @@ class TaskBench {
   }
 
  private:
-  // Clients that know who leads go there, as ours do after their first call.
+  // Clients connect to the leader directly, as ours do after their first call.
   [[nodiscard]] uint16_t leader() const {
     return QuorateStore::http_of(store_.leader_of_name(kPool));
   }
@@ -110,7 +110,7 @@ class TaskBench {
     return json_number(store_.get("/v1/runs/" + run), field);
   }
 
-  // One command after the other, each with a process of its own that submits it and waits for it.
+  // Runs `quorate exec` repeatedly, each time as a new client process.
   void exec() {
     if (!arguments_.wants("task_exec")) {
       return;
@@ -153,7 +153,7 @@ class TaskBench {
                 {"tasks in the run", count("singles"), number});
   }
 
-  // Each worker has as many leases as it may; their results are reported one by one.
+  // Each worker leases as many tasks as it can. Their results are reported one by one.
   void update() {
     if (!arguments_.wants("task_update")) {
       return;

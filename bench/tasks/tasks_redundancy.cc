@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// bench redundancy: clusters of several sizes as coordinators of distributed tests, beside figures
-// that another such system has published. Clients use the paths of that system where it has them.
+// bench redundancy: clusters of several sizes as coordinators of distributed tests, compared with
+// the published results of another such system. Clients use that system's HTTP paths where it has
+// them.
 #include <algorithm>
 #include <cmath>
 #include <map>
@@ -19,7 +20,7 @@ namespace {
 using Published = std::map<uint32_t, double>;  // by the number of nodes
 
 constexpr uint32_t kClientsAtOnce = 50;
-constexpr const char* kHome = "default";  // the pool whose name decides which group has all of this
+constexpr const char* kHome = "default";  // the pool, which determines the group
 // The cluster accepts a million tasks in a run.
 constexpr uint64_t kTasksOfRun = 250'000;
 
@@ -68,7 +69,7 @@ class RedundancyBench {
     return QuorateStore::http_of(store_->leader_of_name(kHome));
   }
 
-  // The request must then be sent.
+  // Returns a request that submits `count` tasks. The caller must send it: it is already counted.
   std::string submission(uint64_t count) {
     const std::string run = run_of(tasks_);
     submitted_[run] += count;
@@ -79,7 +80,7 @@ class RedundancyBench {
     return http_request("POST", "/v1/runs/" + run + "/tasks", R"({"tasks":[)" + tasks + "]}");
   }
 
-  // A request that was repeated after a fault may have added its task twice.
+  // A request that was retried after a failure may have added its task twice.
   [[nodiscard]] Proof find_tasks() const {
     uint64_t found = 0;
     uint64_t expected = 0;
@@ -136,7 +137,7 @@ class RedundancyBench {
     return {median(rates), median(latencies)};
   }
 
-  // ---- what 50 clients see ----------------------------------------------------------------------
+  // ---- operations of 50 clients -----------------------------------------------------------------
 
   void measure_operations() {
     static const Comparison kLatency = {"latency", "Latency, 50 clients", "ms"};
@@ -174,7 +175,7 @@ class RedundancyBench {
             });
   }
 
-  // ---- how much more is done at a time ----------------------------------------------------------
+  // ---- batching and concurrency -----------------------------------------------------------------
 
   void measure_batches() {
     static const Comparison kGain = {"batch", "Submission in batches", "% more tasks per s",
@@ -191,7 +192,7 @@ class RedundancyBench {
     }
   }
 
-  // Compares open connections with a client that opens one for each request.
+  // Compares persistent connections with a client that opens one for each request.
   void measure_connections() {
     static const Comparison kGain = {"pool", "Connections that stay open", "% more requests per s",
                                      Better::kHigher};
@@ -242,9 +243,9 @@ class RedundancyBench {
     }
   }
 
-  // ---- what dies --------------------------------------------------------------------------------
+  // ---- failures ---------------------------------------------------------------------------------
 
-  // Seconds until one of the nodes accepts a task.
+  // Returns the seconds until one of the nodes accepts a task.
   [[nodiscard]] double until_accepted(std::vector<uint16_t> nodes) {
     const Time::time_point begin = Time::now();
     std::string request = submission(1);
@@ -254,8 +255,8 @@ class RedundancyBench {
     return micros_since(begin) / 1e6;
   }
 
-  // The median of several times in which nodes are killed, the leader first, and started again.
-  // `recovery`: also measure until they serve again.
+  // Kills `count` nodes, the leader first, and restarts them. Returns the median seconds until the
+  // others accept a task, and until the restarted nodes do.
   [[nodiscard]] std::pair<double, double> kill_and_restart(size_t count) {
     std::vector<double> gaps;
     std::vector<double> returns;
@@ -299,7 +300,7 @@ class RedundancyBench {
     add(kRecovery, "all nodes restarted", kill_and_restart(nodes_).second, {{3, 12.8}, {5, 13.5}});
   }
 
-  // The leader is silent, as behind a broken network, and comes back when another one leads.
+  // Pauses the leader, as in a network partition, and resumes it once another node leads.
   void measure_silence(const Comparison& failover, const Comparison& recovery) {
     std::vector<double> gaps;
     std::vector<double> returns;
