@@ -164,7 +164,7 @@ class TapReader final : public Reader {
     if (point.name.empty()) {
       point.name = std::to_string(point.number == 0 ? count : point.number);
     }
-    // Prefix the subtests with their parent's name. A TODO on the parent excuses their failures.
+    // Prefix the subtests with their parent's name. An expected failure excuses theirs.
     for (auto at = points_.rbegin(); at != points_.rend() && at->first > depth; ++at) {
       Report& report = at->second.report;
       at->second.name = point.name + " > " + at->second.name;
