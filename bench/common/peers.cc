@@ -2,12 +2,17 @@
 #include "bench/common/peers.h"
 
 #include <fcntl.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <poll.h>
 #include <sys/prctl.h>
+#include <sys/socket.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <array>
+#include <cerrno>
 #include <chrono>
 #include <csignal>
 #include <cstdio>
@@ -18,16 +23,126 @@
 #include <numeric>
 #include <sstream>
 #include <thread>
+#include <vector>
 
 #include "base/hash.h"
 #include "bench/common/http.h"
 #include "bench/common/link.h"
 
 namespace quorate::bench {
+
+Relay::Relay(std::chrono::milliseconds round_trip)
+    : round_trip_(round_trip), thread_([this] { run(); }) {}
+
+Relay::~Relay() {
+  ends_ = true;
+  thread_.join();
+  for (const auto& [target, listener] : listeners_) {
+    close(listener.descriptor);
+  }
+  for (const Connection& connection : connections_) {
+    close(connection.there.source);
+    close(connection.there.target);
+  }
+}
+
+uint16_t Relay::port_to(uint16_t target) {
+  const std::lock_guard lock(mutex_);
+  if (!listeners_.contains(target)) {
+    listeners_.emplace(target, listen_anywhere(SOCK_NONBLOCK));
+  }
+  return listeners_.at(target).port;
+}
+
+void Relay::run() {
+  while (!ends_) {
+    wait();
+    accept_all();
+    connections_.remove_if([this](Connection& connection) {
+      read_from(connection.there);
+      read_from(connection.back);
+      if (deliver(connection.there) && deliver(connection.back)) {
+        return false;
+      }
+      close(connection.there.source);
+      close(connection.there.target);
+      return true;
+    });
+  }
+}
+
+// The listeners are not polled, so a new connection may wait for up to 10 ms.
+void Relay::wait() {
+  Time::time_point until = Time::now() + std::chrono::milliseconds(10);
+  std::vector<pollfd> watched;
+  for (const Connection& connection : connections_) {
+    for (const Direction* const direction : {&connection.there, &connection.back}) {
+      if (!direction->has_ended) {
+        watched.push_back({direction->source, POLLIN, 0});
+      }
+      if (direction->is_blocked) {
+        watched.push_back({direction->target, POLLOUT, 0});
+      } else if (!direction->flying.empty()) {
+        until = std::min(until, direction->flying.front().first);
+      }
+    }
+  }
+  const timespec pause{0,
+                       std::max<int64_t>(std::chrono::nanoseconds(until - Time::now()).count(), 0)};
+  ppoll(watched.data(), watched.size(), &pause, nullptr);
+}
+
+void Relay::accept_all() {
+  const std::lock_guard lock(mutex_);
+  for (const auto& [port, listener] : listeners_) {
+    const int caller = accept4(listener.descriptor, nullptr, nullptr, SOCK_CLOEXEC);
+    const int called = caller < 0 ? -1 : connect_to(port);
+    if (called >= 0) {
+      const int one = 1;
+      setsockopt(caller, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one));
+      connections_.push_back({{caller, called}, {called, caller}});
+    } else if (caller >= 0) {
+      close(caller);
+    }
+  }
+}
+
+void Relay::read_from(Direction& direction) {
+  const ssize_t size = recv(direction.source, buffer_.data(), buffer_.size(), MSG_DONTWAIT);
+  if (direction.has_ended || (size < 0 && errno == EAGAIN)) {
+    return;
+  }
+  direction.has_ended = size <= 0;
+  const auto per_mille =
+      500 + prng_.between(0, 50) + (prng_.bernoulli(late_ppm_, 1'000'000) ? 2'000 : 0);
+  direction.flying.emplace_back(
+      Time::now() + round_trip_ * per_mille / 1'000,
+      buffer_.substr(0, direction.has_ended ? 0 : static_cast<size_t>(size)));
+}
+
+bool Relay::deliver(Direction& direction) {
+  direction.is_blocked = false;
+  while (!direction.flying.empty() && direction.flying.front().first <= Time::now()) {
+    std::string& bytes = direction.flying.front().second;
+    const ssize_t sent =
+        send(direction.target, bytes.data(), bytes.size(), MSG_NOSIGNAL | MSG_DONTWAIT);
+    if (bytes.empty() || (sent < 0 && errno != EAGAIN)) {
+      return false;
+    }
+    bytes.erase(0, static_cast<size_t>(std::max<ssize_t>(sent, 0)));
+    if (!bytes.empty()) {
+      direction.is_blocked = true;
+      break;
+    }
+    direction.flying.pop_front();
+  }
+  return true;
+}
+
 namespace {
 
-// Leaders move to where they are preferred once they have led for three seconds, one of a node each
-// third of a second. A client that asked before that would be at a node that forwards.
+// A leader moves to its preferred node after leading for three seconds, at three transfers per
+// second and node. A client that looked up the leader earlier would end up at a forwarding node.
 constexpr auto kBalanceBegins = std::chrono::milliseconds(3'500);
 constexpr auto kLeaderPollInterval = std::chrono::milliseconds(250);
 constexpr int kStablePolls = 5;
@@ -244,7 +359,7 @@ void QuorateStore::lose_node(uint16_t port) {
   std::filesystem::remove_all(directory_ + "/" + std::to_string(place_of(port) + 1));
 }
 
-// In the smallest size, only requests that are tried again follow a restart.
+// With --smallest, all requests after a restart are retried, so balance does not matter.
 void QuorateStore::wait_until_stable() const {
   wait_until_ready();
   if (!is_smallest_) {
@@ -348,7 +463,7 @@ std::string RabbitCluster::installed() {
   return std::filesystem::exists(server) ? server : std::string();
 }
 
-// All of its files, and its directory of node names, are of this run alone.
+// All its files and its epmd (the Erlang name server) are private to this run.
 RabbitCluster::RabbitCluster(const std::string& directory)
     : epmd_port_(std::to_string(ports_.front() + 200)) {
   const int port = ports_.front() - 1;
@@ -369,7 +484,7 @@ RabbitCluster::RabbitCluster(const std::string& directory)
         std::vector<std::string>{
             "/usr/bin/env", "HOME=" + home, "ERL_EPMD_PORT=" + epmd_port_,
             "ERL_EPMD_ADDRESS=127.0.0.1",
-            "RUNNING_UNDER_SYSTEMD=1",  // then it is one process, which can be killed
+            "RUNNING_UNDER_SYSTEMD=1",  // keeps it a single process that can be killed
             "RABBITMQ_NODENAME=" + rabbit_node(node), "RABBITMQ_NODE_IP_ADDRESS=127.0.0.1",
             "RABBITMQ_NODE_PORT=" + std::to_string(port + node),
             "RABBITMQ_DIST_PORT=" + std::to_string(port + 100 + node),
@@ -378,12 +493,12 @@ RabbitCluster::RabbitCluster(const std::string& directory)
             "RABBITMQ_ENABLED_PLUGINS_FILE=" + home + "/plugins", installed()},
         own + ".log"));
     if (node == 1) {
-      std::this_thread::sleep_for(std::chrono::seconds(2));  // it writes the cookie of all
+      std::this_thread::sleep_for(std::chrono::seconds(2));  // node 1 writes the shared cookie
     }
   }
 }
 
-// The last of its nodes leaves the process that knows their names behind.
+// epmd outlives the nodes, so it must be stopped separately.
 RabbitCluster::~RabbitCluster() {
   programs_.clear();
   (void)output_of("ERL_EPMD_PORT=" + epmd_port_ + " epmd -kill 2>/dev/null");

@@ -1,19 +1,58 @@
 // SPDX-License-Identifier: Apache-2.0
-// GtestMonitor: a GoogleTest program that runs several tests in one process.
+// GtestMonitor: monitors a GoogleTest program that runs several tests in one process.
 #pragma once
 
+#include <functional>
 #include <map>
+#include <set>
 #include <string>
+#include <string_view>
 #include <vector>
 
-#include "programs/runner/gtest_output.h"
 #include "programs/runner/monitor.h"
+#include "programs/runner/output.h"
+#include "programs/runner/plan/test.h"
 
 namespace quorate::runner {
 
+// Parses the progress lines of a GoogleTest program:
+//
+//   [ RUN      ] Suite.name
+//   whatever the test writes
+//   [       OK ] Suite.name (12 ms)
+//
+// A test's output may lack a final newline, so markers are recognized anywhere in a line. A marker
+// counts only if it is followed by the name of a requested test.
+class GtestOutput {
+ public:
+  using OnStart = std::function<void(const std::string& name)>;
+  using OnResult = std::function<void(const std::string& name, Report report)>;
+
+  GtestOutput(const std::vector<std::string>& names, OnStart on_start, OnResult on_result);
+  void add(std::string_view bytes);
+  // Returns the output since the last test started or ended.
+  [[nodiscard]] std::string rest() const { return text_.text() + line_; }
+
+ private:
+  void take_line(std::string_view line);
+  // Returns the test name at position `at`, or "" if it is not a requested test.
+  [[nodiscard]] std::string name_after(std::string_view line, size_t at) const;
+
+  const std::set<std::string, std::less<>> names_;
+  const OnStart on_start_;
+  const OnResult on_result_;
+  std::string line_;
+  Output text_;
+  std::string current_;
+};
+
+// Parses the JSON report that a GoogleTest program writes on exit, which is reliable even if a test
+// has redirected stdout. Returns the tests that ran by "Suite.name", or nothing for invalid input.
+[[nodiscard]] std::map<std::string, Report> read_gtest_report(std::string_view text);
+
 class GtestMonitor : public Monitor {
  public:
-  // The flags that select the tests of `process` and make the program write its report to
+  // Returns the command line that runs the tests of `process` and writes the report to
   // `report_path`.
   [[nodiscard]] static std::vector<std::string> words_of(const Process& process,
                                                          const std::string& report_path);

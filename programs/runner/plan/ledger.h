@@ -1,28 +1,30 @@
 // SPDX-License-Identifier: Apache-2.0
-// Ledger: every test of a run with its attempts, and the verdict that they add up to.
+// Ledger: records every test of a run with all its attempts.
 //
-// The last attempt counts. A test that failed first and passed later is flaky.
+// The last attempt determines the outcome. A test that first failed and then passed is flaky.
 #pragma once
 
 #include <array>
+#include <cstddef>
 #include <cstdint>
 #include <string>
 #include <utility>
 #include <vector>
 
+#include "base/time.h"
 #include "programs/runner/plan/test.h"
 
 namespace quorate::runner {
 
-// The position of a record in the ledger. A suite or a file of pytest has many records.
+// The index of a record in the ledger. A suite or a pytest file has one record per test.
 using RecordId = uint32_t;
 
 struct Attempt {
   Report report;
   uint32_t slot = 0;
   Instant started;
-  std::string worker = {};   // the machine of a cluster that ran it; empty: this machine
-  std::string attempt = {};  // the lease by which it ran there, such as "3-17-4711"
+  std::string worker = {};   // the worker that ran it; empty for a local run
+  std::string attempt = {};  // the cluster's attempt ID, such as "3-17-4711"
 };
 
 struct Record {
@@ -40,14 +42,13 @@ struct Record {
 
 class Ledger {
  public:
-  // By default the output of successful tests is dropped: there are thousands, and it is rarely
-  // read.
+  // By default the output of passed tests is dropped, because it is large in total and rarely read.
   explicit Ledger(uint32_t retries, bool keeps_output = false)
       : retries_(retries), keeps_output_(keeps_output) {}
 
   RecordId add(std::string name);
-  // Records an attempt. Returns whether the test is done; otherwise it must run again, which
-  // `may_retry` allows.
+  // Records an attempt. Returns true if the test is done, and false if it must be retried, which
+  // happens only with `may_retry`.
   bool close(RecordId test, Attempt attempt, bool may_retry = true);
 
   [[nodiscard]] const std::vector<Record>& records() const { return records_; }
@@ -57,7 +58,7 @@ class Ledger {
   }
   [[nodiscard]] size_t failures() const { return failures_; }
 
-  // Tests that failed or turned out to be flaky since the last call, in the order of events.
+  // Returns the tests that have failed or turned out flaky since the last call, in order.
   [[nodiscard]] std::vector<RecordId> drain_updates() { return std::exchange(updates_, {}); }
 
  private:
@@ -69,6 +70,48 @@ class Ledger {
   size_t done_ = 0;
   size_t failures_ = 0;
   size_t kept_bytes_ = 0;
+};
+
+// A test that is currently running.
+struct Running {
+  std::string name;
+  uint32_t slot = 0;
+  Instant started;
+  std::string worker = {};  // empty: this machine
+};
+
+// The state of one worker of a cluster.
+struct WorkerState {
+  std::string name;
+  uint32_t slots = 0;
+  uint32_t busy = 0;  // CPUs in use, by tasks of any run
+  bool is_lost = false;
+  Instant lost_at = {};
+  std::string address = {};  // address of its output server
+};
+
+// A read-only view of a run for display. Run implements it for local runs, Tracker for a cluster.
+class Progress {
+ public:
+  virtual ~Progress() = default;
+
+  [[nodiscard]] virtual const Ledger& ledger() const = 0;
+  // Returns whether every test has its final result.
+  [[nodiscard]] virtual bool is_complete() const = 0;
+  [[nodiscard]] virtual uint32_t slots() const = 0;
+  [[nodiscard]] virtual std::vector<Running> running() const = 0;
+  // Empty for a local run.
+  [[nodiscard]] virtual std::vector<WorkerState> workers() const { return {}; }
+  // Returns how many tests there will be, or zero if that is not known yet.
+  [[nodiscard]] virtual size_t planned() const = 0;
+  // Returns the number of pytest files and suites, whose tests are not known before they run.
+  [[nodiscard]] virtual size_t files() const = 0;
+  [[nodiscard]] virtual bool has_suites() const = 0;
+  [[nodiscard]] virtual size_t files_done() const = 0;
+  // Return the total recorded duration of the whole plan and of its remainder. Zero if too few
+  // tests have a recorded duration.
+  [[nodiscard]] virtual Duration expected() const = 0;
+  [[nodiscard]] virtual Duration expected_left(Instant now) const = 0;
 };
 
 }  // namespace quorate::runner

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "programs/worker/packed.h"
+#include "programs/worker/result_text.h"
 
 #include <zlib.h>
 
@@ -16,7 +16,7 @@ constexpr int kMemoryLevel = 8;  // zlib's default
 constexpr std::string_view kGzipMark = "\x1f\x8b";
 
 Bytef* bytes_of(const char* text) {
-  // zlib does not write to its input, but its type is not const.
+  // zlib does not modify its input, but declares it non-const.
   return reinterpret_cast<Bytef*>(const_cast<char*>(text));
 }
 
@@ -55,7 +55,7 @@ std::optional<std::string> pack_whole(std::string_view text) {
 
 std::string pack(std::string_view text) {
   std::optional<std::string> packed = pack_whole(text);
-  // Half of the limit always fits, whatever the bytes are.
+  // The loop ends: half the limit always fits, even if the text is incompressible.
   for (size_t size = std::min(text.size(), kUnpackedBytesMax); !packed;) {
     size = std::max(size / 2, kPackedBytesMax / 2);
     packed = compress(without_middle(text, size));
@@ -85,6 +85,48 @@ std::string unpack(std::string_view packed) {
   }
   inflateEnd(&stream);
   return text;
+}
+
+namespace {
+
+bool is_digit(char c) { return c >= '0' && c <= '9'; }
+
+// Returns true for a source location such as "file.cc:12".
+bool is_place(std::string_view text) {
+  const size_t colon = text.rfind(':');
+  return colon != std::string_view::npos && colon > 0 && colon + 1 < text.size() &&
+         std::all_of(text.begin() + static_cast<long>(colon) + 1, text.end(), is_digit) &&
+         text.find(' ') == std::string_view::npos;
+}
+
+}  // namespace
+
+std::string message_of(const runner::Report& report) {
+  std::string first = report.message;
+  std::replace(first.begin(), first.end(), '\n', ' ');
+  std::string text = report.place + (report.place.empty() ? "" : ": ") + first;
+  text += report.detail.empty() ? "" : "\n" + report.detail;
+  if (text.size() > kMessageBytesMax) {
+    size_t size = kMessageBytesMax;
+    while (size > 0 && (static_cast<unsigned char>(text[size]) & 0xC0U) == 0x80U) {
+      --size;  // do not split a UTF-8 character
+    }
+    text.resize(size);
+  }
+  return text;
+}
+
+void read_message(std::string_view text, runner::Report& report) {
+  const size_t end = std::min(text.find('\n'), text.size());
+  std::string_view first = text.substr(0, end);
+  report.detail = text.substr(std::min(end + 1, text.size()));
+  const size_t space = first.find(": ");
+  const std::string_view place = space == std::string_view::npos ? first : first.substr(0, space);
+  if (is_place(place)) {
+    report.place = place;
+    first.remove_prefix(std::min(place.size() + 2, first.size()));
+  }
+  report.message = first;
 }
 
 }  // namespace quorate::tasks
