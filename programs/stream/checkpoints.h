@@ -16,12 +16,53 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/status.h"
-#include "programs/stream/checkpoint_name.h"
 #include "programs/stream/load.h"
 
 namespace quorate::stream {
+
+// CheckpointName: the name of a checkpoint's file. It says which other files the checkpoint needs,
+// so that nobody has to read it before old files are deleted.
+//
+//   12-9          attempt 12, checkpoint 9, which needs no other file
+//   12-9-4        its state begins in the file of checkpoint 4
+//   12-6-4-part   likewise, and later checkpoints need this file
+//   12-6-part     the same state, after all files from 4 to 6 were joined
+//
+// On a single machine, where a job has one attempt at a time, `checkpoint` stands for its number.
+
+struct CheckpointName {
+  uint64_t attempt = 0;
+  uint64_t number = 0;
+  uint64_t first = 0;  // the checkpoint whose file begins the state; 0: this one
+  bool is_part = false;
+
+  [[nodiscard]] std::string text() const;
+  [[nodiscard]] static std::optional<CheckpointName> parse(std::string_view text);
+  bool operator==(const CheckpointName&) const = default;
+};
+
+// Returns the files that none of the `kept` ones needs, for an attempt that may delete them. It
+// knows nothing of later attempts, so it leaves their files alone.
+[[nodiscard]] std::vector<std::string> needless_files(const std::vector<std::string>& files,
+                                                      const std::vector<std::string>& kept,
+                                                      uint64_t attempt);
+
+// The file of a checkpoint: CRC32C of the rest, then the rest.
+
+[[nodiscard]] std::string framed_checkpoint(std::string_view bytes);
+// Fails if the bytes are not whole. `name`: how the error calls them.
+[[nodiscard]] Result<std::string> unframed_checkpoint(std::string_view framed,
+                                                      const std::string& name);
+
+// This follows the name of a file until the file is whole.
+inline constexpr std::string_view kDraft = ".draft";
+// When it returns, the file is whole and on the disk.
+[[nodiscard]] Status write_checkpoint_file(const std::string& path, std::string_view bytes);
+// Fails with unavailable if there is no such file here: a disk may not be mounted.
+[[nodiscard]] Result<std::string> read_checkpoint_file(const std::string& path);
 
 struct Checkpoint {
   CheckpointName name = {};

@@ -8,7 +8,7 @@
 #include "base/codec.h"
 #include "programs/stream/connectors/clock.h"
 #include "programs/stream/connectors/options.h"
-#include "programs/stream/kernel/input.h"
+#include "programs/stream/kernel/batch.h"
 
 namespace quorate::stream {
 namespace {

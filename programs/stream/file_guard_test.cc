@@ -1,5 +1,4 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "programs/stream/connectors/file_guard.h"
 
 #include <gtest/gtest.h>
 

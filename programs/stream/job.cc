@@ -2,10 +2,15 @@
 #include "programs/stream/job.h"
 
 #include <algorithm>
+#include <cstdint>
 #include <filesystem>
 #include <functional>
+#include <thread>
 #include <tuple>
+#include <utility>
+#include <vector>
 
+#include "base/codec.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/connectors/rotating_sink.h"
 #include "programs/stream/connectors/table_query.h"
@@ -13,6 +18,7 @@
 #include "programs/stream/hints.h"
 #include "programs/stream/kafka/sink.h"
 #include "programs/stream/kafka/source.h"
+#include "programs/stream/updates.h"
 
 namespace quorate::stream {
 namespace {
@@ -590,6 +596,724 @@ uint64_t Job::rows_read() const {
     rows += feed.rows();
   }
   return rows;
+}
+
+// The checkpoints of a job. Their bytes:
+//
+//   version u8, engine
+//   number of sources, of each: table, its shape, Feed::save()
+//   number of queries, of each: target, its shape, Sink::seal()
+//   StateLog::add(), whose states are Graph::save() of each query
+//
+// A shape is a text that defines the meaning of the state. A job with another script can continue
+// from the checkpoint if the common parts of both have the same shape.
+
+// Views of the bytes.
+struct Job::Image {
+  struct Source {
+    std::string_view table;
+    std::string_view shape;
+    std::string_view state;
+  };
+  struct Query {
+    std::string_view target;
+    std::string_view shape;
+    std::string_view rows;
+  };
+  std::string_view engine;
+  std::vector<Source> sources;
+  std::vector<Query> queries;
+  std::string_view log;
+  [[nodiscard]] static Result<Image> read(std::string_view bytes);
+};
+
+namespace {
+
+constexpr uint8_t kVersion = 6;
+
+std::string shape_of(const kernel::Table& table) {
+  std::string text;
+  for (const kernel::Column& column : table.columns) {
+    text += column.name + ' ' + column.type + ' ';
+  }
+  for (const auto& [option, value] : table.options) {
+    text += may_change(option) ? "" : option + '=' + value + ' ';
+  }
+  for (const kernel::Computed& column : table.computed) {
+    text += column.name + " AS " + column.expression + ' ';
+  }
+  for (const std::string& column : table.key) {
+    text += "key " + column + ' ';
+  }
+  text += table.arrival.empty() ? "" : table.arrival + " AS _arrival ";
+  return text + "by " + table.event_time;
+}
+
+// True if an operator keeps something between two batches.
+bool keeps_state(const kernel::Node& node) {
+  switch (node.kind) {
+    case kernel::Node::Kind::kSource:
+    case kernel::Node::Kind::kMap:
+    case kernel::Node::Kind::kExpand:
+    case kernel::Node::Kind::kUnion:
+    case kernel::Node::Kind::kTimed:
+    case kernel::Node::Kind::kUnique:
+    case kernel::Node::Kind::kLookup: return false;
+    default: return true;
+  }
+}
+
+// Empty: the query keeps no state, so that it may change at will.
+std::string shape_of(const kernel::Plan& plan) {
+  std::string text;
+  for (const kernel::Node& node : plan.nodes) {
+    text += std::to_string(static_cast<int>(node.kind)) + node.text;
+    for (const size_t input : node.inputs) {
+      text += ' ' + std::to_string(input);
+    }
+    text += '\n';
+  }
+  return std::any_of(plan.nodes.begin(), plan.nodes.end(), keeps_state) ? text : "";
+}
+
+}  // namespace
+
+Result<Job::Image> Job::Image::read(std::string_view bytes) {
+  Reader reader(bytes);
+  Image image;
+  if (reader.u8() != kVersion) {
+    return Status(
+        Code::kPreconditionFailed,
+        "the checkpoint was written by another release of Quorate. Begin without it, or go "
+        "on with that release");
+  }
+  image.engine = reader.bytes();
+  image.sources.resize(reader.count(3));
+  for (Image::Source& source : image.sources) {
+    for (std::string_view* const field : {&source.table, &source.shape, &source.state}) {
+      *field = reader.bytes();
+    }
+  }
+  image.queries.resize(reader.count(3));
+  for (Image::Query& query : image.queries) {
+    for (std::string_view* const field : {&query.target, &query.shape, &query.rows}) {
+      *field = reader.bytes();
+    }
+  }
+  image.log = reader.rest();
+  if (!reader.ok()) {
+    return Status(Code::kCorrupted, "the checkpoint is damaged");
+  }
+  return image;
+}
+
+// Notes what belongs to the checkpoint. Its state is written while the job goes on.
+Result<Barriers::Fill> Job::save() {
+  std::string bytes;
+  Writer writer(bytes);
+  writer.u8(kVersion);
+  writer.bytes(kernel::engine_version());
+  writer.varint(feeds_.size());
+  for (const auto& [table, feed] : feeds_) {
+    const auto state = feed.save();
+    RETURN_IF_ERROR(state);
+    writer.bytes(table);
+    writer.bytes(shape_of(tables_.at(table)));
+    writer.bytes(*state);
+  }
+  const Scope scope = log_.next();
+  std::vector<kernel::Snapshot> states;
+  writer.varint(running_.size());
+  for (const Running& query : running_) {
+    auto state = query.graph->snapshot(scope);
+    RETURN_IF_ERROR(state);
+    states.push_back(std::move(*state));
+    const auto rows = query.sink->seal();
+    RETURN_IF_ERROR(rows);
+    writer.bytes(query.statement->target);
+    writer.bytes(shape_of(*query.plan));
+    writer.bytes(*rows);
+  }
+  head_ = std::make_shared<const std::string>(std::move(bytes));
+  return Barriers::Fill([this, scope, states = std::move(states), head = head_](Checkpoint& made) {
+    std::string all;
+    for (const kernel::Snapshot& one : states) {
+      const auto state = one();
+      RETURN_IF_ERROR(state);
+      all.reserve(all.size() + state->size() + 10);
+      Writer(all).bytes(*state);
+    }
+    const std::string log = log_.add(scope, std::move(all), made.name);
+    made.bytes.reserve(head->size() + log.size());
+    made.bytes.append(*head).append(log);
+    return Status::success();
+  });
+}
+
+// New tables and queries of the script begin now. The state of those that are gone is dropped.
+Status Job::restore(const Checkpoint& checkpoint) {
+  const auto image = Image::read(checkpoint.bytes);
+  RETURN_IF_ERROR(image);
+  if (image->engine != kernel::engine_version()) {
+    return Status(Code::kPreconditionFailed,
+                  "the checkpoint was written with DuckDB " + std::string(image->engine) +
+                      ", and this engine has " + kernel::engine_version() +
+                      ". Begin without it, or go on with the release that wrote it");
+  }
+  for (const Image::Source& source : image->sources) {
+    const std::string name(source.table);
+    const auto feed = feeds_.find(name);
+    if (feed == feeds_.end()) {
+      continue;
+    }
+    if (shape_of(tables_.at(name)) != source.shape) {
+      return Status(Code::kPreconditionFailed,
+                    "the table " + name +
+                        " has changed since the checkpoint, so that its "
+                        "position does not fit. Give the new table another name");
+    }
+    RETURN_IF_ERROR(feed->second.restore(source.state));
+    RETURN_IF_ERROR(feed->second.release(source.state));
+  }
+  return restore_queries(checkpoint, *image);
+}
+
+Status Job::restore_queries(const Checkpoint& checkpoint, const Image& image) {
+  const auto read = [&](const std::string& name) -> Result<std::string> {
+    const auto bytes = checkpoint.read(name);
+    RETURN_IF_ERROR(bytes);
+    const auto other = Image::read(*bytes);
+    RETURN_IF_ERROR(other);
+    return std::string(other->log);
+  };
+  const auto states = log_.restore(image.log, checkpoint.name, read);
+  RETURN_IF_ERROR(states);
+  std::vector<Reader> readers(states->begin(), states->end());
+  std::vector<const Running*> restored;
+  for (const Image::Query& query : image.queries) {
+    std::vector<std::string_view> of_query;
+    for (Reader& reader : readers) {
+      of_query.push_back(reader.bytes());
+    }
+    const auto found = find_query(query.target, query.shape, restored);
+    RETURN_IF_ERROR(found);
+    restored.push_back(*found);
+    if (*found != nullptr) {
+      // Without a state there may still be another plan, whose times would not fit.
+      RETURN_IF_ERROR(query.shape.empty() ? Status::success() : (*found)->graph->restore(of_query));
+      RETURN_IF_ERROR((*found)->sink->resume(query.rows));
+      RETURN_IF_ERROR((*found)->at_sink((*found)->sink->put_out(query.rows)));
+    }
+  }
+  // Another script, or another job, begins with a whole state of its own.
+  const bool is_same =
+      std::equal(running_.begin(), running_.end(), restored.begin(), restored.end(),
+                 [](const Running& one, const Running* old) { return &one == old; });
+  if (!is_same || checkpoint.is_foreign) {
+    log_ = StateLog();
+    return Status::success();
+  }
+  for (const Running& query : running_) {
+    RETURN_IF_ERROR(query.graph->save(Scope::kNothing));
+  }
+  return Status::success();
+}
+
+// The query that continues the one of this target and shape; none if the target is not in use now.
+Result<const Job::Running*> Job::find_query(std::string_view target, std::string_view shape,
+                                            const std::vector<const Running*>& restored) const {
+  bool has_target = false;
+  for (const Running& query : running_) {
+    if (query.statement->target == target &&
+        std::find(restored.begin(), restored.end(), &query) == restored.end()) {
+      has_target = true;
+      if (shape_of(*query.plan) == shape) {
+        return &query;
+      }
+    }
+  }
+  if (has_target) {
+    return Status(Code::kPreconditionFailed,
+                  "the query into " + (target.empty() ? "standard output" : std::string(target)) +
+                      " has changed since the checkpoint, so that its state does not "
+                      "fit. Let it write into another table, or begin without the state");
+  }
+  return nullptr;
+}
+
+Status Job::export_state(const Checkpoint& checkpoint, const std::string& directory) {
+  parts_ = 2;  // so that no source is opened here
+  RETURN_IF_ERROR(start(true));
+  RETURN_IF_ERROR(restore(checkpoint));
+  for (const Running& query : running_) {
+    size_t number = 0;
+    for (size_t node = 0; node < query.plan->nodes.size(); ++node) {
+      for (size_t input = 0; input < query.plan->nodes[node].inputs.size(); ++input) {
+        const std::string path =
+            directory + "/" + query.statement->target + "-" + std::to_string(++number) + ".parquet";
+        RETURN_IF_ERROR(engine_->write_files({.path = path}, [&](const kernel::Visit& visit) {
+          return query.graph->show(node, input, visit);
+        }));
+      }
+    }
+  }
+  return Status::success();
+}
+
+Status Job::publish() {
+  const auto image = Image::read(*head_);
+  RETURN_IF_ERROR(image);
+  for (size_t i = 0; i < running_.size(); ++i) {
+    const Running& query = running_[i];
+    RETURN_IF_ERROR(query.at_sink(query.sink->put_out(image->queries[i].rows)));
+  }
+  for (const Image::Source& source : image->sources) {
+    RETURN_IF_ERROR(feeds_.at(std::string(source.table)).release(source.state));
+  }
+  return Status::success();
+}
+
+// REQUIRES: no checkpoint is on its way, which would change the log. If this fails, it is tried
+// again after the next checkpoint, and in the end the whole state is written at once.
+void Job::join_files() {
+  if (joining_.valid()) {
+    if (joining_.wait_for(std::chrono::seconds(0)) != std::future_status::ready) {
+      return;
+    }
+    if (const auto joined = joining_.get(); joined.ok()) {
+      log_.replace(joined->name, joined->bytes);
+    }
+  }
+  if (log_.is_long() && log_.next() == Scope::kChanges) {
+    joining_ = std::async(std::launch::async, [this, files = log_.files()] { return join(files); });
+  }
+}
+
+Result<Job::Joined> Job::join(const std::vector<CheckpointName>& files) const {
+  std::vector<std::string> states;
+  std::string head;  // of the last file, so that the new one is a checkpoint like that
+  for (const CheckpointName& file : files) {
+    const auto bytes = barriers_->store().read(file.text());
+    RETURN_IF_ERROR(bytes);
+    const auto image = Image::read(*bytes);
+    RETURN_IF_ERROR(image);
+    RETURN_IF_ERROR(StateLog::read_states(image->log, states));
+    head = bytes->substr(0, bytes->size() - image->log.size());
+  }
+  std::vector<Reader> readers(states.begin(), states.end());
+  std::string state;
+  for (const Running& query : running_) {
+    std::vector<std::string_view> of_query;
+    for (Reader& reader : readers) {
+      of_query.push_back(reader.bytes());
+    }
+    const auto joined = query.graph->join_states(of_query);
+    RETURN_IF_ERROR(joined);
+    Writer(state).bytes(*joined);
+  }
+  const CheckpointName name{
+      .attempt = barriers_->store().attempt(), .number = files.back().number, .is_part = true};
+  RETURN_IF_ERROR(barriers_->store().write(name, head + StateLog::whole(state)));
+  return Joined{name, state.size()};
+}
+
+// Between two batches: nothing is on its way between the operators. The last barrier waits until
+// all output is out.
+Status Job::barrier(bool is_last) {
+  const size_t held = held_bytes();
+  const bool is_full = held > barriers_->store().held_bytes_max();
+  const auto begin = Barriers::Clock::now();
+  const auto completed = barriers_->completed(is_last || is_full);
+  RETURN_IF_ERROR(completed);
+  if (*completed) {
+    RETURN_IF_ERROR(publish());
+  }
+  meter_.add_blocked(Barriers::Clock::now() - begin);
+  if (!is_last && !is_full && !barriers_->is_due(held > 0)) {
+    return Status::success();
+  }
+  const bool must_wait = std::any_of(running_.begin(), running_.end(), [](const Running& one) {
+    return one.graph->delays_barrier();
+  });
+  if (must_wait && !is_last && !is_full && !barriers_->is_overdue()) {
+    return Status::success();  // rows pass meanwhile
+  }
+  RETURN_IF_ERROR(update(true));
+  const auto since = Barriers::Clock::now();
+  join_files();
+  auto state = save();
+  RETURN_IF_ERROR(state);
+  Checkpoint checkpoint{
+      .name = barriers_->next(), .rows = rows_read(), .losses = losses(), .load = load()};
+  for (const auto& [table, feed] : feeds_) {
+    checkpoint.sources[table] = feed.rows();
+    const bool has_time = feed.time() != kernel::kBeginOfTime && !feed.has_ended();
+    if (has_time && (checkpoint.event_time == 0 || feed.time() < checkpoint.event_time)) {
+      checkpoint.event_time = feed.time();
+      checkpoint.slowest = table;
+    }
+  }
+  barriers_->begin(std::move(checkpoint), std::move(*state), since);
+  if (!is_last) {
+    return Status::success();
+  }
+  RETURN_IF_ERROR(barriers_->completed(true));
+  return publish();
+}
+
+// A job that reads its sources in parts (parts.h).
+namespace {
+
+// How often the job takes what the parts have. To take it costs each of them about a millisecond.
+constexpr auto kRound = std::chrono::milliseconds(20);
+// A part reads no further ahead of the job, which may wait for a sink.
+constexpr uint64_t kRowsAheadMax = 1'000'000;
+
+// How far all parts are. Those that have been silent for a while do not count, unless all have.
+Time time_of(const std::vector<PartialResult>& partials, const std::string& table) {
+  Time slowest = kernel::kEndOfTime;
+  Time latest = kernel::kBeginOfTime;
+  bool has_ended = true;
+  for (const PartialResult& partial : partials) {
+    const auto found = partial.tables.find(table);
+    if (found == partial.tables.end() || found->second.reached == kernel::kEndOfTime) {
+      continue;
+    }
+    has_ended = false;
+    latest = std::max(latest, found->second.reached);
+    slowest = found->second.is_idle ? slowest : std::min(slowest, found->second.reached);
+  }
+  return has_ended || slowest != kernel::kEndOfTime ? slowest : latest;
+}
+
+}  // namespace
+
+// Runs on the thread of the part; the job outlives it.
+class Job::Copy final : public Part {
+ public:
+  static Result<std::unique_ptr<Part>> make(const Job& whole, const Share& share) {
+    auto job = Job::make(whole.scripts_, whole.output_, whole.cluster_, nullptr, whole.allowance_);
+    RETURN_IF_ERROR(job);
+    (*job)->share_ = share;
+    (*job)->functions_->report_to(*whole.functions_);
+    RETURN_IF_ERROR((*job)->start(true));
+    for (auto& [name, feed] : (*job)->feeds_) {
+      const Feed& known = whole.feeds_.at(name);
+      feed.follow();
+      for (const std::string& position : known.positions()) {
+        RETURN_IF_ERROR(feed.has_source() ? feed.source().resume(position) : Status::success());
+      }
+      RETURN_IF_ERROR(tell(feed, known.time()));
+    }
+    const size_t held_max =
+        whole.barriers_ ? whole.barriers_->store().held_bytes_max() / share.count : SIZE_MAX;
+    return std::unique_ptr<Part>(std::make_unique<Copy>(std::move(*job), held_max));
+  }
+
+  Copy(std::unique_ptr<Job> job, size_t held_max) : job_(std::move(job)), held_max_(held_max) {}
+
+  Result<bool> work() override {
+    Feed* const next = job_->next_feed();
+    if (next == nullptr || job_->rows_read() - taken_ > kRowsAheadMax ||
+        job_->held_bytes() > held_max_) {
+      return false;
+    }
+    RETURN_IF_ERROR(next->read());
+    return true;
+  }
+
+  Result<PartialResult> collect(const Order& order) override {
+    PartialResult partial;
+    taken_ = job_->rows_read();
+    for (auto& [name, feed] : job_->feeds_) {
+      if (feed.has_source()) {
+        const auto position = feed.source().position();
+        RETURN_IF_ERROR(position);
+        const uint64_t before = std::exchange(rows_[name], feed.rows());
+        partial.tables[name] = {.position = *position,
+                                .reached = feed.reached(),
+                                .is_idle = feed.source().is_idle(),
+                                .rows = feed.rows() - before,
+                                .skipped = feed.skipped(),
+                                .lag = feed.lag(),
+                                .partitions = feed.source().partitions()};
+      }
+    }
+    for (const Running& query : job_->running_) {
+      auto state = query.graph->save_and_clear();
+      RETURN_IF_ERROR(state);
+      auto rows = query.sink->seal();
+      RETURN_IF_ERROR(rows);
+      partial.queries.emplace_back(std::move(*state), std::move(*rows));
+    }
+    partial.work = job_->take_work();
+    RETURN_IF_ERROR(obey(order));
+    return partial;
+  }
+
+ private:
+  // REQUIRES: all operators are empty, so that no window closes. Only the job itself may come to
+  // the end of time, at which a query may give a row for no rows.
+  static Status tell(Feed& feed, Time time) {
+    return time == kernel::kEndOfTime ? Status::success() : feed.advance(time);
+  }
+
+  Status obey(const Order& order) {
+    for (auto& [name, feed] : job_->feeds_) {
+      if (feed.has_source()) {
+        for (const std::string& position : order.released.at(name)) {
+          RETURN_IF_ERROR(feed.source().release(position));
+        }
+      }
+      RETURN_IF_ERROR(tell(feed, order.times.at(name)));
+    }
+    return Status::success();
+  }
+
+  const std::unique_ptr<Job> job_;
+  const size_t held_max_;                 // rows for the sinks that wait here
+  uint64_t taken_ = 0;                    // rows that the job has
+  std::map<std::string, uint64_t> rows_;  // likewise, by table
+};
+
+Status Job::read_in_parts() {
+  // A checkpoint of a job with one thread may hold a window that is closing. The operators behind
+  // it have not been told the time yet, and merge() gives them that of the parts.
+  RETURN_IF_ERROR(catch_up(nullptr));
+  Order order;
+  for (const auto& [name, feed] : feeds_) {
+    order.times[name] = feed.time();
+    order.released[name] = {};
+  }
+  const auto parts =
+      Parts::start(parts_, [this](const Share& share) { return Copy::make(*this, share); });
+  RETURN_IF_ERROR(parts);
+  while (true) {
+    const auto begin = std::chrono::steady_clock::now();
+    const auto partials = (*parts)->collect(order);
+    RETURN_IF_ERROR(partials);
+    RETURN_IF_ERROR(merge(*partials));
+    RETURN_IF_ERROR(tell_time(*partials, order));
+    if (has_ended() || is_done()) {
+      return finish();
+    }
+    RETURN_IF_ERROR(catch_up(nullptr));
+    RETURN_IF_ERROR(flush_deferred());
+    RETURN_IF_ERROR(barriers_ ? barrier(false) : Status::success());
+    const auto worked = std::chrono::steady_clock::now() - begin;
+    std::this_thread::sleep_until(begin + std::max<std::chrono::nanoseconds>(kRound, 2 * worked));
+  }
+}
+
+Status Job::merge(const std::vector<PartialResult>& partials) {
+  std::map<std::string, Feed::Progress> progress;
+  for (size_t part = 0; part < partials.size(); ++part) {
+    const PartialResult& partial = partials[part];
+    steps_.note(part, partial.work);
+    for (const auto& [name, table] : partial.tables) {
+      Feed::Progress& sum = progress[name];
+      sum.positions.push_back(table.position);
+      sum.rows += table.rows;
+      sum.skipped += table.skipped;
+      sum.lag += table.lag;
+      sum.partitions.insert(sum.partitions.end(), table.partitions.begin(), table.partitions.end());
+    }
+    for (size_t i = 0; i < running_.size(); ++i) {
+      RETURN_IF_ERROR(running_[i].at(running_[i].graph->restore({partial.queries[i].first})));
+      RETURN_IF_ERROR(running_[i].sink->absorb(partial.queries[i].second));
+    }
+  }
+  for (auto& [name, feed] : feeds_) {
+    feed.note(std::move(progress.at(name)));
+  }
+  return Status::success();
+}
+
+// Closes windows up to the times that the parts have been told, and finds the next ones.
+Status Job::tell_time(const std::vector<PartialResult>& partials, Order& order) {
+  for (auto& [name, feed] : feeds_) {
+    const Time reached = time_of(partials, name);
+    Time& told = order.times.at(name);
+    if (reached == kernel::kEndOfTime) {
+      RETURN_IF_ERROR(feed.advance(kernel::kEndOfTime));
+    } else {
+      RETURN_IF_ERROR(feed.advance(told));
+      told = std::max(told, reached);
+    }
+    // Without checkpoints, nobody goes back to what the job has.
+    order.released.at(name) = barriers_ ? feed.take_released() : feed.positions();
+  }
+  return Status::success();
+}
+
+// The part of a job that deals with results that update: their sinks and their rounds
+// (operators/rounds.h). The check of its memory comes with these rounds.
+namespace {
+
+// Rounds follow each other like this while the source has rows all the time. With checkpoints, rows
+// leave only with those, and each has a round before it.
+constexpr auto kUpdatePause = std::chrono::milliseconds(100);
+constexpr auto kUpdatePauseWithCheckpoints = std::chrono::seconds(1);
+// A slow round makes the next one wait, so that it has more rows for its cost.
+constexpr int kRestPerUpdate = 2;
+constexpr auto kMemoryPause = std::chrono::milliseconds(50);
+
+std::string_view advice_for(const kernel::Node& node) {
+  switch (node.kind) {
+    case kernel::Node::Kind::kJoin:
+      return node.is_interval ? "Join rows that are closer in time"
+                              : "Join rows that are close in time with BETWEEN, or give its tables "
+                                "the option keep";
+    case kernel::Node::Kind::kSession: return "Use a shorter gap";
+    case kernel::Node::Kind::kAggregate:
+    case kernel::Node::Kind::kQuery: return "Use shorter windows, or fewer groups";
+    default: return "Let idle keys expire with the option state_ttl of its tables";
+  }
+}
+
+std::string megabytes(uint64_t bytes) { return std::to_string(bytes / 1'000'000) + " MB"; }
+
+}  // namespace
+
+// A query whose rows update must have its table alone: it would delete the rows of others.
+Status Job::prepare(kernel::Statement& statement) const {
+  const bool is_updating = statement.plan.is_updating();
+  const auto& columns = statement.plan.columns;
+  if (is_updating && std::any_of(columns.begin(), columns.end() - 1, [](const auto& column) {
+        return column.name == kernel::kDeleted;
+      })) {
+    return Status(Code::kInvalidArgument,
+                  "the rows of this query change, so none of its columns can be named _deleted");
+  }
+  if (statement.target.empty()) {
+    return Status::success();
+  }
+  for (const kernel::Statement& other : statements_) {
+    if (other.target == statement.target && other.kind == statement.kind &&
+        (is_updating || other.plan.is_updating())) {
+      return Status(Code::kInvalidArgument,
+                    "another query writes into " + other.target +
+                        ", and the rows of one of them change. Combine them by UNION ALL");
+    }
+  }
+  const kernel::Table& target = tables_.at(statement.target);
+  return is_updating ? prepare_updates(*engine_, target, statement.plan)
+                     : prepare_final_rows(*engine_, target, statement.plan);
+}
+
+Status Job::update(bool is_seen) {
+  RETURN_IF_ERROR(check_memory());
+  const auto begin = std::chrono::steady_clock::now();
+  const auto rest = begin - updated_;
+  const bool is_full = std::any_of(running_.begin(), running_.end(),
+                                   [](const Running& one) { return one.graph->is_full(); });
+  const bool has_rested = rest >= kRestPerUpdate * update_took_;
+  const bool is_due = rest >= (barriers_ ? kUpdatePauseWithCheckpoints : kUpdatePause);
+  // Without checkpoints, the job is about to wait for rows, perhaps for ever.
+  if (!is_full && !(is_seen && !barriers_) && !(has_rested && (is_seen || is_due))) {
+    return Status::success();
+  }
+  for (const Running& one : running_) {
+    RETURN_IF_ERROR(one.at(one.graph->update()));
+  }
+  updated_ = std::chrono::steady_clock::now();
+  update_took_ = updated_ - begin;
+  return Status::success();
+}
+
+bool Job::is_done() const {
+  return std::all_of(running_.begin(), running_.end(), [](const Running& one) {
+    return one.graph->is_done() || !one.graph->has_source();
+  });
+}
+
+// DuckDB counts only a part of the state, and moves some of it to disk instead of failing.
+Status Job::check_memory() {
+  const auto now = std::chrono::steady_clock::now();
+  if (now - memory_checked_ < kMemoryPause) {
+    return Status::success();
+  }
+  memory_checked_ = now;
+  uint64_t all = 0;
+  for (const Running& one : running_) {
+    for (const size_t bytes : one.graph->bytes()) {
+      all += bytes;
+    }
+  }
+  return all > engine_->memory_limit() ? kernel::no_memory() : Status::success();
+}
+
+Status Job::blame_memory(const Status& status) const {
+  if (status.code() != Code::kResourceExhausted) {
+    return status;
+  }
+  const Running* query = nullptr;
+  const kernel::Node* node = nullptr;
+  size_t max = 0;
+  for (const Running& one : running_) {
+    const std::vector<size_t> bytes = one.graph->bytes();
+    if (const auto largest = std::max_element(bytes.begin(), bytes.end()); *largest > max) {
+      max = *largest;
+      query = &one;
+      node = &one.plan->nodes[static_cast<size_t>(largest - bytes.begin())];
+    }
+  }
+  if (query == nullptr || status.reason() != Reason::kShortOfMemory) {
+    return status;
+  }
+  return query->at(status.saying(
+      kernel::no_memory().message() + " of " + megabytes(engine_->memory_limit()) + ". The step '" +
+      shortened(node->text.substr(0, node->text.find('\n'))) + "' keeps the most, " +
+      megabytes(max) + ". " + std::string(advice_for(*node)) + ", or raise the limit"));
+}
+
+// The report of a job about itself, which goes with its checkpoints (load.h).
+namespace {
+
+// A topic may have thousands, and the report is part of an entry in the log of the cluster.
+constexpr size_t kPartitionsShown = 50;
+
+}  // namespace
+
+Load Job::load() {
+  Load load = meter_.measure(parts_);
+  for (const auto& [table, feed] : feeds_) {
+    load.lag += feed.lag();
+  }
+  load.checkpoint_time =
+      std::chrono::duration_cast<std::chrono::milliseconds>(barriers_->costs().took_last);
+  steps_.note(parts_ > 1 ? parts_ : 0, take_work());
+  load.steps = steps_.take_load(Steps::Clock::now());
+  if (!load.steps.empty()) {
+    load.partitions = slowest_partitions();
+  }
+  return load;
+}
+
+std::vector<Work> Job::take_work() {
+  std::vector<Work> work = steps_.begin_work();
+  for (auto& [table, feed] : feeds_) {
+    steps_.add_reading(table, feed.take_work(), work);
+  }
+  for (size_t i = 0; i < running_.size(); ++i) {
+    steps_.add_query(i, running_[i].graph->take_work(), running_[i].sink->take_work(), work);
+  }
+  return work;
+}
+
+std::vector<PartitionLoad> Job::slowest_partitions() const {
+  std::vector<PartitionLoad> loads;
+  for (const auto& [table, feed] : feeds_) {
+    for (const Partition& one : feed.partitions()) {
+      loads.push_back({one.name.empty() ? table : table + "/" + one.name,
+                       std::max<int64_t>(one.time, 0), one.lag});
+    }
+  }
+  std::stable_sort(loads.begin(), loads.end(), [](const auto& left, const auto& right) {
+    return left.event_time < right.event_time;
+  });
+  loads.resize(std::min(loads.size(), kPartitionsShown));
+  return loads;
 }
 
 }  // namespace quorate::stream

@@ -78,8 +78,8 @@ class Job {
   }
 
  private:
-  class Copy;    // a part of this job; job_parts.cc
-  struct Image;  // what a checkpoint holds; job_checkpoint.cc
+  class Copy;    // a part of this job
+  struct Image;  // what a checkpoint holds
   struct Running {
     // Errors of the graph name the query, and those of the sink its table.
     [[nodiscard]] Status at(const Status& status) const {
@@ -124,7 +124,7 @@ class Job {
   [[nodiscard]] Status flush();
   [[nodiscard]] Status preview(Running& query);
 
-  // job_rounds.cc
+  // Rounds.
   [[nodiscard]] Status prepare(kernel::Statement& statement) const;
   // Lets results that update have a round if it is time. `is_seen`: its rows would leave right now.
   [[nodiscard]] Status update(bool is_seen);
@@ -134,12 +134,12 @@ class Job {
   // If the status says that memory ran out: the same with the operator that needs the most.
   [[nodiscard]] Status blame_memory(const Status& status) const;
 
-  // job_parts.cc
+  // Parts.
   [[nodiscard]] Status read_in_parts();
   [[nodiscard]] Status merge(const std::vector<PartialResult>& partials);
   [[nodiscard]] Status tell_time(const std::vector<PartialResult>& partials, Order& order);
 
-  // job_checkpoint.cc
+  // Checkpoints.
   [[nodiscard]] Status barrier(bool is_last);
   [[nodiscard]] Result<Barriers::Fill> save();
   [[nodiscard]] Status restore(const Checkpoint& checkpoint);
@@ -158,7 +158,7 @@ class Job {
       std::string_view target, std::string_view shape,
       const std::vector<const Running*>& restored) const;
 
-  // job_load.cc
+  // Load.
   [[nodiscard]] Load load();
   // The work of this thread since the last call, by step.
   [[nodiscard]] std::vector<Work> take_work();

@@ -13,7 +13,7 @@
 #include <utility>
 #include <vector>
 
-#include "programs/stream/checkpoint_file.h"
+#include "programs/stream/checkpoints.h"
 #include "programs/stream/job.h"
 
 namespace quorate::stream {

@@ -22,7 +22,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "programs/stream/checkpoint_name.h"
+#include "programs/stream/checkpoints.h"
 #include "programs/stream/kernel/state.h"
 
 namespace quorate::stream {

@@ -16,8 +16,6 @@
 #include "cli/client/environment.h"
 #include "programs/stream/job.h"
 #include "programs/stream/worker/cluster_tables.h"
-#include "programs/stream/worker/export.h"
-#include "programs/stream/worker/memory.h"
 #include "programs/stream/worker/run_job.h"
 #include "programs/stream/worker/worker.h"
 

@@ -4,7 +4,7 @@
 
 #include <algorithm>
 
-#include "programs/stream/kernel/input.h"
+#include "programs/stream/kernel/batch.h"
 #include "programs/stream/running_test.h"
 
 namespace quorate::stream {

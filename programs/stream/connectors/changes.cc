@@ -4,8 +4,7 @@
 #include <algorithm>
 
 #include "base/text.h"
-#include "programs/stream/connectors/field_name.h"
-#include "programs/stream/connectors/json_scanner.h"
+#include "programs/stream/connectors/json.h"
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/connectors/table_query.h"

@@ -16,7 +16,7 @@
 #include <string_view>
 #include <vector>
 
-#include "programs/stream/connectors/json_fields.h"
+#include "programs/stream/connectors/json.h"
 #include "programs/stream/kernel/engine.h"
 
 namespace quorate::stream {

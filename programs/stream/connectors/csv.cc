@@ -3,7 +3,7 @@
 
 #include <algorithm>
 
-#include "programs/stream/connectors/field_name.h"
+#include "programs/stream/connectors/names.h"
 
 namespace quorate::stream {
 

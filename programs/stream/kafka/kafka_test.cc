@@ -6,7 +6,7 @@
 #include "programs/stream/kafka/sink.h"
 #include "programs/stream/kafka/source.h"
 #include "programs/stream/kafka/toy_brokers.h"
-#include "programs/stream/kernel/input.h"
+#include "programs/stream/kernel/batch.h"
 
 namespace quorate::stream::kafka {
 namespace {

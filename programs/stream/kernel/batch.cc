@@ -62,4 +62,180 @@ void Batch::each_text(size_t column, const std::function<void(std::string_view)>
   }
 }
 
+TextRows::TextRows(size_t columns) : chunk_(std::make_unique<duckdb::DataChunk>()) {
+  chunk_->Initialize(duckdb::Allocator::DefaultAllocator(),
+                     duckdb::vector<duckdb::LogicalType>(columns, duckdb::LogicalType::VARCHAR));
+}
+TextRows::~TextRows() = default;
+
+void TextRows::set(size_t column, size_t row, std::string_view text) {
+  duckdb::Vector& vector = chunk_->data[column];
+  duckdb::FlatVector::GetDataMutable<duckdb::string_t>(vector)[row] =
+      duckdb::string_t(text.data(), static_cast<uint32_t>(text.size()));
+  duckdb::FlatVector::ValidityMutable(vector).SetValid(row);
+}
+
+void TextRows::set_null(size_t column, size_t row) {
+  duckdb::FlatVector::SetNull(chunk_->data[column], row, true);
+}
+
+Batch TextRows::batch(size_t rows) {
+  chunk_->SetChildCardinality(rows);
+  return Batch(*chunk_);
+}
+
+std::optional<ValueRows::Type> ValueRows::type_of(std::string_view name) {
+  constexpr std::pair<std::string_view, Type> kTypes[] = {
+      {"BOOLEAN", Type::kBoolean}, {"INTEGER", Type::kInteger},     {"BIGINT", Type::kBigint},
+      {"DOUBLE", Type::kDouble},   {"TIMESTAMP", Type::kTimestamp}, {"VARCHAR", Type::kVarchar}};
+  for (const auto& [known, type] : kTypes) {
+    if (known == name) {
+      return type;
+    }
+  }
+  return std::nullopt;
+}
+
+ValueRows::ValueRows(const std::vector<Type>& types)
+    : chunk_(std::make_unique<duckdb::DataChunk>()) {
+  constexpr duckdb::LogicalTypeId kIds[] = {
+      duckdb::LogicalTypeId::BOOLEAN,   duckdb::LogicalTypeId::INTEGER,
+      duckdb::LogicalTypeId::BIGINT,    duckdb::LogicalTypeId::DOUBLE,
+      duckdb::LogicalTypeId::TIMESTAMP, duckdb::LogicalTypeId::VARCHAR};
+  duckdb::vector<duckdb::LogicalType> logical;
+  for (const Type type : types) {
+    logical.emplace_back(kIds[static_cast<size_t>(type)]);
+  }
+  chunk_->Initialize(duckdb::Allocator::DefaultAllocator(), logical);
+}
+ValueRows::~ValueRows() = default;
+
+void ValueRows::clear() {
+  for (duckdb::Vector& vector : chunk_->data) {
+    duckdb::FlatVector::ValidityMutable(vector).SetAllValid(kBatchRowsMax);
+  }
+}
+
+void* ValueRows::values(size_t column) const {
+  return duckdb::FlatVector::GetDataMutableUnsafe(chunk_->data[column]);
+}
+
+void ValueRows::set_text(size_t column, size_t row, std::string_view text) {
+  static_cast<duckdb::string_t*>(values(column))[row] =
+      duckdb::string_t(text.data(), static_cast<uint32_t>(text.size()));
+}
+
+void ValueRows::set_null(size_t column, size_t row) {
+  duckdb::FlatVector::SetNull(chunk_->data[column], row, true);
+}
+
+void ValueRows::set_valid(size_t column, size_t row) {
+  duckdb::FlatVector::ValidityMutable(chunk_->data[column]).SetValid(row);
+}
+
+Batch ValueRows::batch(size_t rows) {
+  chunk_->SetChildCardinality(rows);
+  return Batch(*chunk_);
+}
+
+NumberRows::NumberRows() : chunk_(std::make_unique<duckdb::DataChunk>()) {
+  chunk_->Initialize(duckdb::Allocator::DefaultAllocator(), {duckdb::LogicalType::BIGINT});
+}
+NumberRows::~NumberRows() = default;
+
+Batch NumberRows::batch(int64_t first, size_t rows) {
+  auto* numbers = duckdb::FlatVector::GetDataMutable<int64_t>(chunk_->data[0]);
+  for (size_t row = 0; row < rows; ++row) {
+    numbers[row] = first + static_cast<int64_t>(row);
+  }
+  chunk_->SetChildCardinality(rows);
+  return Batch(*chunk_);
+}
+
+Shape shape_of(const duckdb::LogicalType& type) {
+  Shape shape;
+  switch (type.id()) {
+    case duckdb::LogicalTypeId::STRUCT:
+      shape.kind = Shape::Kind::kObject;
+      for (const auto& [name, part] : duckdb::StructType::GetChildTypes(type)) {
+        shape.names.push_back(name.GetIdentifierName());
+        shape.parts.push_back(shape_of(part));
+      }
+      break;
+    case duckdb::LogicalTypeId::LIST:
+      shape.kind = Shape::Kind::kList;
+      shape.parts.push_back(shape_of(duckdb::ListType::GetChildType(type)));
+      break;
+    case duckdb::LogicalTypeId::ARRAY:
+      shape.kind = Shape::Kind::kList;
+      shape.parts.push_back(shape_of(duckdb::ArrayType::GetChildType(type)));
+      break;
+    case duckdb::LogicalTypeId::MAP:
+      shape.kind = Shape::Kind::kMap;
+      shape.parts.push_back(shape_of(duckdb::MapType::ValueType(type)));
+      break;
+    default: break;
+  }
+  return shape;
+}
+
+void slice(Batch& batch, size_t begin, size_t end, const std::function<void(Batch&)>& visit) {
+  duckdb::DataChunk rows;
+  rows.InitializeEmpty(batch.chunk().GetTypes());
+  rows.Slice(batch.chunk(), duckdb::SelectionVector(begin, end - begin), end - begin);
+  Batch part(rows);
+  visit(part);
+}
+
+void beside(const Batch& left, const Batch& right, const std::function<void(Batch&)>& visit) {
+  duckdb::DataChunk rows;
+  for (const Batch* const side : {&left, &right}) {
+    for (duckdb::Vector& column : side->chunk().data) {
+      rows.data.push_back(duckdb::Vector::Ref(column));
+    }
+  }
+  rows.SetCardinalityUnsafe(left.rows());
+  Batch both(rows);
+  visit(both);
+}
+
+void stamp(const Batch& batch, const std::vector<size_t>& columns, Time time,
+           const std::function<void(Batch&)>& visit) {
+  duckdb::DataChunk rows;
+  rows.InitializeEmpty(batch.chunk().GetTypes());
+  rows.Reference(batch.chunk());
+  for (const size_t column : columns) {
+    rows.data[column].Reference(duckdb::Value::TIMESTAMP(duckdb::timestamp_t(time)),
+                                duckdb::count_t(batch.rows()));
+  }
+  Batch stamped(rows);
+  visit(stamped);
+}
+
+std::vector<uint64_t> hashes(const Batch& batch, size_t column) {
+  duckdb::DataChunk& chunk = batch.chunk();
+  duckdb::Vector result(duckdb::LogicalType::HASH, chunk.size());
+  duckdb::VectorOperations::Hash(chunk.data[column], result, chunk.size());
+  duckdb::UnifiedVectorFormat format;
+  result.ToUnifiedFormat(format);
+  const auto* values = duckdb::UnifiedVectorFormat::GetData<duckdb::hash_t>(format);
+  std::vector<uint64_t> all(chunk.size());
+  for (size_t row = 0; row < all.size(); ++row) {
+    all[row] = values[format.sel->get_index(row)];
+  }
+  return all;
+}
+
+void pick(const Batch& batch, std::vector<uint32_t> rows,
+          const std::function<void(Batch&)>& visit) {
+  if (rows.empty()) {
+    return;
+  }
+  duckdb::DataChunk part;
+  part.InitializeEmpty(batch.chunk().GetTypes());
+  part.Slice(batch.chunk(), duckdb::SelectionVector(rows.data(), rows.size()), rows.size());
+  Batch picked(part);
+  visit(picked);
+}
+
 }  // namespace quorate::stream::kernel

@@ -11,8 +11,8 @@
 #include <vector>
 
 #include "base/status.h"
+#include "programs/stream/kernel/batch.h"
 #include "programs/stream/kernel/functions.h"
-#include "programs/stream/kernel/input.h"
 #include "programs/stream/kernel/plan.h"
 #include "programs/stream/kernel/row_files.h"
 

@@ -10,9 +10,9 @@
 #include <utility>
 
 #include "base/codec.h"
+#include "programs/stream/kernel/batch.h"
 #include "programs/stream/kernel/bytes.h"
 #include "programs/stream/kernel/guarded.h"
-#include "programs/stream/kernel/input.h"
 #include "programs/stream/kernel/program_body.h"
 #include "programs/stream/kernel/state.h"
 #include "programs/stream/kernel/state_table.h"

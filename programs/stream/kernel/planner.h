@@ -140,7 +140,7 @@ class Planner {
   [[nodiscard]] static Expressions names_of(duckdb::LogicalOperator& clause);
   [[nodiscard]] static Flow as_updating(Flow flow);
 
-  // ---- planner_query.cc
+  // ---- Queries over windows
 
   // The clauses whose rows this one gets. A few clauses are planned with those right below them.
   [[nodiscard]] std::vector<duckdb::LogicalOperator*> inputs_of(
@@ -187,7 +187,7 @@ class Planner {
   [[nodiscard]] std::optional<duckdb::ColumnBinding> time_order(
       const duckdb::vector<duckdb::BoundOrderByNode>& orders) const;
 
-  // ---- planner_join.cc
+  // ---- Joins
 
   // The right event time of a join is between `lower` and `upper` after the left one.
   struct Interval {
@@ -220,7 +220,7 @@ class Planner {
   // Adds the begin and end of sessions to the input; the number of the first of both columns.
   size_t add_session(const Session& session, Flow& input);
 
-  // ---- planner_aggregate.cc
+  // ---- Aggregates
 
   std::optional<Flow> aggregate(duckdb::LogicalAggregate& clause, Flow& input);
   // Tells aggregations if the query on top needs only their greatest rows.

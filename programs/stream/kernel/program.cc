@@ -5,9 +5,9 @@
 #include <duckdb/catalog/catalog_entry/scalar_function_catalog_entry.hpp>
 #include <duckdb/transaction/meta_transaction.hpp>
 
+#include "programs/stream/kernel/batch.h"
 #include "programs/stream/kernel/function_text.h"
 #include "programs/stream/kernel/guarded.h"
-#include "programs/stream/kernel/input.h"
 #include "programs/stream/kernel/program_body.h"
 
 namespace quorate::stream::kernel {

@@ -5,9 +5,9 @@
 #include <utility>
 
 #include "base/codec.h"
+#include "programs/stream/kernel/batch.h"
 #include "programs/stream/kernel/bytes.h"
 #include "programs/stream/kernel/guarded.h"
-#include "programs/stream/kernel/input.h"
 #include "programs/stream/kernel/state.h"
 
 namespace quorate::stream::kernel {

@@ -4,7 +4,7 @@
 #include <algorithm>
 
 #include "base/codec.h"
-#include "programs/stream/kernel/input.h"
+#include "programs/stream/kernel/batch.h"
 
 namespace quorate::stream {
 namespace {

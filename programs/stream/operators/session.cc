@@ -4,7 +4,7 @@
 #include <algorithm>
 
 #include "base/codec.h"
-#include "programs/stream/kernel/input.h"
+#include "programs/stream/kernel/batch.h"
 #include "programs/stream/kernel/row_files.h"
 
 namespace quorate::stream {

@@ -7,7 +7,7 @@
 #include <span>
 #include <utility>
 
-#include "programs/stream/kernel/input.h"
+#include "programs/stream/kernel/batch.h"
 
 namespace quorate::stream {
 namespace {

@@ -16,7 +16,6 @@
 
 #include "base/codec.h"
 #include "base/text.h"
-#include "programs/stream/connectors/field_name.h"
 #include "programs/stream/connectors/names.h"
 
 namespace quorate::stream {

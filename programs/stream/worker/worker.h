@@ -12,16 +12,65 @@
 #pragma once
 
 #include <chrono>
+#include <cstdint>
 #include <future>
 #include <map>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
+#include <string_view>
 
 #include "programs/stream/worker/assignment.h"
-#include "programs/stream/worker/leftovers.h"
+#include "programs/stream/worker/cluster_checkpoints.h"
 
 namespace quorate::stream {
+
+// The memory that jobs may use, and that they use.
+
+// Reads a size such as 512MB or 2GiB. The units are powers of 1024, with or without the i.
+[[nodiscard]] std::optional<uint64_t> read_memory_size(std::string_view text);
+
+// The memory of this machine, or of its container if that has less.
+[[nodiscard]] uint64_t machine_memory();
+
+// The resident memory of a process and its descendants, without files that they have mapped.
+[[nodiscard]] uint64_t memory_of(int process);
+
+// Leftovers: deletes the checkpoints of jobs that were removed from the cluster, or submitted anew.
+//
+//   PLACE/pool/job/1797994830335/12-9     the file of a checkpoint; the number is when the job was
+//                                         submitted, in milliseconds since 1970
+//
+// The cluster knows neither the files nor the place that its workers share, and other clusters may
+// keep theirs in the same place. So a worker remembers which jobs there were: only the files of
+// these are deleted when the cluster does not need them any more.
+
+class Leftovers {
+ public:
+  // The times at which jobs of each name were submitted, as texts.
+  using Jobs = std::map<std::string, std::set<std::string>>;
+
+  // Both must outlive it.
+  Leftovers(Client& client, const WorkerOptions& worker);
+
+  // Looks once. `started`: jobs that this worker got since the last call. It waits for the cluster
+  // and for the store, so it belongs on a thread of its own.
+  void clean(const Jobs& started);
+
+ private:
+  void clean(const std::string& job, std::set<std::string>& submissions);
+  // False if some of its files are needed.
+  bool clean_folder(const std::string& folder, const std::set<std::string>& needed);
+  // The file of a savepoint, or for 0 of the newest checkpoint; empty: there is none.
+  [[nodiscard]] Result<std::string> place_of(const std::string& job, uint64_t savepoint);
+
+  Client& client_;
+  const WorkerOptions& worker_;
+  const std::string folder_;  // of the pool
+  CheckpointStore store_;
+  Jobs known_;  // that the cluster had, and that may have files
+};
 
 class Worker {
  public:

@@ -1,0 +1,609 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/connectors/json.h"
+
+#include <algorithm>
+#include <bit>
+#include <charconv>
+#include <chrono>
+#include <cstring>
+#include <limits>
+
+#include "base/text.h"
+#include "programs/stream/connectors/names.h"
+
+namespace quorate::stream {
+namespace {
+
+constexpr int kDepthMax = 32;
+constexpr size_t kExactDigits = 18;  // any such number fits 64 bits
+constexpr uint64_t kOnes = 0x0101010101010101;
+constexpr uint64_t kHighBits = 0x8080808080808080;
+
+bool is_digit(char c) { return c >= '0' && c <= '9'; }
+
+// Returns the high bits of those of eight bytes that end a run of plain text: quotes, backslashes
+// and control characters. Only the lowest bit that is set can be relied upon.
+uint64_t ends_in(uint64_t bytes) {
+  const auto equal = [bytes](char c) {
+    const uint64_t zero_if_equal = bytes ^ (kOnes * static_cast<uint64_t>(c));
+    return (zero_if_equal - kOnes) & ~zero_if_equal;
+  };
+  const uint64_t is_control = (bytes - kOnes * ' ') & ~bytes;
+  return (equal('"') | equal('\\') | is_control) & kHighBits;
+}
+
+bool ends(char c) { return c == '"' || c == '\\' || static_cast<unsigned char>(c) < ' '; }
+
+void append_utf8(uint32_t code, std::string& text) {
+  if (code < 0x80) {
+    text += static_cast<char>(code);
+    return;
+  }
+  if (code < 0x800) {
+    text += static_cast<char>(0xc0 | code >> 6);
+  } else {
+    text += static_cast<char>(0xe0 | code >> 12);
+    text += static_cast<char>(0x80 | (code >> 6 & 0x3f));
+  }
+  text += static_cast<char>(0x80 | (code & 0x3f));
+}
+
+}  // namespace
+
+bool JsonScanner::read_text(std::string_view& text) {
+  const char* const begin = at_;
+  uint64_t high_bits = 0;
+  bool is_escaped = false;
+  while (true) {
+    uint64_t found = 0;
+    while (found == 0 && end_ - at_ >= 8) {
+      uint64_t bytes = 0;
+      std::memcpy(&bytes, at_, sizeof(bytes));
+      found = ends_in(bytes);
+      at_ += found == 0 ? 8 : std::countr_zero(found) / 8;
+      high_bits |= bytes;  // perhaps of bytes behind the text: then it is checked in vain
+    }
+    while (found == 0 && at_ != end_ && !ends(*at_)) {
+      high_bits |= static_cast<unsigned char>(*at_++);
+    }
+    if (at_ == end_ || (*at_ != '"' && *at_ != '\\')) {
+      return false;
+    }
+    if (*at_ == '"') {
+      break;
+    }
+    is_escaped = true;
+    if (end_ - at_ < 2) {
+      return false;
+    }
+    at_ += 2;
+  }
+  text = {begin, static_cast<size_t>(at_ - begin)};
+  ++at_;
+  if ((high_bits & kHighBits) != 0 && !is_utf8(text)) {
+    return false;
+  }
+  if (is_escaped) {
+    std::string& whole = unescaped_.emplace_back();
+    if (!unescape(text, whole)) {
+      return false;
+    }
+    text = whole;
+  }
+  return true;
+}
+
+// Pairs of surrogates and the character 0 are rare.
+bool JsonScanner::unescape(std::string_view escaped, std::string& text) const {
+  constexpr std::string_view kNames = "\"\\/bfnrt";
+  constexpr std::string_view kMeant = "\"\\/\b\f\n\r\t";
+  while (!escaped.empty()) {
+    const size_t plain = std::min(escaped.find('\\'), escaped.size());
+    text += escaped.substr(0, plain);
+    escaped.remove_prefix(plain);
+    if (escaped.empty()) {
+      break;
+    }
+    const size_t name = kNames.find(escaped[1]);
+    if (name != std::string_view::npos) {
+      text += kMeant[name];
+      escaped.remove_prefix(2);
+      continue;
+    }
+    uint32_t code = 0;
+    if (escaped[1] != 'u' || escaped.size() < 6 ||
+        std::from_chars(escaped.data() + 2, escaped.data() + 6, code, 16).ptr !=
+            escaped.data() + 6 ||
+        code == 0 || (code >= 0xd800 && code < 0xe000)) {
+      return false;
+    }
+    append_utf8(code, text);
+    escaped.remove_prefix(6);
+  }
+  return true;
+}
+
+bool JsonScanner::read_number(std::string_view& token) {
+  const char* const begin = at_;
+  const auto digits = [this] {
+    const char* const first = at_;
+    while (at_ != end_ && is_digit(*at_)) {
+      ++at_;
+    }
+    return at_ - first;
+  };
+  at_ += next() == '-' ? 1 : 0;
+  const bool begins_with_zero = next() == '0';
+  const auto whole = digits();
+  if (whole == 0 || (begins_with_zero && whole > 1)) {
+    return false;
+  }
+  if (next() == '.') {
+    ++at_;
+    if (digits() == 0) {
+      return false;
+    }
+  }
+  if (next() == 'e' || next() == 'E') {
+    ++at_;
+    at_ += next() == '-' || next() == '+' ? 1 : 0;
+    if (digits() == 0) {
+      return false;
+    }
+  }
+  token = {begin, static_cast<size_t>(at_ - begin)};
+  return true;
+}
+
+bool JsonScanner::read_integer(int64_t& number) {
+  const bool is_negative = next() == '-';
+  const char* const first = at_ + (is_negative ? 1 : 0);
+  const char* at = first;
+  uint64_t value = 0;
+  while (at != end_ && is_digit(*at)) {
+    value = value * 10 + static_cast<uint64_t>(*at++ - '0');  // too long a number is refused below
+  }
+  const auto digits = static_cast<size_t>(at - first);
+  const bool goes_on = at != end_ && (*at == '.' || *at == 'e' || *at == 'E');
+  if (digits == 0 || digits > kExactDigits || (digits > 1 && *first == '0') || goes_on) {
+    return false;
+  }
+  at_ = at;
+  number = is_negative ? -static_cast<int64_t>(value) : static_cast<int64_t>(value);
+  return true;
+}
+
+bool JsonScanner::read_double(double& number) {
+  std::string_view token;
+  return read_number(token) &&
+         std::from_chars(token.data(), token.data() + token.size(), number).ec == std::errc();
+}
+
+bool JsonScanner::skip_value(int depth) {
+  std::string_view ignored;
+  switch (next()) {
+    case '"': ++at_; return read_text(ignored);
+    case '{': return depth < kDepthMax && skip_members('}', depth + 1);
+    case '[': return depth < kDepthMax && skip_members(']', depth + 1);
+    case 't': return take_exactly("true");
+    case 'f': return take_exactly("false");
+    case 'n': return take_exactly("null");
+    default: return read_number(ignored);
+  }
+}
+
+bool JsonScanner::skip_members(char close, int depth) {
+  std::string_view ignored;
+  ++at_;  // what opens them
+  if (consume(close)) {
+    return true;
+  }
+  do {
+    if (close == '}' && !(take_exactly("\"") && read_text(ignored) && consume(':'))) {
+      return false;
+    }
+    if (!skip_value(depth)) {
+      return false;
+    }
+  } while (consume(','));
+  return consume(close);
+}
+
+using kernel::Shape;
+
+bool JsonFields::complete(std::string_view object, const Shape& shape, std::string& result) {
+  at_ = copied_ = object.data();
+  end_ = at_ + object.size();
+  result_ = &result;
+  result.clear();
+  unescaped_.clear();
+  if (next() != '{' || !read_value(shape)) {
+    return false;
+  }
+  put(end_, "");
+  return true;
+}
+
+bool JsonFields::split(std::string_view object, std::vector<Member>& fields) {
+  at_ = object.data();
+  end_ = at_ + object.size();
+  unescaped_.clear();
+  const auto add = [&](Name name) {
+    (void)next();
+    const char* const begin = at_;
+    const bool is_whole = skip_value();
+    const std::string_view value(begin, at_);
+    fields.push_back(
+        {std::string(unquoted(name)), value.substr(0, value.find_last_not_of(" \t\r\n") + 1)});
+    return is_whole && !value.empty();
+  };
+  if (next() == '{' && each_field(add) && next() == '\0' && at_ == end_) {
+    return true;
+  }
+  fields.clear();
+  return false;
+}
+
+bool JsonFields::read_value(const Shape& shape) {
+  if (shape.kind == Shape::Kind::kObject && next() == '{') {
+    return read_object(shape);
+  }
+  if (shape.kind == Shape::Kind::kMap && next() == '{') {
+    return each_field([&](Name) { return read_value(shape.parts.front()); });
+  }
+  if (shape.kind == Shape::Kind::kList && next() == '[') {
+    return read_list(shape.parts.front());
+  }
+  return skip_value();
+}
+
+// Reads the object a second time if something in it may change. Only then it is known which field
+// is meant, because the one that is spelled exactly like the type may come last.
+bool JsonFields::read_object(const Shape& shape) {
+  struct Field {
+    const char* name = nullptr;
+    bool is_exact = false;
+  };
+  std::vector<Field> fields(shape.names.size());
+  const char* const begin = at_;
+  bool is_empty = true;
+  bool may_change = false;
+  const bool is_whole = each_field([&](Name name) {
+    is_empty = false;
+    const auto [number, is_exact] = find_name(unquoted(name), shape.names);
+    if (number != FoundName::kNone &&
+        (fields[number].name == nullptr || (is_exact && !fields[number].is_exact))) {
+      fields[number] = {name.data(), is_exact};
+      may_change |= !is_exact || shape.parts[number].kind != Shape::Kind::kValue;
+    }
+    return skip_value();
+  });
+  if (!is_whole) {
+    return false;
+  }
+  at_ = may_change ? begin : at_;
+  const bool is_read = !may_change || each_field([&](Name name) {
+    const auto field = std::find_if(fields.begin(), fields.end(),
+                                    [name](const Field& one) { return one.name == name.data(); });
+    if (field == fields.end()) {
+      return skip_value();
+    }
+    const auto number = static_cast<size_t>(field - fields.begin());
+    if (!field->is_exact) {
+      put(name.data(), json_text(shape.names[number]), name.size());
+    }
+    return read_value(shape.parts[number]);
+  });
+  has_.resize(fields.size());
+  for (size_t i = 0; is_read && i < fields.size(); ++i) {
+    has_[i] = fields[i].name != nullptr;
+    if (!has_[i]) {
+      put(at_ - 1, (is_empty ? "" : ",") + json_text(shape.names[i]) + ":null");
+      is_empty = false;
+    }
+  }
+  return is_read;
+}
+
+bool JsonFields::read_list(const Shape& part) {
+  ++at_;
+  if (next() == ']') {
+    return consume(']');
+  }
+  do {
+    if (!read_value(part)) {
+      return false;
+    }
+  } while (consume(','));
+  return consume(']');
+}
+
+bool JsonFields::each_field(const std::function<bool(Name)>& visit) {
+  ++at_;
+  if (next() == '}') {
+    return consume('}');
+  }
+  do {
+    if (next() != '"') {
+      return false;
+    }
+    const char* const name = at_;
+    if (!skip_text()) {
+      return false;
+    }
+    const Name whole(name, static_cast<size_t>(at_ - name));
+    if (!consume(':') || !visit(whole)) {
+      return false;
+    }
+  } while (consume(','));
+  return consume('}');
+}
+
+// The JSON functions will check whether the value is valid.
+bool JsonFields::skip_value() {
+  size_t depth = 0;
+  while (at_ != end_) {
+    const char c = *at_;
+    const bool closes = c == '}' || c == ']';
+    if (depth == 0 && (closes || c == ',')) {
+      return true;
+    }
+    if (c == '"') {
+      if (!skip_text()) {
+        return false;
+      }
+      continue;
+    }
+    depth += c == '{' || c == '[' ? 1 : 0;
+    depth -= closes ? 1 : 0;
+    ++at_;
+  }
+  return false;
+}
+
+bool JsonFields::skip_text() {
+  const char* const begin = ++at_;
+  while ((at_ = std::find(at_, end_, '"')) != end_) {
+    const char* plain = at_++;
+    while (plain != begin && plain[-1] == '\\') {
+      --plain;
+    }
+    if ((at_ - 1 - plain) % 2 == 0) {  // otherwise the quote is escaped
+      return true;
+    }
+  }
+  return false;
+}
+
+bool JsonFields::consume(char wanted) {
+  if (next() != wanted) {
+    return false;
+  }
+  ++at_;
+  return true;
+}
+
+char JsonFields::next() {
+  while (at_ != end_ && (*at_ == ' ' || *at_ == '\t' || *at_ == '\n' || *at_ == '\r')) {
+    ++at_;
+  }
+  return at_ == end_ ? '\0' : *at_;
+}
+
+std::string_view JsonFields::unquoted(Name name) {
+  name.remove_prefix(1);
+  std::string_view text = name.substr(0, name.size() - 1);
+  if (text.find('\\') != std::string_view::npos && !JsonScanner(name, unescaped_).read_text(text)) {
+    return {};
+  }
+  return text;
+}
+
+void JsonFields::put(const char* place, std::string_view text, size_t replaced) {
+  result_->append(copied_, place);
+  result_->append(text);
+  copied_ = place + replaced;
+}
+
+std::unique_ptr<JsonRows> JsonRows::make(const std::vector<kernel::Column>& columns) {
+  std::vector<Type> types;
+  for (const kernel::Column& column : columns) {
+    const auto type = kernel::ValueRows::type_of(column.type);
+    if (!type.has_value()) {
+      return nullptr;
+    }
+    types.push_back(*type);
+  }
+  if (types.empty()) {
+    return nullptr;
+  }
+  std::unique_ptr<JsonRows> rows(new JsonRows(types));
+  for (size_t i = 0; i < types.size(); ++i) {
+    rows->names_.push_back(columns[i].name);
+    rows->fields_.push_back({types[i], rows->rows_.values(i)});
+  }
+  return rows;
+}
+
+bool JsonRows::read(std::span<const std::string_view> lines) {
+  unescaped_.clear();
+  rows_.clear();
+  for (Field& field : fields_) {
+    field.last_row = 0;
+  }
+  for (size_t row = 0; row < lines.size(); ++row) {
+    if (!read_row(lines[row], row)) {
+      return false;
+    }
+  }
+  return true;
+}
+
+void JsonRows::note_found(std::vector<bool>& found) const {
+  for (size_t i = 0; i < fields_.size(); ++i) {
+    found[i] = found[i] || fields_[i].last_row > 0;
+  }
+}
+
+bool JsonRows::read_row(std::string_view line, size_t row) {
+  JsonScanner scanner(line, unescaped_);
+  if (!scanner.consume('{')) {
+    return false;
+  }
+  if (!scanner.consume('}')) {
+    size_t place = 0;
+    do {
+      FoundName column;
+      if (!find_column(scanner, place++, column) || !scanner.consume(':') ||
+          !read_field(scanner, column, row)) {
+        return false;
+      }
+    } while (scanner.consume(','));
+    if (!scanner.consume('}')) {
+      return false;
+    }
+  }
+  for (size_t column = 0; column < fields_.size(); ++column) {
+    if (fields_[column].last_row != row + 1) {
+      rows_.set_null(column, row);
+    }
+  }
+  return scanner.is_at_end();
+}
+
+bool JsonRows::find_column(JsonScanner& scanner, size_t place, FoundName& column) {
+  if (!scanner.take_exactly("\"")) {
+    return false;
+  }
+  if (place < guesses_.size() && scanner.take_exactly(guesses_[place].name)) {
+    column = guesses_[place].column;
+    return true;
+  }
+  std::string_view name;
+  if (!scanner.read_text(name)) {
+    return false;
+  }
+  column = find_name(name, names_);
+  if (guesses_.size() <= place) {
+    guesses_.resize(place + 1);
+  }
+  // A name with escapes does not stand in the next line like this either, and is read again.
+  guesses_[place] = {std::string(name) + '"', column};
+  return true;
+}
+
+bool JsonRows::read_field(JsonScanner& scanner, FoundName column, size_t row) {
+  if (column.number == FoundName::kNone) {
+    return scanner.skip_value();
+  }
+  Field& field = fields_[column.number];
+  if (field.last_row == row + 1) {  // twice in one object
+    if (!column.is_exact) {
+      return scanner.skip_value();
+    }
+    if (field.is_exact) {
+      return false;
+    }
+    rows_.set_valid(column.number, row);
+  }
+  field.last_row = row + 1;
+  field.is_exact = column.is_exact;
+  return read_value(scanner, column.number, row);
+}
+
+bool JsonRows::read_value(JsonScanner& scanner, size_t column, size_t row) {
+  const Field& field = fields_[column];
+  if (scanner.next() == 'n') {
+    rows_.set_null(column, row);
+    return scanner.take_exactly("null");
+  }
+  switch (field.type) {
+    case Type::kBoolean: {
+      const bool value = scanner.next() == 't';
+      static_cast<bool*>(field.values)[row] = value;
+      return scanner.take_exactly(value ? "true" : "false");
+    }
+    case Type::kInteger: {
+      int64_t value = 0;
+      if (!scanner.read_integer(value) || value < std::numeric_limits<int32_t>::min() ||
+          value > std::numeric_limits<int32_t>::max()) {
+        return false;
+      }
+      static_cast<int32_t*>(field.values)[row] = static_cast<int32_t>(value);
+      return true;
+    }
+    case Type::kBigint: return scanner.read_integer(static_cast<int64_t*>(field.values)[row]);
+    case Type::kDouble: return scanner.read_double(static_cast<double*>(field.values)[row]);
+    case Type::kVarchar:
+    case Type::kTimestamp: break;
+  }
+  std::string_view text;
+  if (!scanner.take_exactly("\"") || !scanner.read_text(text)) {
+    return false;
+  }
+  if (field.type == Type::kTimestamp) {
+    return read_time(text, static_cast<kernel::Time*>(field.values)[row]);
+  }
+  rows_.set_text(column, row, text);
+  return true;
+}
+
+// 2026-01-31 23:59:59, with T instead of the space, and with up to six digits behind a point.
+bool JsonRows::read_time(std::string_view text, kernel::Time& time) {
+  constexpr size_t kDaySize = 10;
+  constexpr size_t kSize = 19;
+  constexpr size_t kFractionMax = 6;
+  const auto number = [text](size_t begin, size_t size, int64_t& value) {
+    value = 0;
+    for (size_t i = begin; i < begin + size; ++i) {
+      if (text[i] < '0' || text[i] > '9') {
+        return false;
+      }
+      value = value * 10 + (text[i] - '0');
+    }
+    return true;
+  };
+  if (text.size() < kSize || (text[kDaySize] != ' ' && text[kDaySize] != 'T') || text[13] != ':' ||
+      text[16] != ':') {
+    return false;
+  }
+  if (text.substr(0, kDaySize) != day_) {
+    int64_t year = 0;
+    int64_t month = 0;
+    int64_t day = 0;
+    if (text[4] != '-' || text[7] != '-' || !number(0, 4, year) || !number(5, 2, month) ||
+        !number(8, 2, day)) {
+      return false;
+    }
+    const std::chrono::year_month_day date(std::chrono::year(static_cast<int>(year)),
+                                           std::chrono::month(static_cast<unsigned>(month)),
+                                           std::chrono::day(static_cast<unsigned>(day)));
+    if (!date.ok()) {
+      return false;
+    }
+    day_ = text.substr(0, kDaySize);
+    day_begin_ = std::chrono::sys_days(date).time_since_epoch().count() * int64_t{86'400'000'000};
+  }
+  int64_t hour = 0;
+  int64_t minute = 0;
+  int64_t second = 0;
+  if (!number(11, 2, hour) || !number(14, 2, minute) || !number(17, 2, second) || hour > 23 ||
+      minute > 59 || second > 59) {
+    return false;
+  }
+  int64_t fraction = 0;
+  if (text.size() > kSize) {
+    const size_t digits = text.size() - kSize - 1;
+    if (text[kSize] != '.' || digits == 0 || digits > kFractionMax ||
+        !number(kSize + 1, digits, fraction)) {
+      return false;
+    }
+    for (size_t i = digits; i < kFractionMax; ++i) {
+      fraction *= 10;
+    }
+  }
+  time = day_begin_ + ((hour * 60 + minute) * 60 + second) * 1'000'000 + fraction;
+  return true;
+}
+
+}  // namespace quorate::stream
