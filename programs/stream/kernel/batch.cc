@@ -28,6 +28,7 @@ std::vector<Time> Batch::times(size_t column) const {
 
 void Batch::split(size_t column, const std::function<void(Time, Batch&)>& visit) const {
   const std::vector<Time> times = this->times(column);
+  // Fast path: usually all rows of a batch are in the same window.
   if (std::adjacent_find(times.begin(), times.end(), std::not_equal_to<>()) == times.end()) {
     if (!times.empty()) {
       Batch whole(chunk_);
@@ -98,6 +99,7 @@ std::optional<ValueRows::Type> ValueRows::type_of(std::string_view name) {
 
 ValueRows::ValueRows(const std::vector<Type>& types)
     : chunk_(std::make_unique<duckdb::DataChunk>()) {
+  // Indexed by Type.
   constexpr duckdb::LogicalTypeId kIds[] = {
       duckdb::LogicalTypeId::BOOLEAN,   duckdb::LogicalTypeId::INTEGER,
       duckdb::LogicalTypeId::BIGINT,    duckdb::LogicalTypeId::DOUBLE,

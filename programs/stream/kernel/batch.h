@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Batch: up to 2,048 rows in columns, the unit in which records travel.
+// Batch: up to 2,048 rows in columnar form, the unit that operators pass to each other. This file
+// also has the builders with which sources fill batches.
 //
 // A batch is valid until the call that passes it on returns: its producer then reuses the memory.
 // An operator that keeps rows copies them into Rows or Groups.
@@ -16,7 +17,8 @@
 
 namespace duckdb {
 class DataChunk;
-}
+struct LogicalType;
+}  // namespace duckdb
 
 namespace quorate::stream::kernel {
 
@@ -34,12 +36,12 @@ class Batch {
 
   [[nodiscard]] size_t rows() const;
   [[nodiscard]] size_t columns() const;
-  // A column of timestamps; NULL is kBeginOfTime, and so is SQL's infinity, which is no time.
+  // Returns a column of timestamps. NULL and SQL's infinity become kBeginOfTime.
   [[nodiscard]] std::vector<Time> times(size_t column) const;
   // Calls `visit` once for each distinct time of the column, with the rows that have it. Rows whose
   // time is NULL come with kBeginOfTime.
   void split(size_t column, const std::function<void(Time, Batch&)>& visit) const;
-  // The texts of a column of strings; NULL is empty.
+  // Visits each value of a string column. NULL is visited as an empty string.
   void each_text(size_t column, const std::function<void(std::string_view)>& visit) const;
 
   [[nodiscard]] duckdb::DataChunk& chunk() const { return chunk_; }
@@ -48,16 +50,7 @@ class Batch {
   duckdb::DataChunk& chunk_;
 };
 
-}  // namespace quorate::stream::kernel
-
-namespace duckdb {
-
-// Batches that sources fill by hand: texts, and counted numbers. And what JSON has for a column.
-struct LogicalType;
-}  // namespace duckdb
-
-namespace quorate::stream::kernel {
-
+// Builds batches in which all columns are VARCHAR.
 class TextRows {
  public:
   explicit TextRows(size_t columns);
@@ -66,32 +59,33 @@ class TextRows {
   // The text must outlive the use of the batch.
   void set(size_t column, size_t row, std::string_view text);
   void set_null(size_t column, size_t row);
-  // The first rows, of which each column was set.
+  // Returns the first `rows` rows. REQUIRES: every column of these rows has been set.
   [[nodiscard]] Batch batch(size_t rows);
 
  private:
   const std::unique_ptr<duckdb::DataChunk> chunk_;
 };
 
-// Typed columns that are filled through their memory.
+// Builds batches of typed columns. The caller writes directly into the memory of each column.
 class ValueRows {
  public:
-  // The C++ types of values: bool, int32_t, int64_t, double, Time; texts by set_text().
+  // The C++ types of the values are bool, int32_t, int64_t, double and Time. Use set_text() for
+  // strings.
   enum class Type : uint8_t { kBoolean, kInteger, kBigint, kDouble, kTimestamp, kVarchar };
-  // None if SQL calls another type so.
+  // Maps a SQL type name to a Type. Returns nullopt for unsupported types.
   [[nodiscard]] static std::optional<Type> type_of(std::string_view name);
 
   explicit ValueRows(const std::vector<Type>& types);
   ~ValueRows();
 
-  // For other rows: no value is NULL.
+  // Prepares for the next batch by marking all values as not NULL.
   void clear();
-  // Room for kBatchRowsMax values.
+  // Returns the array of a column, which has room for kBatchRowsMax values.
   [[nodiscard]] void* values(size_t column) const;
   // The text must outlive the use of the batch.
   void set_text(size_t column, size_t row, std::string_view text);
   void set_null(size_t column, size_t row);
-  // After set_null(): it has a value after all.
+  // Reverts set_null().
   void set_valid(size_t column, size_t row);
   [[nodiscard]] Batch batch(size_t rows);
 
@@ -99,7 +93,7 @@ class ValueRows {
   const std::unique_ptr<duckdb::DataChunk> chunk_;
 };
 
-// One column of BIGINT that counts.
+// Builds batches with one BIGINT column of consecutive numbers.
 class NumberRows {
  public:
   NumberRows();
@@ -110,13 +104,13 @@ class NumberRows {
   const std::unique_ptr<duckdb::DataChunk> chunk_;
 };
 
-// Shape: which fields the values of a SQL type have in JSON.
+// Shape: the nested structure that the values of a SQL type have in JSON.
 struct Shape {
   enum class Kind : uint8_t {
-    kValue,   // a number, a text, or whatever else has no fields that a type names
+    kValue,   // a number, a string, or any other type without named fields
     kObject,  // a STRUCT: one part for each name
-    kList,    // one part, for all values
-    kMap,     // likewise; the names are data
+    kList,    // one part, which describes all elements
+    kMap,     // one part, which describes all values; any key is allowed
   };
   Kind kind = Kind::kValue;
   std::vector<std::string> names;
@@ -124,18 +118,18 @@ struct Shape {
 };
 [[nodiscard]] Shape shape_of(const duckdb::LogicalType& type);
 
-// The rows of a batch from `begin` to before `end`, as a batch that `visit` gets.
+// Calls `visit` with the rows [begin, end) of the batch.
 void slice(Batch& batch, size_t begin, size_t end, const std::function<void(Batch&)>& visit);
 
 // Calls `visit` with the columns of both batches, which must have the same number of rows.
 void beside(const Batch& left, const Batch& right, const std::function<void(Batch&)>& visit);
-// Calls `visit` with the batch, in which all rows have this time in these columns.
+// Calls `visit` with the batch, with the given columns set to `time` in all rows.
 void stamp(const Batch& batch, const std::vector<size_t>& columns, Time time,
            const std::function<void(Batch&)>& visit);
 
-// The hashes of a column; equal values have equal ones.
+// Returns the hash of each value in a column.
 [[nodiscard]] std::vector<uint64_t> hashes(const Batch& batch, size_t column);
-// Calls `visit` with these rows of the batch, if there are any.
+// Calls `visit` with the given rows of the batch. Does nothing if `rows` is empty.
 void pick(const Batch& batch, std::vector<uint32_t> rows, const std::function<void(Batch&)>& visit);
 
 }  // namespace quorate::stream::kernel

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The number of chunks, then each in the format of DuckDB. It could write a whole collection, but
-// does so value by value.
+// Format: the number of chunks, then each chunk as DuckDB serializes it. DuckDB can also serialize
+// a whole collection, but does so value by value, which is slow.
 #include "programs/stream/kernel/bytes.h"
 
 #include <algorithm>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Collections of rows as bytes, in the format of DuckDB's own storage.
+// Serializes collections of rows, in DuckDB's own storage format.
 #pragma once
 
 #include <string>
@@ -10,9 +10,9 @@
 
 namespace quorate::stream::kernel {
 
-// Appends them, without a copy in between: a state may have gigabytes.
+// Appends the rows to `out` without an intermediate copy, since state can be gigabytes.
 void write_rows(const std::vector<const duckdb::ColumnDataCollection*>& rows, std::string& out);
-// Throws if the bytes are damaged, or hold other columns than these.
+// Throws if the bytes are corrupt or their column types differ from `types`.
 [[nodiscard]] duckdb::unique_ptr<duckdb::ColumnDataCollection> from_bytes(
     std::string_view bytes, const duckdb::vector<duckdb::LogicalType>& types);
 

@@ -21,23 +21,23 @@
 
 namespace quorate::stream::kernel {
 
-// The declaration of a stream has more than names and types: a key, computed columns, and an
-// event time. All functions throw what DuckDB throws.
+// The next functions handle what the declaration of a stream has besides names and types: a key,
+// computed columns and an event time. They throw DuckDB's exceptions.
 
-// Moves the options, the key and the expressions of computed columns into the table. The statement
-// then creates plain columns: a source computes its columns once, while DuckDB would do so in each
-// query, where they cannot be an event time.
+// Moves the options, the key and the expressions of computed columns from `info` into `table`, so
+// that the statement creates only plain columns. A source evaluates computed columns once. DuckDB
+// would evaluate them in each query, where they could not serve as the event time.
 void take_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& info, Table& table);
 
-// REQUIRES: the table has the columns of the catalogue. Adds the hidden one, and reads the options
-// that name a column or a length of time.
+// Adds the hidden column kDeleted to a changing table, and parses the options that name a column or
+// a duration. REQUIRES: `table.columns` has been filled from the catalogue.
 void complete_declaration(duckdb::ClientContext& context, Table& table);
 
 namespace {
 
 constexpr const char* kArrival = "_arrival";
 
-// A computed column can use these, besides the columns of its table.
+// The message metadata that a computed column can use besides the columns of its table.
 const std::vector<Column>& message_columns() {
   static const std::vector<Column> columns = {{"_key", "VARCHAR"},
                                               {"_timestamp", "TIMESTAMP"},
@@ -94,7 +94,7 @@ bool is_arrival(const duckdb::ParsedExpression& expression) {
          expression.Cast<duckdb::ColumnRefExpression>().GetColumnName() == kArrival;
 }
 
-// Notes which columns and which parts of a message the expression uses.
+// Records in `table` which columns and which message metadata the expression uses.
 void note_inputs(const duckdb::ParsedExpression& expression, const duckdb::ColumnList& columns,
                  Table& table) {
   duckdb::ParsedExpressionIterator::VisitExpression<duckdb::ColumnRefExpression>(
@@ -114,7 +114,8 @@ void note_inputs(const duckdb::ParsedExpression& expression, const duckdb::Colum
       });
 }
 
-// The type of the column that was computed last.
+// Returns the type of the most recently added computed column, by binding its expression over a row
+// of NULLs. Throws if the expression is not deterministic.
 duckdb::LogicalType type_of_last(duckdb::ClientContext& context, const duckdb::ColumnList& columns,
                                  const Table& table) {
   std::string row;
@@ -171,7 +172,7 @@ duckdb::LogicalType take_computed(duckdb::ClientContext& context, const duckdb::
   return type_of_last(context, columns, table);
 }
 
-// The only column in the expression of the option `watermark`.
+// Returns the name of the column that the option `watermark` refers to, or "" without the option.
 std::string event_time_of(duckdb::ClientContext& context, const Table& table) {
   const auto watermark = table.options.find("watermark");
   if (watermark == table.options.end()) {
@@ -180,7 +181,8 @@ std::string event_time_of(duckdb::ClientContext& context, const Table& table) {
   duckdb::vector<duckdb::unique_ptr<duckdb::ParsedExpression>> expressions;
   try {
     expressions = duckdb::Parser(context).ParseExpressionList(watermark->second);
-  } catch (const std::exception& error) {  // its place is that in the option
+    // rethrow without the position, which is within the option
+  } catch (const std::exception& error) {
     throw duckdb::BinderException("the option watermark of table %s: %s", table.name,
                                   duckdb::ErrorData(error).RawMessage());
   }
@@ -211,7 +213,7 @@ std::string event_time_of(duckdb::ClientContext& context, const Table& table) {
   return found->name;
 }
 
-// The value of an option that is a length of time; 0: it is not set.
+// Parses an option that is a duration, in microseconds. Returns 0 if the option is not set.
 Time option_length(const Table& table, const std::string& option, bool is_event_time) {
   const auto found = table.options.find(option);
   if (found == table.options.end()) {
@@ -256,7 +258,8 @@ void take_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& i
                           ? duckdb::ColumnDefinition(
                                 column.Name(), take_computed(context, info.columns, column, table))
                           : column.Copy());
-    } catch (const std::exception& error) {  // its place is that in another text
+      // rethrow without the position, which is not in the script
+    } catch (const std::exception& error) {
       throw duckdb::BinderException("table %s, column %s: %s", table.name,
                                     column.Name().GetIdentifierName(),
                                     duckdb::ErrorData(error).RawMessage());
@@ -285,7 +288,8 @@ void run(duckdb::Connection& connection, const std::string& sql) {
   connection.Query(sql)->ThrowIfError();
 }
 
-// Only what keeps one node for each clause; a query gets all of them when it runs.
+// Returns the optimizer rules to disable during planning: all except those that keep one plan node
+// per clause. All rules apply again when a query is executed.
 std::string optimizers_off(duckdb::Connection& connection) {
   const auto rows = connection.Query(
       "SELECT string_agg(name, ',') FROM duckdb_optimizers() WHERE name NOT IN "
@@ -294,7 +298,7 @@ std::string optimizers_off(duckdb::Connection& connection) {
   return rows->Collection().GetValue(0, 0).ToString();
 }
 
-// `begin`: where the statement begins in the script, for errors that have no place of their own.
+// `begin` is the offset of the statement in the script. It is used for errors without a position.
 std::string describe(const duckdb::ErrorData& error, std::string_view name, std::string_view script,
                      size_t begin) {
   const auto known = error.ExtraInfo().find("position");
@@ -334,8 +338,9 @@ void check_target(const Table& target) {
   }
 }
 
-// PlanCheck: sees the plan of each statement that DuckDB is about to run. To plan a statement only
-// to check it would open its files twice, and a pipe gives its rows once.
+// PlanCheck: an optimizer hook that inspects the plan of each statement that DuckDB is about to
+// run. Planning the statement separately would open its files twice, and a pipe can only be read
+// once.
 struct PlanCheck final : duckdb::OptimizerExtensionInfo {
   using Check = std::function<void(const duckdb::LogicalOperator&)>;
   explicit PlanCheck(Check function) : check(std::move(function)) {}
@@ -386,14 +391,15 @@ struct Engine::Body {
   std::string optimizers_off;
   std::map<std::string, Table> tables;
   std::map<std::string, std::vector<bool>> used;
-  // Streams, and tables that queries read. The plans refer to these very entries of the catalogue.
+  // The streams, and the tables that queries read. Plans point to these catalogue entries, so they
+  // must not be dropped or replaced.
   std::map<const duckdb::CatalogEntry*, duckdb::QualifiedName> kept;
-  bool is_ordinary = false;  // the statement that runs now may not use a stream
+  bool is_ordinary = false;  // the running statement must not use a stream
   std::function<bool(const Table&)> will_end = [](const Table&) { return false; };
   size_t macro_copies = 0;
   Outside* outside = nullptr;
   bool only_checks = false;
-  bool is_blind = false;  // it only checks, and cannot know what the next statements mean
+  bool is_blind = false;  // validation mode has stopped checking; see only_check()
 };
 
 Engine::Engine(std::unique_ptr<Body> body) : body_(std::move(body)) {}
@@ -403,7 +409,8 @@ Result<std::unique_ptr<Engine>> Engine::open() {
   std::unique_ptr<Body> body;
   RETURN_IF_ERROR(guarded([&] {
     body = std::make_unique<Body>();
-    run(body->connection, "SET threads = 1");  // a slot is one thread, and results keep an order
+    // a job slot is one thread, and row order must be stable
+    run(body->connection, "SET threads = 1");
     run(body->connection, "SET TimeZone = 'UTC'");
     run(body->connection, "SET autoinstall_known_extensions = false");
     run(body->connection, "SET delim_join_as_cte = false");  // a subquery stays below its join
@@ -434,7 +441,7 @@ duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
       inline_ctes(*planner.plan);
       duckdb::Optimizer optimizer(*planner.binder, *connection.context);
       plan = optimizer.Optimize(std::move(planner.plan));
-      inline_ctes(*plan);  // the optimizer writes mode() beside other aggregates with a new one
+      inline_ctes(*plan);  // the optimizer adds a CTE for mode() next to other aggregates
       plan = duckdb::CTEInlining(optimizer).Optimize(std::move(plan));
       plan->ResolveOperatorTypes();
       for (size_t i = 0; result != nullptr && i < planner.names.size(); ++i) {
@@ -450,7 +457,7 @@ duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
   return plan;
 }
 
-// Sets what the catalogue knows of the table.
+// Fills in the id, columns and shapes of `table` from the catalogue.
 const duckdb::CatalogEntry& Engine::Body::look_up(Table& table) {
   const duckdb::TableCatalogEntry* entry = nullptr;
   connection.context->RunFunctionInTransaction([&] {
@@ -467,9 +474,9 @@ const duckdb::CatalogEntry& Engine::Body::look_up(Table& table) {
   return *entry;
 }
 
-// `definition`: what follows the name in CREATE TABLE.
+// `definition` is the text that follows the name in CREATE TABLE.
 void Engine::Body::add_companion(const std::string& name, const std::string& definition) {
-  const auto known = tables.find(name);  // if the stream itself was replaced
+  const auto known = tables.find(name);  // exists if the stream is being replaced
   const bool replaces = known != tables.end() && known->second.is_companion;
   run(connection, std::string(replaces ? "CREATE OR REPLACE" : "CREATE") + " TABLE " +
                       duckdb::SQLIdentifier::ToString(name) + definition);
@@ -495,6 +502,8 @@ void Engine::Body::read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed,
   try {
     plan_query(parsed->Copy(), statement, live);
   } catch (const Obstacle& obstacle) {
+    // The query cannot run incrementally. Plan it again as if all inputs were bounded, so that it
+    // runs once when they end.
     statement.plan = {};
     statement.plan.obstacle = obstacle.text;
     plan_query(std::move(parsed), statement, {});
@@ -527,7 +536,7 @@ void Engine::Body::plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, S
   statement.plan.nodes = planner.run(std::move(plan));
 }
 
-// The stream of this name; null: there is none.
+// Returns the stream with this name, or null.
 const Table* Engine::Body::stream_named(const duckdb::QualifiedName& name) {
   const Table* stream = nullptr;
   connection.context->RunFunctionInTransaction([&] {
@@ -539,7 +548,7 @@ const Table* Engine::Body::stream_named(const duckdb::QualifiedName& name) {
   return stream;
 }
 
-// A stream that the plan reads or writes; null: there is none.
+// Returns any stream that the plan reads or writes, or null.
 const Table* Engine::Body::stream_in(const duckdb::LogicalOperator& plan) const {
   const Table* stream = nullptr;
   if (plan.type == duckdb::LogicalOperatorType::LOGICAL_GET) {
@@ -555,8 +564,8 @@ const Table* Engine::Body::stream_in(const duckdb::LogicalOperator& plan) const 
   return stream;
 }
 
-// A statement that runs while the script is read would find a stream empty, and lose what it writes
-// there.
+// Rejects streams in statements that execute while the script is read. Such a statement would see
+// the stream as empty, and its writes to the stream would be lost.
 void Engine::Body::check_ordinary(const duckdb::LogicalOperator& plan) const {
   if (const Table* const stream = is_ordinary ? stream_in(plan) : nullptr; stream != nullptr) {
     throw duckdb::BinderException(
@@ -574,7 +583,7 @@ void Engine::Body::keep(const duckdb::CatalogEntry& table) {
 void Engine::Body::keep_tables_of(const duckdb::LogicalOperator& plan) {
   if (plan.type == duckdb::LogicalOperatorType::LOGICAL_GET) {
     if (const auto table = plan.Cast<duckdb::LogicalGet>().GetTable();
-        table && table->IsDuckTable()) {  // others change with each transaction
+        table && table->IsDuckTable()) {  // other kinds of entries change with each transaction
       keep(*table);
     }
   }
@@ -599,7 +608,8 @@ void Engine::Body::check_kept() {
 }
 
 void Engine::Body::execute(duckdb::unique_ptr<duckdb::SQLStatement> statement) {
-  const bool is_call = statement->type == duckdb::StatementType::CALL_STATEMENT;  // for its effect
+  // its rows may be dropped
+  const bool is_call = statement->type == duckdb::StatementType::CALL_STATEMENT;
   is_ordinary = true;
   const auto result = connection.Query(std::move(statement));
   is_ordinary = false;
@@ -624,7 +634,7 @@ void Engine::Body::create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, State
   }
   if (info.on_conflict == duckdb::OnCreateConflict::IGNORE_ON_CONFLICT &&
       connection.TableInfo(info.GetQualifiedName().Name()) != nullptr) {
-    return;  // IF NOT EXISTS, and it does
+    return;  // CREATE TABLE IF NOT EXISTS, and the table exists
   }
   const duckdb::QualifiedName name = info.GetQualifiedName();
   const bool has_rows = info.Cast<duckdb::CreateTableInfo>().query != nullptr;
@@ -662,9 +672,11 @@ Statement Engine::Body::read(duckdb::unique_ptr<duckdb::SQLStatement> parsed) {
   switch (parsed->type) {
     case duckdb::StatementType::CREATE_STATEMENT: create(std::move(parsed), statement); break;
     case duckdb::StatementType::INSERT_STATEMENT:
-      stream_named(parsed->Cast<duckdb::InsertStatement>().node->qualified_name) != nullptr
-          ? read_query(std::move(parsed), statement)
-          : execute(std::move(parsed));
+      if (stream_named(parsed->Cast<duckdb::InsertStatement>().node->qualified_name) != nullptr) {
+        read_query(std::move(parsed), statement);
+      } else {
+        execute(std::move(parsed));
+      }
       break;
     case duckdb::StatementType::SELECT_STATEMENT: read_query(std::move(parsed), statement); break;
     case duckdb::StatementType::EXPLAIN_STATEMENT:
@@ -717,7 +729,8 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
       if (body_->is_blind) {
         break;
       }
-      // DuckDB would put the line into the message, and lose the place.
+      // Hide the statement's text from DuckDB. Otherwise it would quote the line in error messages
+      // and drop the position.
       const std::string own = std::exchange(statement->query, {});
       if (is_function) {
         create_function(body_->connection, std::move(functions.front()), *body_->outside);
@@ -761,7 +774,8 @@ std::vector<Node> Engine::Body::plan_connector(const std::vector<Column>& column
     list += (list.empty() ? "" : ", ") + duckdb::SQLIdentifier::ToString(column.name) + " " +
             column.type;
   }
-  // The script may have a table of this name. Meanwhile this one stands before it.
+  // The script may have a table of the same name. The temporary table shadows it until it is
+  // dropped below.
   run(connection, "CREATE TEMP TABLE " + table.name + "(" + list + ")");
   const auto forget = [&] { run(connection, "DROP TABLE temp." + table.name); };
   std::vector<Node> nodes;
@@ -811,10 +825,10 @@ std::string show_error(std::string_view message, std::string_view name, std::str
   }
   const std::string_view before = script.substr(0, position);
   const auto line = std::count(before.begin(), before.end(), '\n') + 1;
-  const size_t line_begin = before.rfind('\n') + 1;  // npos + 1 is the begin of the script
+  const size_t line_begin = before.rfind('\n') + 1;  // npos + 1 == 0 handles the first line
   const auto column = static_cast<size_t>(
       std::count_if(before.begin() + static_cast<std::ptrdiff_t>(line_begin), before.end(),
-                    [](char byte) { return (byte & 0xC0) != 0x80; }));  // characters in UTF-8
+                    [](char byte) { return (byte & 0xC0) != 0x80; }));  // counts UTF-8 characters
   const size_t line_end = std::min(script.find('\n', position), script.size());
   std::string text(name);
   text += ":" + std::to_string(line) + ":" + std::to_string(column + 1) + ": " +

@@ -22,7 +22,7 @@ bool is_in_word(char c) {
   return std::isalnum(byte) != 0 || c == '_' || byte >= 0x80;
 }
 
-// The length of $$ or $tag$ at the begin of the text; 0: there is none.
+// Returns the length of the $$ or $tag$ at the start of the text, or 0.
 size_t dollar_length(std::string_view text) {
   if (!text.starts_with('$')) {
     return 0;
@@ -33,7 +33,7 @@ size_t dollar_length(std::string_view text) {
 
 size_t comment_length(std::string_view text) {
   size_t at = 2;
-  for (int depth = 1; depth > 0 && at < text.size();) {  // they nest
+  for (int depth = 1; depth > 0 && at < text.size();) {  // comments can nest
     const int step = text.substr(at, 2) == "/*" ? 1 : text.substr(at, 2) == "*/" ? -1 : 0;
     depth += step;
     at += step == 0 ? 1 : 2;
@@ -41,7 +41,7 @@ size_t comment_length(std::string_view text) {
   return at;
 }
 
-// The length of the token or the comment at the begin of the text.
+// Returns the length of the token or comment at the start of the text.
 size_t token_length(std::string_view text) {
   const auto through = [text](std::string_view end, size_t from) {
     const size_t found = text.find(end, from);
@@ -60,7 +60,7 @@ size_t token_length(std::string_view text) {
     return through(text.substr(0, tag), tag);
   }
   size_t at = 1;
-  if (is_word(text.substr(0, 2), "e'")) {  // a text with backslashes
+  if (is_word(text.substr(0, 2), "e'")) {  // a string literal with backslash escapes
     for (at = 2; at < text.size() && text[at] != '\''; ++at) {
       at += text[at] == '\\' ? 1 : 0;
     }
@@ -91,7 +91,7 @@ class FunctionParser {
   FunctionParser(std::string_view script, Tokens tokens)
       : script_(script), rest_(tokens), last_(tokens.back()) {}
 
-  // None: it is another statement, for example a macro.
+  // Returns nullopt if this is some other statement, for example a macro.
   std::optional<FunctionText> parse() {
     if (!consume("create") || (consume("or") && !consume("replace")) || !consume("function") ||
         rest_.empty()) {
@@ -146,7 +146,8 @@ class FunctionParser {
     expect(consume(")"));
   }
 
-  // The tokens before the next of these that is outside of parentheses.
+  // Consumes and returns the text up to the first word of `ends` that is outside parentheses. The
+  // WITH in TIMESTAMP WITH TIME ZONE does not count.
   std::string until(std::initializer_list<std::string_view> ends) {
     std::string text;
     const auto is_end = [this](std::string_view end) {

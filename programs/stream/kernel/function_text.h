@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The statement that DuckDB cannot parse:
+// Parses the one statement that DuckDB's parser does not know:
 //
 //   CREATE FUNCTION name(a TYPE, ...) RETURNS TYPE LANGUAGE python [WITH (...)] AS $$ ... $$
 #pragma once
@@ -13,13 +13,13 @@
 namespace quorate::stream::kernel {
 
 struct FunctionText {
-  PythonFunction function;  // without its signature
-  std::string parameters;   // as the script has them
+  PythonFunction function;  // `signature` is not set yet
+  std::string parameters;   // as written in the script
   std::string result;
 };
 
-// Replaces each such statement by a placeholder of the same length, so that the places of all
-// errors stay right. Throws if one of them is malformed.
+// Extracts all such statements from the script. Each is replaced by a placeholder of the same
+// length, so that error positions stay correct. Throws if a statement is malformed.
 [[nodiscard]] std::deque<FunctionText> take_functions(std::string_view name, std::string& script);
 [[nodiscard]] bool is_placeholder(const duckdb::SQLStatement& statement);
 
@@ -27,7 +27,7 @@ struct FunctionText {
 void create_function(duckdb::Connection& connection, FunctionText text, Outside& outside);
 // Adds get_key() in the same way.
 void add_lookups(duckdb::Connection& connection, Outside& outside);
-// True for a function of either kind.
+// Returns true for a call of a Python function or of get_key().
 [[nodiscard]] bool runs_outside(const duckdb::BoundFunctionExpression& call);
 
 }  // namespace quorate::stream::kernel

@@ -14,7 +14,7 @@
 namespace quorate::stream::kernel {
 namespace {
 
-using Positions = std::vector<duckdb::idx_t>;  // in a vector
+using Positions = std::vector<duckdb::idx_t>;  // row indexes in a DuckDB vector
 
 struct OutsideMark final : duckdb::ScalarFunctionInfo {};
 
@@ -24,7 +24,8 @@ Positions first_positions(size_t count) {
   return positions;
 }
 
-// code_of() turns it back: a row is to blame, or else the job is restarted.
+// Turns an error into an exception that code_of() maps back to a code. Invalid input fails the job
+// permanently. Any other error may be transient, so the job is restarted.
 template <class T>
 T value_or_throw(Result<T> result) {
   if (result.ok()) {
@@ -69,7 +70,7 @@ std::string describe_type(const duckdb::LogicalType& type) {
   return "[\"" + duckdb::LogicalType(type.id()).ToString() + "\"]";
 }
 
-// Appends the NULLs of these rows, and returns where the other rows have their values.
+// Appends the null markers of these rows, and returns the positions of the non-NULL values.
 Positions write_nulls(const duckdb::UnifiedVectorFormat& format, const Positions& rows,
                       std::string& out) {
   Positions valid;
@@ -121,7 +122,8 @@ void write_column(const duckdb::RecursiveUnifiedVectorFormat& column, const Posi
   }
 }
 
-// ColumnReader fills a vector from what another process has sent, so it checks all lengths.
+// ColumnReader fills a vector from the response of a child process. That input is untrusted, so all
+// lengths are checked.
 class ColumnReader {
  public:
   explicit ColumnReader(std::string_view bytes) : rest_(bytes) {}
@@ -153,7 +155,11 @@ class ColumnReader {
     }
     Positions valid;
     for (const auto row : rows) {
-      read_bytes(1)[0] == 0 ? duckdb::FlatVector::SetNull(vector, row, true) : valid.push_back(row);
+      if (read_bytes(1)[0] == 0) {
+        duckdb::FlatVector::SetNull(vector, row, true);
+      } else {
+        valid.push_back(row);
+      }
     }
     return valid;
   }
@@ -165,6 +171,7 @@ class ColumnReader {
       lists[row] = {count, Reader(read_bytes(4)).u32()};
       count += lists[row].length;
     }
+    // Each element takes at least one byte. This bounds the allocation below.
     check(count <= rest_.size());
     duckdb::ListVector::Reserve(vector, count);
     read(duckdb::ListVector::GetChildMutable(vector), first_positions(count));
@@ -207,7 +214,7 @@ void call_python(const Outside::Call& call, duckdb::DataChunk& input, duckdb::Ve
   ColumnReader(value_or_throw(call(arguments))).read(result, rows);
 }
 
-// One request for the keys of each keyspace, in which each key is once.
+// Implements get_key() for a batch, with one request per keyspace and without duplicate keys.
 void get_keys(Outside& outside, duckdb::DataChunk& input, duckdb::Vector& result) {
   std::map<std::string, std::map<std::string, Positions>> wanted;
   for (duckdb::idx_t row = 0; row < input.size(); ++row) {
@@ -236,7 +243,8 @@ void get_keys(Outside& outside, duckdb::DataChunk& input, duckdb::Vector& result
   }
 }
 
-// A volatile function is called once for each row, and never while a query is planned.
+// Registers the function as volatile, so that DuckDB calls it once per row and never during
+// planning.
 void add_outside(duckdb::Connection& connection, duckdb::ScalarFunction function) {
   function.SetVolatile();
   function.SetFallible();
@@ -285,7 +293,8 @@ void add_python(duckdb::Connection& connection, FunctionText& text, Outside& out
 void create_function(duckdb::Connection& connection, FunctionText text, Outside& outside) {
   try {
     add_python(connection, text, outside);
-  } catch (const std::exception& error) {  // its place is that in another text
+    // rethrow without the position, which is not in the script
+  } catch (const std::exception& error) {
     throw duckdb::BinderException("function %s: %s", text.function.name,
                                   duckdb::ErrorData(error).RawMessage());
   }

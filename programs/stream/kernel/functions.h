@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Functions of SQL whose work is done outside of DuckDB: those in Python, and get_key().
+// SQL functions that are evaluated outside DuckDB: Python functions and get_key().
 //
-// A function in Python gets and returns a batch as bytes. Numbers have the byte order of this
-// machine.
+// A Python function receives and returns a serialized batch. Numbers are in native byte order.
 //
 //   arguments:  rows u32, a column for each argument
 //   result:     a column
@@ -32,11 +31,12 @@ struct PythonFunction {
   std::string signature;
   std::map<std::string, std::string> options;
   std::string source;
-  std::string script;  // its name, for tracebacks
-  size_t line = 0;     // of the script, where the source begins
+  std::string script;  // name of the script, for tracebacks
+  size_t line = 0;     // line of the script on which `source` begins
 };
 
-// Calls come from the thread that runs a query. A failure ends that query.
+// Outside: evaluates these functions for the engine. It is called on the thread that runs the
+// query, and an error fails that query.
 class Outside {
  public:
   using Call = std::function<Result<std::string>(std::string_view arguments)>;
@@ -44,7 +44,8 @@ class Outside {
 
   virtual ~Outside() = default;
   [[nodiscard]] virtual Result<Call> define(const PythonFunction& function) = 0;
-  // Returns a text in UTF-8 for each key that exists. An empty keyspace is the default one.
+  // Returns the UTF-8 value of each key, or nullopt if the key does not exist. An empty `keyspace`
+  // selects the default keyspace.
   [[nodiscard]] virtual Result<Values> look_up(const std::string& keyspace,
                                                const std::vector<std::string>& keys) = 0;
 };

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// A DISTINCT aggregate has a table of its own, whose keys are the group and the value: each value
-// is there once, however many panes and workers saw it. finish() feeds it to the function.
+// Each DISTINCT aggregate has its own table, keyed by group and value. So a value is stored once,
+// however many panes and threads have seen it. finish() feeds these values to the function.
 //
-// Rows go into small tables, so that a checkpoint finds there what has changed. At a barrier the
-// operator gets new ones. The thread that writes the snapshot merges the others into the large
-// tables, so that the operator need not wait. A window that closes earlier does so itself.
+// New rows go into small "fresh" tables, which hold exactly the changes since the last checkpoint.
+// A barrier swaps them for empty ones. The thread that writes the snapshot merges the old fresh
+// tables into the large "saved" tables, so the operator does not wait. If a window closes before
+// that, the operator does the merge itself.
 #include <algorithm>
 #include <mutex>
 #include <utility>
@@ -23,7 +24,7 @@ namespace {
 using duckdb::DataChunk;
 using duckdb::idx_t;
 
-// Makes `target` show columns of `source`.
+// Makes the columns of `target` reference those of `source`, starting at column `first`.
 void refer(DataChunk& target, DataChunk& source, size_t first) {
   for (idx_t column = 0; column < target.ColumnCount(); ++column) {
     target.data[column].Reference(source.data[first + column]);
@@ -33,6 +34,7 @@ void refer(DataChunk& target, DataChunk& source, size_t first) {
 
 void write_table(const StateTable::Collections& rows, std::string& out) {
   const size_t begin = out.size();
+  // Reserve space for the length, which is filled in below.
   Writer(out).u64(0);
   std::vector<const duckdb::ColumnDataCollection*> views;
   for (const auto& some : rows) {
@@ -108,7 +110,7 @@ Status visit_states(StateTable& table, const Visit& visit) {
   return Status::success();
 }
 
-// Keeps the rows for which the filter of the function, a column of the arguments, is true.
+// Applies the FILTER clause of an aggregate to `rows`. Its result is a column of `arguments`.
 void select_rows(const duckdb::BoundAggregateExpression& function, DataChunk& arguments,
                  DataChunk& rows) {
   if (!function.GetFilter()) {
@@ -147,9 +149,9 @@ Rows results_of(const Aggregation& aggregation) {
 // Changes: the tables that were filled between two barriers.
 struct Groups::Changes {
   Tables tables;
-  Scope scope = Scope::kNothing;  // of the snapshot
+  Scope scope = Scope::kNothing;  // what the snapshot must contain
   bool is_first = false;
-  std::string bytes = {};  // of the snapshot, once it is written
+  std::string bytes = {};  // the serialized snapshot, set by merge_changes()
 };
 
 struct Groups::Saved {
@@ -158,9 +160,9 @@ struct Groups::Saved {
   const bool is_shared;
   std::mutex mutex;  // guards all below
   Tables tables;
-  std::vector<std::shared_ptr<Changes>> changes = {};  // that are not in the tables
+  std::vector<std::shared_ptr<Changes>> changes = {};  // not yet merged into `tables`
 
-  // Writes the snapshots that nobody has asked for yet, and merges their changes.
+  // Serializes each pending snapshot, and merges its changes into `tables`.
   void merge_changes();
   void absorb(Tables& fresh);
   // Merges everything into the hash tables.
@@ -249,7 +251,7 @@ void Groups::Saved::absorb(Tables& fresh) {
   }
 }
 
-// The fresh groups come last, because first() and list() go by the order.
+// The fresh groups are merged last, because first() and list() depend on row order.
 void Groups::Saved::gather(Tables& fresh) {
   merge_changes();
   tables.main->gather();
@@ -263,6 +265,7 @@ void Groups::Saved::gather(Tables& fresh) {
 
 void Groups::Saved::merge_changes() {
   for (const std::shared_ptr<Changes>& one : std::exchange(changes, {})) {
+    // An incremental snapshot is serialized before the merge, a full snapshot after it.
     if (one->scope == Scope::kChanges) {
       one->bytes = to_bytes(one->tables, one->is_first);
     }
@@ -333,8 +336,8 @@ Status Groups::divide() {
   });
 }
 
-// The main table, then those of the DISTINCT aggregates, each behind its length; nothing if
-// there are no groups.
+// Format: the flag `is_whole`, then the main table and those of the DISTINCT aggregates, each with
+// a length prefix. The tables are omitted if there are no groups.
 std::string Groups::to_bytes(const Tables& tables, bool is_whole) {
   std::string bytes;
   Writer(bytes).boolean(is_whole);
@@ -366,6 +369,7 @@ Snapshot Groups::snapshot(Scope scope) {
 
 Status Groups::import(const Pieces& pieces) {
   return guarded([&] {
+    // Start at the last full piece, which supersedes all earlier ones.
     const auto is_whole = [](std::string_view piece) { return piece.starts_with('\1'); };
     auto piece = std::find_if(pieces.rbegin(), pieces.rend(), is_whole).base();
     for (piece -= piece == pieces.begin() ? 0 : 1; piece != pieces.end(); ++piece) {
@@ -400,6 +404,7 @@ Status Groups::gather() {
 StateTable& Groups::complete(const Select& select) {
   saved_->gather(fresh_);
   Tables& all = saved_->tables;
+  // An aggregate without GROUP BY returns one row even if it had no input.
   if (aggregation_->without_keys && all.main->empty()) {
     DataChunk keys;
     keys.Initialize(aggregation_->context, aggregation_->keys);
@@ -428,7 +433,11 @@ StateTable& Groups::complete(const Select& select) {
     };
     all.distinct[i]->scan({}, [&](DataChunk& rows, DataChunk&) {
       Batch values(rows);
-      select ? pick(values, select(i, values), count) : count(values);
+      if (select) {
+        pick(values, select(i, values), count);
+      } else {
+        count(values);
+      }
       return true;
     });
   }

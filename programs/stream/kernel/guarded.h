@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// No exception leaves this folder: guarded() runs a function, and turns what DuckDB throws in it
-// into a Status.
+// guarded() runs a function and converts DuckDB's exceptions into a Status. No exception may leave
+// this folder.
 #pragma once
 
 #include <utility>
@@ -11,8 +11,8 @@
 
 namespace quorate::stream::kernel {
 
-// Memory and disks may have room later, or on another machine. All else is a mistake in the query
-// or in its data, and stays one.
+// Memory and I/O errors may go away on a retry or on another machine. Any other error is caused by
+// the query or its data, and is permanent.
 [[nodiscard]] inline Code code_of(const duckdb::ErrorData& error) {
   switch (error.Type()) {
     case duckdb::ExceptionType::OUT_OF_MEMORY: return Code::kResourceExhausted;
@@ -21,7 +21,7 @@ namespace quorate::stream::kernel {
   }
 }
 
-// Another machine may have the file or the extension that is missing here.
+// Returns true if the error may not occur on another machine, such as a missing file or extension.
 [[nodiscard]] inline bool is_of_this_machine(const duckdb::ErrorData& error) {
   switch (error.Type()) {
     case duckdb::ExceptionType::IO:

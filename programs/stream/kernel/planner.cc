@@ -56,8 +56,9 @@ bool is_known_clause(LogicalOperatorType type) {
   return std::find(std::begin(kKnown), std::end(kKnown), type) != std::end(kKnown);
 }
 
-// True for the filter of a window, which reports what it leaves out. Within a correlated subquery
-// or a CTE, it may need rows of the clauses `above`, and must stay in one query with them.
+// Returns true for the filter by which a window function drops rows without a timestamp. It needs
+// an operator of its own, which counts these rows. The exception is a filter within a correlated
+// subquery or a CTE: it may depend on the clauses `above`, and must stay in one query with them.
 bool counts_timeless_rows(const LogicalOperator& clause,
                           const std::vector<LogicalOperator*>& above) {
   using enum LogicalOperatorType;
@@ -92,13 +93,14 @@ std::vector<Node> Planner::run(duckdb::unique_ptr<LogicalOperator> plan) {
     node.inputs = {flow.node};
     node.result = format_of(plan->types);
     node.is_updating = true;
-  } else if (flow.node + 1 != nodes_.size()) {  // known before: it must be the last
+    // an existing node was reused, but the result must be the last node
+  } else if (flow.node + 1 != nodes_.size()) {
     map(flow.node, {}, columns_of(flow), "result");
   }
   return std::move(nodes_);
 }
 
-// A query may run often, each time from a copy of its plan.
+// A query runs many times, each time from a copy of its plan, so all scans must be copyable.
 void Planner::check(const LogicalOperator& clause) const {
   switch (clause.type) {
     case LogicalOperatorType::LOGICAL_INSERT:
@@ -160,22 +162,26 @@ void Planner::cut_inputs(LogicalOperator& clause) {
 }
 
 std::optional<Planner::Flow> Planner::choose(LogicalOperator& clause) {
+  // `open` are the inputs that read a stream but have no operator yet.
   std::vector<LogicalOperator*> open = inputs_of(clause);
   std::erase_if(open, [this](const auto* one) { return flows_.contains(one) || is_fixed(*one); });
   if (auto flow = open.empty() ? make(clause) : std::nullopt) {
     return flow;
   }
   const bool needs_operator = counts_timeless_rows(clause, path_);
+  // If the clause can run per window, leave it to a query that an ancestor creates.
   if (!needs_operator && apart(clause)) {
     return std::nullopt;
   }
-  // An aggregate such as list() goes by an ORDER BY below it, so both stay in one query.
+  // An aggregate such as list() depends on an ORDER BY below it, so both stay in one query.
   const bool is_aggregate = clause.type == LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY;
   if (!needs_operator && !is_live(clause) &&
       std::any_of(open.begin(), open.end(),
                   [&](LogicalOperator* one) { return is_aggregate || !apart(*one); })) {
     return std::nullopt;
   }
+  // The clause cannot be in one query with its inputs. Make them queries of their own, and try
+  // again.
   for (LogicalOperator* const input : open) {
     flows_[input] = close(*input);
   }
@@ -187,7 +193,7 @@ std::optional<Planner::Flow> Planner::choose(LogicalOperator& clause) {
   if (flow || !is_live(clause)) {
     return flow;
   }
-  // A fixed table that no lookup can read is a stream which ends at once.
+  // A fixed table that cannot be read by a lookup is treated as a stream that ends immediately.
   for (LogicalOperator* const input : inputs_of(clause)) {
     if (!flows_.contains(input)) {
       flows_[input] = close(*input);
@@ -201,7 +207,8 @@ std::optional<Planner::Flow> Planner::make(LogicalOperator& clause) {
   using enum LogicalOperatorType;
   const std::vector<LogicalOperator*> inputs = inputs_of(clause);
   const auto first = inputs.empty() ? flows_.end() : flows_.find(inputs[0]);
-  // To take a row back, an operator without state must compute the same row again.
+  // A stateless operator can only retract a row if it computes the same row again, which a volatile
+  // expression does not.
   if (const auto flows = flows_below(clause);
       is_volatile(clause) &&
       std::any_of(flows.begin(), flows.end(), [](const Flow* one) { return one->is_updating(); })) {
@@ -242,7 +249,7 @@ std::optional<Planner::Flow> Planner::make_waiting(LogicalOperator& clause) {
     case LogicalOperatorType::LOGICAL_WINDOW:
     case LogicalOperatorType::LOGICAL_ORDER_BY: return over(clause);
     case LogicalOperatorType::LOGICAL_LIMIT: return limit(clause.Cast<duckdb::LogicalLimit>());
-    case LogicalOperatorType::LOGICAL_COMPARISON_JOIN: return join(clause);  // unlike windows
+    case LogicalOperatorType::LOGICAL_COMPARISON_JOIN: return join(clause);  // windows differ
     default: return std::nullopt;
   }
 }
@@ -275,6 +282,8 @@ Planner::Flow Planner::source(duckdb::LogicalGet& scan) {
     flow.node = map(source, {}, std::move(columns), "columns");
     return flow;
   }
+  // A changing table goes through an upsert node, which also needs the key columns and the deletion
+  // flag, even if the query does not use them.
   Flow rows = flow;
   for (size_t column = 0; column + 1 < table.columns.size(); ++column) {
     if (std::count(table.key.begin(), table.key.end(), table.columns[column].name) > 0) {
@@ -351,7 +360,7 @@ Planner::Flow Planner::project(duckdb::LogicalProjection& clause, Flow& input) {
     if (session && expression.Equals(session->key)) {
       times_.set(flow.columns[i], {TimeColumn::Kind::kKey, 0, 0});
     } else if (const auto time = times_.of(expression)) {
-      // Rows wait for the end of their session, while their other windows close.
+      // Rows are held until their session ends. Their other windows may close meanwhile.
       times_.set(flow.columns[i], session ? TimeColumn{TimeColumn::Kind::kLater, 0, 0} : *time);
     }
   }
@@ -363,8 +372,8 @@ Planner::Flow Planner::project(duckdb::LogicalProjection& clause, Flow& input) {
   return flow;
 }
 
-// UNNEST makes a row for each element. Where hop() has written it, a row gets the name of its pane
-// instead, and is counted once.
+// UNNEST normally emits a row per element. For the UNNEST that hop() generates, each row is only
+// tagged with its pane, so that it is aggregated once instead of once per window.
 std::optional<Planner::Flow> Planner::panes(duckdb::LogicalUnnest& clause, Flow& input) {
   if (clause.expressions.size() != 1) {
     return std::nullopt;
@@ -374,7 +383,7 @@ std::optional<Planner::Flow> Planner::panes(duckdb::LogicalUnnest& clause, Flow&
   if (!time || !time->names_window()) {
     return std::nullopt;
   }
-  expand(input);  // rows have the panes of only one window at a time
+  expand(input);  // a flow can be in the panes of only one sliding window
   Flow flow{0, clause.GetColumnBindings(), clause.types};
   time->window = flow.columns.back().ToString();
   Expressions columns = columns_of(input);
@@ -408,9 +417,10 @@ std::optional<Planner::Flow> Planner::unite(duckdb::LogicalSetOperation& clause)
   if (is_updating) {
     return as_updating(flow);
   }
+  // A column stays a time column only if it is of the same kind and size in all inputs.
   for (size_t i = 0; i < flow.columns.size(); ++i) {
     auto time = times_.of(inputs[0].columns[i]);
-    // Each input gives its sessions at other moments, so a union has no whole ones.
+    // The inputs emit their sessions at different times, so the sessions of a union are incomplete.
     bool same = time && !time->names_session() && time->kind != TimeColumn::Kind::kKey;
     for (size_t input = 1; same && input < inputs.size(); ++input) {
       const auto other = times_.of(inputs[input].columns[i]);
@@ -557,12 +567,13 @@ size_t Planner::Flow::add(const duckdb::ColumnBinding& column, const duckdb::Log
   return number;
 }
 
-// GROUP BY as three nodes: a map that puts keys, arguments, filters and the time of the window in
-// order, the aggregation, and a map that gives the columns the order that the clause has.
+// GROUP BY becomes three nodes: a map that arranges keys, arguments, filters and the window time,
+// the aggregation itself, and a map that restores the column order of the clause.
 namespace {
 
-// True if the state of the function can leave its process and be merged there. The others need all
-// rows: they are left to the query. Merged states of last() keep the first.
+// Returns true if the state of the function can be serialized and merged. Other functions need all
+// rows, and are left to a query node. last() is excluded because merging its states keeps the first
+// value.
 bool is_mergeable(const duckdb::BoundAggregateExpression& call) {
   const auto& function = call.Function();
   return !call.GetOrderBys() && function.GetName() != "last" &&
@@ -607,6 +618,7 @@ std::optional<Planner::Flow> Planner::aggregate(duckdb::LogicalAggregate& clause
   const std::string signature =
       "aggregate " + std::to_string(source) + " " + node.text + signature_of(node.windows[0]);
   node.inputs = {source};
+  // Without a window, the groups of an unbounded input are never complete, so the result updates.
   if (!node.windows[0].is_timed() && !node.windows[0].is_whole && is_live(clause)) {
     node.kind = Node::Kind::kTotals;
     node.windows.clear();
@@ -625,8 +637,9 @@ std::optional<Planner::Flow> Planner::aggregate(duckdb::LogicalAggregate& clause
   return arrange_result(clause, add(std::move(node), signature), aggregation->keys.size());
 }
 
-// A group is complete when the shortest of its windows closes. The others become ordinary keys.
-// Rows stay in their panes only if that window is the sliding one, and no function reads its name.
+// A group is complete when the shortest of its windows closes. Its other windows become ordinary
+// keys. Rows stay in their panes only if the shortest window is the sliding one and no aggregate
+// reads its bounds.
 void Planner::choose_window(const duckdb::LogicalAggregate& clause, Flow& input) {
   expand_unless_named(clause.groups, {}, input);
   std::optional<TimeColumn> shortest;
@@ -645,7 +658,7 @@ void Planner::choose_window(const duckdb::LogicalAggregate& clause, Flow& input)
   times_.keep_only(shortest->window, input.columns);
 }
 
-// A session is an ordinary key: its rows come all at once.
+// A session counts as an ordinary key, because all of its rows arrive together.
 std::optional<TimeColumn> Planner::window_of(const duckdb::Expression& group) const {
   const auto time = times_.of(group);
   return time && time->names_window() && !time->names_session() ? time : std::nullopt;
@@ -696,7 +709,7 @@ Planner::Flow Planner::arrange_result(duckdb::LogicalAggregate& clause, size_t n
   Expressions columns;
   size_t key = 0;
   forget_times(flow);
-  const size_t begin = keys + clause.expressions.size();  // after it, the end
+  const size_t begin = keys + clause.expressions.size();  // the window end is the next column
   for (size_t i = 0; i < clause.groups.size(); ++i) {
     auto time = window_of(*clause.groups[i]);
     if (!time) {
@@ -729,8 +742,9 @@ Planner::Flow Planner::arrange_result(duckdb::LogicalAggregate& clause, size_t n
 //   FROM counts JOIN (SELECT max(n) AS most, window_end FROM counts GROUP BY window_end) AS top
 //     ON counts.window_end = top.window_end AND counts.n >= top.most
 //
-// the join drops all rows but the greatest of each window, and max() does not need the others. A
-// window may have millions of them.
+// the join drops all rows except those with the largest count in each window, and max() does not
+// need the others either. So the aggregation can skip them. A window may have millions of such
+// rows.
 void Planner::find_greatest(const duckdb::LogicalOperator& clause) {
   using Type = duckdb::ExpressionType;
   if (flows_.contains(&clause)) {
@@ -771,7 +785,7 @@ void Planner::note_greatest(const duckdb::LogicalComparisonJoin& join,
   }
 }
 
-// True if `greatest` is the max() of that count in each of its windows.
+// Returns true if `value` is a count and `greatest` is its max() in each window.
 bool Planner::is_maximum(const Origin& greatest, const Origin& value) const {
   const Node& top = nodes_[greatest.node];
   const Node& counts = nodes_[value.node];
@@ -840,7 +854,7 @@ std::optional<Planner::Origin> Planner::origin_of(const duckdb::Expression& colu
   return std::nullopt;
 }
 
-// How many operators get the rows of this one by way of maps, and how many scans.
+// Counts the operators and scans that consume the rows of this node, directly or through maps.
 size_t Planner::uses_of(size_t node) const {
   const auto is_used = [&](size_t input) {
     while (nodes_[input].kind == Node::Kind::kMap) {
@@ -860,10 +874,10 @@ size_t Planner::uses_of(size_t node) const {
   return uses;
 }
 
-// Whole parts of a plan: their properties, and how such a part becomes a query.
+// The next functions analyze subplans and turn them into query nodes.
 namespace {
 
-// The ORDER BY whose order the rows of this clause have; null: there is none.
+// Returns the ORDER BY that determines the row order of this clause, or null.
 duckdb::LogicalOperator* order_of(duckdb::LogicalOperator& clause) {
   using enum duckdb::LogicalOperatorType;
   if (clause.type == LOGICAL_PROJECTION || clause.type == LOGICAL_FILTER) {
@@ -872,8 +886,8 @@ duckdb::LogicalOperator* order_of(duckdb::LogicalOperator& clause) {
   return clause.type == LOGICAL_ORDER_BY ? &clause : nullptr;
 }
 
-// DuckDB numbers the rows for a subquery that uses a nested value of them. The numbers only have to
-// differ within one run.
+// Returns true for the row_number() that DuckDB adds when a subquery is correlated on a nested
+// value. These numbers only have to be unique within one run of the query.
 bool numbers_rows_for(duckdb::LogicalOperator& clause, const duckdb::LogicalComparisonJoin& join) {
   if (clause.type != duckdb::LogicalOperatorType::LOGICAL_WINDOW ||
       clause.expressions.size() != 1 ||
@@ -887,7 +901,7 @@ bool numbers_rows_for(duckdb::LogicalOperator& clause, const duckdb::LogicalComp
          column->column == clause.GetColumnBindings().back();
 }
 
-// The copy must give all columns of its inputs, also those that the planner has added.
+// Makes the clause output all columns of its inputs, including those that the planner has added.
 void clear_projection_maps(duckdb::LogicalOperator& clause) {
   using enum duckdb::LogicalOperatorType;
   switch (clause.type) {
@@ -1022,7 +1036,7 @@ std::optional<Planner::Apart> Planner::apart_by(const TimeColumn& window,
                                                 duckdb::LogicalOperator& clause) {
   const std::vector<Flow*> inputs = flows_below(clause);
   if (window.names_session() && inputs.size() > 1) {
-    return std::nullopt;  // other sessions end at other times
+    return std::nullopt;  // the sessions of other inputs end at other times
   }
   Apart result{{}, times_};
   for (const Flow* const input : inputs) {
@@ -1089,7 +1103,7 @@ void Planner::add_scans(const duckdb::LogicalOperator& clause,
   }
   Flow& flow = found->second;
   expand(flow);
-  draft.scans.emplace_back(1'000'000 + draft.scans.size());  // above all that the binder gave
+  draft.scans.emplace_back(1'000'000 + draft.scans.size());  // larger than any index of the binder
   draft.inputs.push_back(flow);
   copy = duckdb::make_uniq<duckdb::LogicalColumnDataGet>(
       draft.scans.back(), flow.types,
@@ -1113,8 +1127,8 @@ std::shared_ptr<Query> Planner::query_of(Draft draft, Expressions columns) const
   return std::make_shared<Query>(std::move(body));
 }
 
-// DuckDB has written the subquery as a query over the distinct values that it uses of the left
-// rows. Here these values become a flow.
+// DuckDB has rewritten the subquery as a query over the distinct correlated values of the left
+// rows. This function turns these values into a flow.
 void Planner::decorrelate(duckdb::LogicalComparisonJoin& join) {
   duckdb::LogicalOperator& left = *join.children[0];
   if (!is_null_safe(join) || join.delim_flipped) {
@@ -1132,7 +1146,8 @@ void Planner::decorrelate(duckdb::LogicalComparisonJoin& join) {
   join.duplicate_eliminated_columns.clear();
 }
 
-// `may_repeat`: it only matters whether the subquery has rows, and not how many.
+// `may_repeat` is true if only the existence of rows matters, so that duplicate values are
+// harmless.
 void Planner::feed_subquery(duckdb::unique_ptr<duckdb::LogicalOperator>& clause,
                             const duckdb::LogicalComparisonJoin& join, bool may_repeat) {
   using enum duckdb::LogicalOperatorType;

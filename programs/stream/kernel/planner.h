@@ -1,15 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// Planner: from a logical plan of DuckDB to a graph of operators that can be fed for ever.
+// Planner: converts a logical plan of DuckDB into a graph of streaming operators.
 //
-// It goes from the sources upwards, and takes for each clause the first of these that is right:
+// It works from the sources upwards. For each clause, it picks the first option that is correct:
 //
 //   1. an operator whose rows are final: a map, a lookup, an aggregate by window, a join
-//   2. a part of a query that runs once per window, if it treats windows apart
+//   2. a part of a query that runs once per window, if windows do not affect each other
 //   3. an operator that waits for event time, or counts rows: OVER, ORDER BY, LIMIT
-//   4. if its input may go on for ever: an operator whose rows update
+//   4. if its input is unbounded: an operator whose rows update
 //   5. otherwise a part of a query that runs once, when the input ends
 //
-// Each decision names what it accepts. A clause that is not known at all is refused.
+// Each decision lists the cases that it accepts. An unknown clause is rejected.
+//
+// A "clause" is a node of DuckDB's plan. A table is "fixed" if it is not a stream, and a stream is
+// "live" if it is unbounded. A "pane" is a slice of a sliding window, as long as the slide.
 #pragma once
 
 #include <array>
@@ -27,45 +30,49 @@
 
 namespace quorate::stream::kernel {
 
-// The stream that this entry of the catalogue is; null: it is an ordinary table.
+// Returns the stream for this catalogue entry, or null for an ordinary table.
 [[nodiscard]] inline const Table* find_stream(const std::map<std::string, Table>& streams,
                                               const duckdb::CatalogEntry& entry) {
   const auto found = streams.find(entry.name.GetIdentifierName());
   return found != streams.end() && found->second.id == entry.oid ? &found->second : nullptr;
 }
 
-// The same for a clause that may be the scan of a table.
+// Returns the stream that the clause scans, or null.
 [[nodiscard]] const Table* stream_of(const duckdb::LogicalOperator& clause,
                                      const std::map<std::string, Table>& streams);
 [[nodiscard]] bool reads_changing_table(const duckdb::LogicalOperator& clause,
                                         const std::map<std::string, Table>& streams);
-// Before the optimizer, which lets count(*) ask for this column too.
+// Throws if the plan reads the rowid of a stream. Call it before the optimizer, which makes
+// count(*) read that column too.
 void refuse_row_ids(const duckdb::LogicalOperator& clause,
                     const std::map<std::string, Table>& streams);
 
-// The part of a node's signature that tells windows of different lengths apart.
+// Returns the part of a node's signature that distinguishes windows.
 [[nodiscard]] inline std::string signature_of(const Window& window) {
   return " by " + std::to_string(window.size) + " " + std::to_string(window.slide) + " " +
          std::to_string(window.offset) + (window.is_whole ? " whole" : "");
 }
 
-// A column that the planner adds. Its table is above all that the binder gave.
+// Returns the binding of a column that the planner adds. Its table index is larger than any that
+// DuckDB's binder assigns.
 [[nodiscard]] inline duckdb::ColumnBinding own_column(size_t number) {
   return {duckdb::TableIndex(4'000'000), duckdb::ProjectionIndex(number)};
 }
 
-// Obstacle: says why a query cannot give rows before its input ends, and what to write instead.
+// Obstacle: thrown if a query cannot emit rows before its input ends. The text says why, and how to
+// rewrite the query.
 struct Obstacle {
   std::string text;
 };
 
 class Planner {
  public:
-  // A query over the table `edge` with these columns, named c0, c1 and so on.
+  // Compiles a query over the table `edge`, whose columns have these types and the names c0, c1 and
+  // so on.
   using MakeQuery = std::function<std::shared_ptr<Query>(
       const duckdb::vector<duckdb::LogicalType>& columns, const std::string& sql)>;
-  // `tables`: those that are streams. `used` gets the columns that the plan reads. `live`: the
-  // streams for whose end no query should wait.
+  // `tables` are the streams. `used` receives the columns that the plan reads. `live` names the
+  // unbounded streams, for whose end no query may wait.
   Planner(duckdb::Connection& connection, const std::map<std::string, Table>& tables,
           std::map<std::string, std::vector<bool>>& used, std::set<std::string> live,
           MakeQuery make_query)
@@ -76,40 +83,42 @@ class Planner {
         live_(std::move(live)),
         make_query_(std::move(make_query)) {}
 
-  // Throws an Obstacle, or what DuckDB throws. The types of the plan must be resolved.
+  // Throws an Obstacle or an exception of DuckDB. REQUIRES: the types of the plan are resolved.
   [[nodiscard]] std::vector<Node> run(duckdb::unique_ptr<duckdb::LogicalOperator> plan);
 
  private:
   using Expressions = duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>;
-  // The rows that a node gives, as the clause sees them for which it stands.
+  // The output of a node, with the column bindings of the clause that the node implements.
   struct Flow {
-    // Returns the number of the column, which is added unless it is there.
+    // Returns the index of the column, after adding it if it is missing.
     size_t add(const duckdb::ColumnBinding& column, const duckdb::LogicalType& type);
-    // True if the last column says that a row is taken back.
+    // Returns true if the last column is the retraction flag.
     [[nodiscard]] bool is_updating() const { return columns.back() == own_column(0); }
 
     size_t node = 0;
     duckdb::vector<duckdb::ColumnBinding> columns;
     duckdb::vector<duckdb::LogicalType> types;
   };
-  // A copy of a clause and those below it, with a scan in the place of each flow. Its expressions
-  // still name the columns of the flows.
+  // A copy of a subplan in which each flow is replaced by a scan. Its expressions still refer to
+  // the columns of the flows.
   struct Draft {
     duckdb::unique_ptr<duckdb::LogicalOperator> plan;
     std::vector<Flow> inputs;
     std::vector<duckdb::TableIndex> scans;
   };
-  // The windows of a query that treats them apart, by input, and the times of its columns.
+  // Describes a subplan that can run for each window separately: the window of each input, and the
+  // time columns.
   struct Apart {
     std::vector<Window> windows;
     WindowColumns times;
   };
 
-  // ---- planner.cc
+  // ---- Choosing operators
 
   // Throws if a query cannot have this clause.
   void check(const duckdb::LogicalOperator& clause) const;
-  // Gives the clause a flow, unless it is fixed or will be part of a query.
+  // Plans the clause and its inputs. Assigns the clause a flow, unless it is fixed or will become
+  // part of a per-window query.
   void cut(duckdb::LogicalOperator& clause);
   void cut_inputs(duckdb::LogicalOperator& clause);
   std::optional<Flow> choose(duckdb::LogicalOperator& clause);
@@ -122,19 +131,22 @@ class Planner {
   std::optional<Flow> panes(duckdb::LogicalUnnest& clause, Flow& input);
   std::optional<Flow> unite(duckdb::LogicalSetOperation& clause);
   size_t add_union(const std::vector<size_t>& inputs);
-  // After it, each row belongs to one window, and the columns of times name it.
+  // Copies each row from its pane into every window that contains the pane. Afterwards the time
+  // columns identify windows instead of panes.
   void expand(Flow& flow);
-  // Before a clause: unless it only hands on the names of panes, and at least one of them.
+  // Expands the input of a clause, unless the clause passes on at least one pane column and
+  // computes nothing from pane columns.
   void expand_unless_named(const Expressions& computed,
                            const duckdb::vector<duckdb::ColumnBinding>& handed_on, Flow& input);
-  // The rows of the flow come when time has passed their timestamps.
+  // Marks the timestamps of the flow as no longer usable as event time, because its rows are
+  // emitted after the watermark has passed them.
   void forget_times(const Flow& flow);
 
   size_t map(size_t input, Expressions conditions, Expressions columns, std::string text);
   size_t add(Node node, const std::string& signature);
   [[nodiscard]] duckdb::unique_ptr<duckdb::Expression> resolve(const duckdb::Expression& expression,
                                                                const Flow& input) const;
-  // The columns by their numbers, and by the names that clauses use.
+  // References to all columns: columns_of() by index, names_of() by binding.
   [[nodiscard]] static Expressions columns_of(const Flow& flow);
   [[nodiscard]] static Expressions names_of(const Flow& flow);
   [[nodiscard]] static Expressions names_of(duckdb::LogicalOperator& clause);
@@ -142,11 +154,12 @@ class Planner {
 
   // ---- Queries over windows
 
-  // The clauses whose rows this one gets. A few clauses are planned with those right below them.
+  // Returns the inputs of a clause. These are usually its children, but some clauses are planned
+  // together with a child.
   [[nodiscard]] std::vector<duckdb::LogicalOperator*> inputs_of(
       duckdb::LogicalOperator& clause) const;
-  // True if the clause reads no stream, and needs nothing from the clauses around it. `ctes` and
-  // `is_correlated` say what the clauses above provide.
+  // Returns true if the clause reads no stream and does not depend on enclosing clauses. `ctes` and
+  // `is_correlated` say what is defined within the subplan that is being checked.
   [[nodiscard]] bool is_fixed(const duckdb::LogicalOperator& clause,
                               std::vector<duckdb::TableIndex> ctes = {},
                               bool is_correlated = false) const;
@@ -156,18 +169,18 @@ class Planner {
   [[nodiscard]] std::optional<Apart> apart(duckdb::LogicalOperator& clause);
   [[nodiscard]] std::optional<Apart> apart_by(const TimeColumn& window,
                                               duckdb::LogicalOperator& clause);
-  // Makes a query of the clause and those below it that have no flow.
+  // Creates a query node from the clause and all clauses below it that have no flow.
   Flow close(duckdb::LogicalOperator& clause);
   [[nodiscard]] Draft draft_of(const duckdb::LogicalOperator& clause);
   void add_scans(const duckdb::LogicalOperator& clause,
                  duckdb::unique_ptr<duckdb::LogicalOperator>& copy, Draft& draft);
   [[nodiscard]] std::shared_ptr<Query> query_of(Draft draft, Expressions columns) const;
-  // Makes an ordinary join of one with a correlated subquery that reads streams.
+  // Rewrites a correlated subquery that reads streams into an ordinary join.
   void decorrelate(duckdb::LogicalComparisonJoin& join);
   void feed_subquery(duckdb::unique_ptr<duckdb::LogicalOperator>& clause,
                      const duckdb::LogicalComparisonJoin& join, bool may_repeat);
 
-  // ---- planner_rounds.cc
+  // ---- Operators that work in rounds
 
   Flow update(duckdb::LogicalOperator& clause);
   Flow upsert(const Table& table, Flow rows);
@@ -181,7 +194,8 @@ class Planner {
   [[nodiscard]] Expressions keys_of_set(const duckdb::LogicalOperator& set,
                                         duckdb::LogicalOperator& input) const;
   [[nodiscard]] Time ttl_of(size_t node) const;
-  // For a node that keeps all under one key, which is never idle. Throws if it should be.
+  // Disables the TTL of a node that keeps all rows under one key, which is never idle. Throws if a
+  // TTL was requested and the state would grow without bound.
   static void never_expire(Node& node, bool grows);
   [[nodiscard]] std::optional<int64_t> rank_limit(duckdb::LogicalOperator& clause) const;
   [[nodiscard]] std::optional<duckdb::ColumnBinding> time_order(
@@ -189,15 +203,15 @@ class Planner {
 
   // ---- Joins
 
-  // The right event time of a join is between `lower` and `upper` after the left one.
+  // The bounds of an interval join: lower <= right event time - left event time <= upper.
   struct Interval {
     std::array<duckdb::ColumnBinding, 2> columns;
     Time lower = kBeginOfTime;
     Time upper = kEndOfTime;
   };
-  // A join whose rows are final.
+  // Plans a join whose rows are final. Returns nullopt if the join would have to retract rows.
   std::optional<Flow> join(duckdb::LogicalOperator& clause);
-  // A clause that treats each row of its one stream alone.
+  // Plans a clause that has one stream input and processes each of its rows independently.
   Flow lookup(duckdb::LogicalOperator& clause, const std::string& text);
   std::shared_ptr<Query> lookup_in_order(duckdb::LogicalOperator& clause);
   Node join_node(Draft draft, Expressions columns, const std::string& text);
@@ -208,26 +222,27 @@ class Planner {
   [[nodiscard]] std::optional<Interval> interval_of(
       const duckdb::LogicalComparisonJoin& join) const;
   [[nodiscard]] bool matches_only_past(const duckdb::JoinCondition& condition) const;
-  // The event time of one side of a join, and how long its rows are kept.
+  // Returns the event time column of one side of a join, and how long its rows are retained.
   [[nodiscard]] Window event_time_in(const Flow& input) const;
   [[nodiscard]] Window event_time_at(const duckdb::ColumnBinding& column, Flow input) const;
   void keep_newest(const duckdb::LogicalComparisonJoin& join, const Flow& right, Node& node) const;
-  // True if the result of the join is the sum of its results for each row of this side.
+  // Returns true if the result of the join is the union of its results for each single row of this
+  // side.
   [[nodiscard]] static bool is_linear(const duckdb::LogicalOperator& join, size_t side);
-  // For each side, expressions that are equal in all rows which affect each other.
+  // Returns the equality keys of each side. Rows with different keys do not affect each other.
   [[nodiscard]] static std::array<Expressions, 2> keys_of_join(const duckdb::LogicalOperator& join);
   [[nodiscard]] static std::string text_of_join(const duckdb::LogicalOperator& join);
-  // Adds the begin and end of sessions to the input; the number of the first of both columns.
+  // Appends the session start and end to the input. Returns the index of the start column.
   size_t add_session(const Session& session, Flow& input);
 
   // ---- Aggregates
 
   std::optional<Flow> aggregate(duckdb::LogicalAggregate& clause, Flow& input);
-  // Tells aggregations if the query on top needs only their greatest rows.
+  // Marks the aggregations of which the top query needs only the rows with the maximum value.
   void find_greatest(const duckdb::LogicalOperator& clause);
   void note_greatest(const duckdb::LogicalComparisonJoin& join, const duckdb::Expression& value,
                      const duckdb::Expression& greatest);
-  struct Origin {  // of a column that maps have handed on
+  struct Origin {  // the node and column that a value comes from, ignoring maps
     size_t node = 0;
     size_t column = 0;
     bool operator==(const Origin&) const = default;
@@ -238,7 +253,7 @@ class Planner {
   [[nodiscard]] bool joins_windows(const duckdb::LogicalComparisonJoin& join, size_t one,
                                    size_t other) const;
   [[nodiscard]] size_t uses_of(size_t node) const;
-  // The parts of aggregate().
+  // The steps of aggregate().
   void choose_window(const duckdb::LogicalAggregate& clause, Flow& input);
   [[nodiscard]] std::optional<TimeColumn> window_of(const duckdb::Expression& group) const;
   [[nodiscard]] Expressions arrange_keys(const duckdb::LogicalAggregate& clause, const Flow& input,
@@ -256,10 +271,11 @@ class Planner {
 
   WindowColumns times_;
   std::vector<Node> nodes_;
-  std::map<std::string, size_t> known_;  // by signature: what is written twice is computed once
+  // node by signature, so that equal subplans are computed once
+  std::map<std::string, size_t> known_;
   std::map<const duckdb::LogicalOperator*, Flow> flows_;
-  std::vector<duckdb::LogicalOperator*> path_;  // the clauses above the one that is cut
-  std::vector<Flow*> scans_;                    // of the query on top
+  std::vector<duckdb::LogicalOperator*> path_;  // the ancestors of the clause that is being planned
+  std::vector<Flow*> scans_;                    // the inputs of the top query
 };
 
 }  // namespace quorate::stream::kernel

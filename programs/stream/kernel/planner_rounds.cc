@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// The clauses that work in rounds. Most of them keep their rows by the hash of a key, and run the
-// clause itself over the rows of some keys. That is right if rows with different keys do not affect
-// each other, so all that the planner has to know of a clause is such a key. It may be empty.
+// The part of Planner that handles joins, sessions and the operators that work in rounds.
+//
+// Most operators that work in rounds store their rows by the hash of a key, and run the clause
+// itself over the rows of the changed keys. That is correct if rows with different keys do not
+// affect each other. So the planner only has to find such a key for each clause. The key may be
+// empty.
 #include <duckdb/function/function_binder.hpp>
 #include <duckdb/planner/expression_binder.hpp>
 
@@ -13,7 +16,7 @@
 
 namespace quorate::stream::kernel {
 
-// Joins and sessions: the clauses that run a query of their own while rows come.
+// Joins and sessions. Their operators run a query while rows arrive.
 namespace {
 
 using duckdb::JoinType;
@@ -52,7 +55,7 @@ std::optional<Planner::Flow> Planner::join(duckdb::LogicalOperator& clause) {
     }
   }
   if (type_of_join(clause) != JoinType::INNER) {
-    return std::nullopt;  // it would have to take a row back
+    return std::nullopt;  // an outer join would have to retract rows
   }
   Node node = join_node(draft_of(clause), names_of(clause), text_of_join(clause));
   node.windows = {event_time_in(*inputs[0]), event_time_in(*inputs[1])};
@@ -75,7 +78,8 @@ Planner::Flow Planner::lookup(duckdb::LogicalOperator& clause, const std::string
   return flow;
 }
 
-// DuckDB may give the rows of a join in the order of the fixed table.
+// DuckDB may return the rows of a join in the order of the fixed table. This variant of the query
+// sorts them back into input order.
 std::shared_ptr<Query> Planner::lookup_in_order(duckdb::LogicalOperator& clause) {
   Flow& input = *flows_below(clause)[0];
   const Flow before = input;
@@ -102,7 +106,8 @@ Node Planner::join_node(Draft draft, Expressions columns, const std::string& tex
   return node;
 }
 
-// A left row is given before time passes it here, so its time stays an event time.
+// A left row is emitted before the join's output watermark passes it, so its time is still an event
+// time.
 std::optional<Planner::Flow> Planner::as_of_join(duckdb::LogicalComparisonJoin& join) {
   const auto condition = std::find_if(join.conditions.begin(), join.conditions.end(),
                                       [this](const auto& one) { return matches_only_past(one); });
@@ -126,7 +131,8 @@ std::optional<Planner::Flow> Planner::as_of_join(duckdb::LogicalComparisonJoin& 
   return flow;
 }
 
-// Pairs are given at once. A row without a partner waits until none can come, in a node of its own.
+// Matching pairs are emitted immediately. For each outer side, a separate anti join holds a row
+// until no match can arrive any more.
 Planner::Flow Planner::interval_join(duckdb::LogicalComparisonJoin& join,
                                      const Interval& interval) {
   const JoinType type = join.join_type;
@@ -177,6 +183,7 @@ Node Planner::interval_node(duckdb::LogicalComparisonJoin& join, Interval interv
   Expressions columns = names_of(join);
   const auto& present = draft.inputs[0].columns;
   const auto bindings = join.GetColumnBindings();
+  // An anti join emits the unmatched rows of an outer join, so the other side's columns are NULL.
   for (size_t i = 0; type == JoinType::ANTI && i < columns.size(); ++i) {
     if (std::find(present.begin(), present.end(), bindings[i]) == present.end()) {
       columns[i] = constant(duckdb::Value(join.types[i]));
@@ -189,6 +196,7 @@ Node Planner::interval_node(duckdb::LogicalComparisonJoin& join, Interval interv
   node.is_interval = true;
   node.left_waits = type != JoinType::INNER;
   node.delay = std::max<Time>({interval.upper, node.left_waits ? 0 : -interval.lower, 0});
+  // A row is retained as long as it can match. The minimum is 1, because 0 means forever.
   windows[0].size = std::max<Time>(interval.upper, 1);
   windows[1].size = std::max<Time>((node.left_waits ? node.delay : 0) - interval.lower, 1);
   node.windows = std::move(windows);
@@ -261,7 +269,8 @@ std::string Planner::text_of_join(const duckdb::LogicalOperator& join) {
   return text;
 }
 
-// True if all right rows that fulfil the condition are there when time has passed the left row.
+// Returns true if all right rows that satisfy the condition have arrived once the watermark has
+// passed the left row.
 bool Planner::matches_only_past(const duckdb::JoinCondition& condition) const {
   using Type = duckdb::ExpressionType;
   if (!condition.IsComparison() ||
@@ -287,8 +296,8 @@ Window Planner::event_time_at(const duckdb::ColumnBinding& column, Flow input) c
           .column = input.add(column, duckdb::LogicalType::TIMESTAMP)};
 }
 
-// The newest right row of a key stays valid, however old it is. If the join has other conditions
-// than keys and the event time, any row may be the valid one, so that all are kept.
+// The newest right row of a key stays valid however old it is, so it must survive cleanup. If the
+// join has conditions besides keys and event time, any row may be the match, and all rows are kept.
 void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const Flow& right,
                           Node& node) const {
   Expressions columns = columns_of(right);
@@ -319,7 +328,8 @@ void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const Flow&
       std::make_unique<Map::Body>(context_, Expressions(), std::move(columns)));
 }
 
-// Rows of one key of which each is at most the gap after the one before are a session.
+// A session is a run of rows with the same key in which each row follows the previous one within
+// the gap.
 size_t Planner::add_session(const Session& session, Flow& input) {
   const auto time = times_.of(session.time);
   if (!time || time->kind != TimeColumn::Kind::kEvent) {
@@ -345,6 +355,8 @@ size_t Planner::add_session(const Session& session, Flow& input) {
   node.text =
       "sessions with gaps of up to " + duckdb::Value::INTERVAL(0, 0, session.gap).ToString();
   node.windows = {{session.gap, session.gap, types.size() - 2, 0, false}};
+  // The query flags each row that starts a session. The running sum of these flags numbers the
+  // sessions of a key, and min() and max() over each number give the bounds.
   node.query = make_query_(
       types, "SELECT * EXCLUDE (fresh, number), min(" + at + ") OVER one, max(" + at +
                  ") OVER one + " + gap + " FROM (SELECT *, sum(fresh)" + by_time +
@@ -378,7 +390,7 @@ ExpressionList copy_of(const ExpressionList& expressions) {
   return copies;
 }
 
-// The expressions by which all functions of the clause partition.
+// Returns the PARTITION BY expressions that all window functions of the clause share.
 ExpressionList common_partitions(const duckdb::LogicalOperator& clause) {
   ExpressionList keys = copy_of(over_of(clause.expressions[0]).Partitions());
   for (const auto& call : clause.expressions) {
@@ -391,7 +403,7 @@ ExpressionList common_partitions(const duckdb::LogicalOperator& clause) {
   return keys;
 }
 
-// A key is computed when its row comes, and again by the clause in each round.
+// Keys must be deterministic: a key is computed when its row arrives, and again in each round.
 bool are_repeatable(const ExpressionList& keys) {
   return std::none_of(keys.begin(), keys.end(), [](const auto& key) { return key->IsVolatile(); });
 }
@@ -421,7 +433,7 @@ bool is_column(const duckdb::Expression& expression, const duckdb::ColumnBinding
          expression.Cast<duckdb::BoundColumnRefExpression>().Binding() == column;
 }
 
-// The largest value of the column that the condition may accept.
+// Returns the upper bound that the condition imposes on the column, if any.
 std::optional<int64_t> bound_in(const duckdb::Expression& condition,
                                 const duckdb::ColumnBinding& column) {
   using Comparison = duckdb::BoundComparisonExpression;
@@ -445,7 +457,8 @@ bool is_rank(const duckdb::Expression& call) {
          call.Cast<duckdb::BoundWindowExpression>().ArgOrders().empty();
 }
 
-// Adds the earlier rows that the frame of a function has. False: it may have later ones.
+// Records in `memory` which earlier rows the frame of a window function needs. Returns false if the
+// frame may include later rows.
 bool add_frame(const duckdb::BoundWindowExpression& call, Memory& memory) {
   using duckdb::WindowBoundary;
   const WindowBoundary end = call.WindowEnd();
@@ -470,7 +483,7 @@ bool add_frame(const duckdb::BoundWindowExpression& call, Memory& memory) {
   return true;
 }
 
-// The same for any function.
+// Like add_frame(), but for any window function.
 bool add_needs(const duckdb::BoundWindowExpression& call, Memory& memory) {
   using Type = duckdb::ExpressionType;
   switch (call.GetExpressionType()) {
@@ -488,8 +501,8 @@ bool add_needs(const duckdb::BoundWindowExpression& call, Memory& memory) {
   }
 }
 
-// True if the function tells rows with equal times apart. It must then see them in the same order
-// in each round.
+// Returns true if the result depends on the order of rows with equal times. Such a function must
+// see these rows in the same order in each round.
 bool counts_rows(const duckdb::BoundWindowExpression& call) {
   const bool is_of_rows = call.WindowEnd() == duckdb::WindowBoundary::CURRENT_ROW_ROWS ||
                           call.WindowEnd() == duckdb::WindowBoundary::EXPR_PRECEDING_ROWS;
@@ -509,7 +522,7 @@ void add_filter(duckdb::unique_ptr<duckdb::LogicalOperator>& plan,
   plan = std::move(filter);
 }
 
-// Lets the clause give the hash of its input too, and returns that column.
+// Makes the clause output the hash column of its input too, and returns that column.
 duckdb::ColumnBinding hand_on_hash(duckdb::LogicalOperator& clause) {
   auto hash = duckdb::make_uniq<duckdb::BoundColumnRefExpression>(duckdb::LogicalType::UBIGINT,
                                                                   hash_column(0));
@@ -552,8 +565,9 @@ std::string text_of_limit(const duckdb::BoundLimitNode& limit) {
   }
 }
 
-// A checkpoint fits only a clause with the same text, so this has all that decides on its rows.
-// `input`: the first clause below it that is not part of the node.
+// Describes the clause. A checkpoint can only be restored into a node with the same description, so
+// it includes everything that affects the result. `input` is the first clause below that is not
+// part of the node.
 std::string title_of(const duckdb::LogicalOperator& clause, const duckdb::LogicalOperator& input) {
   std::string text = duckdb::StringUtil::Lower(clause.GetName());
   if (clause.type == ClauseType::LOGICAL_ORDER_BY) {
@@ -591,7 +605,7 @@ Planner::Flow Planner::update(duckdb::LogicalOperator& clause) {
     case ClauseType::LOGICAL_DISTINCT:
       return partitions(clause, copy_of(clause.Cast<duckdb::LogicalDistinct>().distinct_targets));
     case ClauseType::LOGICAL_LIMIT: return partitions(clause, {});
-    case ClauseType::LOGICAL_PROJECTION:  // with now(), say: its rows cannot be computed again
+    case ClauseType::LOGICAL_PROJECTION:  // volatile, e.g. now(): results must be stored
     case ClauseType::LOGICAL_FILTER: return partitions(clause, names_of(*inputs[0]));
     case ClauseType::LOGICAL_UNION:
     case ClauseType::LOGICAL_EXCEPT:
@@ -609,7 +623,8 @@ Planner::Flow Planner::update(duckdb::LogicalOperator& clause) {
   }
 }
 
-// Afterwards the flow of the clause has the columns that the node keeps: its own, and the hash.
+// Adds `clause` as an input of `node`. Afterwards its flow has the columns that the node stores:
+// those of the clause, and the hash of the keys.
 void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions& keys,
                               Node& node) {
   Flow& input = flows_.at(&clause);
@@ -622,7 +637,7 @@ void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions
   Expressions columns = columns_of(as_updating(input));
   columns.back() = is_updating ? std::move(columns.back()) : constant(duckdb::Value(false));
   columns.insert(columns.end() - 1, hash_of(std::move(values)));
-  // A subquery that got the same values again would give its rows twice.
+  // The values for a subquery never expire. If they arrived again, it would emit its rows twice.
   const bool may_expire = !is_updating && clause.type != ClauseType::LOGICAL_DELIM_GET;
   node.ttls.push_back(may_expire ? ttl_of(input.node) : 0);
   input = {map(input.node, {}, std::move(columns), "hash of the key"), clause.GetColumnBindings(),
@@ -632,7 +647,8 @@ void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions
   node.formats.push_back(format_of(input.types));
 }
 
-// The binder has applied collations to the keys of all other clauses.
+// Returns the keys of a set operation, with collations applied. For all other clauses, DuckDB's
+// binder has already applied them.
 Planner::Expressions Planner::keys_of_set(const duckdb::LogicalOperator& set,
                                           duckdb::LogicalOperator& input) const {
   Expressions keys = names_of(input);
@@ -655,8 +671,9 @@ duckdb::unique_ptr<duckdb::Expression> Planner::hash_of(Expressions values) cons
   return hash;
 }
 
-// State is forgotten only if all tables that it comes from allow it. Behind a window, even a busy
-// key has rows only when one closes, so it gets that much more time.
+// Returns the TTL of state that derives from this node, or 0 unless all source tables have one.
+// After a window, even a busy key only gets rows when the window closes, so the TTL is extended by
+// the window.
 Time Planner::ttl_of(size_t node) const {
   const Node& one = nodes_[node];
   Time longest = one.kind == Node::Kind::kSource ? tables_.at(one.table).state_ttl : 0;
@@ -685,7 +702,7 @@ void Planner::never_expire(Node& node, bool grows) {
   node.ttls.assign(node.ttls.size(), 0);
 }
 
-// The rows end with the columns of the key, and the one that says whether it is deleted.
+// REQUIRES: the last columns of `rows` are the key columns, followed by the deletion flag.
 Planner::Flow Planner::upsert(const Table& table, Flow rows) {
   Node node;
   node.kind = Node::Kind::kUpsert;
@@ -725,6 +742,8 @@ Planner::Flow Planner::partitions(duckdb::LogicalOperator& clause, const Express
   Node node;
   node.kind = Node::Kind::kPartitions;
   node.text = title_of(clause, *inputs[0]);
+  // With append-only input, a row that has dropped out of a top-n or DISTINCT cannot return, so
+  // only the result has to be stored.
   node.keeps_result_only = only_grows && (rank_max || is_distinct || is_top);
   node.is_updating =
       !(only_grows && is_distinct) || clause.Cast<duckdb::LogicalDistinct>().order_by;
@@ -753,7 +772,7 @@ Planner::Flow Planner::partitions(duckdb::LogicalOperator& clause, const Express
   return add_rounds(std::move(node), std::move(result), clause);
 }
 
-// `result`: the columns of the node, without the one that takes rows back.
+// `result` has the output columns of the node, without the retraction flag.
 Planner::Flow Planner::add_rounds(Node node, Flow result, duckdb::LogicalOperator& clause) {
   Flow flow{0, clause.GetColumnBindings(), clause.types};
   if (node.is_updating) {
@@ -770,7 +789,7 @@ Planner::Flow Planner::add_rounds(Node node, Flow result, duckdb::LogicalOperato
   return flow;
 }
 
-// The highest rank that a WHERE above lets pass, if the clause computes only a rank.
+// If the clause computes only a rank, returns the highest rank that an enclosing WHERE accepts.
 std::optional<int64_t> Planner::rank_limit(duckdb::LogicalOperator& clause) const {
   if (clause.type != ClauseType::LOGICAL_WINDOW || clause.expressions.size() != 1 ||
       !is_rank(*clause.expressions[0])) {
@@ -797,7 +816,7 @@ std::optional<int64_t> Planner::rank_limit(duckdb::LogicalOperator& clause) cons
   return std::nullopt;
 }
 
-// The column by which the clause orders first, if time passes it in this order.
+// Returns the first ORDER BY column if it is ascending and follows the watermark.
 std::optional<duckdb::ColumnBinding> Planner::time_order(
     const duckdb::vector<duckdb::BoundOrderByNode>& orders) const {
   if (orders.empty() || orders[0].type != duckdb::OrderType::ASCENDING ||
@@ -841,7 +860,8 @@ std::optional<Planner::Flow> Planner::over(duckdb::LogicalOperator& clause) {
   const TimeColumn time = *times_.of(*column);
   node.windows = {{.column = input.add(*column, duckdb::LogicalType::TIMESTAMP)}};
   node.delay = time.kind == TimeColumn::Kind::kBegin ? time.size : 0;
-  const duckdb::ColumnBinding position = own_column(2);  // negative: the row was given before
+  // negative for rows that were already emitted
+  const duckdb::ColumnBinding position = own_column(2);
   input.add(position, duckdb::LogicalType::BIGINT);
 
   Draft draft = draft_of(clause);

@@ -43,8 +43,8 @@ void shift_times(duckdb::DataChunk& input, duckdb::ExpressionState&, duckdb::Vec
       });
 }
 
-// DuckDB adds intervals by way of the calendar, which only months need. A watermark does so for
-// each row.
+// Replaces timestamp +/- constant interval by integer arithmetic. DuckDB uses calendar arithmetic,
+// which only months need. This matters because the watermark expression runs for every row.
 void speed_up(duckdb::unique_ptr<duckdb::Expression>& expression) {
   duckdb::ExpressionIterator::VisitExpressionMutable<duckdb::BoundFunctionExpression>(
       expression,
@@ -66,7 +66,8 @@ void speed_up(duckdb::unique_ptr<duckdb::Expression>& expression) {
       });
 }
 
-// localtime and localtimestamp. Those of DuckDB keep the time at which the query was planned.
+// Implements localtime and localtimestamp. DuckDB's versions return the time at which the query was
+// planned.
 void read_local_time(duckdb::DataChunk& input, duckdb::ExpressionState& state,
                      duckdb::Vector& result) {
   duckdb::ClientContext& context = state.GetContext();
@@ -76,7 +77,8 @@ void read_local_time(duckdb::DataChunk& input, duckdb::ExpressionState& state,
   result.Reference(local.DefaultCastAs(result.GetType()), duckdb::count_t(input.size()));
 }
 
-// Functions in Python and lookups are volatile only so that DuckDB does not move or repeat them.
+// Returns true if the expression is volatile. Python functions and get_key() do not count: they are
+// only marked volatile so that DuckDB does not move or repeat them.
 bool is_unrepeatable(const duckdb::Expression& expression) {
   auto rest = expression.Copy();
   duckdb::ExpressionIterator::EnumerateExpression(rest, [](duckdb::Expression& part) {
@@ -91,9 +93,9 @@ bool is_unrepeatable(const duckdb::Expression& expression) {
 
 }  // namespace
 
-// For DuckDB the time is a constant of each query. A job would keep it for as long as it runs, and
-// after a restart its query would have another constant, so that the state does not fit. As
-// volatile functions they are called when rows pass.
+// DuckDB treats the current time as a constant of each query. A job would use that constant for as
+// long as it runs. After a restart the constant would differ, and the plan would no longer match
+// the saved state. Volatile functions are evaluated when rows pass instead.
 void let_the_clock_run(duckdb::Connection& connection) {
   connection.context->RunFunctionInTransaction([&context = *connection.context] {
     for (const std::string name :
@@ -243,7 +245,7 @@ std::vector<Rows> Query::make_inputs() const {
 
 namespace {
 
-// Lets the scans of the plan read the inputs.
+// Replaces the placeholder scans of the plan by scans of `inputs`.
 void connect(duckdb::unique_ptr<duckdb::LogicalOperator>& plan, const Query::Body& body,
              const std::vector<const Rows*>& inputs) {
   for (auto& child : plan->children) {
@@ -267,6 +269,7 @@ void connect(duckdb::unique_ptr<duckdb::LogicalOperator>& plan, const Query::Bod
 Status Query::run(const std::vector<const Rows*>& inputs, const Visit& visit) const {
   Status result;
   const Status run = guarded([&] {
+    // Execution consumes a plan, so each run needs a copy.
     duckdb::unique_ptr<duckdb::LogicalOperator> plan;
     body_->connection.context->RunFunctionInTransaction(
         [&] { plan = body_->plan->Copy(*body_->connection.context); });

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Programs: what the planner makes of the clauses of a query, ready to be fed with batches.
+// Programs: the compiled clauses of a query, which operators feed with batches.
 #pragma once
 
 #include <algorithm>
@@ -14,7 +14,8 @@
 
 namespace quorate::stream::kernel {
 
-// A WHERE or a SELECT list: each batch gives at most one, which is visited if it has rows.
+// A filter and a projection. Each input batch yields one output batch, which is visited unless it
+// is empty.
 class Map {
  public:
   struct Body;
@@ -22,8 +23,8 @@ class Map {
   ~Map();
 
   [[nodiscard]] Status push(Batch& batch, const Visit& visit);
-  // The column of the input that this one hands on. None if it computes something, or if the map
-  // leaves rows out.
+  // Returns the input column of which this output column is a copy. Returns nullopt if the column
+  // is computed or the map filters rows.
   [[nodiscard]] std::optional<size_t> handed_on(size_t column) const;
   [[nodiscard]] bool is_volatile() const;
 
@@ -31,7 +32,7 @@ class Map {
   const std::unique_ptr<Body> body_;
 };
 
-// Maps of which each feeds the next.
+// A pipeline of maps.
 class Chain {
  public:
   Chain() = default;
@@ -51,14 +52,15 @@ class Chain {
   std::vector<std::shared_ptr<Map>> maps_;
 };
 
-// SQL over all rows of one window: for what needs them together, as a join, a rank or an order.
+// A SQL query over all rows of one window, for clauses that need them together: joins, ranks,
+// sorting.
 class Query {
  public:
   struct Body;
   explicit Query(std::unique_ptr<Body> body);
   ~Query();
 
-  // An empty collection for each input, in order.
+  // Returns an empty collection for each input, in order.
   [[nodiscard]] std::vector<Rows> make_inputs() const;
   [[nodiscard]] Status run(const std::vector<const Rows*>& inputs, const Visit& visit) const;
 
@@ -68,16 +70,16 @@ class Query {
 
 // Calls `visit` with the batch and two more columns, the begin and the end of its window.
 [[nodiscard]] Status with_window(Batch& batch, Time begin, Time end, const Visit& visit);
-// Calls `visit` with the rows whose value in a column of BIGINT is at least `greatest`, which is
-// the greatest one afterwards.
+// Calls `visit` with the rows that have the largest value in a BIGINT column, unless that value is
+// below `greatest`. Updates `greatest` to the maximum so far.
 [[nodiscard]] Status greatest_rows(Batch& batch, size_t column, int64_t& greatest,
                                    const Visit& visit);
 // Calls `visit` with the batch without its last two columns, the window.
 [[nodiscard]] Status without_window(Batch& batch, const Visit& visit);
-// Calls `visit` with the batch, in which times of the column that are after `limit` are NULL.
+// Calls `visit` with the batch, with the times after `limit` in this column replaced by NULL.
 [[nodiscard]] Status without_times_after(Time limit, Batch& batch, size_t column,
                                          const Visit& visit);
-// Calls `visit` with the batch, in which these columns of times are later by `shift`.
+// Calls `visit` with the batch, with `shift` added to these timestamp columns.
 [[nodiscard]] Status shifted(Batch& batch, const std::vector<size_t>& columns, Time shift,
                              const Visit& visit);
 

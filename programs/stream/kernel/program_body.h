@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The contents of the programs; only the planner creates them.
+// The internals of the classes in program.h. Only the planner creates them.
 #pragma once
 
 #include <optional>
@@ -12,7 +12,7 @@
 
 namespace quorate::stream::kernel {
 
-// A column of the input by its number, as programs name it.
+// Returns a reference to an input column by index.
 [[nodiscard]] inline duckdb::unique_ptr<duckdb::Expression> reference(
     const duckdb::LogicalType& type, size_t column) {
   return duckdb::make_uniq<duckdb::BoundReferenceExpression>(type, column);
@@ -22,14 +22,14 @@ namespace quorate::stream::kernel {
   return duckdb::make_uniq<duckdb::BoundConstantExpression>(std::move(value));
 }
 
-// Lets now() and its relatives read the clock when rows pass.
+// Makes now() and similar functions read the clock whenever rows are processed.
 void let_the_clock_run(duckdb::Connection& connection);
-// Adds the calls of such functions in the plan, and those of random() and the like.
+// Appends the non-deterministic expressions of the plan, such as now() and random(), to `found`.
 void find_unrepeatable(const duckdb::LogicalOperator& clause, std::vector<std::string>& found);
-// Fails if the plan uses a sequence. The number of a row would be another one after a restart.
+// Throws if the plan uses a sequence, because rows would get different numbers after a restart.
 void refuse_sequences(const duckdb::LogicalOperator& clause);
-// Keeps the optimizer from scans that give a field of a STRUCT instead of the column: a source has
-// only columns.
+// Stops the optimizer from pushing STRUCT field access into scans. A source only provides whole
+// columns.
 void give_whole_columns(duckdb::LogicalOperator& clause);
 
 struct Map::Body {
@@ -54,7 +54,7 @@ struct Map::Body {
   duckdb::ExpressionExecutor project_;
   duckdb::SelectionVector selection_;
   duckdb::DataChunk output_;
-  // Functions such as now() need a transaction. The time is that of its begin.
+  // Functions such as now() need a transaction, and return its start time.
   bool is_volatile_ = false;
 };
 
@@ -72,17 +72,17 @@ struct Aggregation {
   duckdb::vector<duckdb::LogicalType> arguments;  // of the functions in order, then their filters
   std::vector<duckdb::unique_ptr<duckdb::BoundAggregateExpression>> functions;
   duckdb::vector<duckdb::LogicalType> results;
-  bool without_keys = false;  // the first key is that constant, and no rows make one group
-  bool is_one_group = false;  // in each window; the first key is that constant
+  bool without_keys = false;  // no GROUP BY: there is one group even without input
+  bool is_one_group = false;  // no key besides the window: the only key is that constant
 };
 
-// The formats of its results, and of its states.
+// Returns two formats: that of the aggregation's results, and that of its states.
 [[nodiscard]] std::vector<RowFormat> formats_of(const Aggregation& aggregation);
 
 struct Query::Body {
   duckdb::Connection& connection;
   duckdb::unique_ptr<duckdb::LogicalOperator> plan;
-  // Scans of the plan: their number there, and their columns.
+  // The table index and column types of each input scan in the plan.
   std::vector<std::pair<duckdb::TableIndex, duckdb::vector<duckdb::LogicalType>>> inputs;
 };
 

@@ -17,7 +17,7 @@ bool is_repeatable(const duckdb::LogicalOperator& clause) {
   return calls.empty();
 }
 
-// True if the clause has all columns of the condition.
+// Returns true if the clause provides all columns that the condition uses.
 bool provides(duckdb::LogicalOperator& clause, const duckdb::Expression& condition) {
   const auto columns = clause.GetColumnBindings();
   bool has_all = true;
@@ -63,7 +63,7 @@ bool is_mark_of(const duckdb::LogicalComparisonJoin& join, const duckdb::Express
              join.mark_index;
 }
 
-// False: the condition belongs to no join, and was not moved.
+// Moves the condition into a join at or below `clause`. Returns false if no join can take it.
 bool move_into(Clause& clause, Condition& condition) {
   const bool is_product = clause->type == duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT;
   if (clause->type == duckdb::LogicalOperatorType::LOGICAL_DELIM_JOIN) {
@@ -96,10 +96,12 @@ bool move_into(Clause& clause, Condition& condition) {
              join_of_type(*clause, duckdb::JoinType::LEFT) == nullptr) {
     return false;
   }
+  // For the remaining join types, a condition can only be pushed into the left side.
   return provides(*clause->children[0], *condition) && move_into(clause->children[0], condition);
 }
 
-// DuckDB runs a comparison join only if it has a comparison.
+// Converts comparison joins without any comparison into generic joins, since DuckDB cannot run
+// them.
 void mend_joins(Clause& clause) {
   for (Clause& child : clause->children) {
     mend_joins(child);

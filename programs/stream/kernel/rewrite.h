@@ -1,18 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// Rewrites of a bound query that give the planner fewer shapes to know. DuckDB's own rules for
-// these would also move filters into the scans of streams, and through the functions of windows.
+// Rewrites that normalize a bound query, so that the planner has fewer cases to handle. DuckDB's
+// own rules are not used, because they would also push filters into stream scans and through the
+// window macros.
 #pragma once
 
 #include "programs/stream/kernel/duckdb.h"
 
 namespace quorate::stream::kernel {
 
-// Before the optimizer: lets it replace each use of a CTE by a copy. The planner computes equal
-// copies once.
+// Allows the optimizer to inline every deterministic CTE. Call it before the optimizer. The planner
+// computes equal copies only once.
 void inline_ctes(duckdb::LogicalOperator& clause);
 
-// After the optimizer: makes the conditions of a WHERE those of the inner joins below it, so that
-// `FROM a, b WHERE a.k = b.k` is a join by key. `WHERE x IN (...)` becomes a semi join.
+// Moves WHERE conditions into the inner joins below them, so that `FROM a, b WHERE a.k = b.k`
+// becomes an equi-join. `WHERE x IN (...)` becomes a semi join. Call it after the optimizer.
 void move_conditions_into_joins(duckdb::unique_ptr<duckdb::LogicalOperator>& clause);
 
 [[nodiscard]] bool is_volatile(const duckdb::LogicalOperator& clause);

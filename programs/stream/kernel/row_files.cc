@@ -9,7 +9,7 @@
 namespace quorate::stream::kernel {
 namespace {
 
-// Parquet has no integers of 128 bits, and DuckDB would round them to a DOUBLE.
+// Replaces 128-bit integers by DECIMAL. Parquet lacks them, and DuckDB would round them to DOUBLE.
 duckdb::LogicalType with_decimals(const duckdb::LogicalType& whole) {
   return duckdb::TypeVisitor::VisitReplace(whole, [](const duckdb::LogicalType& type) {
     const bool is_huge =
@@ -52,7 +52,7 @@ Status each_batch(std::string_view bytes, const Visit& visit) {
 }
 
 Status copy_rows(duckdb::DuckDB& database, const RowFiles& files, const Produce& rows) {
-  duckdb::Connection connection(database);  // the temporary table ends with it
+  duckdb::Connection connection(database);  // closing it drops the temporary table
   std::unique_ptr<duckdb::Appender> appender;
   RETURN_IF_ERROR(rows([&](Batch& batch) {
     return guarded([&] {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Rows on their way into files of Parquet, JSON or CSV.
+// Buffers rows and writes them to Parquet, JSON or CSV files.
 #pragma once
 
 #include <functional>
@@ -15,19 +15,19 @@ class DuckDB;
 
 namespace quorate::stream::kernel {
 
-// Appends the batch in a form that keeps every value of every type.
+// Appends the batch to `bytes` in a lossless encoding.
 [[nodiscard]] Status append_batch(Batch& batch, std::string& bytes);
 // Visits the batches that append_batch() has put into these bytes.
 [[nodiscard]] Status each_batch(std::string_view bytes, const Visit& visit);
 
 struct RowFiles {
-  std::string path = {};                   // of the file, or of the directory of the partitions
-  std::vector<std::string> names = {};     // of the columns. Default: column1, column2 and so on
-  std::string select = "*";                // what is written of them
-  std::string options = "FORMAT parquet";  // as COPY takes them
+  std::string path = {};                   // the file, or the directory for partitioned output
+  std::vector<std::string> names = {};     // column names; default: column1, column2 and so on
+  std::string select = "*";                // the SELECT list that is written
+  std::string options = "FORMAT parquet";  // options of DuckDB's COPY
 };
 
-// For Engine::write_files().
+// Implements Engine::write_files().
 [[nodiscard]] Status copy_rows(duckdb::DuckDB& database, const RowFiles& files,
                                const Produce& rows);
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// A value is one byte that says whether it is there, and then: its memory if it has a fixed size,
-// a text behind its length, the fields of a STRUCT, or the sort key of anything else.
+// Each value starts with a byte that is 0 for NULL. Other values continue with their raw bytes
+// (fixed-size types), a length and the text (strings), their fields (STRUCT), or DuckDB's sort key
+// (all other types).
 #include "programs/stream/kernel/row_format.h"
 
 #include <algorithm>
@@ -24,7 +25,7 @@ std::string_view text_at(const duckdb::UnifiedVectorFormat& format, size_t index
   return {text.GetData(), text.GetSize()};
 }
 
-// 0: values of this type have different sizes.
+// Returns 0 for variable-size types.
 size_t fixed_size_of(const duckdb::Vector& vector) {
   const duckdb::PhysicalType type = vector.GetType().InternalType();
   return duckdb::TypeIsConstantSize(type) ? duckdb::GetTypeIdSize(type) : 0;

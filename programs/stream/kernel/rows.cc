@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A piece of Rows: the removals since the piece before, each as a count and the distances between
-// the numbers of the rows that went; then the new rows, if there are any.
+// A snapshot piece of Rows lists the removals since the previous piece, each as a count and
+// delta-encoded row indexes. The new rows follow, if there are any.
 #include <algorithm>
 #include <utility>
 
@@ -17,7 +17,7 @@ using duckdb::ColumnDataCollection;
 
 constexpr uint64_t kRemoved = UINT64_MAX;
 
-// The rows from this number on.
+// Returns a copy of the rows from index `first` on.
 duckdb::unique_ptr<ColumnDataCollection> rows_from(const ColumnDataCollection& rows,
                                                    uint64_t first) {
   auto result =
@@ -25,7 +25,7 @@ duckdb::unique_ptr<ColumnDataCollection> rows_from(const ColumnDataCollection& r
   duckdb::DataChunk chunk;
   rows.InitializeScanChunk(chunk);
   duckdb::idx_t index = rows.ChunkCount();
-  for (uint64_t begin = rows.Count(); begin > first;) {  // from the end, which is near
+  for (uint64_t begin = rows.Count(); begin > first;) {  // search backwards: few rows are new
     rows.FetchChunk(--index, chunk);
     begin -= chunk.size();
     if (begin < first) {
@@ -54,7 +54,7 @@ void write_removals(const std::vector<std::vector<uint64_t>>& removals, Writer& 
   }
 }
 
-// Removes the numbers that stand at the places that one removal names.
+// Reads one removal, and erases the entries at its indexes from `numbers`.
 void apply_removal(Reader& reader, std::vector<uint64_t>& numbers) {
   uint64_t place = 0;
   for (uint64_t left = reader.count(1); left > 0; --left) {
@@ -108,6 +108,7 @@ void Rows::clear() {
 
 Status Rows::remove(const Pick& pick, Rows& removed) {
   auto rest = std::make_unique<ColumnDataCollection>(*context_, rows_->Types());
+  // Indexes of removed rows that an earlier snapshot contains. The next snapshot must record them.
   std::vector<uint64_t> known;
   uint64_t first = 0;
   RETURN_IF_ERROR(each([&](Batch& batch) {
@@ -138,7 +139,7 @@ Status Rows::remove(const Pick& pick, Rows& removed) {
   return Status::success();
 }
 
-// The changed rows are copied here, and written by the snapshot.
+// The new rows are copied here, so that another thread can serialize them later.
 Result<Snapshot> Rows::snapshot(Scope scope) {
   const bool is_whole = scope == Scope::kAll || is_new_;
   const uint64_t first = is_whole ? 0 : saved_;
@@ -172,7 +173,7 @@ Result<Snapshot> Rows::snapshot(Scope scope) {
 Status Rows::import(const Pieces& pieces) {
   return guarded([&] {
     std::vector<duckdb::unique_ptr<ColumnDataCollection>> parts;
-    std::vector<uint64_t> numbers;  // through all parts, of the rows that are still there
+    std::vector<uint64_t> numbers;  // the surviving rows, numbered across all parts
     uint64_t count = 0;
     for (const std::string_view piece : pieces) {
       Reader reader(piece);

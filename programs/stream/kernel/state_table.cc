@@ -14,16 +14,16 @@ using duckdb::FlatVector;
 using duckdb::Vector;
 using duckdb::VectorOperations;
 
-// DuckDB's buffer manager would take at least 256 KiB for each part.
+// Uses the plain allocator, because DuckDB's buffer manager would take at least 256 KiB per part.
 duckdb::unique_ptr<ColumnDataCollection> make_collection(duckdb::ClientContext& context,
                                                          const StateTable::Types& types) {
   return duckdb::make_uniq<ColumnDataCollection>(duckdb::Allocator::Get(context), types);
 }
 
-// Sorts rows into parts. Those of one key may change their order.
+// Partitions rows by hash. Rows with the same key may be reordered.
 class Sorter final : public duckdb::PartitionedColumnData {
  public:
-  // `parts`: what is there already, or nothing.
+  // `parts` are the existing parts to append to. The list may be empty.
   Sorter(duckdb::ClientContext& client, const StateTable::Types& columns, size_t group_keys,
          StateTable::Collections parts)
       : PartitionedColumnData(duckdb::PartitionedColumnDataType::RADIX, client, columns),
@@ -57,7 +57,7 @@ class Sorter final : public duckdb::PartitionedColumnData {
     state.fixed_partition_entries.resize(Groups::kParts);
   }
 
-  // A hash table finds its groups by the lowest and the highest bits of the same hash.
+  // Uses middle bits of the hash, because DuckDB's hash table uses the lowest and the highest ones.
   void ComputePartitionIndices(State& state, DataChunk& rows) override {
     rows.Hash(keys_, hashes_);
     duckdb::UnaryExecutor::Execute<duckdb::hash_t, duckdb::idx_t>(
@@ -98,6 +98,7 @@ void StateTable::touch(DataChunk& keys) {
 
 const StateTable::Collections& StateTable::exported() {
   export_table();
+  // Remove duplicate keys whenever the size has doubled, which keeps the amortized cost constant.
   if (exported_rows() > 2 * merged_rows_ + kBatchRowsMax) {
     merge_exported();
   }
@@ -159,7 +160,7 @@ void StateTable::absorb(StateTable& other) {
 
 void StateTable::gather() {
   if (exported_rows() > 0) {
-    export_table();  // what came later is merged later: first() and list() go by that
+    export_table();  // newer states are merged last: first() and list() depend on the order
     open(exported_rows());
     for (const auto& rows : std::exchange(exported_, {})) {
       combine(*rows);
@@ -215,7 +216,7 @@ size_t StateTable::exported_rows() const {
   return count;
 }
 
-// The table is gone afterwards, and all is in exported_.
+// Moves all groups to exported_ and destroys the hash table.
 void StateTable::export_table() {
   const auto table = std::move(table_);
   if (!table || table->Count() == 0) {
@@ -243,12 +244,13 @@ duckdb::unique_ptr<ColumnDataCollection> StateTable::export_states(HashTable& ta
   return std::move(parts.front());
 }
 
-// Each key may be there once, because some functions go by the order of the rows.
+// REQUIRES: the keys in `rows` are unique. Sorter may reorder duplicates, and some aggregates
+// depend on the order.
 void StateTable::add_parts(const ColumnDataCollection& rows) {
   exported_ = Sorter(context_, rows.Types(), group_keys_, std::move(exported_)).sort(rows);
 }
 
-// Afterwards each key is there once. REQUIRES: nothing is in the table.
+// Merges duplicate keys in exported_. REQUIRES: the hash table is empty.
 void StateTable::merge_exported() {
   for (auto& rows : exported_) {
     open(rows->Count());
@@ -280,6 +282,8 @@ void StateTable::combine(DataChunk& rows) {
   }
   keys.SetCardinalityUnsafe(rows.size());
   table_->FindOrCreateGroups(keys, rows.data[column], groups, created);
+  // `groups` points to the row of each group. Advance the pointers from one aggregate's state to
+  // the next.
   VectorOperations::AddInPlace(groups, static_cast<int64_t>(layout.GetAggrOffset()));
   for (size_t i = 0; i < plan.state_layouts.size(); ++i) {
     const duckdb::AggregateObject& function = layout.GetAggregates()[i];
@@ -288,8 +292,8 @@ void StateTable::combine(DataChunk& rows) {
   }
 }
 
-// AggregateStateSpilling::ImportStates() makes rows of the states first, which takes twice as long,
-// and drops what it reads.
+// Avoids AggregateStateSpilling::ImportStates(), which first converts the states to rows. That
+// takes twice as long and consumes its input.
 void StateTable::combine_states(const duckdb::AggregateObject& function,
                                 const duckdb::AggregateStateLayout& layout, const Vector& exported,
                                 size_t count, Vector& targets) {

@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// StateTable: the states of aggregate functions by key. They are in a hash table while rows come.
-// To save or merge them, it exports them as columns.
+// StateTable: the states of aggregate functions by key. They live in a hash table while rows
+// arrive, and are exported as columns for saving or merging.
 //
-// A table with many groups can be merged into others part by part. The parts go by the hash of the
-// group, so a group is in the same part of every table, and the hash table of one part is small
-// enough for the caches of the processor.
+// A large table can be merged into others part by part. Groups are partitioned by hash, so a group
+// is in the same part of every table, and the hash table of one part fits into the CPU caches.
 #pragma once
 
 #include <vector>
@@ -19,7 +18,8 @@ class StateTable {
   using Collections = duckdb::vector<duckdb::unique_ptr<duckdb::ColumnDataCollection>>;
   using Types = duckdb::vector<duckdb::LogicalType>;
 
-  // `group_keys`: how many of the keys are those of the group.
+  // The first `group_keys` keys identify the group. A DISTINCT table has its values as further
+  // keys.
   StateTable(duckdb::ClientContext& context, Types keys, size_t group_keys, Types arguments,
              const std::vector<duckdb::BoundAggregateExpression*>& functions)
       : context_(context),
@@ -28,38 +28,38 @@ class StateTable {
         arguments_(std::move(arguments)),
         functions_(functions.begin(), functions.end()) {}
 
-  // How many groups will come, perhaps: a table that grows has to be built again.
+  // Sets the expected number of groups, which avoids rehashing.
   void expect(size_t groups) { expected_ = groups; }
 
-  // `functions`: the numbers of those that see the rows.
+  // Aggregates the rows. `functions` are the indexes of the aggregates to update.
   void push(duckdb::DataChunk& keys, duckdb::DataChunk& arguments,
             const duckdb::unsafe_vector<duckdb::idx_t>& functions);
-  // Makes the group of these keys without a row.
+  // Creates the groups for these keys without aggregating a row.
   void touch(duckdb::DataChunk& keys);
 
-  // All that is held; it stays.
+  // Returns all groups in exported form. The table keeps them.
   [[nodiscard]] const Collections& exported();
   [[nodiscard]] Types exported_types();
-  // The same in Groups::kParts collections, by the hash of the group. From now on the table keeps
-  // it like this.
+  // Like exported(), but partitioned into Groups::kParts collections. The table stays partitioned
+  // from now on.
   const Collections& parts();
   // Adds a copy of exported rows.
   void import(const duckdb::ColumnDataCollection& rows);
-  // The same, straight into the hash table.
+  // Merges exported rows directly into the hash table.
   void combine(duckdb::DataChunk& rows);
-  // Adds a copy of the groups in some parts of the other.
+  // Merges a copy of the parts [first, end) of `other`.
   void merge(StateTable& other, size_t first, size_t end);
-  // Takes all groups of the other, which is empty afterwards.
+  // Moves all groups of `other` into this table.
   void absorb(StateTable& other);
 
-  // Merges all that was exported into the hash table. scan() does so otherwise.
+  // Merges all exported groups back into the hash table. scan() does this implicitly.
   void gather();
   // Calls visit(keys, values) for all groups, while it returns true.
   using Visitor = std::function<bool(duckdb::DataChunk& keys, duckdb::DataChunk& values)>;
   void scan(const Types& results, const Visitor& visit);
 
   [[nodiscard]] size_t groups() const { return table_ ? table_->Count() : 0; }
-  // The same, and what was exported: a key may be there many times.
+  // Like groups(), plus the exported rows, among which a key may repeat.
   [[nodiscard]] size_t rows() const { return groups() + exported_rows(); }
   [[nodiscard]] size_t bytes() const;
   [[nodiscard]] bool empty() const { return rows() == 0; }
@@ -86,8 +86,8 @@ class StateTable {
   const Types arguments_;
   const duckdb::vector<duckdb::BoundAggregateExpression*> functions_;
   duckdb::unique_ptr<HashTable> table_;
-  Collections exported_;    // came before what is in the table; one with all, or one for each part
-  size_t merged_rows_ = 0;  // of exported_, when each key was last there once
+  Collections exported_;    // older than table_; one collection, or one per part
+  size_t merged_rows_ = 0;  // size of exported_ when it last had no duplicate keys
   size_t expected_ = 0;
   std::vector<duckdb::data_t> states_;  // for combine_states()
 };

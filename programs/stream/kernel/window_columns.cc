@@ -58,7 +58,8 @@ Time floor_to(Time time, Time length) {
   return time - (rest < 0 ? rest + length : rest);
 }
 
-// Length: of a window. It is a constant, but comes with each row.
+// Length: caches the conversion of a window size to microseconds. The size is constant, but DuckDB
+// passes it with each row.
 class Length {
  public:
   Time of(interval_t interval) {
@@ -76,7 +77,7 @@ class Length {
   Time time_ = 0;
 };
 
-// The begin of the window that all rows are in, if it is the same one.
+// If all rows are in the same window, returns its start.
 std::optional<timestamp_t> common_begin(DataChunk& input) {
   if (input.size() == 0 || input.data[1].GetVectorType() != duckdb::VectorType::CONSTANT_VECTOR ||
       duckdb::ConstantVector::IsNull(input.data[1])) {
@@ -100,7 +101,8 @@ std::optional<timestamp_t> common_begin(DataChunk& input) {
   return is_common ? std::optional(timestamp_t(begin)) : std::nullopt;
 }
 
-// Most batches are in one window, and most rows in that of the row before.
+// Optimized for the common cases: the whole batch is in one window, or a row is in the same window
+// as the previous row.
 void window_begin(DataChunk& input, ExpressionState&, Vector& result) {
   if (const auto begin = common_begin(input)) {
     result.Reference(duckdb::Value::TIMESTAMP(*begin), duckdb::count_t(input.size()));
@@ -137,7 +139,8 @@ void is_time(DataChunk& input, ExpressionState&, Vector& result) {
       input.data[0], result, [](timestamp_t time) { return time.IsFinite(); });
 }
 
-// Only for rows that are no stream: the planner knows panes.
+// Only runs for rows that are not from a stream. For streams, the planner replaces the call by
+// panes.
 void window_begins(DataChunk& input, ExpressionState&, Vector& result) {
   for (duckdb::idx_t row = 0; row < input.size(); ++row) {
     const duckdb::Value pane = input.GetValue(0, row);
@@ -237,7 +240,8 @@ std::optional<TimeColumn> WindowColumns::of(const duckdb::Expression& expression
           "its CREATE TABLE names");
     }
     const Time slide = constant_length(*call->GetChildren()[1]);
-    // The rows of an earlier window come just before time passes its end.
+    // The rows of an upstream window are emitted just before the watermark passes its end. They are
+    // on time if the new window does not close before that.
     const bool is_in_time =
         time->kind == TimeColumn::Kind::kEvent ||
         (time->names_window() && !time->names_session() &&
@@ -298,8 +302,8 @@ bool WindowColumns::names_window(const duckdb::Expression& expression) const {
   return time && time->names_window();
 }
 
-// Sessions of different keys may begin together and end apart. Those that end together are given
-// together.
+// Sessions of different keys may start together but end at different times, so a session start
+// needs the key too. Sessions that end together are emitted together.
 bool WindowColumns::close_together(
     const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& keys) const {
   bool has_begin = false;
@@ -336,7 +340,7 @@ bool WindowColumns::joins_by_window(const duckdb::LogicalComparisonJoin& join) c
          std::any_of(join.conditions.begin(), join.conditions.end(), compares_windows);
 }
 
-// Marks the columns of a clause that are those of its input.
+// Propagates time columns that the clause copies from its input.
 void WindowColumns::hand_on(
     duckdb::LogicalOperator& clause,
     const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& expressions) {
@@ -348,7 +352,8 @@ void WindowColumns::hand_on(
   }
 }
 
-// Rows without a partner have NULL there in all windows, so these columns do not separate windows.
+// An outer join sets these columns to NULL for unmatched rows of any window, so they no longer
+// identify a window.
 void WindowColumns::mark_optional(duckdb::LogicalComparisonJoin& join) {
   using duckdb::JoinType;
   const JoinType type = join.join_type;
@@ -379,7 +384,7 @@ bool WindowColumns::are_apart(duckdb::LogicalOperator& clause, const IsInput& is
     case duckdb::LogicalOperatorType::LOGICAL_ORDER_BY: return true;
     case duckdb::LogicalOperatorType::LOGICAL_PROJECTION:
       hand_on(clause, clause.expressions);
-      // Only an operator begins another window.
+      // A new window needs an operator of its own.
       return std::none_of(clause.expressions.begin(), clause.expressions.end(),
                           [](const auto& one) { return begins_window(*one); });
     case duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY: {
@@ -485,7 +490,7 @@ void add_window_functions(duckdb::Connection& connection) {
   add(kBegin, {LogicalType::TIMESTAMP, LogicalType::INTERVAL}, LogicalType::TIMESTAMP,
       window_begin);
   add(kIsTime, {LogicalType::TIMESTAMP}, LogicalType::BOOLEAN, is_time);
-  // For a better error than that there is no such function.
+  // These overloads give a better error message than "no such function".
   add(kIsTime, {LogicalType::ANY}, LogicalType::BOOLEAN, not_in_a_stream);
   add(kBegin, {LogicalType::ANY, LogicalType::INTERVAL}, LogicalType::TIMESTAMP, not_in_a_stream);
   add(kEnd, {LogicalType::TIMESTAMP, LogicalType::INTERVAL}, LogicalType::TIMESTAMP, window_end);

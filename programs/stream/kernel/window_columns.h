@@ -15,19 +15,19 @@ namespace quorate::stream::kernel {
 struct TimeColumn {
   enum class Kind {
     kEvent,  // the event time; size: how long a join keeps the row
-    kLater,  // what was an event time before a join or a session, which give rows later
+    kLater,  // a former event time; a join or session has delayed the row
     kBegin,
     kEnd,
     kKey,  // the key of a session
   };
   Kind kind = Kind::kEvent;
   Time size = 0;   // 0: the window is a session
-  Time slide = 0;  // less than the size: the column names a pane until the rows are expanded
-  // A row can be in several windows, if one is applied to the result of another. The begin and the
-  // end of the same window have the same text here.
+  Time slide = 0;  // if less than `size`, the column identifies a pane until Planner::expand()
+  // Identifies the window. A row can be in several, if one window is applied to the result of
+  // another. The start and end columns of a window have the same identifier.
   std::string window = {};
   bool is_optional = false;  // an outer join may have replaced it by NULL
-  bool is_sliding = false;   // windows overlap, so their begins are no multiples of the size
+  bool is_sliding = false;   // windows overlap, so their starts are not multiples of the size
 
   [[nodiscard]] bool names_window() const { return kind == Kind::kBegin || kind == Kind::kEnd; }
   [[nodiscard]] bool names_pane() const { return names_window() && slide < size; }
@@ -37,25 +37,26 @@ struct TimeColumn {
 class WindowColumns {
  public:
   void set(const duckdb::ColumnBinding& column, const TimeColumn& time) { times_[column] = time; }
-  // Those of the columns that name another window than this one become ordinary columns.
+  // Turns those of `columns` that belong to any other window into ordinary columns.
   void keep_only(const std::string& window, const duckdb::vector<duckdb::ColumnBinding>& columns);
   [[nodiscard]] std::optional<TimeColumn> of(const duckdb::ColumnBinding& column) const;
-  // The time of a column that is handed on, or of a call of the functions below; throws for a
-  // window over something else than the event time.
+  // Classifies a column reference or a call of a window function. Throws if the window is not based
+  // on a time column.
   [[nodiscard]] std::optional<TimeColumn> of(const duckdb::Expression& expression) const;
-  // None unless the expression is a column.
+  // Like of(), but returns nullopt unless the expression is a plain column reference.
   [[nodiscard]] std::optional<TimeColumn> of_column(const duckdb::Expression& expression) const;
   [[nodiscard]] bool is_event_time(const duckdb::ColumnBinding& column) const;
-  // True if the expression computes something with the name of a pane.
+  // Returns true if the expression computes a value from a pane column, instead of just passing it
+  // on.
   [[nodiscard]] bool computes_with_pane(const duckdb::Expression& expression) const;
 
-  // True if all rows that are equal in these expressions are complete at the same time.
+  // Returns true if all rows with equal values of `keys` become complete at the same watermark.
   [[nodiscard]] bool close_together(
       const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& keys) const;
   [[nodiscard]] bool joins_by_window(const duckdb::LogicalComparisonJoin& join) const;
 
-  // True if a clause gives the same for each window alone as for all of them together. Its inputs
-  // are those clauses below it for which `is_input` is true.
+  // Returns true if running the clause for each window separately gives the same result as running
+  // it over all rows. `is_input` identifies the clauses at which the check stops.
   using IsInput = std::function<bool(const duckdb::LogicalOperator&)>;
   [[nodiscard]] bool are_apart(duckdb::LogicalOperator& clause, const IsInput& is_input);
 
@@ -68,14 +69,15 @@ class WindowColumns {
   duckdb::column_binding_map_t<TimeColumn> times_;
 };
 
-// A column of timestamps plus a constant length.
+// A timestamp column plus a constant offset.
 struct Shift {
   duckdb::ColumnBinding column;
   Time length = 0;
 };
 [[nodiscard]] std::optional<Shift> shift_of(const duckdb::Expression& expression);
 
-// The column, if this is the condition by which tumble() and hop() leave out rows without a time.
+// If this is the condition by which tumble() and hop() drop rows without a time, returns its
+// column. Otherwise returns null.
 [[nodiscard]] const duckdb::ColumnBinding* time_checked_by(const duckdb::Expression& condition);
 
 // False for `x IN (...)` as a value: a NULL in any row of the subquery affects its result.
@@ -91,15 +93,15 @@ struct Session {
 };
 [[nodiscard]] std::optional<Session> session_of(const duckdb::Expression& expression);
 
-// Throws if a call of session() is left in a plan that DuckDB is to run. Only an operator finds
-// sessions.
+// Throws if a call of session() remains in a plan that DuckDB will run. Only SessionOperator can
+// compute sessions.
 void refuse_sessions(const duckdb::LogicalOperator& clause);
 
 // Registers tumble(table, time, size), hop(table, time, slide, size) and session(table, time, gap,
-// key), and the functions by which the planner knows their columns.
+// key), and the marker functions by which the planner recognizes their columns.
 void add_window_functions(duckdb::Connection& connection);
-// Lets the query of a view call its own copies of these macros. DuckDB would take a window over a
-// view with the same kind of window for an endless recursion. `copies` counts them.
+// Makes a view call its own copies of these macros. Otherwise DuckDB would report infinite
+// recursion for a window over a view that uses the same macro. `copies` counts the copies.
 void copy_window_macros(duckdb::Connection& connection, duckdb::QueryNode& view, size_t& copies);
 
 }  // namespace quorate::stream::kernel
