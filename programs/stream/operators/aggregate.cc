@@ -15,6 +15,8 @@ kernel::Groups& AggregateOperator::pane(Time begin) {
   if (found != panes_.end()) {
     return found->second;
   }
+  // Size the new pane like the newest one. That pane must not be read while another thread
+  // partitions it.
   const size_t expected = is_dividing()    ? closing_->groups
                           : panes_.empty() ? 0
                                            : panes_.rbegin()->second.groups();
@@ -43,7 +45,7 @@ Status AggregateOperator::push(size_t, Batch& batch) {
 }
 
 Status AggregateOperator::push_pane(Time begin, Batch& rows) {
-  if (begin < open_from(begin)) {  // the last window of a pane begins with it
+  if (begin < open_from(begin)) {  // the last window that contains a pane starts with it
     late_rows_ += rows.rows();
     return Status::success();
   }
@@ -51,13 +53,13 @@ Status AggregateOperator::push_pane(Time begin, Batch& rows) {
   return pane(begin).push(rows);
 }
 
-// The first window that has rows and is not closed. A pane as long as its window is one.
+// Returns the start of the first window that has rows and is not closed.
 Time AggregateOperator::first_open() const {
   return open_from(panes_.begin()->first - window_.size + window_.slide);
 }
 
-// The first begin, of those that are a multiple of the slide away from this one, whose window is
-// not closed.
+// Returns the start of the first open window among begin, begin + slide, begin + 2 * slide and so
+// on.
 Time AggregateOperator::open_from(Time begin) const {
   if (closed_to_ == kernel::kBeginOfTime || begin > closed_to_ - window_.size) {
     return begin;
@@ -76,9 +78,9 @@ Status AggregateOperator::on_time(Time time) {
     return Status::success();
   }
   while (!panes_.empty() && first_open() <= time - window_.size) {
-    if (is_behind()) {  // one at a time
-      // The operators behind learn of this end now: in a backlog, the next window is still closing
-      // when the one after it is due, so that they would not learn of any.
+    if (is_behind()) {  // only one window closes at a time
+      // Advance the downstream watermark now. With a backlog, some window is always closing, so
+      // downstream operators would otherwise never see it advance.
       const Time end = (closing_ ? closing_->begin : gathering_->begin) + window_.size;
       RETURN_IF_ERROR(close_now());
       RETURN_IF_ERROR(tell_time(end));
@@ -113,7 +115,8 @@ Status AggregateOperator::finish_gathered() {
   return finish(window->groups, window->begin);
 }
 
-// While another thread works, this one must not wait for much longer than a step takes.
+// The wait for the other thread is limited to about the duration of a step, so that rows keep
+// flowing.
 Status AggregateOperator::on_catch_up() {
   const std::future<Status>& work = closing_ ? closing_->divided : gathering_->done;
   if (work.valid() && work.wait_for(std::chrono::milliseconds(1)) != std::future_status::ready) {
@@ -132,6 +135,7 @@ void AggregateOperator::begin_closing(Time begin) {
     panes.push_back(&pane->second);
   }
   const size_t steps = rows / kernel::Groups::kRowsPerStep + 1;
+  // A small window is merged in a single step, without another thread.
   if (rows < panes.size() * kernel::Groups::kRowsToDivide || steps == 1) {
     return;
   }
@@ -168,7 +172,7 @@ Status AggregateOperator::close_part() {
 }
 
 Status AggregateOperator::give(Closing window) {
-  panes_.erase(panes_.begin(), panes_.upper_bound(window.begin));  // no later window has them
+  panes_.erase(panes_.begin(), panes_.upper_bound(window.begin));  // later windows do not need them
   RETURN_IF_ERROR(window.results.each([&](Batch& rows) {
     return kernel::with_window(rows, window.begin, window.begin + window_.size,
                                [this](Batch& result) { return emit(result); });
@@ -184,7 +188,8 @@ Status AggregateOperator::close_now() {
   return Status::success();
 }
 
-// The window that closes must not have what comes now.
+// Finishes the closing window before one of its panes changes, because it must not include late
+// rows.
 Status AggregateOperator::close_before_change(Time pane) {
   if (!closing_ || pane >= closing_->begin + window_.size) {
     return Status::success();
@@ -252,6 +257,7 @@ Status AggregateOperator::restore(const FoundState& state) {
     RETURN_IF_ERROR(close_before_change(key.first));
     RETURN_IF_ERROR(pane(key.first).import(pieces));
   }
+  // A window was closing at the barrier. Its partial results were not saved, so it starts over.
   if (reader.left() > 0) {
     begin_closing(static_cast<Time>(reader.u64()));
   }

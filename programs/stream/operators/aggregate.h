@@ -6,13 +6,14 @@
 //            end
 //                 [   window     ]
 //
-// A tumbling window is one pane, which is finished without a copy. If checkpoints have moved many
-// of its groups away, another thread merges them first. A barrier waits for it, but rows do not.
+// A tumbling window is one pane, which is finalized without a copy. If checkpoints have moved many
+// of its groups out of the hash table, another thread merges them back first. Barriers wait for
+// that thread, but rows do not.
 //
-// A sliding window with many groups closes in steps, between which new rows come. First another
-// thread sorts the groups of its panes into parts (kernel/state.h). Then each step merges some
-// parts of all panes. The results leave together after the last one, and a checkpoint before that
-// holds the panes alone: so the window closes again after a restart.
+// A sliding window with many groups closes in steps, and new rows are processed between the steps.
+// First another thread partitions the groups of its panes (kernel/state.h). Then each step merges
+// some parts of all panes. The results are emitted together after the last step. A checkpoint
+// before that holds only the panes, so the window closes again after a restart.
 #pragma once
 
 #include <future>
@@ -28,7 +29,7 @@ namespace quorate::stream {
 
 class AggregateOperator final : public Operator {
  public:
-  // `greatest`: only the rows with the greatest value of this column of a window are needed.
+  // If `greatest` is set, only the rows with the maximum of that column in each window are needed.
   AggregateOperator(std::shared_ptr<const kernel::Aggregation> aggregation, kernel::Window window,
                     std::optional<size_t> greatest)
       : Operator(1), aggregation_(std::move(aggregation)), window_(window), greatest_(greatest) {}
@@ -53,33 +54,34 @@ class AggregateOperator final : public Operator {
   }
 
  private:
-  // The window that closes. Rows that come now are late for it.
+  // The sliding window that is being closed. New rows are late for it.
   struct Closing {
     Time begin = 0;
-    size_t part = 0;  // the first one that was not merged
+    size_t part = 0;  // the next part to merge
     size_t step = kernel::Groups::kParts;
     int64_t greatest = std::numeric_limits<int64_t>::min();
     kernel::Rows results;
-    size_t groups = 0;                 // of the newest pane, when the other thread began
-    std::future<Status> divided = {};  // valid while that thread may use the panes
+    size_t groups = 0;                 // size of the newest pane when partitioning began
+    std::future<Status> divided = {};  // valid while the partitioning thread may use the panes
   };
 
-  // A tumbling window whose groups another thread merges. Rows that come now are late for it.
+  // A tumbling window whose groups another thread is merging. New rows are late for it.
   struct Gathering {
     Time begin = 0;
     kernel::Groups groups;
-    std::future<Status> done;  // last, so that the thread has ended when the groups go
+    // declared last, so that the thread is joined before `groups` is destroyed
+    std::future<Status> done;
   };
 
   [[nodiscard]] Status on_time(Time time) override;
   [[nodiscard]] Status on_catch_up() override;
   void begin_gathering(Time begin);
-  // Waits for the other thread.
+  // Waits for the merging thread, and emits the window.
   [[nodiscard]] Status finish_gathered();
   [[nodiscard]] Status push_pane(Time begin, Batch& rows);
   void begin_closing(Time begin);
   [[nodiscard]] bool is_dividing() const { return closing_ && closing_->divided.valid(); }
-  // Waits for the other thread.
+  // Waits for the partitioning thread.
   [[nodiscard]] Status finish_dividing();
   [[nodiscard]] Status close_part();
   [[nodiscard]] Status close_now();
@@ -93,10 +95,10 @@ class AggregateOperator final : public Operator {
   const std::shared_ptr<const kernel::Aggregation> aggregation_;
   const kernel::Window window_;
   const std::optional<size_t> greatest_;
-  std::map<Time, kernel::Groups> panes_;  // by begin
+  std::map<Time, kernel::Groups> panes_;  // by start time
   std::optional<Closing> closing_;
   std::unique_ptr<Gathering> gathering_;
-  Time closed_to_ = kernel::kBeginOfTime;  // rows are late for windows that end by then
+  Time closed_to_ = kernel::kBeginOfTime;  // windows that end at or before this time are closed
   Sample sample_;
 };
 

@@ -20,9 +20,9 @@
 
 namespace quorate::stream {
 
-// Operators without state that a checkpoint would need.
+// The stateless operators.
 
-// Hands on what it gets: a source's first operator, and UNION ALL.
+// Forwards its input unchanged. Used for sources and UNION ALL.
 class PassOperator final : public Operator {
  public:
   using Operator::Operator;
@@ -42,7 +42,7 @@ class MapOperator final : public Operator {
   const std::shared_ptr<kernel::Map> map_;
 };
 
-// Leaves out the rows that are in no window, because they have no time.
+// Drops and counts the rows that have no timestamp, and so belong to no window.
 class TimedOperator final : public Operator {
  public:
   explicit TimedOperator(const kernel::Node& node) : Operator(1), node_(node) {}
@@ -72,7 +72,7 @@ class TimedOperator final : public Operator {
   const kernel::Node& node_;
 };
 
-// Gives a row once for each sliding window that its pane is part of.
+// Emits a row once for each sliding window that contains its pane.
 class ExpandOperator final : public Operator {
  public:
   ExpandOperator(kernel::Window window, std::vector<size_t> times)
@@ -127,8 +127,8 @@ struct SavedOperator {
   SavedState state;
 };
 
-// Each operator: its time, its values, and the number of its sections; then the keys of these, each
-// with a piece.
+// Format, for each operator: its watermarks, its values and the number of its sections, then the
+// key and one piece for each section.
 Result<std::string> to_bytes(const std::vector<SavedOperator>& operators) {
   std::string bytes;
   Writer writer(bytes);
@@ -147,14 +147,14 @@ Result<std::string> to_bytes(const std::vector<SavedOperator>& operators) {
   return bytes;
 }
 
-// An operator in some states that follow each other.
+// The state of one operator, collected from a sequence of incremental states.
 struct FoundOperator {
-  std::string_view time;  // in the last one
+  std::string_view time;  // from the last state
   FoundState state;
 };
 
-// The time and the values of the last state replace earlier ones. The pieces of a section add up,
-// and a section that a later state does not name was dropped.
+// The watermarks and values of the last state replace earlier ones. The pieces of a section
+// accumulate. A section that is missing from a later state has been dropped.
 Result<std::vector<FoundOperator>> read_states(const std::vector<std::string_view>& states,
                                                size_t operators) {
   std::vector<FoundOperator> found(operators);
@@ -293,8 +293,8 @@ std::vector<Work> Graph::take_work() const {
   return work;
 }
 
-// The operators only capture their state here. The returned function makes the bytes later, while
-// the graph goes on.
+// The operators only capture their state here. The returned function serializes it later, while the
+// graph keeps running.
 Result<kernel::Snapshot> Graph::snapshot(Scope scope) const {
   std::vector<SavedOperator> saved;
   for (const auto& one : operators_) {
@@ -347,8 +347,7 @@ Result<std::string> Graph::join_states(const std::vector<std::string_view>& stat
     result.time = one.time;
     result.state.values = one.state.values;
     for (const auto& [section, pieces] : one.state.sections) {
-      // These pointers lead into `found`. They are valid because to_bytes() calls the function
-      // below.
+      // The pointers refer to `found`, which is still alive when to_bytes() calls this function.
       result.state.sections[section] = [this, i, key = &section, of_section = &pieces] {
         return operators_[i]->join_pieces(*key, *of_section);
       };

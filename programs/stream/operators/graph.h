@@ -14,47 +14,48 @@ namespace quorate::stream {
 
 class Graph {
  public:
-  // The rows of the plan go to the sink, which must outlive the graph, as the plan must.
+  // The result goes to `sink`. The plan and the sink must outlive the graph.
   Graph(const kernel::Plan& plan, Operator& sink);
 
-  // The operator that takes the rows of a table; none if the plan does not read it.
+  // Returns the operator that receives the rows of a table, or null if the plan does not read it.
   [[nodiscard]] Operator* source(const std::string& table) const;
   [[nodiscard]] bool has_source() const { return !sources_.empty(); }
   [[nodiscard]] uint64_t late_rows() const;
   [[nodiscard]] uint64_t timeless_rows() const;
   // The work of each operator since the last call, by node.
   [[nodiscard]] std::vector<Work> take_work() const;
-  // True if an operator is; see there.
+  // The next six functions apply the function of Operator with the same name to all operators.
   [[nodiscard]] bool is_behind() const;
   [[nodiscard]] bool delays_barrier() const;
   [[nodiscard]] Status catch_up() const;
   [[nodiscard]] Status flush_deferred() const;
   [[nodiscard]] Status update() const;
   [[nodiscard]] bool is_full() const;
-  // True if the query has given all its rows. Behind a LIMIT, that is before its sources end.
+  // Returns true if the query has emitted all its rows. With a LIMIT, that can happen before its
+  // sources end.
   [[nodiscard]] bool is_done() const { return operators_[last_]->is_done(); }
   // The memory of each operator, by node.
   [[nodiscard]] std::vector<size_t> bytes() const;
-  // Runs the queries over fixed tables, unless the state that was restored has their rows.
+  // Runs the queries over fixed tables, unless the restored state already includes their rows.
   [[nodiscard]] Status begin() const;
-  // Tells all sources that no more rows come.
+  // Signals the end of input to all sources.
   [[nodiscard]] Status end_inputs() const;
 
-  // A barrier, at which nothing is under way: the state of all operators. The graph may go on
-  // before the snapshot is written, but it must not end.
+  // Captures the state of all operators. REQUIRES: no batch is in flight. The graph may keep
+  // running while the snapshot is serialized, but must not be destroyed.
   [[nodiscard]] Result<kernel::Snapshot> snapshot(Scope scope) const;
   [[nodiscard]] Result<std::string> save(Scope scope) const;
-  // Merges what save() wrote into a graph of the same plan. The first state is a whole one, and the
-  // others are the changes since, in order.
+  // Merges the output of save() into a graph of the same plan. The first state must be a full one.
+  // The others are incremental, oldest first.
   [[nodiscard]] Status restore(const std::vector<std::string_view>& states);
-  // Returns one whole state that says the same as these. It may run on another thread while the
-  // graph goes on.
+  // Compacts these states into one full state. It may run on another thread while the graph keeps
+  // running.
   [[nodiscard]] Result<std::string> join_states(const std::vector<std::string_view>& states) const;
-  // Shows what the operator of this node keeps of an input.
+  // Visits the rows that the operator of this node stores for an input.
   [[nodiscard]] Status show(size_t node, size_t input, const Operator::ShowRows& visit) const {
     return operators_[node]->show(input, visit);
   }
-  // Saves the state, and continues without it.
+  // Returns the full state, and clears all operators.
   [[nodiscard]] Result<std::string> save_and_clear() const;
 
  private:

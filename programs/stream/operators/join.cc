@@ -9,10 +9,10 @@
 namespace quorate::stream {
 namespace {
 
-// A join may take this share of the time.
+// After each run, a join pauses for this many times the duration of the run.
 constexpr int kRestPerJoin = 3;
-// A rest ends early when so many rows have come, or as many as are kept if that is more. Otherwise
-// each round of a backlog would be larger than the one before.
+// The pause ends early once this many rows have arrived, or as many as are stored if that is more.
+// Otherwise each run during a backlog would be larger than the previous one.
 constexpr size_t kWaitingRowsMax = 32'768;
 constexpr size_t kLookupRowsMax = 131'072;
 
@@ -25,12 +25,13 @@ Status append(const kernel::Rows& rows, kernel::Rows& target) {
 Status JoinOperator::push(size_t input, Batch& batch) {
   arrived_ += batch.rows();
   if (!node_.is_interval) {
-    if (!node_.left_waits && windows_[input].size > 0) {  // forget() takes them for old ones
+    if (!node_.left_waits && windows_[input].size > 0) {  // forget() drops rows with a NULL time
       timeless_rows_ += static_cast<uint64_t>(
           std::ranges::count(batch.times(windows_[input].column), kernel::kBeginOfTime));
     }
     return fresh_[input].push(batch);
   }
+  // An interval join drops rows behind the watermark, since their matches may be gone already.
   std::vector<uint32_t> rows;
   const std::vector<Time> times = batch.times(windows_[input].column);
   for (uint32_t row = 0; row < times.size(); ++row) {
@@ -76,7 +77,8 @@ Status JoinOperator::run(const kernel::Rows& left, const kernel::Rows& right) {
 }
 
 Status JoinOperator::join_fresh() {
-  // New left rows with all right ones, then old left rows with new right ones.
+  // Join new left rows with all right rows, then old left rows with new right rows. This yields
+  // each pair exactly once.
   RETURN_IF_ERROR(append(fresh_[1], kept_[1]));
   RETURN_IF_ERROR(run(fresh_[0], kept_[1]));
   if (fresh_[1].count() > 0) {
@@ -113,7 +115,8 @@ Status JoinOperator::take_before(Time time, size_t side, kernel::Rows& rows,
       before);
 }
 
-// Rows leave when they are older than they are kept, not one by one but a quarter at a time.
+// Discards the rows that have exceeded their retention. This scans all rows, so it only runs after
+// the watermark has advanced by a quarter of the retention.
 Status JoinOperator::forget() {
   for (size_t side = 0; side < kept_.size(); ++side) {
     const Time keep = windows_[side].size;
@@ -141,7 +144,7 @@ Status JoinOperator::keep_newest(const kernel::Rows& old) {
   return node_.newest->run({&keyed.front()}, [this](Batch& rows) { return kept_[1].push(rows); });
 }
 
-// The sections of rows that were joined have the time 0, and those of new rows 1.
+// The section key is {0, side} for joined rows and {1, side} for buffered rows.
 Result<SavedState> JoinOperator::save(Scope scope) {
   SavedState state;
   Writer writer(state.values);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Joins outside windows: each pair of rows is given once, as soon as both are there.
+// Joins that are not limited to a window. Each matching pair is emitted once, when both rows have
+// arrived.
 #pragma once
 
 #include <chrono>
@@ -11,13 +12,15 @@
 
 namespace quorate::stream {
 
-// JoinOperator joins two streams. New rows of one side meet all rows of the other; then they are
-// kept. Rows are gathered for a while, since each join reads all that is kept.
+// JoinOperator joins two streams. It joins the new rows of each side with all stored rows of the
+// other side, and then stores them. New rows are buffered for a while, since each run reads all
+// stored rows.
 class JoinOperator final : public Operator {
  public:
-  // A window names the column of the event time, and how long rows are kept. If left rows wait
-  // until time has passed them, all their partners are there, and right rows meet nothing that came
-  // before. The node must outlive the operator.
+  // `node.windows` gives the event time column and the retention of each side. With
+  // `node.left_waits`, a left row is only joined once the watermark has passed it. All its matches
+  // have arrived by then, so right rows never need to be joined with earlier left rows. The node
+  // must outlive the operator.
   explicit JoinOperator(const kernel::Node& node)
       : Operator(2),
         node_(node),
@@ -28,7 +31,7 @@ class JoinOperator final : public Operator {
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status flush_deferred() override;
-  // Without event time, nothing else would make it join while the source has rows.
+  // Without a watermark, nothing else triggers a run while the source keeps delivering rows.
   [[nodiscard]] Status update() override {
     return now() == kernel::kBeginOfTime ? flush_deferred() : Status::success();
   }
@@ -52,7 +55,8 @@ class JoinOperator final : public Operator {
   using Clock = std::chrono::steady_clock;
 
   [[nodiscard]] Status on_time(Time time) override;
-  // A later join must not forget the partners of rows that still wait here.
+  // Holds back the output watermark, so that a downstream join does not discard the matches of rows
+  // that are still buffered here.
   [[nodiscard]] Time done_to() const override { return before(joined_to_, node_.delay); }
   [[nodiscard]] static Time before(Time time, Time length) {
     return time == kernel::kBeginOfTime || time == kernel::kEndOfTime ? time : time - length;
@@ -61,30 +65,31 @@ class JoinOperator final : public Operator {
   [[nodiscard]] Status join_fresh();
   [[nodiscard]] Status join_passed();
   [[nodiscard]] Status run(const kernel::Rows& left, const kernel::Rows& right);
-  // Moves the rows of this side that are older than `time`.
+  // Moves the rows of this side that are older than `time` from `rows` to `before`.
   [[nodiscard]] Status take_before(Time time, size_t side, kernel::Rows& rows,
                                    kernel::Rows& before) const;
   [[nodiscard]] Status forget();
-  // Puts the newest of these right rows of each key back.
+  // Stores the newest row of each key among these expired right rows again (for ASOF joins).
   [[nodiscard]] Status keep_newest(const kernel::Rows& old);
 
   const kernel::Node& node_;
   const std::shared_ptr<kernel::Query> query_;
   const std::vector<kernel::Window> windows_;
   std::vector<kernel::Rows> kept_;   // by side
-  std::vector<kernel::Rows> fresh_;  // have met nothing yet
+  std::vector<kernel::Rows> fresh_;  // by side: rows that have not been joined yet
   std::vector<Time> forgotten_to_ = {kernel::kBeginOfTime, kernel::kBeginOfTime};
   Time joined_to_ = kernel::kBeginOfTime;
   Clock::time_point next_;
-  size_t arrived_ = 0;  // rows since old ones were last looked for
+  size_t arrived_ = 0;  // rows since the last run
 };
 
-// LookupOperator runs a clause that treats each row alone: a join with tables that do not change,
-// or unnest. Each run reads these tables again, so it rests and gathers rows as a join does. It
-// keeps nothing at a barrier.
+// LookupOperator runs a clause that processes each row independently: a join with fixed tables, or
+// UNNEST. Each run reads these tables again, so it buffers rows between runs like JoinOperator. It
+// flushes the buffer at a barrier, and therefore has no state.
 class LookupOperator final : public Operator {
  public:
-  // Windows end at multiples of `grain`. Rows do not wait beyond one, so the same rows are late.
+  // Windows end at multiples of `grain`. Rows are never buffered across such a time, so buffering
+  // does not change which rows are late.
   LookupOperator(const kernel::Node& node, Time grain)
       : Operator(1),
         is_ordered_(node.is_ordered),

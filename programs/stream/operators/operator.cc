@@ -6,7 +6,7 @@
 namespace quorate::stream {
 namespace {
 
-// Reports are part of entries in the log of the cluster.
+// These texts go into reports that are stored in the Raft log, so they must be short.
 constexpr size_t kTextBytesMax = 200;
 
 }  // namespace
@@ -37,6 +37,7 @@ void Keys::add(const Keys& other) {
     add(key, rows);
     counted += rows;
   }
+  // Also count the rows whose keys did not fit into the other map.
   all_ += other.all_ - counted;
 }
 
@@ -116,6 +117,7 @@ Status Operator::emit(Batch& batch) {
   for (const auto& [next, input] : next_) {
     RETURN_IF_ERROR(next->receive(input, batch));
   }
+  // The caller is being measured. Subtract the time that the downstream operators took.
   work_.time -= std::chrono::steady_clock::now() - begin;
   return Status::success();
 }

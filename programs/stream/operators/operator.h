@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Operator: a part of a running query. Batches and the progress of event time come in by numbered
-// inputs and leave to the operators behind it, on the same thread and before the call returns.
+// Operator: one node of a running query. It receives batches and watermarks on numbered inputs, and
+// passes its output to the downstream operators synchronously, on the same thread.
 //
-// Between two batches nothing is under way, so that a barrier is a moment at which every operator
-// saves its state. What is saved can be merged with the state of another copy of the operator.
+// No data is in flight between two batches, so a barrier is simply a point at which every operator
+// saves its state. Saved state can be merged into another instance of the same operator.
 #pragma once
 
 #include <chrono>
@@ -22,9 +22,8 @@
 
 namespace quorate::stream {
 
-// Keys: how often each key was seen among some of the rows. A job whose rows have the same key for
-// the most part is slow however many threads it has, and people want to know that key.
-
+// Keys: counts keys in a sample of rows, to report hot keys. A job in which most rows have the same
+// key is slow however many threads it has.
 class Keys {
  public:
   struct Hot {
@@ -37,16 +36,17 @@ class Keys {
   [[nodiscard]] Hot hottest() const;
 
  private:
-  static constexpr size_t kKeysMax = 1'000;  // a hot key is among the first ones
+  static constexpr size_t kKeysMax = 1'000;  // a hot key will be among the first ones seen
   static constexpr uint64_t kRowsLeast = 50;
   std::map<std::string, uint64_t> rows_;
   uint64_t all_ = 0;
 };
 
-// A long text is cut, between two characters.
+// Truncates a long text at a UTF-8 character boundary.
 [[nodiscard]] std::string shortened(std::string text);
 
-// Chooses one row in 256, on average. The distances differ, because keys may come in turns.
+// Samples one row in 256 on average. The distances are random, because keys may repeat
+// periodically.
 class Sample {
  public:
   template <class Visit>
@@ -70,31 +70,31 @@ using kernel::Batch;
 using kernel::Scope;
 using kernel::Time;
 
-// The number of the multiple of `grain` at or before the time. Division rounds towards zero, which
-// is upwards for times before 1970.
+// Returns time / grain, rounded down. Plain division would round up for times before 1970.
 [[nodiscard]] inline Time grain_of(Time time, Time grain) {
   return time / grain - (time % grain < 0 ? 1 : 0);
 }
 
-// The state of an operator on its way into a checkpoint: some values, and sections such as panes,
-// each with a snapshot (kernel/state.h). A section that is missing was dropped.
+// The state of an operator as it is written to a checkpoint: a few scalar values, and sections
+// (such as panes) that each have a snapshot (kernel/state.h). A section that is missing has been
+// dropped.
 struct SavedState {
-  using Key = std::pair<Time, size_t>;  // the begin of a pane, or 0; an input, or another number
+  using Key = std::pair<Time, size_t>;  // {pane start or a tag, input or other index}
   std::string values = {};
   std::map<Key, kernel::Snapshot> sections = {};
 };
-// The same on its way back.
+// The state of an operator as it is read from a checkpoint.
 struct FoundState {
   std::string_view values = {};
   std::map<SavedState::Key, kernel::Pieces> sections = {};
 };
 
-// Work: the rows that came to an operator, and the time that they took there: without the operators
-// behind it.
+// Work: the number of rows that an operator received and the time that it spent, excluding the time
+// of downstream operators.
 struct Work {
   uint64_t rows = 0;
   std::chrono::nanoseconds time = {};
-  Keys keys = {};  // of an operator that groups rows
+  Keys keys = {};  // sampled keys, if the operator groups rows
 };
 
 class Operator {
@@ -104,58 +104,61 @@ class Operator {
   Operator(const Operator&) = delete;
   Operator& operator=(const Operator&) = delete;
 
-  // The rows of this operator go to that input of the other, which must outlive it.
+  // Sends the output of this operator to an input of `next`, which must outlive it.
   void connect(Operator& next, size_t input) { next_.emplace_back(&next, input); }
 
   [[nodiscard]] virtual Status push(size_t input, Batch& batch) = 0;
-  // The same, counted as work.
+  // Calls push(), and records the rows and the time as work.
   [[nodiscard]] Status receive(size_t input, Batch& batch);
-  // Rows that come later on this input are not older than `time`, or are late. kEndOfTime: no more
-  // rows come.
+  // Advances the watermark of an input: any later row that is older than `time` is late. kEndOfTime
+  // signals the end of input.
   [[nodiscard]] Status advance(size_t input, Time time);
 
-  // The rows since the last such call were all that one window gives. It ends at this time, which
-  // is kEndOfTime for a result of the whole input, and means nothing for sessions.
+  // Signals that the rows since the previous call are the complete output of one window. The
+  // argument is the end of the window, or kEndOfTime for a result over the whole input. It has no
+  // meaning for sessions.
   [[nodiscard]] virtual Status end_window(Time) { return Status::success(); }
 
-  // True while rows are still to be given for a time that has come. Operators behind this one learn
-  // of that time afterwards.
+  // Returns true while the operator still has rows to emit for the current watermark. The watermark
+  // is only passed downstream after that.
   [[nodiscard]] virtual bool is_behind() const { return false; }
   // True if save() would have to wait for another thread now.
   [[nodiscard]] virtual bool delays_barrier() const { return false; }
-  // Does a part of that work, about a millisecond.
+  // Does about a millisecond of the work that is_behind() reports.
   [[nodiscard]] Status catch_up();
 
-  // No row is there to be read: what was put off to do more at once is done now.
+  // Processes rows that were buffered for efficiency. Called when the source has no rows available.
   [[nodiscard]] virtual Status flush_deferred() { return Status::success(); }
 
-  // The job wants a result that updates to be current now (rounds.h).
+  // Runs a round, which brings an updating result up to date (rounds.h).
   [[nodiscard]] virtual Status update() { return Status::success(); }
-  // True if so many rows wait for that call that it should not be put off.
+  // Returns true if so many rows are buffered that update() should be called now.
   [[nodiscard]] virtual bool is_full() const { return false; }
-  // True if it will give no more rows, whatever comes.
+  // Returns true if the operator will emit no more rows, whatever its input.
   [[nodiscard]] virtual bool is_done() const { return now_ == kernel::kEndOfTime && !is_behind(); }
-  // The memory that its state needs, roughly.
+  // Estimates the memory usage of the state.
   [[nodiscard]] virtual size_t bytes() const { return 0; }
 
-  // Returns what the operator keeps, without its time. The scope is that of the sections.
+  // Returns the state, excluding watermarks. The scope applies to the sections; values are always
+  // complete.
   [[nodiscard]] virtual Result<SavedState> save(Scope) { return SavedState(); }
-  // Adds what save() wrote. Only an operator whose save() gives something gets it.
+  // Merges saved state into the operator. Only called if that state is not empty.
   [[nodiscard]] virtual Status restore(const FoundState&) { return Status::success(); }
-  // Returns one piece that says the same as these of a section. It may run on another thread than
-  // the rest. Only an operator whose save() gives sections gets this call.
+  // Compacts the pieces of a section into one. May run concurrently with other calls. Only called
+  // for operators whose state has sections.
   [[nodiscard]] virtual Result<std::string> join_pieces(const SavedState::Key&,
                                                         const kernel::Pieces&) const {
     return Status(Code::kCorrupted, "this operator keeps nothing");
   }
-  // Shows what the operator keeps of an input, as rows that people can read: groups with the values
-  // that they have now.
+  // Visits the state of an input as readable rows, for export. Groups have their current aggregate
+  // values.
   using ShowRows = std::function<Status(Batch&)>;
   [[nodiscard]] virtual Status show(size_t, const ShowRows&) { return Status::success(); }
-  // Forgets what save() returns: another copy continues with it. Time stays.
+  // Drops the state after it has been moved to another instance. The watermarks are kept.
   virtual void clear() { late_rows_ = timeless_rows_ = 0; }
 
-  // How far time has come, which decides which rows are late.
+  // Save and restore the watermarks, which decide which rows are late, and the counters of dropped
+  // rows.
   void save_time(Writer& writer) const;
   void restore_time(Reader& reader);
 
@@ -167,22 +170,23 @@ class Operator {
     work_.time += std::chrono::steady_clock::now() - begin;
     return status;
   }
-  // The work since the last call.
+  // Returns the work since the last call.
   [[nodiscard]] Work take_work() { return std::exchange(work_, {}); }
 
-  // Rows that came after their window was closed.
+  // The number of rows that arrived after their window had closed.
   [[nodiscard]] uint64_t late_rows() const { return late_rows_; }
-  // Rows whose event time is NULL, so that they are in no window.
+  // The number of rows that belong to no window, because their event time is NULL.
   [[nodiscard]] uint64_t timeless_rows() const { return timeless_rows_; }
 
  protected:
   void note_key(std::string key) { work_.keys.add(shortened(std::move(key))); }
-  // The time of all inputs has reached `time`; called before the operators behind learn of it.
+  // Called when the lowest input watermark has advanced to `time`, before it is passed downstream.
   [[nodiscard]] virtual Status on_time(Time) { return Status::success(); }
   [[nodiscard]] virtual Status on_catch_up() { return Status::success(); }
-  // The time up to which all results have been given, if on_time() may put that off.
+  // Returns the output watermark: all results before it have been emitted. Operators that defer
+  // work override this.
   [[nodiscard]] virtual Time done_to() const { return now_; }
-  // Notifies the operators behind of the time, unless this one is behind.
+  // Passes a watermark downstream, unless is_behind().
   [[nodiscard]] Status tell_time(Time time);
   [[nodiscard]] Status tell_window_end(Time end);
   [[nodiscard]] Status emit(Batch& batch);
@@ -192,18 +196,18 @@ class Operator {
   uint64_t timeless_rows_ = 0;
 
  private:
-  std::vector<Time> times_;  // by input
+  std::vector<Time> times_;  // watermark of each input
   Time now_ = kernel::kBeginOfTime;
   Work work_;
   std::vector<std::pair<Operator*, size_t>> next_;
 };
 
-// The error for two rows of a result that have this key of the sink.
+// Returns the error for two result rows that have the same sink key.
 [[nodiscard]] Status duplicate_key(std::string_view key);
 
 [[nodiscard]] size_t bytes_of(const std::vector<kernel::Rows>& inputs);
 
-// Operator::join_pieces() of those that keep the rows of a query, by input.
+// Implements Operator::join_pieces() for operators that store the input rows of a query.
 [[nodiscard]] Result<std::string> join_rows(const kernel::Query& query, size_t input,
                                             const kernel::Pieces& pieces);
 

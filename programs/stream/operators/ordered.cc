@@ -6,7 +6,7 @@
 namespace quorate::stream {
 namespace {
 
-// A record of OverOperator is the time at which its row can be given, and then the row.
+// A record of OverOperator is the time at which its row can be emitted, followed by the row.
 Time time_of_record(std::string_view record) { return static_cast<Time>(Reader(record).u64()); }
 
 void list_rows(std::string_view records, std::vector<std::string_view>& rows) {
@@ -44,6 +44,8 @@ Status OverOperator::round() {
   for (const auto& [hash, records] : ready) {
     list_rows(kept_[0].find(hash), rows);
   }
+  // Rows that were emitted in earlier rounds get negative positions. The query uses them as context
+  // and then filters them out.
   auto position = -static_cast<int64_t>(rows.size());
   for (const auto& [hash, records] : ready) {
     list_rows(records, rows);
@@ -87,7 +89,11 @@ std::string OverOperator::take_ready(uint64_t hash, std::string_view records) {
   Rows ready;
   std::string later;
   each_record(records, [&](std::string_view record) {
-    time_of_record(record) < now() ? ready.push_back(record) : Writer(later).bytes(record);
+    if (time_of_record(record) < now()) {
+      ready.push_back(record);
+    } else {
+      Writer(later).bytes(record);
+    }
   });
   waiting_[0].append(hash, later, now());
   std::stable_sort(ready.begin(), ready.end(), [](std::string_view one, std::string_view other) {
@@ -100,7 +106,8 @@ std::string OverOperator::take_ready(uint64_t hash, std::string_view records) {
   return sorted;
 }
 
-// Rows with equal times stay together, because the query may order them by further columns.
+// Rows with equal times are kept or dropped together, because the query may order them by further
+// columns.
 std::string OverOperator::needed(std::string_view records) const {
   const kernel::Memory& memory = node_.memory;
   Rows all;

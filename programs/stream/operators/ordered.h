@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The operators that work in rounds, and whose rows are final because they go by an order.
+// Round-based operators that process rows in order, so that their output is final.
 #pragma once
 
 #include <string>
@@ -8,8 +8,9 @@
 
 namespace quorate::stream {
 
-// OverOperator holds a row until event time has passed it. Then the query runs over it and the
-// earlier rows that its key still needs. A row that comes after that time is late.
+// OverOperator implements window functions and ORDER BY in event time. It buffers a row until the
+// watermark has passed it. Then it runs the query over that row and the earlier rows of its key
+// that are still needed. A row behind the watermark is late.
 class OverOperator final : public RoundOperator {
  public:
   explicit OverOperator(const kernel::Node& node) : RoundOperator(node, 1) {}
@@ -18,13 +19,14 @@ class OverOperator final : public RoundOperator {
 
  private:
   [[nodiscard]] Status round() override;
-  // Returns the records that time has passed in its order, and lets the others wait again.
+  // Returns the records that the watermark has passed, sorted by time, and buffers the others
+  // again.
   [[nodiscard]] std::string take_ready(uint64_t hash, std::string_view records);
-  // Those of the records that later rows need.
+  // Returns those of the records that future rows still need.
   [[nodiscard]] std::string needed(std::string_view records) const;
 };
 
-// LimitOperator gives the first rows.
+// LimitOperator implements LIMIT and OFFSET.
 class LimitOperator final : public RoundOperator {
  public:
   explicit LimitOperator(const kernel::Node& node) : RoundOperator(node, 0) {}
@@ -35,13 +37,13 @@ class LimitOperator final : public RoundOperator {
 
  private:
   [[nodiscard]] Status round() override;
-  // After its last row, the input of those behind it has ended. A part of a job passes no rows, and
-  // must not end anything.
+  // Signals the end of input downstream after the last row. In a reader thread (parts.h), no rows
+  // pass, and the operator must not end anything.
   [[nodiscard]] Time done_to() const override {
     return is_done() && passed_ > 0 ? kernel::kEndOfTime : done_to_;
   }
 
-  uint64_t passed_ = 0;  // rows that were given or left out
+  uint64_t passed_ = 0;  // rows that were emitted or skipped by OFFSET
 };
 
 }  // namespace quorate::stream

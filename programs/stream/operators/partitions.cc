@@ -6,7 +6,7 @@
 namespace quorate::stream {
 namespace {
 
-// The allocator needs about so much more than the bytes of a string.
+// The approximate overhead of the allocator for each string.
 constexpr size_t kBytesPerAllocation = 24;
 
 }  // namespace
@@ -24,6 +24,7 @@ void Partitions::append(uint64_t hash, std::string_view records, kernel::Time ti
 
 void Partitions::replace(uint64_t hash, std::string_view records, kernel::Time time) {
   if (find(hash) == records) {
+    // Only the time changes, which is cheaper to log than a replacement.
     return append(hash, {}, time);
   }
   note(Edit::kReplace, hash, records, time);
@@ -40,6 +41,7 @@ void Partitions::set(uint64_t hash, std::string_view records, kernel::Time time)
   Partition& partition = find_or_add(hash);
   record_bytes_ += records.size() - partition.records.size();
   if (records.empty()) {
+    // Remove the partition by moving the last one into its place.
     const size_t position = index_.find(hash);
     index_.move(list_.back().first, position);
     index_.erase(hash);
@@ -146,7 +148,7 @@ kernel::Snapshot Partitions::snapshot(kernel::Scope scope) {
   };
 }
 
-// Removals wait until the end, because each one reads its whole partition.
+// Removals are applied together at the end, because each one scans its whole partition.
 Status Partitions::import(const kernel::Pieces& pieces) {
   Partitions found;
   std::unordered_map<uint64_t, std::string> removed;

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Partitions: records of bytes, found by the hash of a key. Keys with the same hash share a
-// partition, so the user must be right for a partition with several keys.
+// Partitions: byte records, grouped by the hash of a key. Keys whose hashes collide share a
+// partition, so callers must handle partitions with several keys.
 //
-// A partition is one string, with its records in the order in which they came, each behind its
-// length. A piece of a snapshot is a list of edits, which a whole one makes on an empty map:
+// A partition is one string of length-prefixed records in arrival order. A snapshot piece is a list
+// of edits. A full snapshot has the edits that rebuild the state from an empty map:
 //
-//   whole u8, then of each edit: kind u8, hash u64, time u64, records behind their length
+//   is_full u8, then for each edit: kind u8, hash u64, time u64, length-prefixed records
 #pragma once
 
 #include <cstddef>
@@ -20,14 +20,14 @@
 
 namespace quorate::stream {
 
-// HashIndex: finds the position of a hash in a list, with one access to memory that can be begun
-// in advance. A map with nodes takes three, which would be most of the time of a running total.
-
+// HashIndex: maps a hash to a position in a list, by open addressing. A lookup is one memory
+// access, which can be prefetched. A node-based map takes three, which would dominate the cost of a
+// running total.
 class HashIndex {
  public:
   static constexpr size_t kNone = SIZE_MAX;
 
-  // Returns the position of the hash, which is `position` if it had none.
+  // Returns the position of the hash. If the hash is new, it is inserted with `position`.
   size_t insert(uint64_t hash, size_t position) {
     if (2 * (count_ + 1) > slots_.size()) {
       for (const Slot& slot : std::exchange(slots_, std::vector<Slot>(2 * slots_.size()))) {
@@ -44,10 +44,11 @@ class HashIndex {
     return slot.position;
   }
 
-  // The hash must be there.
+  // REQUIRES: the hash is present.
   void move(uint64_t hash, size_t position) { slots_[slot_of(hash)].position = position; }
 
-  // The hash must be there. Later ones move into the gap, unless that is before their own slot.
+  // Uses backward-shift deletion: later entries move into the gap, unless the gap is before their
+  // home slot. REQUIRES: the hash is present.
   void erase(uint64_t hash) {
     size_t gap = slot_of(hash);
     for (size_t next = wrap(gap + 1); slots_[next].position != kNone; next = wrap(next + 1)) {
@@ -70,7 +71,7 @@ class HashIndex {
   };
 
   [[nodiscard]] size_t wrap(uint64_t number) const { return number & (slots_.size() - 1); }
-  // The slot that has the hash, or the free one that would get it.
+  // Returns the slot that holds the hash, or else the free slot where it would be inserted.
   [[nodiscard]] size_t slot_of(uint64_t hash) const {
     size_t slot = wrap(hash);
     while (slots_[slot].position != kNone && slots_[slot].hash != hash) {
@@ -99,29 +100,30 @@ class Partitions {
  public:
   struct Partition {
     std::string records;                       // never empty
-    kernel::Time time = kernel::kBeginOfTime;  // of its last edit
+    kernel::Time time = kernel::kBeginOfTime;  // watermark at the last edit
   };
-  // With their hashes. They are in the order in which they came, until one is gone.
+  // Partitions with their hashes. They are in insertion order as long as none is removed.
   using List = std::vector<std::pair<uint64_t, Partition>>;
 
   void append(uint64_t hash, std::string_view records, kernel::Time time);
-  // Without records, the partition is gone.
+  // Replaces the records of a partition. If `records` is empty, the partition is removed.
   void replace(uint64_t hash, std::string_view records, kernel::Time time);
-  // Removes the first equal record for each of these. False: one was not there.
+  // Removes the first equal record for each of `records`. Returns false if any is missing.
   [[nodiscard]] bool remove(uint64_t hash, std::string_view records, kernel::Time time);
-  // Returns everything, and is empty afterwards.
+  // Removes and returns all partitions.
   [[nodiscard]] List drain();
-  // Lists the partitions whose last edit was before `time`. Those from before event time began
-  // count from `now`.
+  // Returns the partitions whose last edit was before `time`. Partitions that were edited before
+  // there was a watermark are stamped with `now`.
   [[nodiscard]] std::vector<uint64_t> idle_since(kernel::Time time, kernel::Time now);
 
   [[nodiscard]] kernel::Snapshot snapshot(kernel::Scope scope);
   // Appends the records of snapshots.
   [[nodiscard]] Status import(const kernel::Pieces& pieces);
 
-  // Valid until the next edit. Empty: there is none.
+  // Returns the records of a partition, or "" if there is none. The view is valid until the next
+  // edit.
   [[nodiscard]] std::string_view find(uint64_t hash) const;
-  // Makes it faster to find these next, because the processor then waits for all of them at once.
+  // Prefetches these partitions, so that their cache misses overlap.
   void prefetch(const std::vector<uint64_t>& hashes) const;
   [[nodiscard]] const List& all() const { return list_; }
   [[nodiscard]] bool empty() const { return list_.empty(); }
@@ -138,7 +140,7 @@ class Partitions {
   List list_;
   HashIndex index_;
   size_t record_bytes_ = 0;
-  bool is_new_ = true;  // the next snapshot is a whole one, so edits need not be noted
+  bool is_new_ = true;  // the next snapshot is a full one, so edits are not logged
   std::string edits_;   // since the last snapshot
 };
 

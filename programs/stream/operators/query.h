@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// QueryOperator: gathers the rows of each window, and runs SQL over them when it closes.
+// QueryOperator: collects the rows of each window, and runs a SQL query over them when the window
+// closes.
 #pragma once
 
 #include <map>
@@ -13,7 +14,7 @@ namespace quorate::stream {
 
 class QueryOperator final : public Operator {
  public:
-  // A window for each input; all have the same size.
+  // `windows` has one entry per input. All have the same size.
   QueryOperator(std::shared_ptr<kernel::Query> query, std::vector<kernel::Window> windows)
       : Operator(windows.size()), query_(std::move(query)), windows_(std::move(windows)) {}
 
@@ -45,7 +46,7 @@ class QueryOperator final : public Operator {
 
   const std::shared_ptr<kernel::Query> query_;
   const std::vector<kernel::Window> windows_;
-  std::map<Time, std::vector<kernel::Rows>> open_;  // by begin, then by input
+  std::map<Time, std::vector<kernel::Rows>> open_;  // by window start, then by input
 };
 
 }  // namespace quorate::stream

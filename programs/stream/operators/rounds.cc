@@ -6,12 +6,12 @@
 namespace quorate::stream {
 namespace {
 
-// Rounds may take this share of the time.
+// After each round, the operator pauses for this many times the duration of the round.
 constexpr int kRestPerRound = 3;
-// A rest ends early when so many rows have come, or as many as the last round has read if that is
-// more. Otherwise each round of a backlog would be larger than the one before.
+// The pause ends early once this many rows have arrived, or as many as the last round read if that
+// is more. Otherwise each round during a backlog would be larger than the previous one.
 constexpr size_t kRoundRowsMax = 131'072;
-// Each search for expired keys reads all of them.
+// Each scan for expired keys reads all keys, so scans must be rare.
 constexpr Time kSweepsPerTtl = 4;
 
 }  // namespace
@@ -131,7 +131,7 @@ Status RoundOperator::run_round() {
   return Status::success();
 }
 
-// The sections of rows that wait have the time 1, and the others 0.
+// The section key is {1, input} for buffered rows and {0, index} for kept_.
 Result<SavedState> RoundOperator::save(Scope scope) {
   SavedState state;
   Writer(state.values).u64(static_cast<uint64_t>(done_to_));
@@ -148,7 +148,7 @@ Status RoundOperator::restore(const FoundState& state) {
   for (const auto& [key, pieces] : state.sections) {
     std::vector<Partitions>& all = key.first == 1 ? waiting_ : kept_;
     if (key.first > 1) {
-      continue;  // of the subclass
+      continue;  // the section belongs to the subclass
     }
     if (key.second >= all.size()) {
       return Status(Code::kCorrupted, "the state of a query is damaged");

@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// RoundOperator: lets rows wait, and then works on all of them in one round.
+// RoundOperator: buffers rows, and processes them together in a round (a micro-batch).
 //
-// A result that updates is a stream of rows that come and rows that are taken back. All operators
-// of a graph have their rounds in turn, from the sources onwards, so afterwards the result is
-// exactly that of the rows so far. Within a round the order of its rows means nothing.
+// An updating result is a stream of insertions and retractions. The operators of a graph run their
+// rounds in topological order. After that, the result reflects exactly the input so far. The order
+// of rows within a round has no meaning.
 //
-// An operator whose rows are final has rounds of its own as well, when time advances. It holds
-// time back while rows wait.
+// An operator with final output also runs a round on its own when the watermark advances. It holds
+// the watermark back while it has buffered rows.
 //
-// A part of a job (parts.h) never has a round with rows: they wait, and move to the job as state.
+// In a reader thread (parts.h), a round never processes rows. They stay buffered, and move to the
+// main job as state.
 #pragma once
 
 #include <chrono>
@@ -24,11 +25,12 @@
 
 namespace quorate::stream {
 
-// Difference: rows that come and go, without those that do both.
+// Difference: the net change of a multiset of rows. Insertions and retractions of equal rows cancel
+// out.
 class Difference {
  public:
   void add(std::string_view row, int64_t count);
-  // In the order in which they were first added.
+  // Returns the retracted or the inserted rows, in the order in which they were first added.
   [[nodiscard]] std::vector<std::string_view> rows(bool are_taken_back) const;
 
  private:
@@ -39,8 +41,8 @@ class Difference {
 
 class RoundOperator : public Operator {
  public:
-  // By default a batch has the columns of its format, of which the last one is the hash of the key,
-  // and then the one that takes a row back.
+  // By default, a batch has the columns of the input format, which end with the hash of the key,
+  // followed by the retraction flag.
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status update() override;
   [[nodiscard]] Status flush_deferred() override {
@@ -55,7 +57,7 @@ class RoundOperator : public Operator {
   void clear() override;
 
  protected:
-  // The rows of one key that wait, as records.
+  // The buffered insertions and retractions of one key, as records.
   struct Changes {
     std::string added;
     std::string removed;
@@ -68,13 +70,13 @@ class RoundOperator : public Operator {
 
   [[nodiscard]] virtual Status round() = 0;
 
-  // Lets a row wait as a record that begins with `head`.
+  // Buffers a row as a record with the prefix `head`.
   void wait(size_t input, uint64_t hash, std::string_view head, std::string_view row);
-  // For records whose head is one byte, which says whether the row is taken back.
+  // Splits records by their one-byte prefix: "-" marks a retraction.
   [[nodiscard]] static Changes changes_in(std::string_view records);
   [[nodiscard]] Status apply(const Changes& changes, uint64_t hash, Partitions& kept);
-  // The partitions that have had no row for this long. It looks a few times in each such length,
-  // and finds none otherwise.
+  // Returns the partitions of kept_[kept] that have been idle for `ttl`. It only scans a few times
+  // per TTL, and returns nothing in between.
   [[nodiscard]] std::vector<uint64_t> expired(size_t kept, Time ttl);
   // Runs the query of the node over these rows of each input.
   [[nodiscard]] Status run(const std::vector<Rows>& inputs, const kernel::Visit& visit);
@@ -85,9 +87,9 @@ class RoundOperator : public Operator {
   std::vector<Partitions> waiting_;  // by input
   std::vector<Partitions> kept_;
   size_t arrived_ = 0;                   // rows since the last round
-  size_t reread_ = 0;                    // rows that the last round has run its query over
-  bool is_first_ = true;                 // this process has had no round
-  Time done_to_ = kernel::kBeginOfTime;  // the time of the last round
+  size_t reread_ = 0;                    // rows that the query read in the last round
+  bool is_first_ = true;                 // no round has run in this process yet
+  Time done_to_ = kernel::kBeginOfTime;  // watermark at the last round
 
  private:
   using Clock = std::chrono::steady_clock;
@@ -97,7 +99,7 @@ class RoundOperator : public Operator {
   [[nodiscard]] Status run_round();
 
   Clock::time_point next_;
-  std::unordered_map<size_t, Time> last_sweep_;  // by the number of the partitions
+  std::unordered_map<size_t, Time> last_sweep_;  // by index into kept_
   std::string record_;
 };
 

@@ -10,16 +10,16 @@
 namespace quorate::stream {
 namespace {
 
-// Each search for finished sessions reads all held rows, so there are only so many in each gap.
+// Each scan for ended sessions reads all buffered rows, so the scans per gap are limited.
 constexpr Time kSweepsPerGap = 4;
 
-// A row that comes exactly one gap after the last one belongs to the session, and it may come while
-// time is there.
+// The comparison is strict. A row exactly one gap after the previous one still belongs to the
+// session, and it is not late while the watermark equals its time.
 bool is_over(Time end, Time time) { return end < time; }
 
 }  // namespace
 
-// A row without a time is in no session.
+// Rows without a timestamp belong to no session, and are dropped.
 Status SessionOperator::push(size_t, Batch& batch) {
   const std::vector<Time> times = batch.times(window_.column);
   const std::vector<uint64_t> keys = kernel::hashes(batch, window_.column + 1);
@@ -44,7 +44,7 @@ void SessionOperator::note(uint64_t key, Time time) {
   const auto [found, is_new] = spans_.try_emplace(key, Span{time, end});
   Span& first = found->second;
   if (is_new || time > first.end) {
-    return;  // a later session waits for its turn
+    return;  // a later session is only tracked after the first one has been emitted
   }
   if (end < first.begin) {
     first = {time, end};
@@ -62,7 +62,7 @@ Status SessionOperator::on_time(Time time) {
   std::vector<kernel::Rows> over = query_->make_inputs();
   RETURN_IF_ERROR(take_over(time, over.front()));
   if (over.front().count() == 0) {
-    return Status::success();  // time stays: another copy may hold sessions that end before it
+    return Status::success();  // keep closed_to_: a reader thread may still hold earlier sessions
   }
   std::map<Time, std::string> by_end;
   RETURN_IF_ERROR(query_->run({&over.front()},
@@ -104,11 +104,12 @@ Status SessionOperator::sort_out(Batch& sessions, Time time, std::map<Time, std:
     }
     if (end == kernel::kBeginOfTime) {
       timeless_rows_ += rows.rows();
-    } else if (is_over(end, closed_to_)) {  // the rest of its session was given before
+    } else if (is_over(end, closed_to_)) {  // the rest of its session has been emitted
       late_rows_ += rows.rows();
     } else if (is_over(end, time)) {
       result = is_ordered_ ? kernel::append_batch(rows, by_end[end]) : emit(rows);
     } else {
+      // This later session of the key is still open, so its rows go back into the buffer.
       result = kernel::without_window(rows, [this](Batch& kept) { return push(0, kept); });
     }
   });

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// SessionOperator: holds rows back until their session has ended, and gives them with its begin and
-// end. All rows of a session come before the next advance of time.
+// SessionOperator: buffers rows until their session has ended, and then emits them with the
+// session's start and end. All rows of a session are emitted before the watermark advances again.
 //
-// A query finds the sessions among the rows of a key. It costs much more than to keep them, so it
-// sees a key only when its first session is over. For that the operator knows the span of the first
-// session of each key. Keys with the same hash share one, which may delay a session, but not
-// change it.
+// A query finds the sessions among the rows of a key. That is far more expensive than buffering, so
+// it only runs for keys whose first session has ended. To know this, the operator tracks the span
+// of the first session of each key. Keys whose hashes collide share a span, which may delay a
+// session but cannot change it.
 #pragma once
 
 #include <map>
@@ -21,7 +21,7 @@ namespace quorate::stream {
 
 class SessionOperator final : public Operator {
  public:
-  // The window says which column has the time, and how long a gap may be. The key is in the next
+  // `window.column` is the time column and `window.size` is the session gap. The key is in the next
   // column.
   SessionOperator(std::shared_ptr<kernel::Query> query, kernel::Window window, bool is_ordered)
       : Operator(1),
@@ -50,21 +50,21 @@ class SessionOperator final : public Operator {
  private:
   struct Span {
     Time begin = 0;
-    Time end = 0;  // with the gap
+    Time end = 0;  // time of the last row plus the gap
   };
 
   [[nodiscard]] Status on_time(Time time) override;
   void note(uint64_t key, Time time);
-  // Puts the rows of the keys whose first session is over into another place.
+  // Moves the rows of all keys whose first session has ended to `over`.
   [[nodiscard]] Status take_over(Time time, kernel::Rows& over);
   [[nodiscard]] Status sort_out(Batch& sessions, Time time, std::map<Time, std::string>& by_end);
 
   const std::shared_ptr<kernel::Query> query_;
   const kernel::Window window_;
-  const bool is_ordered_;                     // each end is a window of its own, the earliest first
-  std::vector<kernel::Rows> rows_;            // one: those of open sessions
+  const bool is_ordered_;           // emit sessions by end time, and report each end as a window
+  std::vector<kernel::Rows> rows_;  // one element: the rows of open sessions
   std::unordered_map<uint64_t, Span> spans_;  // by hash of the key
-  Time closed_to_ = kernel::kBeginOfTime;     // sessions that end before are closed
+  Time closed_to_ = kernel::kBeginOfTime;     // sessions that end before this time are closed
 };
 
 }  // namespace quorate::stream

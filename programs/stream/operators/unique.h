@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// UniqueOperator: the last step before a table in which a row replaces the one with its key.
+// UniqueOperator: checks that keys are unique before rows are upserted into a table.
 //
-// The rows of windows that end together have no order, so it fails if two of them have the same
-// key. A window gives all its rows between two barriers. Only the inputs of a union close theirs at
-// different moments; then rows wait here until time has reached their end.
+// The rows of windows that end together have no order, so two of them with the same key are an
+// error. A window emits all its rows between two barriers, so the seen keys need no checkpoint.
+// However, the inputs of a union close their windows at different points. In that case, rows are
+// buffered here until the watermark reaches their window end.
 #pragma once
 
 #include <map>
@@ -32,9 +33,9 @@ class UniqueOperator final : public Operator {
   [[nodiscard]] Status give(Batch& batch);
 
   const kernel::Node& node_;
-  std::unordered_set<std::string> keys_;  // of the rows that were given for this end
-  std::string fresh_;                     // batches whose end is not known yet
-  std::map<Time, std::string> waiting_;   // batches by their end
+  std::unordered_set<std::string> keys_;  // keys emitted for the current window end
+  std::string fresh_;                     // batches whose window end is not known yet
+  std::map<Time, std::string> waiting_;   // batches by window end
 };
 
 }  // namespace quorate::stream

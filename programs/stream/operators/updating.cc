@@ -12,13 +12,14 @@
 namespace quorate::stream {
 namespace {
 
-// The partitions of totals. A group is two records, each behind one of the two marks.
+// Indexes into kept_ of TotalsOperator. Each group has two records, its result and its state, which
+// begin with the marks below.
 constexpr size_t kGroups = 0;
-constexpr size_t kValues = 1;  // a record: the hash of the group, the function, group and value
+constexpr size_t kValues = 1;  // DISTINCT values: group hash, function index, group and value
 constexpr char kResultMark = 'r';
 constexpr char kStateMark = 's';
 constexpr SavedState::Key kFreshGroups = {2, 0};
-// The hash table of a round should not be much larger than the caches of the processor.
+// The hash table of a round should not be much larger than the CPU caches.
 constexpr size_t kFreshGroupsMax = 262'144;
 
 void add_marked(char mark, std::string_view bytes, std::string& records) {
@@ -42,7 +43,7 @@ bool has_record(std::string_view records, std::string_view head, std::string_vie
   return found;
 }
 
-// The row in a record of UpsertOperator.
+// Returns the row in a record of UpsertOperator.
 std::string_view behind_key(std::string_view record) {
   Reader reader(record);
   (void)reader.bytes();
@@ -85,6 +86,8 @@ Status TotalsOperator::round() {
   return expire();
 }
 
+// Records the values of a DISTINCT aggregate, and returns the rows whose value is new for its
+// group.
 std::vector<uint32_t> TotalsOperator::new_values(size_t function, const Batch& values,
                                                  Status& status) {
   std::vector<size_t> columns(values.columns());
@@ -109,6 +112,8 @@ std::vector<uint32_t> TotalsOperator::new_values(size_t function, const Batch& v
   return rows;
 }
 
+// Merges the new states of a batch of groups into their stored states, and emits the results that
+// have changed.
 Status TotalsOperator::add(Batch& states) {
   const std::vector<uint64_t> keys = kernel::hashes_of_first(states, node_.keys.size());
   kept_[kGroups].prefetch(keys);
@@ -149,6 +154,7 @@ Status TotalsOperator::add(Batch& states) {
   RETURN_IF_ERROR(kernel::merge_states(
       *node_.aggregation, old_then_new, [&](Batch& rows) { return note(kResultMark, rows); },
       [&](Batch& rows) { return note(kStateMark, rows); }));
+  // Retract the old results, unless the sink replaces them by key.
   old.clear();
   for (const Group& group : groups.first(node_.gives_upserts ? 0 : count)) {
     each_record(group.before, [&](std::string_view record) {
@@ -177,6 +183,7 @@ Status TotalsOperator::expire() {
   for (const uint64_t hash : hashes) {
     kept_[kGroups].replace(hash, {}, now());
   }
+  // Also drop the DISTINCT values of the expired groups.
   std::vector<std::pair<uint64_t, std::string>> orphans;
   for (const auto& [hash, values] : kept_[kValues].all()) {
     each_record(values.records, [&, key = hash](std::string_view record) {
@@ -230,9 +237,10 @@ void TotalsOperator::clear() {
   fresh_ = kernel::Groups(node_.aggregation);
 }
 
-// If only the result is kept, it is the input of the next round as well: it begins with the columns
-// of the input.
+// With keeps_result_only, the stored result is also the input of the next round. That works because
+// its rows begin with the input columns.
 Status PartitionsOperator::round() {
+  // A clause without keys may have a result even without input, so it runs in the first round.
   std::vector<uint64_t> hashes(is_first_ && node_.is_one_group && node_.is_updating ? 1 : 0, 0);
   std::vector<Partitions::List> waiting;
   Rows further;
@@ -311,6 +319,7 @@ Status UpdatingJoinOperator::round() {
   }
   for (const size_t side : {0, 1}) {
     std::vector<uint64_t> idle = expired(side, node_.ttls[side]);
+    // A key that got a new row on either side in this round is not idle.
     std::erase_if(idle, [&keys](uint64_t hash) {
       const auto key = keys.find(hash);
       return key != keys.end() &&
@@ -323,7 +332,7 @@ Status UpdatingJoinOperator::round() {
   Difference difference;
   RETURN_IF_ERROR(add_join(keys, false, difference));
   for (const auto& [hash, key] : keys) {
-    for (const size_t side : {0, 1}) {  // also one without changes: both expire together
+    for (const size_t side : {0, 1}) {  // touch both sides, so that they expire together
       RETURN_IF_ERROR(apply(key.sides[side], hash, kept_[side]));
     }
   }
@@ -354,7 +363,7 @@ Status UpdatingJoinOperator::show(size_t input, const ShowRows& visit) {
   return show_records(kept_[input], node_.formats[input], visit);
 }
 
-// A record is the key behind its length, and then the row. A deletion has no row.
+// A record is the length-prefixed key followed by the row. A deletion has no row.
 Status UpsertOperator::push(size_t, Batch& batch) {
   const std::vector<uint64_t> hashes = kernel::numbers_in(batch, node_.result.columns());
   const std::vector<bool> are_deleted = kernel::flags_in(batch, node_.result.columns() + 1);
@@ -422,6 +431,8 @@ Status ChangesOperator::round() {
   }
   const Rows gone = difference.rows(true);
   const Rows added = difference.rows(false);
+  // Retracted keys are collected first. A new row with such a key is an update, and the keys that
+  // remain are deletions.
   std::unordered_map<std::string, std::pair<uint64_t, size_t>> freed;  // by key: hash and row
   RETURN_IF_ERROR(each_key(gone, [&](size_t row, uint64_t hash, const std::string& key) {
     freed[key] = {hash, row};

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The operators whose rows update. When a key expires, they take its rows back. So the operators
-// behind them need no TTL of their own, and the result is always that of some input.
+// The operators with updating output. When a key expires, they retract its rows. So downstream
+// operators need no TTL of their own, and the result is always consistent with some input.
 #pragma once
 
 #include <vector>
@@ -9,9 +9,9 @@
 
 namespace quorate::stream {
 
-// TotalsOperator: GROUP BY without a window, over rows that are final. It keeps no rows: for each
-// group the states of its aggregates and its last result, and the values that a DISTINCT aggregate
-// has counted.
+// TotalsOperator: GROUP BY without a window, over append-only input. It stores no rows. For each
+// group, it stores the aggregate states, the last result, and the values that DISTINCT aggregates
+// have seen.
 class TotalsOperator final : public RoundOperator {
  public:
   explicit TotalsOperator(const kernel::Node& node)
@@ -28,7 +28,7 @@ class TotalsOperator final : public RoundOperator {
   void clear() override;
 
  private:
-  // A partition while add() works on it.
+  // The old and new records of a partition that add() is updating.
   struct Group {
     uint64_t hash = 0;
     std::string_view before;
@@ -42,13 +42,13 @@ class TotalsOperator final : public RoundOperator {
   [[nodiscard]] Status expire();
 
   kernel::Groups fresh_;  // the rows since the last round
-  std::vector<Group> groups_ = std::vector<Group>(kernel::kBatchRowsMax);  // to reuse their memory
+  std::vector<Group> groups_ = std::vector<Group>(kernel::kBatchRowsMax);  // scratch space of add()
   Sample sample_;
 };
 
-// PartitionsOperator runs its query over all rows of the keys that have changed, and gives the
-// difference from their last result. That result is kept, because a query may choose among equal
-// ranks in another way each time.
+// PartitionsOperator runs its query over all rows of the changed keys, and emits the difference
+// from their previous result. That result is stored rather than recomputed, because a query may
+// break ties differently each time.
 class PartitionsOperator final : public RoundOperator {
  public:
   explicit PartitionsOperator(const kernel::Node& node)
@@ -57,13 +57,13 @@ class PartitionsOperator final : public RoundOperator {
 
  private:
   [[nodiscard]] Status round() override;
-  // The query runs over the kept rows of these partitions, and the further ones.
+  // Recomputes these partitions from their stored rows plus `further`, and emits the changes.
   [[nodiscard]] Status compute(const std::vector<uint64_t>& hashes, const Rows& further);
 };
 
-// UpdatingJoinOperator gives the difference between the join of the rows before a round and that of
-// the rows after it, for the keys that have changed. If only one side has, and each of its rows
-// gives its own results, the changed rows stand for that side.
+// UpdatingJoinOperator joins the rows of the changed keys before and after a round, and emits the
+// difference. If only one side of a key has changed and the join is linear in that side, only the
+// changed rows of that side are joined.
 class UpdatingJoinOperator final : public RoundOperator {
  public:
   explicit UpdatingJoinOperator(const kernel::Node& node) : RoundOperator(node, 2) {}
@@ -82,8 +82,8 @@ class UpdatingJoinOperator final : public RoundOperator {
   [[nodiscard]] Status add_join(const Keys& keys, bool is_after, Difference& difference);
 };
 
-// UpsertOperator keeps the newest row of each key of a changing table, and takes back the one
-// before.
+// UpsertOperator stores the newest row of each key of a changing table, and retracts the row that
+// it replaces.
 class UpsertOperator final : public RoundOperator {
  public:
   explicit UpsertOperator(const kernel::Node& node) : RoundOperator(node, 1) {}
@@ -94,8 +94,8 @@ class UpsertOperator final : public RoundOperator {
   [[nodiscard]] Status round() override;
 };
 
-// ChangesOperator ends a query. With a key of the sink, it takes a row back only if no other one
-// replaces it, and fails if two rows have the same key.
+// ChangesOperator is the last operator of an updating query. If the sink has a key, it emits a
+// retraction only if no new row replaces the old one, and fails if two rows have the same key.
 class ChangesOperator final : public RoundOperator {
  public:
   explicit ChangesOperator(const kernel::Node& node) : RoundOperator(node, 1) {}
@@ -103,7 +103,7 @@ class ChangesOperator final : public RoundOperator {
 
  private:
   [[nodiscard]] Status round() override;
-  // Calls `visit` with the number of each row, the hash of its key and the key as a record.
+  // Calls `visit` with the index of each row, the hash of its key, and the key encoded as a record.
   using EachKey = std::function<Status(size_t row, uint64_t hash, const std::string& record)>;
   [[nodiscard]] Status each_key(const Rows& rows, const EachKey& visit) const;
 };
