@@ -12,7 +12,7 @@
 namespace quorate::stream {
 namespace {
 
-// Empty if there is no such field, or if it is null.
+// Returns the raw JSON value of a field, or "" if it is missing or null.
 std::string_view value_of(const std::vector<JsonFields::Member>& fields, const std::string& name) {
   std::vector<std::string> names;
   for (const JsonFields::Member& field : fields) {
@@ -34,7 +34,7 @@ Changes::Changes(const kernel::Table& table)
       key_.push_back(column.name);
     }
   }
-  if (key_.size() < table.key.size()) {  // then the table reads the key of a message itself
+  if (key_.size() < table.key.size()) {  // a computed key column reads the message key itself
     key_.clear();
   }
 }
@@ -46,7 +46,8 @@ Status Changes::add(std::string_view key, std::string_view value,
     if (!value.empty() && value != "null") {
       return add_event(value, objects);
     }
-    // A tombstone follows the event of a deletion, which compaction may have removed since.
+    // A tombstone normally follows a delete event. Apply it too, since compaction may have removed
+    // that event.
     const Key known = key_of_message(key);
     if (!known.empty()) {
       objects.push_back(object_of({}, known, true));
@@ -89,6 +90,7 @@ Status Changes::add_event(std::string_view value, std::vector<std::string>& obje
   if (!json_.split(value_of(event, "after"), after)) {
     return no_change("the event must have the row in the field after");
   }
+  // An update that changes the key also deletes the old key.
   if (const Key old = key_in(before); !old.empty() && old != key_in(after)) {
     objects.push_back(object_of(before, {}, true));
   }
@@ -117,7 +119,8 @@ Changes::Key Changes::key_in(const Fields& fields) const {
   return key;
 }
 
-// An object with the columns of the key; or the value of its only column, as JSON or as plain text.
+// Parses a message key: either an object with the key columns, or the value of the only key column
+// as JSON or plain text.
 Changes::Key Changes::key_of_message(std::string_view key) {
   key = has_keys_ ? payload_of(key) : "";
   Fields fields;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Changes: turns the messages of a changing table into plain objects of JSON, one for each row. An
-// object that deletes its key has the field "_deleted": true.
+// Changes: converts the messages of a changing table into flat JSON objects, one per row. An object
+// that deletes its key has the field "_deleted": true.
 //
 //   upsert     {"id":1,"n":2}                                    as it is
 //              the same with the key 1 in Kafka                  {"id":1,"n":2}
@@ -8,8 +8,8 @@
 //   debezium   {"op":"d","before":{"id":1}}                      {"id":1,"_deleted":true}
 //              {"op":"u","before":{"id":1},"after":{"id":2}}     that, and {"id":2}
 //
-// The key of a message in Kafka wins over the fields of its value, because a tombstone has only the
-// key, and must find the same row.
+// The key of a Kafka message overrides the key fields in its value. A tombstone has only the
+// message key, and must identify the same row.
 #pragma once
 
 #include <string>
@@ -25,26 +25,27 @@ class Changes {
  public:
   explicit Changes(const kernel::Table& table);
 
-  // Appends no object, one, or two. An empty value is a tombstone; an empty key is none.
+  // Appends zero, one or two objects. An empty `value` is a tombstone. An empty `key` means that
+  // the message has none.
   [[nodiscard]] Status add(std::string_view key, std::string_view value,
                            std::vector<std::string>& objects);
 
  private:
   using Fields = std::vector<JsonFields::Member>;
-  using Key = std::vector<std::string>;  // a value in JSON for each of key_; empty: unknown
+  using Key = std::vector<std::string>;  // a JSON value for each column of key_; empty if unknown
 
   [[nodiscard]] Status add_event(std::string_view value, std::vector<std::string>& objects);
   // Removes the envelope of Kafka Connect, {"schema": ..., "payload": ...}, if there is one.
   [[nodiscard]] std::string_view payload_of(std::string_view text);
   [[nodiscard]] Key key_in(const Fields& fields) const;
   [[nodiscard]] Key key_of_message(std::string_view key);
-  // The fields, in which the key is replaced unless that is empty.
+  // Builds an object from the fields. Unless `key` is empty, it replaces their key columns.
   [[nodiscard]] std::string object_of(const Fields& fields, const Key& key, bool deletes) const;
 
   const bool is_debezium_;
-  const bool has_keys_;           // its messages
+  const bool has_keys_;           // the messages have keys
   std::vector<std::string> key_;  // the columns of the key that are not computed
-  bool is_text_key_ = false;      // the first one
+  bool is_text_key_ = false;      // the first key column is a VARCHAR
   JsonFields json_;
 };
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The clock of this machine, in the unit of event time.
+// The wall clock in the unit of event time: microseconds since 1970.
 #pragma once
 
 #include <chrono>

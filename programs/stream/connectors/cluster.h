@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Cluster: the tables whose rows are in a Quorate cluster. An interface, so that a job on one
-// machine needs no client.
+// Cluster: the connector for tables that are stored in a Quorate cluster. It is an interface, so
+// that a local job needs no client.
 #pragma once
 
 #include <memory>
@@ -15,16 +15,17 @@ namespace quorate::stream {
 class Cluster {
  public:
   virtual ~Cluster() = default;
-  // REQUIRES: is_in_cluster(table), as all below.
+  // REQUIRES: is_in_cluster(table). The same holds for open_source().
   [[nodiscard]] virtual Result<std::unique_ptr<Sink>> open_sink(
       kernel::Engine& engine, const kernel::Table& table,
       const std::vector<kernel::Column>& columns) = 0;
   [[nodiscard]] virtual Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine,
                                                                     const kernel::Table& table) = 0;
-  // For get_key(). The parts of a job may call it at the same time.
+  // Implements get_key(). Reader threads may call it concurrently.
   [[nodiscard]] virtual Result<kernel::Outside::Values> look_up(
       const std::string& keyspace, const std::vector<std::string>& keys) = 0;
-  // For files that the job writes; none: the cluster does not run this job.
+  // Returns the attempt that guards the job's output files, or nullopt if the cluster does not
+  // manage this job.
   [[nodiscard]] virtual std::optional<Attempt> attempt() { return std::nullopt; }
 };
 

@@ -26,7 +26,7 @@ Result<CsvColumns> csv_columns(const kernel::Table& table, std::string_view head
   std::vector<std::string> names;
   std::vector<std::string> unquoted;
   const size_t fields =
-      static_cast<size_t>(std::count(header.begin(), header.end(), ',')) + 1;  // or fewer
+      static_cast<size_t>(std::count(header.begin(), header.end(), ',')) + 1;  // upper bound
   unquoted.reserve(fields);
   (void)split_csv(header, fields, unquoted,
                   [&](size_t, std::string_view name) { names.emplace_back(name); });

@@ -21,13 +21,14 @@ struct CsvColumns {
 [[nodiscard]] Result<CsvColumns> csv_columns(const kernel::Table& table, std::string_view header);
 [[nodiscard]] bool has_header(const kernel::Table& table);
 
-// An empty field without quotes is NULL: a text without data. Fields with quotes in them are built
-// in `unquoted`, which must have room for them.
+// Calls `visit` for each field. An empty unquoted field is NULL, and is passed as a view whose
+// data() is null. Quoted fields are unescaped into `unquoted`, which must have enough capacity not
+// to reallocate.
 [[nodiscard]] Status split_csv(std::string_view line, size_t fields,
                                std::vector<std::string>& unquoted,
                                const std::function<void(size_t, std::string_view)>& visit);
 
-// Returns where the row ends that begins there: at the first line end outside of quotes.
+// Returns the end of the row that starts at `begin`: the first newline outside quotes.
 [[nodiscard]] size_t end_of_csv_row(std::string_view text, size_t begin);
 
 }  // namespace quorate::stream

@@ -75,7 +75,7 @@ namespace {
 using kernel::Column;
 using kernel::Table;
 
-// {"name":"TYPE"}, as json_transform wants it.
+// Returns the structure argument of json_transform: {"name":"TYPE"}.
 std::string structure(const std::vector<const Column*>& columns) {
   std::string text;
   for (const Column* column : columns) {
@@ -100,7 +100,7 @@ std::string json_query(const Table& table, const std::vector<bool>& used) {
       "(SELECT json_transform_strict(line, " + structure(wanted) + ") AS j FROM edge)");
 }
 
-// The columns that queries use are there already.
+// Returns the query for the output of JsonRows, which already has the used columns.
 std::string plain_json(const Table& table, const std::vector<Column>& columns) {
   std::vector<std::string> values;
   for (const Column& column : table.columns) {
@@ -112,23 +112,23 @@ std::string plain_json(const Table& table, const std::vector<Column>& columns) {
   return read_query(table, values, "edge");
 }
 
-// A day is more than any time zone is away from another. So a stream whose clock is set to local
-// time goes on as it is.
+// The default of the option `ahead`. A day covers any UTC offset, so a stream with timestamps in
+// local time still works.
 constexpr kernel::Time kAhead = 24 * 3'600 * kernel::Time{1'000'000};
 
 constexpr const char* kTimeHint =
     ". If times are numbers, such as milliseconds since 1970, set the option timestamps = 'ms'";
 
-// The text is to blame, and not a lack of memory, say.
+// Returns true if the input text caused the error, as opposed to, for example, a lack of memory.
 bool is_unreadable(const Status& status) { return status.code() == Code::kInvalidArgument; }
 
-// The JSON functions refuse all other values that are no object.
+// DuckDB's JSON functions reject all non-objects except null, so null needs its own check.
 bool is_json_null(std::string_view line) {
   return line.substr(std::min(line.find_first_not_of(" \t\r\n"), line.size())).starts_with("null");
 }
 
-// Returns the first place from `at` on where the texts of another line begin. An update of a key is
-// two texts, which must be read or skipped together.
+// Returns the first index from `at` on where a new input line starts. An update of a key yields two
+// texts, which must be accepted or skipped together.
 size_t next_line_at(std::span<const size_t> origins, size_t at) {
   while (at < origins.size() && origins[at] == origins[at - 1]) {
     ++at;
@@ -235,7 +235,8 @@ Status Decoder::fill(Lines lines) {
     return Status::success();
   }
   unquoted_.clear();
-  unquoted_.reserve(lines.size() * fields_);  // texts must not move
+  // avoids reallocation, which would invalidate the views
+  unquoted_.reserve(lines.size() * fields_);
   for (size_t row = 0; row < lines.size(); ++row) {
     if (!is_utf8(lines[row])) {
       return Status(Code::kInvalidArgument, "the line is not UTF-8");
@@ -289,7 +290,8 @@ Status Decoder::push_changes(const Input& input) {
 }
 
 Status Decoder::push_texts(Lines texts, Origins origins, const Input& input) {
-  // Nothing is handed on unless all lines could be read, so that they can be tried again.
+  // Try ever slower methods: the fast parser, DuckDB's JSON functions, the same with missing fields
+  // added, and finally line by line. A failed try emits no rows, so it can be repeated.
   Status status;
   const auto is_done = [&](const kernel::Chain& chain, kernel::Batch batch) {
     bool is_read = false;

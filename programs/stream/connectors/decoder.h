@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Decoder: from lines of text to the rows of a table, with the watermark as one more column.
+// Decoder: parses lines of text into the rows of a table, with the watermark as an extra column.
 //
-// A row whose watermark is far ahead of the clock has none: a single wrong date would make all rows
-// late that come after it.
+// A watermark that is far ahead of the wall clock is replaced by NULL. Otherwise a single wrong
+// date would make all following rows late.
 #pragma once
 
 #include <cstdint>
@@ -23,25 +23,24 @@
 
 namespace quorate::stream {
 
-// Message: what a topic or a queue knows of a line besides its text.
-
+// Message: the metadata that a Kafka topic or a queue has for a line.
 struct Message {
   std::optional<std::string_view> key = {};
   std::optional<kernel::Time> time = {};
   int64_t partition = 0;
-  int64_t offset = 0;  // in a queue, its id
+  int64_t offset = 0;  // for a queue, the message id
   std::map<std::string_view, std::optional<std::string_view>> headers = {};
 };
 
-// MessageRows: the parts of messages that a table uses (Table::message), as a batch.
+// MessageRows: builds a batch of the message metadata that a table uses (Table::message).
 class MessageRows {
  public:
-  // REQUIRES: the table uses some.
+  // REQUIRES: !table.message.empty().
   explicit MessageRows(const kernel::Table& table);
 
-  // The columns of the batch. It has headers as a text in JSON.
+  // Returns the columns of the batch. Headers are a JSON string.
   [[nodiscard]] const std::vector<kernel::Column>& columns() const { return columns_; }
-  // A row for each of the numbers. It is valid until the next call.
+  // Returns one row for each index in `numbers`. The batch is valid until the next call.
   [[nodiscard]] kernel::Batch batch(std::span<const Message> messages,
                                     std::span<const size_t> numbers);
 
@@ -61,14 +60,15 @@ struct SkippedLine {
 
 class Decoder {
  public:
-  // The format is an option of the table: json (default), debezium or csv. Columns that no query
-  // uses are NULL. `header`: the first line of a CSV file, unless it has none.
+  // The table's option `format` is json (default), debezium or csv. Columns that no query uses are
+  // NULL. `header` is the header line of a CSV file, if it has one.
   [[nodiscard]] static Result<std::unique_ptr<Decoder>> make(kernel::Engine& engine,
                                                              const kernel::Table& table,
                                                              std::string_view header);
 
-  // `name` and `first` say in errors which line it was. A topic or a queue has a message for each
-  // line, and must pass them if needs_messages().
+  // Decodes the lines and calls `visit` with their rows. `name` and `first`, the number of the
+  // first line, locate errors. If needs_messages(), a topic or queue must pass one message per
+  // line.
   [[nodiscard]] Status push(std::span<const std::string_view> lines, const std::string& name,
                             uint64_t first, const kernel::Visit& visit,
                             std::span<const Message> messages = {});
@@ -76,9 +76,9 @@ class Decoder {
   // True if an empty line is a row: in CSV with one column, that is how NULL is written.
   [[nodiscard]] bool reads_empty_lines() const { return csv_ && fields_ == 1; }
   [[nodiscard]] uint64_t skipped_lines() const { return skipped_; }
-  // Those since the last call.
+  // Returns the lines that were skipped since the last call.
   [[nodiscard]] std::vector<SkippedLine> take_skipped() { return std::exchange(unread_, {}); }
-  // The columns that no line had so far, if any was read: perhaps they are misspelled.
+  // Returns the columns that have not appeared in any line so far, and so may be misspelled.
   [[nodiscard]] std::vector<std::string> missing_columns() const;
 
  private:
@@ -90,7 +90,7 @@ class Decoder {
     std::span<const Message> messages;
   };
   using Lines = std::span<const std::string_view>;
-  using Origins = std::span<const size_t>;  // of each text, the number of its line in the input
+  using Origins = std::span<const size_t>;  // for each text, the index of its input line
 
   Decoder() = default;
   [[nodiscard]] Status prepare_csv(kernel::Engine& engine, const kernel::Table& table,
@@ -103,31 +103,33 @@ class Decoder {
   [[nodiscard]] Status push_changes(const Input& input);
   [[nodiscard]] Status push_texts(Lines texts, Origins origins, const Input& input);
   [[nodiscard]] Status push_each(Lines texts, Origins origins, const Input& input);
-  // Makes rows of the batch and hands them on. `is_read` says whether a failure came after that.
+  // Converts the batch to table rows and visits them. Sets `is_read` once decoding has succeeded,
+  // so that the caller can tell parse errors from downstream errors.
   [[nodiscard]] Status convert(const kernel::Chain& chain, kernel::Batch batch, Origins origins,
                                const Input& input, bool& is_read);
   [[nodiscard]] Status give(kernel::Batch& rows, const kernel::Visit& visit) const;
-  // Skips the line, or fails.
+  // Handles an unparsable line: skips it if on_error = 'skip', and fails otherwise.
   [[nodiscard]] Status reject(const Input& input, size_t line, const Status& why);
 
   bool csv_ = false;
-  bool skip_ = false;  // lines that cannot be read, instead of an end with an error
+  bool skip_ = false;  // skip unparsable lines instead of failing
   size_t fields_ = 1;
-  size_t watermark_ = 0;    // the number of its column
-  kernel::Time ahead_ = 0;  // how far watermarks may be ahead of the clock; 0: there are none
-  std::unique_ptr<JsonRows> plain_rows_;  // none: the table has a column that is not plain
-  kernel::Chain plain_;                   // for what those hold
+  size_t watermark_ = 0;    // index of the watermark column
+  kernel::Time ahead_ = 0;  // how far a watermark may be ahead of the clock; 0: no watermark
+                            // the fast JSON parser; null if a column type is unsupported
+  std::unique_ptr<JsonRows> plain_rows_;
+  kernel::Chain plain_;  // converts the output of plain_rows_
   std::unique_ptr<kernel::TextRows> texts_;
-  std::vector<std::string> unquoted_;  // holds CSV fields that are not as they stand in the line
-  kernel::Chain chain_;                // for those
-  kernel::Shape shape_;                // of a line of JSON
+  std::vector<std::string> unquoted_;  // storage for unescaped CSV fields
+  kernel::Chain chain_;                // converts texts_
+  kernel::Shape shape_;                // the expected structure of a JSON line
   JsonFields json_;
-  std::vector<bool> found_;             // of its names: some line had it
-  bool has_gaps_ = false;               // a line has lacked a field, and others will
-  std::vector<std::string> completed_;  // the lines with all fields
+  std::vector<bool> found_;             // for each of shape_.names: seen in some line
+  bool has_gaps_ = false;               // a line lacked a field, so all lines are completed first
+  std::vector<std::string> completed_;  // the lines with missing fields added
   std::optional<Changes> changes_;
   std::optional<MessageRows> message_rows_;
-  kernel::Chain rows_;           // from what was read to the rows of the table
+  kernel::Chain rows_;           // adds computed columns and the watermark
   std::vector<size_t> numbers_;  // 0, 1, 2 and so on
   uint64_t skipped_ = 0;
   std::vector<SkippedLine> unread_;

@@ -20,25 +20,24 @@
 
 namespace quorate::stream {
 
-// The events of Nexmark as SQL over a counter. Of each 50 events one is a person, three are
-// auctions and 46 are bids. Proportions, hot keys and the spread of prices are those of the
-// benchmark; its texts are shorter. Where the benchmark draws, a hash of the counter decides.
-
+// The events of Nexmark, as SQL over a counter. Of every 50 events, one is a person, three are
+// auctions and 46 are bids. Proportions, hot keys and the price distribution follow the benchmark,
+// but the texts are shorter. Hashes of the counter replace its random numbers.
 struct Nexmark {
-  std::string query;  // over the column n of `edge`
-  int64_t first = 0;  // of its kind in each 50 events
-  int64_t share = 0;  // of each 50 events
+  std::string query;  // selects from the column n of the table `edge`
+  int64_t first = 0;  // position of the first event of this kind in each cycle of 50
+  int64_t share = 0;  // events of this kind in each cycle
 
-  // How many there are among the first `events` of all kinds.
+  // Returns how many of the first `events` events are of this kind.
   [[nodiscard]] int64_t rows_in(int64_t events) const;
 };
 
-// `kind`: person, auction or bid. The rate is that of all events, in event time.
+// `kind` is person, auction or bid. The rate counts events of all kinds, in event time.
 [[nodiscard]] Nexmark nexmark_events(std::string_view kind, int64_t events_per_second);
 
 namespace {
 
-// The draws: u1 to u8 are numbers from 0 up to 2^31, each of its own.
+// u1 to u8 are independent pseudo-random numbers in [0, 2^31).
 constexpr std::string_view kDraws =
     "(hash(n, 1) >> 33)::BIGINT AS u1, (hash(n, 2) >> 33)::BIGINT AS u2, (hash(n, 3) >> "
     "33)::BIGINT AS u3, "
@@ -114,13 +113,14 @@ Nexmark nexmark_events(std::string_view kind, int64_t events_per_second) {
 
 namespace {
 
-// Numbers lie in stripes, so that several readers can share them, and others can take over:
+// The counter values are divided into stripes, so that any number of readers can share them and
+// resume each other's work:
 //
 //   |0 1|2 3|4 5|...|126 127|128 129|...      blocks of two numbers
 //     0   1   2       63      0               their stripes
 constexpr size_t kStripes = 64;
 
-// The time that this thread has run.
+// Returns the CPU time of this thread.
 std::chrono::nanoseconds processor_time() {
   timespec time = {};
   (void)::clock_gettime(CLOCK_THREAD_CPUTIME_ID, &time);
@@ -129,7 +129,8 @@ std::chrono::nanoseconds processor_time() {
 
 class Generator final : public Source {
  public:
-  // `query` makes the rows from the column n of `edge`. Rate: rows per second; 0: no limit.
+  // `query` computes the rows from the column n of the table `edge`. `rate` is in rows per second;
+  // 0 means unlimited.
   Generator(kernel::Engine& engine, kernel::Table table, std::string query, int64_t rows,
             int64_t rate)
       : engine_(engine),
@@ -137,7 +138,7 @@ class Generator final : public Source {
         query_(std::move(query)),
         rows_(rows),
         rate_(rate),
-        // Slow rows must not wait for those of the same block.
+        // At a low rate, blocks are small, so that a row does not wait for the rest of its block.
         block_(rate == 0 ? static_cast<int64_t>(kernel::kBatchRowsMax)
                          : std::clamp<int64_t>(rate / 1'000, 1, kernel::kBatchRowsMax)) {}
 
@@ -162,7 +163,7 @@ class Generator final : public Source {
     done_[stripe] += count;
     made_ += count;
     const std::chrono::nanoseconds begin = processor_time();
-    std::chrono::nanoseconds others = {};  // the time of those that get the rows
+    std::chrono::nanoseconds others = {};  // CPU time of the downstream operators
     RETURN_IF_ERROR(chain_.push(numbers, [&](kernel::Batch& rows) {
       const std::chrono::nanoseconds made = processor_time();
       Status status = visit(rows);
@@ -170,7 +171,7 @@ class Generator final : public Source {
       return status;
     }));
     making_.processor_time += processor_time() - begin - others;
-    if (rate_ > 0) {  // that of the first row, which has waited for the others
+    if (rate_ > 0) {  // all rows count with the latency of the first, which waited longest
       const std::chrono::nanoseconds took = Clock::now() - due_at;
       making_.latencies.record_many(static_cast<uint64_t>(took.count()),
                                     static_cast<uint64_t>(count));
@@ -182,8 +183,8 @@ class Generator final : public Source {
 
   const Making* making() const override { return &making_; }
 
-  // The position is the size of a block, and how many numbers of each stripe were made. The size
-  // must stay when the rate changes, because it decides which numbers a stripe has.
+  // The position is the block size and the count of generated numbers in each stripe. The block
+  // size must survive a change of the rate, because it decides which numbers belong to a stripe.
   Result<std::string> position() const override {
     std::string bytes;
     Writer writer(bytes);
@@ -207,7 +208,7 @@ class Generator final : public Source {
  private:
   using Clock = std::chrono::steady_clock;
 
-  // The wanted columns are known only when all queries are.
+  // Compiles lazily, because the used columns are only known once all queries are planned.
   Status compile() {
     const std::vector<bool> wanted = wanted_columns(engine_, table_);
     std::vector<std::string> values;
@@ -223,7 +224,7 @@ class Generator final : public Source {
     return Status::success();
   }
 
-  // When the next row is due.
+  // Returns when the next row is due.
   [[nodiscard]] Clock::time_point due() const {
     return rate_ == 0
                ? begin_
@@ -236,7 +237,7 @@ class Generator final : public Source {
     const int64_t block = round * int64_t{kStripes} + static_cast<int64_t>(stripe);
     return block * block_ + done_[stripe] % block_;
   }
-  // Returns the stripe of ours whose next number is the smallest; kStripes: none is ours.
+  // Returns this reader's stripe with the smallest next number, or kStripes if it has no stripe.
   [[nodiscard]] size_t next_stripe() const {
     size_t next = kStripes;
     for (size_t stripe = 0; stripe < kStripes; ++stripe) {
@@ -257,7 +258,7 @@ class Generator final : public Source {
   std::array<int64_t, kStripes> done_ = {};  // by stripe
   kernel::NumberRows numbers_;
   kernel::Chain chain_;
-  int64_t made_ = 0;  // by this process
+  int64_t made_ = 0;  // rows generated by this instance
   Making making_;
   bool is_compiled_ = false;
   Clock::time_point begin_;

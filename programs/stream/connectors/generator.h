@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sources that make their rows: from expressions over a counter, or the events of the Nexmark
-// benchmark (an auction house: persons, auctions and bids). The same options give the same rows.
+// Sources that generate rows, either from expressions over a counter or as events of the Nexmark
+// benchmark (an auction house with persons, auctions and bids). The same options always yield the
+// same rows.
 #pragma once
 
 #include <memory>

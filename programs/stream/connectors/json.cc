@@ -15,14 +15,14 @@ namespace quorate::stream {
 namespace {
 
 constexpr int kDepthMax = 32;
-constexpr size_t kExactDigits = 18;  // any such number fits 64 bits
+constexpr size_t kExactDigits = 18;  // any number with this many digits fits into int64_t
 constexpr uint64_t kOnes = 0x0101010101010101;
 constexpr uint64_t kHighBits = 0x8080808080808080;
 
 bool is_digit(char c) { return c >= '0' && c <= '9'; }
 
-// Returns the high bits of those of eight bytes that end a run of plain text: quotes, backslashes
-// and control characters. Only the lowest bit that is set can be relied upon.
+// Tests eight bytes at once, and sets the high bit of each byte that ends a run of plain text: a
+// quote, a backslash or a control character. Only the lowest set bit is reliable.
 uint64_t ends_in(uint64_t bytes) {
   const auto equal = [bytes](char c) {
     const uint64_t zero_if_equal = bytes ^ (kOnes * static_cast<uint64_t>(c));
@@ -61,7 +61,7 @@ bool JsonScanner::read_text(std::string_view& text) {
       std::memcpy(&bytes, at_, sizeof(bytes));
       found = ends_in(bytes);
       at_ += found == 0 ? 8 : std::countr_zero(found) / 8;
-      high_bits |= bytes;  // perhaps of bytes behind the text: then it is checked in vain
+      high_bits |= bytes;  // may include bytes after the string, which only costs a needless check
     }
     while (found == 0 && at_ != end_ && !ends(*at_)) {
       high_bits |= static_cast<unsigned char>(*at_++);
@@ -93,7 +93,7 @@ bool JsonScanner::read_text(std::string_view& text) {
   return true;
 }
 
-// Pairs of surrogates and the character 0 are rare.
+// Returns false for surrogate pairs and \u0000, which are rare and left to the complete parser.
 bool JsonScanner::unescape(std::string_view escaped, std::string& text) const {
   constexpr std::string_view kNames = "\"\\/bfnrt";
   constexpr std::string_view kMeant = "\"\\/\b\f\n\r\t";
@@ -161,7 +161,7 @@ bool JsonScanner::read_integer(int64_t& number) {
   const char* at = first;
   uint64_t value = 0;
   while (at != end_ && is_digit(*at)) {
-    value = value * 10 + static_cast<uint64_t>(*at++ - '0');  // too long a number is refused below
+    value = value * 10 + static_cast<uint64_t>(*at++ - '0');  // overflow is rejected below
   }
   const auto digits = static_cast<size_t>(at - first);
   const bool goes_on = at != end_ && (*at == '.' || *at == 'e' || *at == 'E');
@@ -194,7 +194,7 @@ bool JsonScanner::skip_value(int depth) {
 
 bool JsonScanner::skip_members(char close, int depth) {
   std::string_view ignored;
-  ++at_;  // what opens them
+  ++at_;  // the opening bracket
   if (consume(close)) {
     return true;
   }
@@ -257,8 +257,8 @@ bool JsonFields::read_value(const Shape& shape) {
   return skip_value();
 }
 
-// Reads the object a second time if something in it may change. Only then it is known which field
-// is meant, because the one that is spelled exactly like the type may come last.
+// Makes a second pass if anything in the object may have to be rewritten. The first pass is needed
+// to match fields to columns, because the field with the exact spelling may come last.
 bool JsonFields::read_object(const Shape& shape) {
   struct Field {
     const char* name = nullptr;
@@ -339,7 +339,7 @@ bool JsonFields::each_field(const std::function<bool(Name)>& visit) {
   return consume('}');
 }
 
-// The JSON functions will check whether the value is valid.
+// Does not validate the value. DuckDB's JSON functions will do that.
 bool JsonFields::skip_value() {
   size_t depth = 0;
   while (at_ != end_) {
@@ -368,7 +368,7 @@ bool JsonFields::skip_text() {
     while (plain != begin && plain[-1] == '\\') {
       --plain;
     }
-    if ((at_ - 1 - plain) % 2 == 0) {  // otherwise the quote is escaped
+    if ((at_ - 1 - plain) % 2 == 0) {  // an odd number of backslashes escapes the quote
       return true;
     }
   }
@@ -487,7 +487,7 @@ bool JsonRows::find_column(JsonScanner& scanner, size_t place, FoundName& column
   if (guesses_.size() <= place) {
     guesses_.resize(place + 1);
   }
-  // A name with escapes does not stand in the next line like this either, and is read again.
+  // The guess holds the unescaped name. A name with escapes will not match it, and is parsed again.
   guesses_[place] = {std::string(name) + '"', column};
   return true;
 }
@@ -497,7 +497,7 @@ bool JsonRows::read_field(JsonScanner& scanner, FoundName column, size_t row) {
     return scanner.skip_value();
   }
   Field& field = fields_[column.number];
-  if (field.last_row == row + 1) {  // twice in one object
+  if (field.last_row == row + 1) {  // a second field matches the same column
     if (!column.is_exact) {
       return scanner.skip_value();
     }
@@ -548,7 +548,8 @@ bool JsonRows::read_value(JsonScanner& scanner, size_t column, size_t row) {
   return true;
 }
 
-// 2026-01-31 23:59:59, with T instead of the space, and with up to six digits behind a point.
+// Parses "2026-01-31 23:59:59", optionally with T instead of the space and with up to six
+// fractional digits.
 bool JsonRows::read_time(std::string_view text, kernel::Time& time) {
   constexpr size_t kDaySize = 10;
   constexpr size_t kSize = 19;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The pieces of a JSON text, one after the other. Each call returns false if what comes is no such
-// piece, or if it is valid but rare: then the text is left to a complete parser.
+// JSON parsing for the decoder: a tokenizer (JsonScanner), a pass that adds missing fields
+// (JsonFields), and a fast parser for flat objects (JsonRows).
 #pragma once
 
 #include <cstdint>
@@ -18,13 +18,15 @@
 
 namespace quorate::stream {
 
+// JsonScanner: reads the tokens of a JSON text. A call returns false if the next token is of
+// another kind, or is valid but unusual. The caller then falls back to a complete parser.
 class JsonScanner {
  public:
-  // Texts with escapes are built in `unescaped`.
+  // Strings with escapes are decoded into `unescaped`.
   JsonScanner(std::string_view text, std::deque<std::string>& unescaped)
       : at_(text.data()), end_(text.data() + text.size()), unescaped_(unescaped) {}
 
-  // Takes the character, with the space around it, if it comes next.
+  // Consumes the character and the whitespace around it, if it comes next.
   [[nodiscard]] bool consume(char wanted) {
     skip_space();
     if (at_ == end_ || *at_ != wanted) {
@@ -34,7 +36,7 @@ class JsonScanner {
     skip_space();
     return true;
   }
-  // Takes exactly these bytes, if they come next.
+  // Consumes exactly these bytes, if they come next.
   [[nodiscard]] bool take_exactly(std::string_view wanted) {
     if (static_cast<size_t>(end_ - at_) < wanted.size() ||
         std::string_view(at_, wanted.size()) != wanted) {
@@ -46,11 +48,11 @@ class JsonScanner {
   [[nodiscard]] bool is_at_end() const { return at_ == end_; }
   [[nodiscard]] char next() const { return at_ == end_ ? '\0' : *at_; }
 
-  // Starts after the opening quote.
+  // Reads a string. REQUIRES: the opening quote has been consumed.
   [[nodiscard]] bool read_text(std::string_view& text);
   [[nodiscard]] bool read_integer(int64_t& number);
   [[nodiscard]] bool read_double(double& number);
-  // Any value.
+  // Skips a value of any type.
   [[nodiscard]] bool skip_value(int depth = 0);
 
  private:
@@ -59,7 +61,7 @@ class JsonScanner {
       ++at_;
     }
   }
-  // The bytes of a number, if it is written as JSON has it.
+  // Reads the token of a number, if it follows JSON's grammar.
   [[nodiscard]] bool read_number(std::string_view& token);
   [[nodiscard]] bool unescape(std::string_view escaped, std::string& text) const;
   [[nodiscard]] bool skip_members(char close, int depth);
@@ -69,28 +71,29 @@ class JsonScanner {
   std::deque<std::string>& unescaped_;
 };
 
-// JsonFields: gives JSON objects the fields of their type.
+// JsonFields: rewrites JSON objects so that they have all fields of their SQL type.
 //
-// The JSON functions of SQL fail if an object lacks a field, also one deep inside. So a field that
-// is missing becomes null, and one whose name differs only in case (names.h) gets the name
-// that the type has. All else stays as it is, whether it is valid or not.
-
+// DuckDB's JSON functions fail if an object lacks a field, at any depth. So missing fields are
+// added as null, and a field whose name differs only in case (names.h) is renamed. Everything else
+// is copied unchanged, whether it is valid or not.
 class JsonFields {
  public:
-  // Writes the object into `result`. False: the text is no object, or has no end.
+  // Writes the rewritten object to `result`. Returns false if the text is not an object or is
+  // truncated.
   [[nodiscard]] bool complete(std::string_view object, const kernel::Shape& shape,
                               std::string& result);
   struct Member {
     std::string name;
-    std::string_view value;  // as the object has it
+    std::string_view value;  // raw JSON
   };
-  // False: the text is no object. Values are not checked.
+  // Splits an object into its fields, without validating their values. Returns false if the text is
+  // not an object.
   [[nodiscard]] bool split(std::string_view object, std::vector<Member>& fields);
-  // True if the object that was completed last had this field of its type.
+  // Returns true if the object of the last complete() had the field with this index in its shape.
   [[nodiscard]] bool has_field(size_t number) const { return has_[number]; }
 
  private:
-  // The name of a field as it stands in the text, with its quotes.
+  // A raw field name, including its quotes.
   using Name = std::string_view;
 
   [[nodiscard]] bool read_value(const kernel::Shape& shape);
@@ -101,53 +104,53 @@ class JsonFields {
   [[nodiscard]] bool skip_value();
   [[nodiscard]] bool skip_text();
   [[nodiscard]] bool consume(char wanted);
-  [[nodiscard]] char next();  // behind white space; 0 at the end
+  [[nodiscard]] char next();  // the next character after whitespace; 0 at the end
   [[nodiscard]] std::string_view unquoted(Name name);
-  // Adds what the result lacks up to `place`, and then the text, which replaces so many bytes.
+  // Copies the input up to `place` to the result, and then appends `text` in place of the next
+  // `replaced` input bytes.
   void put(const char* place, std::string_view text, size_t replaced = 0);
 
   const char* at_ = nullptr;
   const char* end_ = nullptr;
-  const char* copied_ = nullptr;  // what stands before it is in the result
+  const char* copied_ = nullptr;  // the input before this point is already in the result
   std::string* result_ = nullptr;
   std::deque<std::string> unescaped_;
-  std::vector<bool> has_;  // by field of the object that ended last
+  std::vector<bool> has_;  // which fields the last object had
 };
 
-// JsonRows: reads plain JSON objects straight into columns, much faster than the JSON functions of
-// SQL do.
+// JsonRows: parses plain JSON objects directly into columns, much faster than DuckDB's JSON
+// functions.
 //
-// Plain is what programs usually write: each field has the type of its column, or is NULL, or is
-// missing. Fields that are no column are skipped. A batch with any other line is refused as a
-// whole, and the caller leaves it to the JSON functions. So the result is always theirs.
+// An object is plain if each field has the type of its column, is null or is missing. Unknown
+// fields are skipped. If any line is not plain, the whole batch is rejected and the caller uses the
+// JSON functions. So the result is always the same as theirs.
 //
-// names.h defines which fields a column has.
-
+// names.h defines how fields are matched to columns.
 class JsonRows {
  public:
-  // Null if it cannot read the type of a column, or if there is none.
+  // Returns null if there are no columns, or if a column has an unsupported type.
   [[nodiscard]] static std::unique_ptr<JsonRows> make(const std::vector<kernel::Column>& columns);
 
-  // REQUIRES: lines.size() <= kBatchRowsMax. False: not all are plain. The lines must outlive the
-  // use of the batch.
+  // Returns false unless all lines are plain. The lines must outlive the use of the batch.
+  // REQUIRES: lines.size() <= kBatchRowsMax.
   [[nodiscard]] bool read(std::span<const std::string_view> lines);
-  // Notes which columns some line had that was read last.
+  // Sets the flags of the columns that appeared in the last read().
   void note_found(std::vector<bool>& found) const;
-  // The first rows of what was read last.
+  // Returns the first `rows` rows of the last read().
   [[nodiscard]] kernel::Batch batch(size_t rows) { return rows_.batch(rows); }
 
  private:
   using Type = kernel::ValueRows::Type;
   struct Field {
     Type type;
-    void* values = nullptr;  // of the column
-    size_t last_row = 0;     // where it was found last, counted from 1
-    bool is_exact = false;   // its name there was spelled like that of the column
+    void* values = nullptr;  // the column's array
+    size_t last_row = 0;     // the last row that had this field, counted from 1
+    bool is_exact = false;   // in that row, its name matched the column exactly
   };
-  // Lines mostly have the same fields in the same order, so the field that the line before had at a
-  // place is expected there.
+  // Most lines have the same fields in the same order. So the parser first tries the field that the
+  // previous line had at the same position.
   struct Guess {
-    std::string name;  // with the quote behind it
+    std::string name;  // including the closing quote
     FoundName column;
   };
 
@@ -162,9 +165,9 @@ class JsonRows {
   kernel::ValueRows rows_;
   std::vector<std::string> names_;  // of the columns
   std::vector<Field> fields_;
-  std::vector<Guess> guesses_;         // by place
-  std::deque<std::string> unescaped_;  // texts that are not as they stand in the line
-  std::string day_;                    // the last date that was read, and when it begins
+  std::vector<Guess> guesses_;         // by field position
+  std::deque<std::string> unescaped_;  // storage for strings with escapes
+  std::string day_;                    // cache of the last parsed date and its start time
   kernel::Time day_begin_ = 0;
 };
 

@@ -8,7 +8,7 @@
 namespace quorate::stream {
 namespace {
 
-// SQL compares names like this: letters outside ASCII have no case.
+// Like SQL name comparison, this folds only ASCII letters.
 char small(char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c | 0x20) : c; }
 
 }  // namespace
@@ -77,12 +77,13 @@ std::string with_types(std::string_view type,
                        const std::map<std::string_view, std::string_view>& others) {
   std::string result;
   while (!type.empty()) {
-    const bool is_quoted = type[0] == '"' || type[0] == '\'';  // a doubled quote begins anew
+    const bool is_quoted = type[0] == '"' || type[0] == '\'';  // an escaped quote starts a new word
     const size_t end = is_quoted ? std::min(type.find(type[0], 1), type.size() - 1) + 1
                                  : std::max<size_t>(type.find_first_of(" ,()[]"), 1);
     const std::string_view word = type.substr(0, end);
     type.remove_prefix(word.size());
-    // A space follows the name of a field, and the words of a longer type.
+    // A word followed by a space is a field name or part of a longer type name, and is not
+    // replaced.
     const auto other = type.starts_with(' ') ? others.end() : others.find(word);
     result += other == others.end() ? word : other->second;
   }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Names and texts as they stand in SQL.
+// Matching and quoting of names, strings and types, for SQL and JSON.
 #pragma once
 
 #include <cstddef>
@@ -11,36 +11,36 @@
 
 namespace quorate::stream {
 
-// The names of fields, and which of them a column has.
+// The result of matching a field name to a column.
 //
-// Case does not matter in the names of SQL, so a table often has `userid` where the data has
-// `userId`. A field whose name differs only in case is that of the column, unless another field is
-// spelled exactly like the column.
-
+// SQL names are case-insensitive, so a table often has `userid` where the data has `userId`. A
+// field whose name differs only in case matches the column, unless another field matches it
+// exactly.
 struct FoundName {
   static constexpr size_t kNone = SIZE_MAX;
   size_t number = kNone;
   bool is_exact = false;
 };
 
-// The name among `names`, or else the first one that differs only in case.
+// Finds the exact name in `names`, or else the first name that differs only in case.
 [[nodiscard]] FoundName find_name(std::string_view name, const std::vector<std::string>& names);
 
-// "a text", for JSON.
+// Quotes a string for JSON: "a text".
 [[nodiscard]] std::string json_text(std::string_view text);
 
-// "a name"
+// Quotes a SQL identifier: "a name".
 [[nodiscard]] std::string quoted(std::string_view name);
-// 'a text'
+// Quotes a SQL string literal: 'a text'.
 [[nodiscard]] std::string literal(std::string_view text);
-// UTF-8 stays as it is. Anything else is written as SQL shows a BLOB, so that ::BLOB restores it.
+// Returns valid UTF-8 unchanged. Other bytes are escaped like a SQL BLOB, so that ::BLOB restores
+// them.
 [[nodiscard]] std::string as_text(std::string_view bytes);
 
-// Returns a type, as the engine writes it, with other types in the place of these, however deep
-// they are in lists and structs.
+// Replaces the types named in `others` within a DuckDB type name, at any depth of lists and
+// structs.
 [[nodiscard]] std::string with_types(std::string_view type,
                                      const std::map<std::string_view, std::string_view>& others);
-// True if the type is this one, or has it inside.
+// Returns true if `type` is `part` or contains it.
 [[nodiscard]] bool has_type(std::string_view type, std::string_view part);
 
 }  // namespace quorate::stream

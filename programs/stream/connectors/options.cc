@@ -15,8 +15,8 @@ namespace {
 
 struct Option {
   std::string_view name;
-  std::vector<std::string_view> connectors;  // that know it; none: all
-  std::vector<std::string_view> values;      // none: any
+  std::vector<std::string_view> connectors;  // the connectors that support it; empty: all
+  std::vector<std::string_view> values;      // the allowed values; empty: any
   bool is_number = false;
 };
 
@@ -72,7 +72,7 @@ bool has(const std::vector<std::string_view>& words, std::string_view word) {
   return words.empty() || std::find(words.begin(), words.end(), word) != words.end();
 }
 
-// Says what is wrong with options and columns that do not go together; empty: nothing.
+// Checks for options and columns that are incompatible. Returns an error message, or "".
 std::string mismatch_of(const kernel::Table& table) {
   const std::string connector = option(table, "connector");
   const std::string format = option(table, "format");

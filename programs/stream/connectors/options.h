@@ -9,15 +9,16 @@
 
 namespace quorate::stream {
 
-// Empty if it is not there.
+// Returns the value of an option, or "" if it is not set.
 [[nodiscard]] std::string option(const kernel::Table& table, std::string_view name);
-// Names the option that is unknown, missing, or has a value that it cannot have.
+// Fails if an option is unknown, missing or has an invalid value.
 [[nodiscard]] Status check_options(const kernel::Table& table);
-// Fails if the options are only for a source, or only for a sink.
+// Fails if the table's options do not allow it to be used in this direction.
 [[nodiscard]] Status check_use(const kernel::Table& table, bool writes);
-// The columns that the option partition_by lists, as SQL.
+// Returns the columns of the option partition_by as a SQL list.
 [[nodiscard]] Result<std::string> partition_columns(const kernel::Table& table);
-// The same error, which names the table. Without a name, rows go to standard output.
+// Prefixes an error with the name of the table, unless it already has it. An empty name stands for
+// standard output.
 [[nodiscard]] Status error_of(const std::string& table, const Status& status);
 
 // True if the rows of the table are in a cluster (cluster.h).
@@ -37,18 +38,19 @@ namespace quorate::stream {
          (connector == "nexmark" && option(table, "events").empty());
 }
 
-// True if all rows of the table are there already, so that nobody waits long for its end.
+// Returns true if the table is bounded and all its rows are available now, so that a query may wait
+// for its end.
 [[nodiscard]] bool is_complete(const kernel::Table& table);
 
-// True if the option may change when a job continues from a checkpoint: it does not say which rows
-// the table has. The column that `watermark` names must stay the same.
+// Returns true if the option may change when a job resumes from a checkpoint, because it does not
+// affect which rows the table has. `watermark` must still refer to the same column.
 [[nodiscard]] inline bool may_change(std::string_view option) {
   return option == "brokers" || option == "settings" || option == "ahead" || option == "on_error" ||
          option == "idle" || option == "keep" || option == "watermark" ||
          option == "rows_per_second" || option == "state_ttl";
 }
 
-// True if the option `timestamps` applies to the column, or to something inside it.
+// Returns true if the option `timestamps` applies to the column or to a value nested in it.
 [[nodiscard]] bool has_timestamps(const kernel::Column& column);
 
 }  // namespace quorate::stream

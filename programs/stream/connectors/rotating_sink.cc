@@ -24,9 +24,10 @@ namespace {
 
 namespace fs = std::filesystem;
 
-// A file is complete at this size, because its rows pass through memory, while the job waits.
+// A file is also rotated at this size, because its rows are converted in memory while the job
+// waits.
 constexpr uint64_t kRotatedBytesMax = 64 << 20;
-// Without checkpoints, so many bytes are gathered for one write.
+// Without checkpoints, rows are buffered up to this size before they are written.
 constexpr size_t kStagedBytes = 1 << 20;
 
 Status file_error(const fs::path& path, const std::error_code& error) {
@@ -34,7 +35,7 @@ Status file_error(const fs::path& path, const std::error_code& error) {
                : Status::success();
 }
 
-// For files and directories.
+// Syncs a file or a directory.
 Status sync_path(const fs::path& path) {
   const int descriptor = ::open(path.c_str(), O_RDONLY | O_CLOEXEC);
   const int error = descriptor < 0 || ::fsync(descriptor) != 0 ? errno : 0;
@@ -44,7 +45,7 @@ Status sync_path(const fs::path& path) {
   return file_error(path, {error, std::generic_category()});
 }
 
-// Syncs the file or directory, and those above it up to `top`.
+// Syncs a file or directory, and its ancestors up to `top`.
 Status sync_up(fs::path path, const fs::path& top) {
   for (; path != top && path.has_relative_path(); path = path.parent_path()) {
     RETURN_IF_ERROR(sync_path(path));
@@ -64,7 +65,7 @@ Result<std::string> read_file(const fs::path& path) {
   return bytes;
 }
 
-// All files below the directory, if that is there.
+// Lists the files below the directory recursively. A missing directory counts as empty.
 Result<std::vector<fs::path>> files_below(const fs::path& directory) {
   std::vector<fs::path> files;
   std::error_code error;
@@ -84,13 +85,13 @@ Result<std::vector<fs::path>> files_below(const fs::path& directory) {
 struct OpenFile {
   uint64_t writer = std::random_device()() * (uint64_t{1} << 32) + std::random_device()();
   uint64_t number = 1;
-  Time begun = 0;      // by the clock; only if it has rows
-  uint64_t bytes = 0;  // of the hidden file
+  Time begun = 0;      // wall clock time of the first row
+  uint64_t bytes = 0;  // size of the hidden file
 
   [[nodiscard]] OpenFile next() const { return {.writer = writer, .number = number + 1}; }
 };
 
-// Layout: how rows become files.
+// Layout: the format and the columns of the output files.
 struct Layout {
   std::string format;
   bool has_partitions = false;
@@ -115,15 +116,15 @@ struct Layout {
     }
     return layout;
   }
-  // The select list has the names and the types.
+  // Comparing the select list covers the column names and types.
   bool operator==(const Layout& other) const {
     return files.select == other.files.select && files.options == other.files.options;
   }
 };
 
-// Portion: what a checkpoint holds of this sink.
+// Portion: the data that a checkpoint holds for this sink.
 struct Portion {
-  OpenFile file;  // before these rows
+  OpenFile file;  // its state before these rows
   Layout layout;
   bool completes = false;
   std::string_view rows = {};
@@ -176,7 +177,8 @@ class RotatingSink final : public Sink {
     return is_held_ || (rows_.size() < kStagedBytes && !is_due()) ? Status::success()
                                                                   : put_out(seal_portion(is_due()));
   }
-  // With checkpoints, the last one has all rows. If this is repeated, it finds the file done.
+  // With checkpoints, the last one has already written all rows. If this is repeated after a crash,
+  // it finds the file marked as done.
   Status finish() override { return put_out(seal_portion(has_rows())); }
 
   void hold() override { is_held_ = true; }
@@ -197,7 +199,8 @@ class RotatingSink final : public Sink {
     open_ = portion->file_after();
     const auto done = last_done(open_);
     RETURN_IF_ERROR(done);
-    // The input had ended, or this is an old savepoint, or put_out() completes the file.
+    // Start with a new writer if the open file cannot be continued. It is already done if the input
+    // had ended or this is an old savepoint. If the layout has changed, put_out() completes it.
     if (*done >= open_.number || portion->layout != layout_) {
       open_ = OpenFile();
     }
@@ -207,7 +210,7 @@ class RotatingSink final : public Sink {
   Status put_out(std::string_view sealed) override {
     auto portion = Portion::read(sealed);
     RETURN_IF_ERROR(portion);
-    if (portion->layout != layout_) {  // the script has changed, and a file has one layout
+    if (portion->layout != layout_) {  // the script has changed; a file cannot mix layouts
       portion->completes = portion->file.bytes + portion->rows.size() > 0;
     }
     const bool is_first = !std::exchange(has_put_, true);
@@ -331,11 +334,12 @@ class RotatingSink final : public Sink {
       RETURN_IF_ERROR(sync_up(target.parent_path(), directory_));
     }
     fs::remove_all(ready, error);
-    fs::remove(hidden(file, ".rows"), error);  // whatever stays is hidden
+    fs::remove(hidden(file, ".rows"), error);  // a failure only leaves a hidden file behind
     return Status::success();
   }
 
-  // 20260101T100000Z-WRITER-000001. DuckDB may write data_1 after data_0 in a partition.
+  // Returns a name such as 20260101T100000Z-WRITER-000001. DuckDB may write several files for one
+  // partition (data_0, data_1, ...), and the later ones get a suffix.
   [[nodiscard]] std::string name_of(const OpenFile& file, const std::string& part) const {
     const std::time_t seconds = file.begun / 1'000'000;
     std::tm time = {};
@@ -350,11 +354,11 @@ class RotatingSink final : public Sink {
   const Time period_;
   const fs::path directory_;
   const Layout layout_;
-  const std::unique_ptr<FileGuard> guard_;  // none: there is one attempt at a time
+  const std::unique_ptr<FileGuard> guard_;  // null if only one attempt can run at a time
   OpenFile open_;
-  std::string rows_;  // that are not sealed
+  std::string rows_;  // rows that are not sealed yet
   bool is_held_ = false;
-  bool has_put_ = false;  // the first time, a file may wait for the last step
+  bool has_put_ = false;  // the first put_out() may have to finish an interrupted rotation
 };
 
 Layout layout_of(const kernel::Table& table, const std::vector<kernel::Column>& columns) {
@@ -363,7 +367,7 @@ Layout layout_of(const kernel::Table& table, const std::vector<kernel::Column>& 
   for (const kernel::Column& column : columns) {
     files.names.push_back(column.name);
     const std::string name = stream::quoted(column.name);
-    // Parquet has no integers of this size, and DuckDB would round them to a DOUBLE.
+    // Parquet has no 128-bit integers, and DuckDB would round them to DOUBLE.
     const std::string type = format == "parquet"
                                  ? with_types(column.type, {{"HUGEINT", "DECIMAL(38, 0)"},
                                                             {"UHUGEINT", "DECIMAL(38, 0)"}})
@@ -375,7 +379,8 @@ Layout layout_of(const kernel::Table& table, const std::vector<kernel::Column>& 
     files.options += option(table, "header") == "false" ? ", HEADER false" : ", HEADER true";
   }
   if (const auto keys = partition_columns(table); keys.ok() && !keys->empty()) {
-    // A pattern such as **/*.parquet must not find the files while they are hidden.
+    // Use another extension, so that a pattern such as **/*.parquet does not match the hidden
+    // files.
     files.options += ", FILE_EXTENSION 'part', WRITE_PARTITION_COLUMNS true";
     files.options += ", PARTITION_BY (" + *keys + ")";
   }

@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-// A sink that writes a new file into a directory now and then. A file appears whole, and once.
+// A sink that writes to a directory and starts a new file periodically. Each file appears
+// atomically and exactly once.
 //
-// The rows of each checkpoint go into a hidden file first, at the place that the checkpoint names.
-// Some checkpoint also says that file number N is complete. Then, for a writer W:
+// The rows of each checkpoint first go to a hidden file, at the offset that the checkpoint records.
+// Eventually a checkpoint marks file number N as complete. Then, for a writer W:
 //
 //   1. .W-N.rows   becomes the directory .W-N.ready, with the files in their format
 //   2. .W.done     is set to N. From here on, N is never written again
-//   3. .W-N.rows   is removed, and each file is renamed to its place
+//   3. .W-N.rows   is removed, and each file is renamed to its final path
 //
-// After a crash, the next process has the same checkpoint, and repeats either all steps or the last
-// one. It never looks at files that have appeared, so readers may move or delete them.
+// After a crash, the next process has the same checkpoint, and repeats either all steps or only the
+// last one. It never reads the published files, so consumers may move or delete them.
 #pragma once
 
 #include <memory>
@@ -20,7 +21,7 @@
 
 namespace quorate::stream {
 
-// `attempt`: as of open_output().
+// For `attempt`, see open_output().
 [[nodiscard]] Result<std::unique_ptr<Sink>> open_rotating_sink(
     kernel::Engine& engine, const kernel::Table& table, const std::vector<kernel::Column>& columns,
     const std::optional<Attempt>& attempt);

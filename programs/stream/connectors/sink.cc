@@ -21,12 +21,12 @@
 namespace quorate::stream {
 namespace {
 
-// An owner holds the lock for as long as a write takes. If it is suspended meanwhile, nobody can
-// know when it goes on, so the others give up and try again later.
+// An owner holds the lock for the duration of a write. If it is suspended meanwhile, that can take
+// arbitrarily long. So other attempts give up after this time, and are retried later.
 constexpr auto kLockedMax = std::chrono::seconds(10);
 constexpr auto kLockPause = std::chrono::milliseconds(5);
 
-// The locked file that names the owner.
+// The open and locked owner file.
 class OwnerFile {
  public:
   explicit OwnerFile(int descriptor) : descriptor_(descriptor) {}
@@ -81,7 +81,7 @@ Result<std::unique_ptr<FileGuard>> FileGuard::claim(const std::string& path,
   const std::string owner = path + ".owner";
   const auto file = lock(owner, O_CREAT);
   RETURN_IF_ERROR(file);
-  RETURN_IF_ERROR(attempt.check());  // with the lock, so that no later attempt was here before
+  RETURN_IF_ERROR(attempt.check());  // under the lock, so that we cannot displace a later attempt
   if (!(*file)->write(attempt.name)) {
     return owner_error(owner);
   }
@@ -138,7 +138,7 @@ Status put_at(int descriptor, const std::string& name, uint64_t place, std::stri
              : write_all(descriptor, name, text);
 }
 
-// Each name once, as an object needs them: count_star(), count_star()_1.
+// Makes the column names unique, as JSON objects require: count_star(), count_star()_1.
 std::vector<kernel::Column> distinct(std::vector<kernel::Column> columns) {
   std::set<std::string> names;
   for (kernel::Column& column : columns) {
@@ -165,7 +165,8 @@ std::string encoding(const std::vector<kernel::Column>& columns, bool csv) {
   return "SELECT " + list + " FROM edge";
 }
 
-// A condition that holds at least if the value has a number that is not finite. Empty: it cannot.
+// Returns a cheap SQL condition that is true if the value may contain a non-finite number, or "" if
+// its type cannot.
 std::string may_be_infinite(const kernel::Column& column) {
   const std::string name = stream::quoted(column.name);
   if (column.type == "DOUBLE" || column.type == "FLOAT") {
@@ -176,8 +177,10 @@ std::string may_be_infinite(const kernel::Column& column) {
   return has_numbers ? "regexp_matches(" + name + "::VARCHAR, '(?i)inf|nan')" : "";
 }
 
-// The value as a text of JSON. DuckDB writes numbers that are not finite as bare words. If the
-// condition holds, these get a mark on both sides, which becomes a quote; texts get an empty pair.
+// Returns SQL that converts the value to valid JSON. DuckDB writes non-finite numbers as bare
+// words. If the condition holds, a regular expression surrounds these with markers, which then
+// become quotes. Strings are matched too, so that their contents are skipped, and their empty
+// marker pairs are removed.
 std::string valid_json(const std::string& value, const std::string& condition) {
   const std::string text = "to_json(" + value + ")::VARCHAR";
   const std::string marked = "regexp_replace(" + text +
@@ -219,7 +222,7 @@ class LineSink final : public Sink {
   void hold() override { is_held_ = true; }
   size_t held_bytes() const override { return text_.size(); }
 
-  // The place of the text in the whole output, then the text.
+  // Format: the position of the text in the output, then the text.
   Result<std::string> seal() override {
     std::string sealed;
     Writer writer(sealed);
@@ -264,7 +267,7 @@ class LineSink final : public Sink {
   const Output output_;
   std::string text_;
   bool is_held_ = false;
-  uint64_t place_;  // of text_ in the whole output
+  uint64_t place_;  // position of text_ in the output
 };
 
 }  // namespace
@@ -300,7 +303,7 @@ std::string key_expression(const kernel::Table& table) {
     return key;
   }
   const bool is_named = option(table, "connector") == "keys";
-  if (!is_named && table.key.size() > 1) {  // a form from which a source reads the columns again
+  if (!is_named && table.key.size() > 1) {  // JSON, so that a source can parse the columns again
     std::vector<kernel::Column> columns = table.columns;
     std::erase_if(columns, [&table](const kernel::Column& column) {
       return std::ranges::count(table.key, column.name) == 0;
@@ -365,7 +368,7 @@ Result<Output> open_output(const kernel::Table& table, bool is_resumed,
   if (::fstat(descriptor, &about) != 0 || !S_ISREG(about.st_mode)) {
     return output;
   }
-  std::shared_ptr<const FileGuard> guard;  // none: there is one attempt at a time
+  std::shared_ptr<const FileGuard> guard;  // null if only one attempt can run at a time
   if (attempt.has_value()) {
     auto claimed = FileGuard::claim(path, *attempt);
     RETURN_IF_ERROR(claimed);
@@ -379,7 +382,7 @@ Result<Output> open_output(const kernel::Table& table, bool is_resumed,
   }
   output.put = [file, descriptor, path, write](uint64_t place, std::string_view text) {
     RETURN_IF_ERROR(write([&] { return put_at(descriptor, path, place, text); }));
-    // The next checkpoint does not hold this text any more.
+    // The text must be durable now, because the next checkpoint no longer contains it.
     return ::fdatasync(descriptor) == 0 ? Status::success() : failed_at(path);
   };
   return output;

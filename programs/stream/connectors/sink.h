@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sink: the end of a query, which writes its rows for programs (lines) or for people (a table).
+// Sink: the last operator of a query, which writes its rows to an output.
 #pragma once
 
 #include <functional>
@@ -15,21 +15,20 @@
 
 namespace quorate::stream {
 
-// FileGuard: keeps earlier attempts of a job away from a file on a disk that machines share.
+// FileGuard: fences earlier attempts of a job from a file on a shared disk.
 //
-// An attempt may be suspended, and wake up when another worker has continued its job. It must not
-// write or truncate the file any more. So the attempt that has opened the file last owns it:
+// An attempt may be suspended, and wake up after another worker has taken over its job. It must not
+// write or truncate the file then. So the attempt that opened the file last is its owner:
 //
 //   out.json         the file
-//   out.json.owner   names the owner; an attempt locks it, reads the name, writes to the file,
-//   unlocks
+//   out.json.owner   names the owner. A writer locks it, checks the name, writes, and unlocks
 //
-// The lock makes sure that nobody else becomes the owner between the look and the write.
+// The lock ensures that ownership cannot change between the check and the write.
 
-// Attempt: a process that runs a job, and perhaps not the only one.
+// Attempt: a process that runs a job. Earlier attempts of the same job may still be alive.
 struct Attempt {
-  std::string name = {};  // another text for each
-  // Fails with lease_lost if another attempt has the job now.
+  std::string name = {};  // unique for each attempt
+                          // Fails with kLeaseLost if another attempt has taken over the job.
   std::function<Status()> check = {};
 };
 
@@ -46,22 +45,23 @@ class FileGuard {
   FileGuard(std::string path, Attempt attempt)
       : path_(std::move(path)), attempt_(std::move(attempt)) {}
 
-  const std::string path_;  // of the file that names the owner
+  const std::string path_;  // path of the owner file
   const Attempt attempt_;
 };
 
-// Takes text that is to be written at once.
+// Writes text to an output immediately.
 using Write = std::function<Status(std::string_view)>;
 
 struct Output {
   Write write;
-  // Puts the text at this place of a file, which then ends behind it. To do it twice is as good as
-  // once. None: the output cannot go back, so that a restart may repeat what came last.
+  // Writes the text at this position, and truncates the output after it. This is idempotent. If it
+  // is not set, the output cannot seek, so a restart may duplicate the last rows.
   std::function<Status(uint64_t, std::string_view)> put = {};
-  // For an output that remembers places for a while: where this process begins, which is another
-  // place for each. None: at the begin of the file, or where a checkpoint has ended.
+  // For an output that deduplicates by position, such as a queue: the first position of this
+  // process, which is unique to it. If it is not set, writing starts at 0 or where the checkpoint
+  // ended.
   std::optional<uint64_t> begin = {};
-  // Says how many places a text takes. None: one for each byte.
+  // Returns how many positions a text occupies. The default is one per byte.
   std::function<uint64_t(std::string_view)> count = {};
 };
 
@@ -69,60 +69,60 @@ class Sink : public Operator {
  public:
   Sink() : Operator(1) {}
 
-  // Writes what was gathered.
+  // Writes the buffered rows.
   [[nodiscard]] virtual Status flush() = 0;
-  // The input has ended. When this returns, all rows are where they belong.
+  // Called at the end of input. Returns when all rows are written.
   [[nodiscard]] virtual Status finish() { return flush(); }
 
-  // ---- with checkpoints: rows wait in the sink, leave it as a part of the checkpoint, and are put
-  // out when that is complete. So each is there once, whenever the process is killed.
+  // ---- With checkpoints, the sink buffers its rows. They become part of the next checkpoint, and
+  // are written once it is complete. So each row appears exactly once, whenever the process dies.
 
-  // Before the first row: flush() writes nothing from now on.
+  // Enables this mode, in which flush() writes nothing. Call it before the first row.
   virtual void hold() {}
   [[nodiscard]] virtual size_t held_bytes() const { return 0; }
-  // Returns the rows that were held, and holds them no longer.
+  // Removes the buffered rows and returns them for a checkpoint.
   [[nodiscard]] virtual Result<std::string> seal() { return std::string(); }
-  // Puts out what was sealed. After a restart this happens again.
+  // Writes sealed rows. It must be idempotent, because it is repeated after a restart.
   [[nodiscard]] virtual Status put_out(std::string_view) { return Status::success(); }
-  // Adds the rows that another copy of this sink has sealed.
+  // Buffers the rows that another instance of this sink has sealed.
   [[nodiscard]] virtual Status absorb(std::string_view) { return Status::success(); }
-  // Continues after the sealed rows, in another process.
+  // Restores the position after these sealed rows when a job resumes.
   [[nodiscard]] virtual Status resume(std::string_view) { return Status::success(); }
 
-  // A sink that can show what is not final is asked for it now and then: rows between begin and end
-  // replace those of the preview before.
+  // A sink that can display provisional results asks for them with wants_preview(). The rows
+  // between begin_preview() and end_preview() replace the previous preview.
   [[nodiscard]] virtual bool wants_preview() { return false; }
   virtual void begin_preview() {}
   virtual void end_preview() {}
 };
 
-// For measurements.
+// Discards all rows. Used for benchmarks.
 class NullSink final : public Sink {
  public:
   [[nodiscard]] Status push(size_t, Batch&) override { return Status::success(); }
   [[nodiscard]] Status flush() override { return Status::success(); }
 };
 
-// The column as an expression of SQL, to be written as JSON. That has no numbers for "Infinity",
-// "-Infinity" and "NaN", so they become these texts, which a source reads as numbers again.
+// Returns a SQL expression for the column's value in JSON. JSON has no numbers for "Infinity",
+// "-Infinity" and "NaN", so they become strings, which a source parses as numbers again.
 [[nodiscard]] std::string json_value(const kernel::Column& column);
-// An object with all columns, likewise. A row that is taken back has the field _deleted.
-// REQUIRES: each name is there once.
+// Returns a SQL expression for a JSON object with all columns. A retracted row gets the field
+// _deleted. REQUIRES: the column names are unique.
 [[nodiscard]] std::string json_expression(const std::vector<kernel::Column>& columns);
 
-// The key of a row in this table, as an expression; empty: it has none.
+// Returns a SQL expression for the key of a row, or "" if the table has no key.
 [[nodiscard]] std::string key_expression(const kernel::Table& table);
-// The value under that key. It is NULL if the row is deleted.
+// Returns a SQL expression for the value of that key. It is NULL for a deleted row.
 [[nodiscard]] std::string value_expression(const kernel::Table& table,
                                            std::vector<kernel::Column> columns);
 
-// JSON or CSV.
+// Creates a sink that writes one line of JSON or CSV per row.
 [[nodiscard]] Result<std::unique_ptr<Sink>> make_line_sink(
     kernel::Engine& engine, const std::vector<kernel::Column>& columns, bool csv, bool header,
     Output output);
 
-// Opens the output that the option `connector` names. `is_resumed`: a file keeps what is in it.
-// `attempt`: others may have run the job before, and some may not know that they have lost it.
+// Opens the output that the option `connector` names. A file is truncated unless `is_resumed`. If
+// `attempt` is set, a FileGuard fences off earlier attempts that may still be running.
 [[nodiscard]] Result<Output> open_output(const kernel::Table& table, bool is_resumed,
                                          const std::optional<Attempt>& attempt = {});
 [[nodiscard]] Write standard_output();

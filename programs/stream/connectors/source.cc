@@ -25,31 +25,30 @@
 namespace quorate::stream {
 
 // LineReader: reads the lines of a file or of standard input, as many at a time as are available.
-
 class LineReader {
  public:
-  // Owns the descriptor. `name`: how errors call it.
+  // Takes ownership of the descriptor. `name` is used in error messages.
   LineReader(int descriptor, std::string name);
   ~LineReader();
   LineReader(const LineReader&) = delete;
   LineReader& operator=(const LineReader&) = delete;
 
-  // Waits for a line, then takes up to `max` that have come. None: the end. They are valid until
-  // the next call.
+  // Waits for a line, and returns up to `max` available lines. An empty result means end of input.
+  // The lines are valid until the next call.
   [[nodiscard]] Result<std::vector<std::string_view>> read(size_t max);
   // True if read() would not wait.
   [[nodiscard]] bool is_ready() const { return wait({}); }
-  // The same, after waiting for at most so long.
+  // Like is_ready(), but waits up to `timeout` for input.
   [[nodiscard]] bool wait(std::chrono::milliseconds timeout) const {
     return ended_ || buffer_.find('\n', begin_) != std::string::npos || has_more(timeout);
   }
   [[nodiscard]] const std::string& name() const { return name_; }
 
-  // Returns where in the file the next line begins; fails for a pipe, which cannot be read again.
+  // Returns the file offset of the next line. Fails for a pipe, which cannot be replayed.
   [[nodiscard]] Result<uint64_t> position() const;
-  // Covers all bytes before that position, so that a file is known again.
+  // Returns the checksum of all bytes before position(), which detects a replaced file.
   [[nodiscard]] uint32_t checksum() const;
-  // The same for another position. It reads the file up to there, and fails if that is shorter.
+  // Computes the checksum up to another position by reading the file. Fails if the file is shorter.
   [[nodiscard]] Result<uint32_t> checksum_at(uint64_t position) const;
   [[nodiscard]] Status seek(uint64_t position, uint32_t checksum);
 
@@ -61,14 +60,14 @@ class LineReader {
 
   const int descriptor_;
   const std::string name_;
-  const int64_t first_;  // the position at the start
+  const int64_t first_;  // the file offset at construction
   std::string buffer_;
-  uint32_t sum_ = 0;    // of the bytes before the buffer
-  int64_t end_ = -1;    // of the buffer, in the file; below zero: this is no file
-  size_t begin_ = 0;    // of what was not handed out
-  size_t scanned_ = 0;  // no line ends between begin_ and here
+  uint32_t sum_ = 0;    // checksum of the bytes before the buffer
+  int64_t end_ = -1;    // file offset of the buffer's end; negative if not seekable
+  size_t begin_ = 0;    // start of the unconsumed part of the buffer
+  size_t scanned_ = 0;  // there is no newline between begin_ and here
   bool ended_ = false;
-  bool is_at_begin_ = true;  // of the file
+  bool is_at_begin_ = true;  // the next line is the first of the file
 };
 
 namespace {
@@ -76,7 +75,7 @@ namespace {
 constexpr size_t kReadBytes = 64 << 10;
 constexpr size_t kBufferBytes = 512 << 10;
 constexpr size_t kLineBytesMax = 16 << 20;
-constexpr std::string_view kByteOrderMark = "\xef\xbb\xbf";  // Excel begins its CSV files with it
+constexpr std::string_view kByteOrderMark = "\xef\xbb\xbf";  // Excel starts its CSV files with it
 
 }  // namespace
 
@@ -92,8 +91,8 @@ Result<std::vector<std::string_view>> LineReader::read(size_t max) {
   sum_ = end_ < 0 ? 0 : checksum();
   buffer_.erase(0, begin_);
   begin_ = scanned_ = 0;
-  // All that is there is read before lines are handed out: the buffer may move. It only waits while
-  // there is no whole line.
+  // Read all available input before taking views of lines, because reading may reallocate the
+  // buffer. This only blocks while there is no complete line.
   while (!ended_ && !(has_line() && (buffer_.size() >= kBufferBytes || !has_more()))) {
     if (buffer_.size() > kLineBytesMax) {
       return Status(Code::kTooLarge, name_ + ": a line is longer than 16 MiB");
@@ -182,7 +181,7 @@ void LineReader::split_lines(std::vector<std::string_view>& lines, size_t max) {
       if (!ended_) {
         break;
       }
-      end = text.size();  // the last line may lack its end
+      end = text.size();  // the last line may lack its newline
     }
     std::string_view line = text.substr(begin_, end - begin_);
     if (line.ends_with('\r')) {
@@ -198,7 +197,8 @@ void LineReader::split_lines(std::vector<std::string_view>& lines, size_t max) {
 
 namespace {
 
-// Windows by arrival time close, and files rotate, while a pipe is silent.
+// read() returns after this time without input, so that windows by arrival time close and files
+// rotate while a pipe is idle.
 constexpr std::chrono::milliseconds kLineWait(100);
 
 class LineSource final : public Source {
@@ -282,7 +282,8 @@ class LineSource final : public Source {
   }
 
  private:
-  // The wanted columns are known only when all queries are.
+  // Creates the decoder lazily, because the used columns are only known once all queries are
+  // planned.
   Status open() {
     std::string header;
     if (has_header(table_)) {
@@ -302,7 +303,7 @@ class LineSource final : public Source {
   const kernel::Table table_;
   std::unique_ptr<Decoder> decoder_;
   uint64_t next_line_ = 1;
-  uint64_t skipped_before_ = 0;  // by the process whose position this one took over
+  uint64_t skipped_before_ = 0;  // lines skipped before the restart
 };
 
 }  // namespace

@@ -14,25 +14,25 @@
 
 namespace quorate::stream {
 
-// Share: the rows of a source that one of several readers reads.
+// Share: the part of a source that one of several readers is responsible for.
 struct Share {
   size_t index = 0;
   size_t count = 1;
   [[nodiscard]] bool has(uint64_t part) const { return part % count == index; }
 };
 
-// Partition: a part of a source whose event time goes on by itself.
+// Partition: a part of a source that has its own watermark.
 struct Partition {
   std::string name;
   kernel::Time time = kernel::kBeginOfTime;  // the latest watermark that was read
-  uint64_t lag = 0;                          // rows that are there and were not read
+  uint64_t lag = 0;                          // rows that are available but not yet read
 };
 
-// Making: what it cost to make rows, for measurements.
+// Making: the cost of generating rows, for benchmarks.
 struct Making {
   std::chrono::nanoseconds processor_time = {};
-  // From the moment at which a row was due until all operators had it, in nanoseconds. Empty: rows
-  // are made as fast as they are read.
+  // The time from when a row was due until all operators had processed it, in nanoseconds. It is
+  // empty if the rate is unlimited.
   Histogram latencies = {};
 };
 
@@ -40,43 +40,47 @@ class Source {
  public:
   virtual ~Source() = default;
 
-  // Before resume(): read only this share. False: the source cannot be divided.
+  // Restricts the source to this share. Returns false if it cannot be split. Call it before
+  // resume().
   [[nodiscard]] virtual bool divide(const Share&) { return false; }
 
-  // Waits for rows and hands them to `visit`, in a few batches: the columns of the table, then
-  // the watermark of each row. False: the end. A source that may wait for long returns without rows
-  // now and then, so that checkpoints go on.
+  // Waits for rows and passes them to `visit` in one or more batches. A batch has the columns of
+  // the table, followed by the watermark of each row. Returns false at the end of input. A source
+  // that can block must return periodically without rows, so that checkpoints continue.
   [[nodiscard]] virtual Result<bool> read(const kernel::Visit& visit) = 0;
   // True if read() would not wait.
   [[nodiscard]] virtual bool is_ready() const { return true; }
-  // The source may wait for rows without end.
+  // Returns true if the source may wait for input indefinitely.
   [[nodiscard]] virtual bool may_block() const { return false; }
-  // The watermarks of rows count up to here: another part of the source is not further yet. If no
-  // rows come, time goes on to here. kEndOfTime: there are no parts.
+  // Returns the watermark of the slowest partition, which caps the watermarks of rows. Without new
+  // rows, the watermark still advances to it. An unpartitioned source returns kEndOfTime.
   [[nodiscard]] virtual kernel::Time limit() const { return kernel::kEndOfTime; }
-  // True if the whole source has been silent for a while; then it delays no other one.
+  // Returns true if the whole source has been idle for a while. It then does not hold back other
+  // readers.
   [[nodiscard]] virtual bool is_idle() const { return false; }
-  // Counts rows that are there and were not read, as far as that is known.
+  // Returns the number of rows that are available but not yet read, if that is known.
   [[nodiscard]] virtual uint64_t lag() const { return 0; }
-  // Those that may delay the windows now. None: the source is not divided.
+  // Returns the partitions that may be holding back the watermark. An unpartitioned source returns
+  // none.
   [[nodiscard]] virtual std::vector<Partition> partitions() const { return {}; }
-  // Rows that could not be read and were skipped because of the option on_error = 'skip'.
+  // Returns the number of unparsable lines that were skipped because of on_error = 'skip'.
   [[nodiscard]] virtual uint64_t skipped() const { return 0; }
-  // Those of them that the last read() has skipped.
+  // Returns the lines that the last read() skipped.
   [[nodiscard]] virtual std::vector<SkippedLine> take_skipped() { return {}; }
-  // Columns that queries use and that were in none of the lines that this process has read.
+  // Returns the columns that queries use but that no line read by this process had.
   [[nodiscard]] virtual std::vector<std::string> missing_columns() const { return {}; }
 
-  // None: the source reads rows that others have made.
+  // Returns null unless the source is a generator.
   [[nodiscard]] virtual const Making* making() const { return nullptr; }
 
-  // Returns where the next read() begins, for resume() in another process. Fails if these rows
-  // cannot be read again.
+  // Returns the position of the next read(), for resume() in another process. Fails if the source
+  // cannot be replayed.
   [[nodiscard]] virtual Result<std::string> position() const = 0;
-  // Before the first read(). Readers that share a source get the positions of all that did so
-  // before them, one after the other.
+  // Restores a position. Call it before the first read(). If the source was split, each reader gets
+  // one call for every previous reader's position.
   [[nodiscard]] virtual Status resume(std::string_view position) = 0;
-  // The checkpoint with this position is complete: earlier rows will not be read again.
+  // Called when the checkpoint with this position is complete, so that earlier rows will not be
+  // read again.
   [[nodiscard]] virtual Status release(std::string_view) { return Status::success(); }
 };
 

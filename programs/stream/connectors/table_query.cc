@@ -36,22 +36,23 @@ std::vector<bool> wanted_columns(const kernel::Engine& engine, const kernel::Tab
       names.insert(used[i] ? table.columns[i].name : "");
     }
   }
-  // Lines are skipped for the same reasons, whichever columns the other queries use.
+  // If a query reads the skipped lines, parse all columns. Which lines are skipped then does not
+  // depend on the columns that other queries use.
   const bool wants_all = !engine.used_columns(kernel::skipped_table(table.name)).empty();
   std::vector<bool> wanted;
   for (const kernel::Column& column : read_table(table).columns) {
     wanted.push_back(wants_all || names.contains(column.name));
   }
   if (std::find(wanted.begin(), wanted.end(), true) == wanted.end()) {
-    wanted[0] = true;  // count(*) names no column, but a line is read by its columns
+    wanted[0] = true;  // count(*) uses no column, but the parser needs at least one
   }
   return wanted;
 }
 
 namespace {
 
-// How a source has the values of a column: their type, and an expression over `value` with such a
-// value.
+// How a column is represented in the input: its type there, and the expression that converts it to
+// the column's type.
 struct Form {
   std::string type;
   std::string value;
@@ -73,7 +74,8 @@ Form form_of(const kernel::Table& table, const kernel::Column& column, const std
   if (form == "us") {
     return {"BIGINT", "make_timestamp(" + value + "::BIGINT)" + cast};
   }
-  // Many programs write seconds with a fraction. A double has the microseconds of such a time.
+  // Many programs write fractional seconds. A double is precise enough for the microseconds of such
+  // a time.
   const std::string unit = form == "ms" ? "1000" : "1000000";
   return {"DOUBLE", "make_timestamp(round(" + value + "::DOUBLE * " + unit + ")::BIGINT)" + cast};
 }
@@ -89,9 +91,10 @@ bool has_word(const std::string& text, const std::string& word) {
   return at != std::string::npos;
 }
 
-// A deletion may have nothing but its key, so it computes only the columns that the key may need.
+// A deletion may have only its key fields. So computed columns are skipped for deletions, unless
+// the key may depend on them.
 kernel::Table sparing_deletions(kernel::Table table) {
-  std::string needed;  // the expressions of those
+  std::string needed;  // the expressions that the key may depend on
   for (size_t i = table.computed.size(); table.is_changing && i-- > 0;) {
     auto& [name, expression] = table.computed[i];
     if (std::ranges::count(table.key, name) > 0 || name.find('"') != std::string::npos ||
@@ -173,7 +176,8 @@ Status check_expressions(kernel::Engine& engine, const kernel::Table& table) {
     }
     const auto chain = engine.compile(columns, query);
     Status status = chain.status();
-    // Some casts fail only with a row. Functions outside of the engine must not run yet.
+    // Some casts only fail at run time, so try one row. Skip that for volatile expressions, because
+    // Python functions must not run yet.
     if (status.ok() && name == std::string_view("values") && !chain->is_volatile()) {
       kernel::NumberRows numbers;
       kernel::Batch first = numbers.batch(0, 1);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The query by which a source makes the rows of a table from what it has read.
+// Builds the SQL with which a source turns its raw input into the rows of a table.
 #pragma once
 
 #include <string>
@@ -9,29 +9,31 @@
 
 namespace quorate::stream {
 
-// The table with only the columns that its source has: without those that are computed.
+// Returns the table without its computed columns.
 [[nodiscard]] kernel::Table read_table(const kernel::Table& table);
 
-// Returns which of those a source must fill: what queries use, and what a row cannot be without.
+// Returns which columns of read_table() a source must parse: those that queries use, and those
+// needed for the key, the event time and computed columns.
 [[nodiscard]] std::vector<bool> wanted_columns(const kernel::Engine& engine,
                                                const kernel::Table& table);
 
-// The columns as the lines of a source have them: timestamps can be numbers there.
+// Returns the columns with the types that they have in the input, where timestamps may be numbers.
 [[nodiscard]] std::vector<kernel::Column> read_columns(const kernel::Table& table);
 
-// A query for the columns of read_table(), from expressions over `from`. NULL where the expression
-// is empty.
+// Returns a query that computes the columns of read_table() from the expressions `values` over
+// `from`. An empty expression yields NULL.
 [[nodiscard]] std::string read_query(const kernel::Table& table,
                                      const std::vector<std::string>& values,
                                      const std::string& from);
-// A query for all columns of the table, then the watermark. `from` has those of read_table(), and
-// the parts of messages. The time of arrival is left to the feed.
+// Returns a query for all columns of the table, followed by the watermark. `from` has the columns
+// of read_table() and the message metadata. The arrival time is left NULL for Feed to fill in.
 [[nodiscard]] std::string table_query(const kernel::Table& table, const std::string& from);
 
-// A table of the rows that a generator makes from the column n of the table `edge`.
+// Returns the subquery by which a generator computes its rows from the column n of the table
+// `edge`.
 [[nodiscard]] std::string generated_rows(const kernel::Table& table);
 
-// Fails if an expression in the options of the table is wrong, and names the option.
+// Fails if an expression in the table's options is invalid. The error names the option.
 [[nodiscard]] Status check_expressions(kernel::Engine& engine, const kernel::Table& table);
 
 }  // namespace quorate::stream

@@ -16,13 +16,13 @@ namespace {
 using Clock = std::chrono::steady_clock;
 
 constexpr auto kPause = std::chrono::milliseconds(200);
-constexpr int kRestPerPreview = 4;  // a preview may take a fifth of the time
+constexpr int kRestPerPreview = 4;  // previews take at most a fifth of the time
 constexpr size_t kPreviewRowsMax = 20;
 constexpr size_t kCellMax = 40;
 
 using Row = std::vector<std::string>;
 
-// Numbers come in their order too.
+// Compares cells by their count of leading digits first, so that numbers sort numerically.
 struct ByCells {
   bool operator()(const Row& one, const Row& other) const {
     return std::lexicographical_compare(
@@ -74,7 +74,7 @@ class TableSink final : public Sink {
       return Status::success();
     }
     std::string text;
-    if (drawn_ > 0) {  // back over the last preview
+    if (drawn_ > 0) {  // move the cursor up and erase the last preview
       text += "\x1b[" + std::to_string(drawn_) + "A\x1b[J";
     }
     if (!final_.empty() && !has_header_) {
@@ -130,7 +130,7 @@ class TableSink final : public Sink {
       (in_preview_ ? preview_ : final_).push_back(std::move(row));
     }
     if (!in_preview_) {
-      preview_.clear();  // what is final needs none
+      preview_.clear();  // final rows replace the preview
     }
   }
 
@@ -166,7 +166,7 @@ class TableSink final : public Sink {
   const Row names_;
   const Write write_;
   const bool is_updating_;
-  std::multiset<Row, ByCells> current_;  // of an updating result, which is all a preview
+  std::multiset<Row, ByCells> current_;  // the rows of an updating result, shown as a preview
   bool has_changed_ = false;
   std::vector<size_t> widths_;
   std::vector<Row> final_;  // not written yet

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A table on a terminal. Final rows scroll by; what is not final stands below them and is drawn
-// again a few times per second.
+// A sink that draws a table on a terminal. Final rows scroll by. Provisional rows are shown below
+// them, and are redrawn a few times per second.
 #pragma once
 
 #include <memory>
