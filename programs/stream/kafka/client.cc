@@ -10,7 +10,7 @@
 namespace quorate::stream::kafka {
 namespace {
 
-constexpr int kWarning = 4;  // as syslog has it
+constexpr int kWarning = 4;  // syslog level
 
 void log(const rd_kafka_t*, int level, const char*, const char* text) {
   if (level <= kWarning) {
@@ -18,7 +18,7 @@ void log(const rd_kafka_t*, int level, const char*, const char* text) {
   }
 }
 
-// "name=value; name=value"
+// Parses "name=value; name=value".
 Result<Settings> read_settings(std::string_view text) {
   Settings settings;
   while (!text.empty()) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Client: a connection to the brokers of a Kafka cluster. Only this folder knows librdkafka, which
-// does the rest: it finds leaders, reconnects, and reads ahead.
+// Client: a connection to a Kafka cluster. Only this folder uses librdkafka, which takes care of
+// leader discovery, reconnecting and prefetching.
 #pragma once
 
 #include <librdkafka/rdkafka.h>
@@ -30,19 +30,19 @@ using Error = std::unique_ptr<rd_kafka_error_t, Destroy<rd_kafka_error_destroy>>
 using Offsets = std::unique_ptr<rd_kafka_topic_partition_list_t,
                                 Destroy<rd_kafka_topic_partition_list_destroy>>;
 
-// How long a call may take that waits for a broker.
+// The timeout of calls that wait for a broker.
 inline constexpr int kTimeoutMillis = 30'000;
 
-// The names of settings are those of librdkafka. They win over those that the table has in its
-// option `settings`, and those over the ones in QUORATE_KAFKA_SETTINGS.
+// Settings have librdkafka's names. The argument `settings` overrides the table's option
+// `settings`, which overrides QUORATE_KAFKA_SETTINGS.
 using Settings = std::vector<std::pair<std::string, std::string>>;
 [[nodiscard]] Result<Client> connect(const kernel::Table& table, rd_kafka_type_t type,
                                      const Settings& settings);
 
 [[nodiscard]] std::string topic_of(const kernel::Table& table);
 
-// Describes an error for people. The code is kUnavailable if a retry may help at once, and kTimeout
-// if the topic does not exist yet.
+// Converts an error of librdkafka. The code is kInvalidArgument if the error is permanent, kTimeout
+// if the topic is not known yet, and otherwise kUnavailable, for which an immediate retry may help.
 [[nodiscard]] Status failure(const kernel::Table& table, rd_kafka_resp_err_t error,
                              std::string_view text);
 

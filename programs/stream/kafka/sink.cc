@@ -18,42 +18,43 @@
 
 namespace quorate::stream::kafka {
 
-// Transactions: writes each part of an output into a Kafka topic exactly once, even if processes
-// die meanwhile.
+// Transactions: writes each part of an output to a Kafka topic exactly once, even if processes die.
 //
-// The parts of an output follow each other, and each is one transaction. It also commits the end of
-// the part, counted in records, as the offset of a consumer group that has no other use. So after a
-// crash, the next process can check whether the same part is already there:
+// The parts are written in order, each in one transaction. The transaction also commits the running
+// count of records as the offset of a dedicated consumer group. After a crash, the next process
+// reads that offset to find out whether a part was already written:
 //
 //   begin | records of the part | offset of group `id` = end of the part | commit
 //
-// A prepared transaction that librdkafka has lost cannot be resumed. It need not be, because the
-// records are in the checkpoint. Nor can a time-out lose any.
-
-// Records as a sink holds them: each has a key and a value, and before both stands a mark, unless
-// they are NULL.
+// librdkafka cannot resume a transaction after a crash. That is not needed, because the records are
+// in the checkpoint. For the same reason, a transaction timeout cannot lose records. Each record is
+// a length-prefixed key and value. Both start with a marker byte, so that the empty string can
+// stand for NULL.
 struct Part {
   std::string_view records;
-  uint64_t end = 0;  // the number of records up to here, those of earlier parts included
+  uint64_t end = 0;  // total number of records up to the end of this part
 };
 
 class Transactions {
  public:
-  // `id` names the output. The table must outlive it.
+  // `id` is both the transactional id and the name of the consumer group. The table must outlive
+  // this object.
   Transactions(const kernel::Table& table, std::string id) : table_(table), id_(std::move(id)) {}
 
-  // REQUIRES: the parts before this one are there. Waits until the transaction is committed,
-  // whatever happens to the brokers meanwhile; kUnavailable: whether it is there is not known.
+  // Blocks until the part is committed, and retries while the brokers are unavailable. kUnavailable
+  // means that the outcome is unknown. REQUIRES: all earlier parts are committed.
   [[nodiscard]] Status put(const Part& part);
 
-  // May be called by another thread: put() then returns soon, even if no broker responds.
+  // Makes a running put() return soon, even if no broker responds. May be called from another
+  // thread.
   void give_up() { is_given_up_ = true; }
 
   [[nodiscard]] const std::string& id() const { return id_; }
 
  private:
   [[nodiscard]] Status try_to_put(const Part& part);
-  // Ends what others do under the same id: their transactions cannot be committed any more.
+  // Creates the producer. This fences other producers with the same id, so that their transactions
+  // can no longer commit.
   [[nodiscard]] Status open();
   [[nodiscard]] Result<uint64_t> committed() const;
   [[nodiscard]] Status commit(const Part& part);
@@ -62,17 +63,17 @@ class Transactions {
 
   const kernel::Table& table_;
   const std::string id_;
-  Client producer_;  // none: it must be opened
+  Client producer_;  // null until open(), and after a failure
   Topic topic_;
   std::atomic<bool> is_given_up_ = false;
 };
 
 namespace {
 
-// While a broker is away.
+// The pause between retries while a broker is unavailable.
 constexpr auto kPauseBetweenTries = std::chrono::milliseconds(100);
 
-// The offset of the group is that of this partition of the topic.
+// The group's offset is stored for partition 0 of the topic.
 Offsets offsets_of(const kernel::Table& table, uint64_t offset) {
   Offsets offsets(rd_kafka_topic_partition_list_new(1));
   rd_kafka_topic_partition_list_add(offsets.get(), topic_of(table).c_str(), 0)->offset =
@@ -80,7 +81,7 @@ Offsets offsets_of(const kernel::Table& table, uint64_t offset) {
   return offsets;
 }
 
-// Hands the records to the producer, which sends them when it likes.
+// Queues the records in the producer, which sends them asynchronously.
 Status produce(const kernel::Table& table, rd_kafka_topic_t* topic, std::string_view records) {
   const auto text = [](std::string_view marked) {
     return marked.empty() ? std::string_view() : marked.substr(1);
@@ -100,7 +101,8 @@ Status produce(const kernel::Table& table, rd_kafka_topic_t* topic, std::string_
 
 }  // namespace
 
-// The fate of a transaction that failed is found out as after a crash.
+// The outcome of a failed transaction is determined in the same way as after a crash: with a new
+// producer and the committed offset.
 Status Transactions::put(const Part& part) {
   while (true) {
     const Status status = try_to_put(part);
@@ -114,7 +116,7 @@ Status Transactions::put(const Part& part) {
       return status;
     }
     if (producer_ != nullptr && status.code() != Code::kUnavailable) {
-      // Otherwise it would block the readers of the topic until it times out.
+      // An open transaction would block the topic's consumers until it times out.
       (void)Error(rd_kafka_abort_transaction(producer_.get(), kTimeoutMillis));
     }
     topic_.reset();
@@ -138,7 +140,7 @@ Status Transactions::try_to_put(const Part& part) {
   return commit(part);
 }
 
-// Repeats a call while that is what its error asks for.
+// Repeats a call as long as its error is retriable.
 template <class Call>
 Status Transactions::repeat(const Call& call) const {
   Error error(call());
@@ -154,7 +156,7 @@ Status Transactions::repeat(const Call& call) const {
 Status Transactions::open() {
   auto producer = connect(table_, RD_KAFKA_PRODUCER,
                           {{"transactional.id", id_},
-                           {"partitioner", "murmur2_random"},  // as clients in Java have it
+                           {"partitioner", "murmur2_random"},  // the default of the Java client
                            {"retry.backoff.ms", "5"}});
   RETURN_IF_ERROR(producer);
   RETURN_IF_ERROR(
@@ -196,7 +198,7 @@ namespace {
 
 constexpr size_t kGatheredBytesMax = 16 << 20;
 
-// Another one for each process: what it has sent is counted from zero.
+// Each process uses a new id, because it counts its records from zero.
 std::string new_id(const kernel::Table& table) {
   std::random_device random;
   std::string id = "quorate-" + topic_of(table) + "-";
@@ -206,8 +208,8 @@ std::string new_id(const kernel::Table& table) {
   return id;
 }
 
-// Each row is a message. With checkpoints, those of one checkpoint are one transaction, which is in
-// progress while the job continues.
+// Each row becomes a message. With checkpoints, the rows of one checkpoint form one transaction,
+// which runs in the background while the job continues.
 class KafkaSink final : public Sink {
  public:
   KafkaSink(kernel::Table table, kernel::Chain encode)
@@ -237,7 +239,7 @@ class KafkaSink final : public Sink {
     });
   }
 
-  // Without checkpoints: as soon as the transaction before is over.
+  // Without checkpoints, a transaction starts as soon as the previous one has finished.
   Status flush() override {
     const bool is_busy =
         sending_.valid() && sending_.wait_for(std::chrono::seconds(0)) != std::future_status::ready;
@@ -258,7 +260,7 @@ class KafkaSink final : public Sink {
   void hold() override { is_held_ = true; }
   size_t held_bytes() const override { return records_.size(); }
 
-  // A checkpoint replaces the one before it, so the rows of that must be out.
+  // A new checkpoint supersedes the previous one, so the rows of that one must be committed first.
   Result<std::string> seal() override {
     RETURN_IF_ERROR(await_send());
     std::string sealed;
@@ -291,7 +293,8 @@ class KafkaSink final : public Sink {
       return Status::success();
     }
     if (id != transactions_.id()) {
-      // Another process sealed this, and it may have put it out, or be about to.
+      // A previous process sealed these rows. It may have written them, or may still be trying to.
+      // Using its id fences it and reveals the outcome.
       return Transactions(table_, std::string(id)).put({reader.rest(), end});
     }
     send(std::string(reader.rest()), end);
@@ -299,7 +302,7 @@ class KafkaSink final : public Sink {
   }
 
  private:
-  // One transaction at a time.
+  // Starts a transaction in the background. REQUIRES: no other one is running.
   void send(std::string records, uint64_t end) {
     sending_ = std::async(std::launch::async, [this, end, records = std::move(records)] {
       return transactions_.put({records, end});
@@ -310,7 +313,7 @@ class KafkaSink final : public Sink {
   const kernel::Table table_;
   const kernel::Chain encode_;
   std::string records_;  // since the last barrier
-  uint64_t count_ = 0;   // of all records so far
+  uint64_t count_ = 0;   // total number of records so far
   bool is_held_ = false;
   Transactions transactions_;
   std::future<Status> sending_;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tables whose rows are the messages of a Kafka topic, written to.
+// The sink that writes each row as a message to a Kafka topic.
 #pragma once
 
 #include <memory>

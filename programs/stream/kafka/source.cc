@@ -23,17 +23,17 @@ using Clock = std::chrono::steady_clock;
 
 // The wait is short, so that checkpoints continue while no messages come.
 constexpr int kWaitMillis = 20;
-// The time that a broker has to respond, when the job can wait.
+// The timeout for requests that block the job's thread.
 constexpr int kAnswerMillis = 200;
-// Another thread can wait longer. Its answer comes behind that to a request for messages, which a
-// broker keeps for half a second if there are none.
+// The timeout for requests from a background thread. Their responses queue behind a fetch request,
+// which a broker holds for half a second if it has no messages.
 constexpr int kSlowAnswerMillis = 2'000;
 constexpr auto kDiscoveryInterval = std::chrono::seconds(30);
 constexpr auto kAskInterval = std::chrono::milliseconds(500);
 constexpr uint32_t kIdleSeconds = 5;
 constexpr int64_t kNever = -1;
 
-// Messages that librdkafka lent us.
+// A batch of messages from librdkafka, which are released on destruction.
 class Messages {
  public:
   Messages() : all_(kernel::kBatchRowsMax) {}
@@ -45,7 +45,7 @@ class Messages {
     }
   }
 
-  // Waits for the first one only.
+  // Waits for the first message, and then takes those that are already available.
   void read(rd_kafka_queue_t* queue) {
     rd_kafka_message_t* const first = rd_kafka_consume_queue(queue, kWaitMillis);
     if (first == nullptr) {
@@ -92,9 +92,9 @@ Message message_of(const rd_kafka_message_t& source) {
 // Progress: how far a partition was read.
 struct Progress {
   int64_t next = RD_KAFKA_OFFSET_BEGINNING;  // the offset of the next message
-  int64_t stop = kNever;                     // the end of what is to be read
+  int64_t stop = kNever;                     // the offset at which reading stops
   Time time = kernel::kBeginOfTime;          // the latest watermark
-  bool is_at_end = false;                    // there was nothing more to read
+  bool is_at_end = false;                    // the reader has caught up with the partition
   Clock::time_point since = Clock::now();    // when the last message came
 
   [[nodiscard]] bool is_over() const { return stop != kNever && next >= stop; }
@@ -130,14 +130,14 @@ class KafkaSource final : public Source {
   Result<bool> read(const kernel::Visit& visit) override {
     RETURN_IF_ERROR(start());
     if (Clock::now() >= next_discovery_at_) {
-      // A broker that cannot answer now will do so later.
+      // Transient errors are ignored, since discovery runs again later.
       const Status found = find_partitions(kAnswerMillis, false);
       if (found.code() == Code::kInvalidArgument) {
         return found;
       }
     }
     ask_about_silence();
-    // A topic may get more partitions, unless its end was fixed.
+    // Only a bounded topic ends. Any other one may get more messages or partitions.
     if (is_bounded_ && std::all_of(partitions_.begin(), partitions_.end(),
                                    [](const auto& one) { return one.second.is_over(); })) {
       return false;
@@ -158,7 +158,7 @@ class KafkaSource final : public Source {
     return true;
   }
 
-  // Nothing comes before the first read().
+  // Consumption only starts with the first read(), so the source counts as ready until then.
   bool is_ready() const override { return !decoder_ || rd_kafka_queue_length(queue_.get()) > 0; }
   bool is_idle() const override {
     return std::none_of(partitions_.begin(), partitions_.end(), [this](const auto& one) {
@@ -191,7 +191,8 @@ class KafkaSource final : public Source {
     return skipped_before_ + (decoder_ ? decoder_->skipped_lines() : 0);
   }
 
-  // The partition that is furthest behind. One that has been silent for a while does not count.
+  // Returns the lowest watermark of all partitions, ignoring idle ones. If all are idle, it returns
+  // the highest.
   Time limit() const override {
     Time limit = kernel::kEndOfTime;
     Time latest = kernel::kBeginOfTime;
@@ -218,7 +219,7 @@ class KafkaSource final : public Source {
     return bytes;
   }
 
-  // Partitions that this position does not have are new, and read from their begin.
+  // Partitions that are missing from the position are new, and are read from the beginning.
   Status resume(std::string_view position) override {
     if (!std::exchange(is_resumed_, true)) {
       for (auto& [id, partition] : partitions_) {
@@ -227,7 +228,7 @@ class KafkaSource final : public Source {
     }
     Reader reader(position);
     const uint64_t skipped = reader.varint();
-    skipped_before_ += share_.index == 0 ? skipped : 0;  // all of them resume from all positions
+    skipped_before_ += share_.index == 0 ? skipped : 0;  // each reader sees all positions
     for (size_t left = reader.count(25); left > 0; --left) {
       const auto id = static_cast<int32_t>(reader.varint());
       Progress partition;
@@ -247,7 +248,7 @@ class KafkaSource final : public Source {
   [[nodiscard]] bool is_ours(int32_t partition) const {
     return share_.has(static_cast<uint64_t>(partition));
   }
-  // The broker reported it with the last messages.
+  // Uses the end offset that the broker reported with the last fetch.
   [[nodiscard]] uint64_t lag_of(int32_t id, const Progress& partition) const {
     int64_t first = 0;
     int64_t end = 0;
@@ -258,11 +259,13 @@ class KafkaSource final : public Source {
                ? static_cast<uint64_t>(end - partition.next)
                : 0;
   }
+  // A partition is idle if it has been at its end for idle_, during which the brokers were
+  // reachable.
   [[nodiscard]] bool is_silent(const Progress& partition) const {
     return partition.is_at_end && answered_at_ - std::max(partition.since, failed_at_) > idle_;
   }
 
-  // The wanted columns are known only when all queries are.
+  // Starts lazily, because the used columns are only known once all queries are planned.
   Status start() {
     if (decoder_) {
       return Status::success();
@@ -320,7 +323,7 @@ class KafkaSource final : public Source {
     return Status::success();
   }
 
-  // Finds where a partition begins and ends that no checkpoint knows.
+  // Sets the start and stop offsets of a partition that is not in any checkpoint.
   Status place(int32_t id, Progress& partition, bool from_end) const {
     const auto first = offset_of(id, RD_KAFKA_OFFSET_BEGINNING, kTimeoutMillis);
     RETURN_IF_ERROR(first);
@@ -331,8 +334,8 @@ class KafkaSource final : public Source {
     return Status::success();
   }
 
-  // Asks the broker that leads the partition. rd_kafka_query_watermark_offsets would do so, too,
-  // but it has been seen to wait for minutes, whatever its time-out, if that broker is away.
+  // Asks the partition's leader for an offset. rd_kafka_query_watermark_offsets() would do the
+  // same, but it has been seen to block for minutes despite its timeout if that broker is down.
   Result<int64_t> offset_of(int32_t id, int64_t place, int timeout) const {
     const Offsets asked(rd_kafka_topic_partition_list_new(1));
     rd_kafka_topic_partition_list_add(asked.get(), topic_of(table_).c_str(), id)->offset = place;
@@ -344,15 +347,19 @@ class KafkaSource final : public Source {
                : Result<int64_t>(failure(table_, error, rd_kafka_err2str(error)));
   }
 
-  // A partition is silent only while brokers respond: after a failure its messages are late, and
-  // they must not find that time went on without them. One partition is asked about at a time, and
-  // another thread waits for the answer.
+  // Probes the brokers, since a partition only counts as idle while they respond. During an outage,
+  // messages are merely delayed, and the watermark must not advance without them. A background
+  // thread probes one partition at a time.
   void ask_about_silence() {
     const Clock::time_point now = Clock::now();
     if (answer_.valid() && answer_.wait_for(std::chrono::seconds(0)) == std::future_status::ready) {
-      answer_.get() ? answered_at_ = asked_at_ : failed_at_ = now;
+      if (answer_.get()) {
+        answered_at_ = asked_at_;
+      } else {
+        failed_at_ = now;
+      }
     }
-    const bool is_alone = share_.count == 1 && partitions_.size() == 1;  // it holds up nobody
+    const bool is_alone = share_.count == 1 && partitions_.size() == 1;  // it cannot delay others
     if (partitions_.empty() || is_alone || answer_.valid() || now < asked_at_ + kAskInterval) {
       return;
     }
@@ -365,7 +372,8 @@ class KafkaSource final : public Source {
     });
   }
 
-  // The messages at the begin that follow each other in one partition; how many that were.
+  // Decodes the leading run of consecutive messages from one partition. Returns how many messages
+  // it consumed.
   Result<size_t> consume_messages(std::span<const rd_kafka_message_t* const> messages,
                                   const kernel::Visit& visit) {
     const rd_kafka_message_t& first = *messages.front();
@@ -391,7 +399,7 @@ class KafkaSource final : public Source {
     }
     partition.since = Clock::now();
     partition.is_at_end = false;
-    if (lines_.empty()) {  // it is behind the end, or it has no value, as a deletion has it
+    if (lines_.empty()) {  // past the stop offset, or a tombstone in an append-only table
       partition.next = std::max(partition.next, first.offset + 1);
       return 1;
     }
@@ -411,7 +419,7 @@ class KafkaSource final : public Source {
   Status on_error(const rd_kafka_message_t& message, Progress& partition) const {
     switch (message.err) {
       case RD_KAFKA_RESP_ERR__PARTITION_EOF:
-        // After the last message there may be marks of transactions, which count as offsets.
+        // Transaction markers may follow the last message, and they take up offsets too.
         partition.next = std::max(partition.next, message.offset);
         partition.is_at_end = true;
         return Status::success();
@@ -429,22 +437,22 @@ class KafkaSource final : public Source {
   const kernel::Table table_;
   const Client client_;
   const Topic topic_;
-  const Queue queue_;  // of all partitions
+  const Queue queue_;  // receives the messages of all partitions
   Share share_;
   bool is_resumed_ = false;
   std::map<int32_t, Progress> partitions_;
-  std::unique_ptr<Decoder> decoder_;  // none: nothing was read yet
+  std::unique_ptr<Decoder> decoder_;  // null until the first read()
   std::vector<std::string_view> lines_;
-  std::vector<Message> messages_;  // of those lines
+  std::vector<Message> messages_;  // metadata for lines_
   std::chrono::seconds idle_ = {};
   bool is_bounded_ = false;
   Clock::time_point next_discovery_at_;  // when to look for new partitions
   int32_t last_asked_ = -1;
-  Clock::time_point asked_at_;                  // about silent partitions
-  Clock::time_point answered_at_;               // the last question that a broker has answered
-  Clock::time_point failed_at_ = Clock::now();  // when one had no answer
-  uint64_t skipped_before_ = 0;                 // by the process whose position this one took over
-  std::future<bool> answer_;                    // the last member: its thread uses the others
+  Clock::time_point asked_at_;                  // when the last probe was sent
+  Clock::time_point answered_at_;               // when the last successful probe was sent
+  Clock::time_point failed_at_ = Clock::now();  // when a probe last failed
+  uint64_t skipped_before_ = 0;                 // lines skipped before the restart
+  std::future<bool> answer_;  // declared last, because its thread uses the other members
 };
 
 }  // namespace

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tables whose rows are the messages of a Kafka topic, read from.
+// The source that reads each message of a Kafka topic as a row.
 #pragma once
 
 #include <memory>
@@ -8,7 +8,8 @@
 
 namespace quorate::stream::kafka {
 
-// Reads all partitions of the topic. Positions are those of the checkpoint: the brokers keep none.
+// Reads all partitions of the topic. Offsets are stored in checkpoints, and are not committed to
+// the brokers.
 [[nodiscard]] Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine,
                                                           const kernel::Table& table);
 

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// ToyBrokers: a Kafka cluster within this process, for tests. It keeps messages and offsets, but
-// does not undo transactions.
+// ToyBrokers: an in-process Kafka cluster for tests. It stores messages and offsets, but does not
+// roll back aborted transactions.
 #pragma once
 
 #include <librdkafka/rdkafka.h>
-// After the header that it needs.
+// This must come after rdkafka.h, which it depends on.
 #include <librdkafka/rdkafka_mock.h>
 
 #include <string>
