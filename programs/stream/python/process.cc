@@ -21,7 +21,8 @@
 namespace quorate::stream {
 namespace {
 
-// For a batch, by default. Imports get at least as long.
+// The default timeout for a batch, and the minimum timeout for loading the function and its
+// imports.
 constexpr std::chrono::seconds kFunctionTimeout(60);
 constexpr uint64_t kResponseBytesMax = 1 << 30;
 constexpr int kChildSocket = 3;
@@ -107,20 +108,21 @@ Result<PythonProcess::Answer> PythonProcess::call(std::string_view arguments) {
 }
 
 Status PythonProcess::spawn() {
-  int sockets[2];  // the first one stays here
+  int sockets[2];  // [0] is ours, [1] the child's
   if (::socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, sockets) != 0) {
     return failure(Code::kResourceExhausted, std::string("cannot start: ") + std::strerror(errno));
   }
   posix_spawn_file_actions_t actions;
   ::posix_spawn_file_actions_init(&actions);
   ::posix_spawn_file_actions_adddup2(&actions, sockets[1], kChildSocket);
-  // Standard input and output have the rows of the job, and other descriptors its connections.
+  // Keep the child away from standard input and output, which carry the job's rows, and from all
+  // other descriptors, such as connections.
   ::posix_spawn_file_actions_addopen(&actions, STDIN_FILENO, "/dev/null", O_RDONLY, 0);
   ::posix_spawn_file_actions_adddup2(&actions, STDERR_FILENO, STDOUT_FILENO);
   ::posix_spawn_file_actions_addclosefrom_np(&actions, kChildSocket + 1);
   posix_spawnattr_t attributes;
   ::posix_spawnattr_init(&attributes);
-  ::posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP);  // to end its children with it
+  ::posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP);  // so stop() kills its children
   const char* const words[] = {program_.c_str(), "-uc", kFunctionProgram, nullptr};
   const int error = ::posix_spawnp(&child_, words[0], &actions, &attributes,
                                    const_cast<char* const*>(words), child_environment().data());
@@ -193,7 +195,7 @@ int PythonProcess::stop() {
   int state = 0;
   if (child_ != 0) {
     ::kill(-child_, SIGKILL);
-    ::kill(child_, SIGKILL);  // it may have left its group
+    ::kill(child_, SIGKILL);  // it may have left its process group
     while (::waitpid(child_, &state, 0) < 0 && errno == EINTR) {
     }
     ::close(socket_);

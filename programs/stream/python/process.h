@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // PythonProcess: a child process that runs one function of a script, batch by batch.
 //
-// It has a socket as descriptor 3. Each message is its length as u64, then its bytes. The first one
-// describes the function in JSON, and each later one has arguments (kernel/functions.h).
+// The child has a socket as descriptor 3. Each message is a u64 length followed by the bytes. The
+// first request describes the function in JSON. Each later one has a batch of arguments
+// (kernel/functions.h).
 //
-//   response:  1, and a traceback; or
-//              0, calls that failed u32, the length u32 of the first one's traceback, that, a
-//              result
+//   response:  1, traceback (if the batch failed), or
+//              0, failed calls u32, length u32, traceback of the first failed call, result
 #pragma once
 
 #include <chrono>
@@ -23,24 +23,26 @@ extern const char* const kFunctionProgram;  // quorate_function.py
 
 class PythonProcess {
  public:
-  // Names the option that is unknown, or has a value that it cannot have.
+  // Fails if an option of the function is unknown or has an invalid value.
   [[nodiscard]] static Status check(const kernel::PythonFunction& function);
 
-  // `program`: the interpreter. Empty: Python is not allowed here, and all calls say so.
+  // `program` is the interpreter. If it is empty, Python is not allowed, and all calls fail.
   PythonProcess(std::string program, kernel::PythonFunction function);
   ~PythonProcess() { stop(); }
   PythonProcess(const PythonProcess&) = delete;
   PythonProcess& operator=(const PythonProcess&) = delete;
 
-  // Runs the source of the function, unless that was done. The child ends with the calling thread.
+  // Starts the child and loads the function, unless that has been done. The child dies when the
+  // calling thread exits.
   [[nodiscard]] Status start();
 
   struct Answer {
     std::string result = {};
-    uint64_t failures = 0;  // calls that gave NULL because of on_error = 'skip'
+    uint64_t failures = 0;  // calls that returned NULL because of on_error = 'skip'
     std::string traceback = {};
   };
-  // An exception is invalid_argument, since it will come again. A crash or a hang is unavailable.
+  // A Python exception is reported as kInvalidArgument, since a retry would raise it again. A crash
+  // or a timeout is kUnavailable.
   [[nodiscard]] Result<Answer> call(std::string_view arguments);
 
  private:
@@ -50,15 +52,15 @@ class PythonProcess {
   [[nodiscard]] Result<Answer> exchange(std::string_view request, std::chrono::seconds timeout);
   // Sends or receives all of these bytes. `event` is POLLOUT or POLLIN.
   [[nodiscard]] Status transfer(char* bytes, size_t size, short event, Clock::time_point deadline);
-  // Returns how the child has ended, as waitpid() does.
+  // Kills the child, and returns its wait status.
   int stop();
   [[nodiscard]] Status failure(Code code, const std::string& text) const;
 
   const std::string program_;
   const kernel::PythonFunction function_;
   std::chrono::seconds timeout_;
-  std::recursive_mutex mutex_;  // a script can give DuckDB more threads
-  int child_ = 0;               // 0: there is none
+  std::recursive_mutex mutex_;  // a script can configure DuckDB to use more threads
+  int child_ = 0;               // process id; 0 if not running
   int socket_ = -1;
 };
 

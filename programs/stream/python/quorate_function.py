@@ -19,7 +19,7 @@ import traceback
 import types
 import urllib.parse
 
-# The status of a job has room for 4 KiB.
+# The error text in the status of a job is limited to 4 KiB.
 TRACEBACK_CHARACTERS = 3000
 ROW_CHARACTERS = 300
 GENERATOR_FLAG = 0x20
@@ -34,7 +34,7 @@ EXACT = decimal.Context(prec=100, rounding=decimal.ROUND_HALF_UP)
 
 
 class Bytes:
-    """A message that is read from front to back."""
+    """Reads a message sequentially."""
 
     def __init__(self, message):
         self.view, self.at = memoryview(message), 0
@@ -59,7 +59,7 @@ def require(values, *kinds):
 
 
 def detached(value):
-    """A copy that shares nothing with the value that could change."""
+    """Returns a copy that shares no mutable object with the value."""
     if isinstance(value, dict):
         return {name: detached(one) if isinstance(one, CONTAINERS) else one
                 for name, one in value.items()}
@@ -73,10 +73,10 @@ def detached_flat(value):
 
 
 class Column:
-    """The values of a type. Subclasses read and write those that are not NULL."""
+    """Encodes and decodes a column. Subclasses handle the non-NULL values of one type."""
 
-    # A function may change a result after it has given it, and results are written by the batch.
-    # So this copies each at once. None: the values cannot change.
+    # Copies a result as soon as it is returned: results are encoded per batch, and the function
+    # may modify an object before then. None if the values are immutable.
     detach = None
 
     def read(self, source, count):
@@ -155,7 +155,7 @@ class Structs(Column):
     def __init__(self, fields):
         self.fields = fields
         self.detach = detached if any(one.detach for one in fields.values()) else detached_flat
-        # A display is three times as fast as dict(zip()).
+        # A dict literal is three times as fast as dict(zip()).
         names = [f"v{i}" for i in range(len(fields))]
         items = ", ".join(f"{field!r}: {name}" for field, name in zip(fields, names))
         self.make = eval(f"lambda {', '.join(names)}: {{{items}}}")
@@ -173,7 +173,7 @@ class Structs(Column):
 
 
 class Converted(Column):
-    """A type whose values are kept as those of another one."""
+    """A type that is encoded as another type, with conversions in both directions."""
 
     def __init__(self, kept, load, store, detach=None):
         self.kept, self.load, self.store, self.detach = kept, load, store, detach
@@ -247,14 +247,14 @@ def column_of(kind):
 
 
 def shown(error):
-    """The traceback, without the frames of this program."""
+    """Returns the traceback, without the frames of this program."""
     report = traceback.TracebackException.from_exception(error)
     report.stack[:] = [frame for frame in report.stack if frame.filename != "<string>"]
     return "".join(report.format()).rstrip()[-TRACEBACK_CHARACTERS:]
 
 
 class Failed(Exception):
-    """Its text goes to the engine as it is."""
+    """An error whose text is sent to the engine unchanged."""
 
 
 class Function:
@@ -272,7 +272,7 @@ class Function:
 
     @staticmethod
     def load(description):
-        """Lines keep the numbers that they have in the script."""
+        """Compiles the function so that tracebacks show the line numbers of the script."""
         name, script = description["name"], description["script"]
         source = "\n" * (description["line"] - 1) + textwrap.dedent(description["source"])
         linecache.cache[script] = (len(source), None, source.splitlines(True), script)
@@ -299,8 +299,8 @@ class Function:
         return struct.pack("=BII", 0, self.failures, len(first)) + first + result
 
     def call_lists(self, columns, count):
-        """None: a row is to blame, and the others must not be lost with it. They are tried again,
-        so the function must not have changed them."""
+        """Calls the function with whole columns. With on_error = 'skip', a failure returns None,
+        and the caller retries row by row. The function then gets copies, which it may modify."""
         try:
             return self.call_with(list(map(detached if self.skips else list, columns)), count)
         except Exception:
@@ -353,10 +353,10 @@ class Function:
 
 
 def confine():
-    """Ends this process with the engine, and keeps it out of the memory of other processes.
+    """Makes this process die with the engine, and denies it the memory of other processes.
 
-    A process in a domain of Landlock cannot trace or inspect one outside, even as root. Since
-    version 6 it cannot signal it either. A domain must have a rule for files; this one allows all.
+    A process in a Landlock domain cannot trace or inspect processes outside, even as root. Since
+    version 6 it cannot signal them either. A domain needs a rule for files; ours allows all.
     """
     try:
         import ctypes
