@@ -59,7 +59,7 @@ Result<std::unique_ptr<Client>> connect(const WorkerOptions& worker, const std::
   return Client::connect(options);
 }
 
-// The heartbeat of the worker, which says what it should run.
+// Sends the worker's heartbeat, whose response lists the jobs that it should be running.
 Status check_assignment(Client& client, const Assignment& assignment) {
   const auto said = ask(client, verbs::Beat{assignment.worker.name, assignment.worker.pool}).wait();
   if (!said.ok() && said.status().code() != Code::kNotFound) {

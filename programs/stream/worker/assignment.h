@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Assignment: a job that the cluster gave to this worker, in the form that the worker passes to the
-// process that runs it; and the commands by which both communicate with the cluster about it.
+// Assignment: a job that the cluster has given to this worker, as the worker passes it to the job's
+// process. Also the cluster commands that both processes use.
 #pragma once
 
 #include <string>
@@ -23,13 +23,14 @@ template <class V>
 
 struct WorkerOptions {
   std::string nodes = "127.0.0.1:7001";  // host:port of RESP, separated by commas
-  std::string name = {};                 // another one for each process
+  std::string name = {};                 // unique for each worker process
   std::string pool = "default";
   uint64_t slots = 1;
-  std::string checkpoints = {};  // a directory that all workers share; empty: there is none
-  std::string python = {};       // the interpreter for functions; empty: jobs may have none
-  uint64_t memory_bytes = 0;     // of each job; 0: a share of the machine
-  // PEM files. An authority turns on TLS; the others are for clusters that ask for certificates.
+  std::string checkpoints = {};  // shared directory or S3 URL; empty: none
+  std::string python = {};       // Python interpreter; empty: Python functions are disabled
+  uint64_t memory_bytes = 0;     // limit for each job; 0: a share of the machine
+  // PEM files. Setting an authority enables TLS. The other two are for clusters that require client
+  // certificates.
   std::string tls_authority = {};
   std::string tls_certificate = {};
   std::string tls_key = {};
@@ -53,12 +54,12 @@ struct Assignment {
   std::string job = {};
   uint64_t token = 0;
   uint64_t attempt = 0;
-  uint64_t submitted_at_ms = 0;  // tells this job from earlier ones of its name
+  uint64_t submitted_at_ms = 0;  // distinguishes this job from earlier ones with the same name
   std::string script = {};
   uint64_t interval_ms = 0;
   uint64_t parallel = 1;
   std::string runner = {};
-  // The checkpoint to begin with; 0: none. Its state is here, or in the file `place`.
+  // The checkpoint to resume from, or 0. Its bytes are either in `state` or in the file `place`.
   uint64_t number = 0;
   std::string place = {};
   std::string state = {};
@@ -82,18 +83,18 @@ struct Assignment {
 [[nodiscard]] Result<Assignment> read_assignment(std::string_view bytes);
 [[nodiscard]] Assignment assignment_of(const verbs::Assignment& job, const WorkerOptions& worker);
 
-// The user comes from QUORATE_TOKEN, or QUORATE_USER and QUORATE_PASSWORD. Without a keyspace, the
-// client uses the default one.
+// Connects with the credentials in QUORATE_TOKEN, or in QUORATE_USER and QUORATE_PASSWORD. An empty
+// `keyspace` selects the default keyspace.
 [[nodiscard]] Result<std::unique_ptr<Client>> connect(const WorkerOptions& worker,
                                                       const std::string& keyspace = {});
 
-// Fails with lease_lost if the cluster has given the job to another attempt, or has ended it.
+// Fails with kLeaseLost if the cluster has given the job to another attempt, or has ended it.
 [[nodiscard]] Status check_assignment(Client& client, const Assignment& assignment);
 
-// Guards what the attempt reads and writes in the cluster: the token grows with each attempt. Once
-// a later one has used the fence, this one is refused.
+// Returns the fence for the attempt's reads and writes in the cluster. The token increases with
+// each attempt. Once a later attempt has used the fence, requests of this one are rejected.
 [[nodiscard]] Fence fence_of(const Assignment& assignment);
-// The result of a call under that fence: lease_lost if it was refused.
+// Maps the rejection of a fenced request to kLeaseLost.
 [[nodiscard]] Status under_fence(const Status& status);
 
 // Tells the cluster how the attempt ended.

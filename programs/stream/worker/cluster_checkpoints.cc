@@ -21,7 +21,7 @@ Status CheckpointStore::write(const std::string& place, std::string_view bytes) 
   if (bucket_ != nullptr) {
     return bucket_->put(place, framed_checkpoint(bytes));
   }
-  std::error_code ignored;  // to write the file fails as well
+  std::error_code ignored;  // the write below reports any error
   std::filesystem::create_directories(std::filesystem::path(place).parent_path(), ignored);
   return write_checkpoint_file(place, bytes);
 }
@@ -65,12 +65,13 @@ void CheckpointStore::remove(const std::string& place) {
 
 namespace {
 
-// Rows for the sinks are a part of the checkpoint. A job that has fallen behind would otherwise
-// read more at once than the log takes, although they are compressed.
+// The limit for buffered sink rows if there is no file store. These rows are part of the
+// checkpoint, and a job with a backlog would otherwise produce more than a log entry holds, even
+// compressed.
 constexpr size_t kHeldBytesMax = 256 << 10;
 constexpr uint64_t kUnpackedBytesMax = 64 << 20;
 
-// An election takes a few seconds at most. After this the attempt counts as broken.
+// Long enough for several elections. After this time, the attempt fails.
 constexpr auto kCheckpointTimeout = std::chrono::seconds(60);
 constexpr auto kPause = std::chrono::milliseconds(50);
 
@@ -81,8 +82,8 @@ std::string name_in(std::string_view place) {
   return std::string(place.substr(place.rfind('/') + 1));
 }
 
-// A state that is too large for the log may fit when it is compressed. The first bytes of a frame
-// of zstd tell both forms apart.
+// A state that is too large for the log may fit after compression. The magic number of zstd
+// distinguishes the two forms.
 std::string packed(const std::string& state) {
   std::string bytes(ZSTD_compressBound(state.size()), '\0');
   const size_t size =
@@ -105,7 +106,7 @@ Result<std::string> unpacked(const std::string& state) {
   return bytes;
 }
 
-// All but the state and its place. The texts are views of both arguments.
+// Builds the request without the state and its path. Its strings are views into both arguments.
 verbs::Complete completion_of(const Checkpoint& checkpoint, const Assignment& assignment) {
   const Load& load = checkpoint.load;
   verbs::Complete complete = {
@@ -170,6 +171,8 @@ class ClusterCheckpoints final : public Checkpoints {
   Status complete(const Checkpoint& checkpoint) override {
     verbs::Complete verb = completion_of(checkpoint, assignment_);
     const std::string place = directory() + "/" + checkpoint.name.text();
+    // The checkpoint goes into the log entry if it is self-contained and fits. Compression is only
+    // tried if there is no file store.
     const bool has_files = checkpoint.name.first != 0 || checkpoint.name.is_part;
     const bool fits = checkpoint.bytes.size() <= limits::kStreamStateBytesMax;
     const std::string small = has_files || fits || !assignment_.worker.checkpoints.empty()
@@ -182,7 +185,7 @@ class ClusterCheckpoints final : public Checkpoints {
       has_files_ = true;
       verb.place = place;
     }
-    // Repeating the request has no further effect.
+    // The request is idempotent, so it can be retried.
     const auto end = std::chrono::steady_clock::now() + kCheckpointTimeout;
     while (true) {
       const auto reply = ask(client_, verb).wait();
@@ -203,7 +206,8 @@ class ClusterCheckpoints final : public Checkpoints {
     return CheckpointStore(directory()).read(directory() + "/" + name);
   }
 
-  // With a store of its own, since two threads may write at a time.
+  // Uses its own CheckpointStore, since the checkpoint and compaction threads may write
+  // concurrently.
   Status write(const CheckpointName& name, std::string_view bytes) override {
     if (assignment_.worker.checkpoints.empty()) {
       return Status(
@@ -215,13 +219,15 @@ class ClusterCheckpoints final : public Checkpoints {
   }
 
  private:
-  // Another cluster may use the same place, and have a job of this name.
+  // The path includes the submission time, because another cluster may use the same store and job
+  // name.
   [[nodiscard]] std::string directory() const {
     return assignment_.worker.checkpoints + "/" + percent_encode(assignment_.worker.pool) + "/" +
            percent_encode(assignment_.job) + "/" + std::to_string(assignment_.submitted_at_ms);
   }
 
-  // The cluster says which checkpoints somebody may still begin with.
+  // Deletes the files that are not needed by `keep`, the checkpoints that the cluster can still
+  // resume from.
   void remove_others(const std::vector<std::string_view>& keep) {
     if (!has_files_) {
       return;
@@ -240,7 +246,7 @@ class ClusterCheckpoints final : public Checkpoints {
   Client& client_;
   const Assignment& assignment_;
   CheckpointStore store_;
-  bool has_files_;  // perhaps those of an earlier attempt
+  bool has_files_;  // there may be files to clean up, even of an earlier attempt
 };
 
 }  // namespace

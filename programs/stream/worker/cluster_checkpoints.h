@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Checkpoints of a job in a cluster. Small ones are in the log of the cluster, larger ones are
-// files of a directory that all workers share. Either way the entry in the log makes them complete.
+// The checkpoints of a job in a cluster. Small ones are stored in the Raft log, and larger ones in
+// files that all workers can reach. In both cases, the log entry is the commit point.
 #pragma once
 
 #include <memory>
@@ -14,29 +14,30 @@
 
 namespace quorate::stream {
 
-// CheckpointStore: the files of checkpoints, in a directory that all workers share, or in S3.
-
+// CheckpointStore: checkpoint files in a directory that all workers share, or in S3.
 class CheckpointStore {
  public:
-  // A directory, or the URL s3://bucket/folder. Files are named by it and what follows.
+  // `root` is a directory or a URL s3://bucket/folder. The other functions take full paths that
+  // start with it.
   explicit CheckpointStore(const std::string& root);
 
-  // When it returns, the file is whole, and survives the machine.
+  // Writes the file atomically and durably.
   [[nodiscard]] Status write(const std::string& place, std::string_view bytes);
   [[nodiscard]] Result<std::string> read(const std::string& place);
-  // The names of all files of a folder, and their removal, as far as that works.
+  // Both are best effort: they ignore errors.
   [[nodiscard]] std::vector<std::string> list(const std::string& folder);
   void remove(const std::string& place);
 
  private:
-  std::unique_ptr<s3::Bucket> bucket_;  // none: a directory
+  std::unique_ptr<s3::Bucket> bucket_;  // null for a directory
 };
 
-// Reads a checkpoint as the cluster has it: its state, or the place of its file.
+// Loads a checkpoint from the cluster's record of it, which has either the state itself or the path
+// of its file.
 [[nodiscard]] Result<Checkpoint> read_checkpoint(uint64_t number, const std::string& place,
                                                  const std::string& state);
 
-// Both must outlive it.
+// The client and the assignment must outlive the result.
 [[nodiscard]] std::unique_ptr<Checkpoints> cluster_checkpoints(Client& client,
                                                                const Assignment& assignment);
 

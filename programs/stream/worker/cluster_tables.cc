@@ -21,19 +21,20 @@ namespace {
 
 using Clock = std::chrono::steady_clock;
 
-// Writes that are under way together share rounds of consensus.
+// The number of pipelined writes. Concurrent writes share Raft rounds.
 constexpr size_t kWritesAtOnce = 4'096;
-// One response has so many values, each of which may be large.
+// Limits the keys per request, since each value in the response may be large.
 constexpr size_t kLookupsAtOnce = 256;
 constexpr auto kPauseWhileFull = std::chrono::milliseconds(100);
-// After this time the cluster shows that the job waits for room.
+// If a keyspace stays full for this long, the attempt ends, so that the cluster shows why the job
+// is waiting.
 constexpr auto kKeyedTimeout = std::chrono::seconds(5);
 
 // The keyspace or the queue has reached its quota, or a node is short of memory.
 bool is_full(Code code) { return code == Code::kResourceExhausted || code == Code::kQuotaExceeded; }
 
-// Sends all items. A sink without room holds up the job, as a slow one does: only what it has
-// refused is sent again. After `timeout` this gives up.
+// Sends all items. A full destination applies backpressure like a slow one: the rejected items are
+// retried until `timeout`.
 template <class Item, class Send>
 Status send_items(std::vector<Item> items, const Send& send, Clock::duration timeout) {
   const auto begin = Clock::now();
@@ -66,8 +67,8 @@ Status send_items(std::vector<Item> items, const Send& send, Clock::duration tim
   return Status::success();
 }
 
-// Each row sets a key. Of the rows between two checkpoints the last one of each key counts, so what
-// is put out can be put out again.
+// Each row sets a key. Only the last row of each key between two checkpoints is kept, so writing
+// the rows again is idempotent.
 class KeySink final : public Sink {
  public:
   KeySink(Client& client, const Fence& fence, std::string table, kernel::Chain encode, Duration ttl)
@@ -145,13 +146,14 @@ class KeySink final : public Sink {
  private:
   using Row = std::pair<std::string_view, std::string_view>;
 
-  // Writing a row again changes nothing, so another attempt may continue when there is room.
-  // Without a fence there is none.
+  // Writes are idempotent, so a later attempt can continue once there is room. A job without a
+  // fence has no later attempts, and waits indefinitely.
   Status write(std::vector<Row> rows) {
     const Fence* const fence = fence_.token == 0 ? nullptr : &fence_;
     const auto send = [&](const Row& row) {
       const auto& [key, value] = row;
-      // Before a value stands a mark, since NULL is another thing than an empty text.
+      // Values start with a marker byte, which distinguishes the empty string from NULL (a
+      // deletion).
       return value.empty() ? client_.remove(key, fence)
                            : client_.set(key, value.substr(1), {.ttl = ttl_, .fence = fence});
     };
@@ -191,21 +193,21 @@ Result<std::unique_ptr<Sink>> open_keys(Client& client, const Fence& fence, kern
       client, fence, table.name, std::move(*encode), Duration::seconds(seconds)));
 }
 
-// Sends rows to a queue. Each has a place, and the queue knows for a week which places it has
-// (QUEUE.APPEND). So a later attempt may send the rows of a checkpoint again, and an earlier one
-// does no harm.
+// Sends rows to a queue. Each row has a sequence number, its "place", and the queue deduplicates by
+// it for a week (QUEUE.APPEND). So a later attempt may resend the rows of a checkpoint, and a stale
+// attempt does no harm.
 //
 //   place:  0 ...        4,096 ...     8,192 ...          262,144 ...
-//   lane:   0            1             2                  0
+//   slot:   0            1             2                  0
 //
-// Each lane is a writer of its own, and all rows of a writer go to one partition of the queue. The
-// lane follows from the place alone, so that rows find their partition again.
+// Each slot uses its own writer name, and all rows of a writer go to one partition of the queue.
+// The slot depends only on the place, so a resent row goes to the same partition.
 class QueueWriter {
  public:
   QueueWriter(Client& client, std::string queue, bool is_csv)
       : client_(client), queue_(std::move(queue)), is_csv_(is_csv) {}
 
-  // Sends them without a place: if this fails, some may come twice.
+  // Sends rows without deduplication. After a failure, some may be delivered twice.
   Status send(std::string_view text) const {
     std::vector<std::string> rows = rows_of(text);
     for (size_t begin = 0; begin < rows.size(); begin += kWritesAtOnce) {
@@ -239,8 +241,8 @@ class QueueWriter {
     return rows;
   }
 
-  // Another process that began at the same place would find its rows known, so each has writers of
-  // its own.
+  // Each process starts at a random place, and so has its own writer names. Otherwise its rows
+  // would be dropped as duplicates of those of another process.
   static uint64_t begin_of_places() {
     std::random_device random;
     return ((uint64_t{random()} << 32) + random()) / kPlacesPerWriter * kPlacesPerWriter;
@@ -280,7 +282,8 @@ class QueueWriter {
            std::to_string(place / kPlacesAtOnce % kWriterSlots);
   }
 
-  // A queue without room for all of them gets one after the other.
+  // Appends the rows [begin, end). If the queue has no room for all of them, they are sent one by
+  // one.
   Status append(const std::vector<std::string>& rows, size_t begin, size_t end,
                 uint64_t place) const {
     const auto from = rows.begin() + static_cast<std::ptrdiff_t>(begin);
@@ -347,8 +350,8 @@ Result<std::unique_ptr<Sink>> ClusterTables::open_sink(kernel::Engine& engine,
   return open_keys(**client, fence_, engine, table, columns);
 }
 
-// A connection uses one keyspace, so each other one needs a client of its own. Fences work there as
-// well, because every group remembers the tokens that came with its writes.
+// A connection is bound to one keyspace, so each keyspace needs its own client. Fences work in all
+// of them, because every Raft group remembers the tokens of its writes.
 Result<Client*> ClusterTables::client_of(const std::string& keyspace) {
   if (keyspace.empty()) {
     return &client_;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// ClusterTables: tables whose rows are keys or messages of a cluster.
+// ClusterTables: the connectors for keys and queues of a Quorate cluster.
 #pragma once
 
 #include <map>
@@ -16,7 +16,8 @@ namespace quorate::stream {
 
 class ClusterTables final : public Cluster {
  public:
-  // For a process that no worker has started. All arguments must outlive it, also below.
+  // For a job that no worker has started. The arguments of both constructors must outlive this
+  // object.
   ClusterTables(Client& client, const WorkerOptions& cluster)
       : client_(client), cluster_(cluster) {}
   ClusterTables(Client& client, const Assignment& assignment);
@@ -36,12 +37,12 @@ class ClusterTables final : public Cluster {
   Client& client_;
   const WorkerOptions& cluster_;
   std::mutex mutex_;
-  // Clients of other keyspaces than the default; guarded by mutex_, because the parts of a job open
-  // their tables at the same time.
+  // Clients for keyspaces other than the default. Guarded by mutex_, because reader threads open
+  // their tables concurrently.
   std::map<std::string, std::unique_ptr<Client>> keyspaces_;
   const Assignment* const assignment_ = nullptr;
-  // It belongs to the attempt that writes, so that an earlier one that still lives changes nothing
-  // any more. With token 0 there is none.
+  // Rejects the writes of this attempt once a later one has written. Token 0 means that there is no
+  // fence.
   const Fence fence_ = {};
 };
 

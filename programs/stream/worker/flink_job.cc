@@ -26,7 +26,7 @@
 
 namespace quorate::stream::flink {
 
-// Gateway: the SQL gateway of an Apache Flink cluster, by its REST API, version 1.
+// Gateway: a client of Apache Flink's SQL gateway, using version 1 of its REST API.
 //
 //   POST /v1/sessions                              a session, which remembers tables
 //   POST /v1/sessions/S/statements                 an operation, which runs a statement
@@ -44,24 +44,25 @@ struct FlinkJob {
 
 class Gateway {
  public:
-  // The settings apply to all jobs that begin here.
+  // The settings apply to all jobs that are submitted through this session.
   [[nodiscard]] static Result<std::unique_ptr<Gateway>> open(
       const std::string& url, const std::map<std::string, std::string>& settings);
   ~Gateway();
 
-  // Runs the statements, of which the last one starts a job, and returns its id. Invalid_argument
-  // if Flink refuses one. After any other error the job may have started.
+  // Runs the statements, the last of which starts a job, and returns the job's id. Fails with
+  // kInvalidArgument if Flink rejects a statement. After any other error, the job may have started.
   [[nodiscard]] Result<std::string> submit(const std::vector<std::string>& statements);
   // Returns all jobs that Flink knows, the newest first.
   [[nodiscard]] Result<std::vector<FlinkJob>> jobs();
-  // Ends the job, and keeps its state in Flink if that has a directory for savepoints.
+  // Stops the job, with a savepoint if Flink has a savepoint directory.
   [[nodiscard]] Status stop(const std::string& id);
 
  private:
   explicit Gateway(client::Options options) : http_(std::move(options)) {}
   [[nodiscard]] Result<boost::json::object> call(const std::string& method, const std::string& path,
                                                  const boost::json::object& body = {});
-  // The result of a statement, once it is there. `refusal`: the code if Flink cannot run it.
+  // Runs a statement and waits for its result. `refusal` is the error code to use if Flink cannot
+  // run it.
   [[nodiscard]] Result<boost::json::object> run(const std::string& statement,
                                                 Code refusal = Code::kUnavailable);
 
@@ -80,7 +81,7 @@ std::string text_at(const json::object& object, std::string_view name) {
   return value != nullptr && value->is_string() ? std::string(value->get_string()) : "";
 }
 
-// The last cause stands at the end of a long trace; the first line of each is enough.
+// Extracts the root cause from a Java stack trace: the first line of the last "Caused by".
 std::string cause_in(const std::string& text) {
   const size_t last = text.rfind("Caused by: ");
   const size_t begin = last == std::string::npos ? 0 : last + 11;
@@ -144,7 +145,7 @@ Result<json::object> Gateway::run(const std::string& statement, Code refusal) {
     RETURN_IF_ERROR(status);
     const std::string state = text_at(*status, "status");
     if (state != "INITIALIZED" && state != "PENDING" && state != "RUNNING") {
-      auto result = call("GET", operation + "/result/0");  // of a failure, the error
+      auto result = call("GET", operation + "/result/0");  // has the error after a failure
       return result.ok() || state != "ERROR"
                  ? std::move(result)
                  : Result<json::object>(Status(refusal, result.status().message()));
@@ -172,7 +173,7 @@ Result<std::vector<FlinkJob>> Gateway::jobs() {
   boost::system::error_code error;
   const json::value all(*result);
   const json::value* const rows = all.find_pointer("/results/data", error);
-  std::vector<std::pair<std::string, FlinkJob>> found;  // by the time of their start
+  std::vector<std::pair<std::string, FlinkJob>> found;  // {start time, job}
   for (size_t i = 0; rows != nullptr && rows->is_array() && i < rows->get_array().size(); ++i) {
     const json::value* const fields = rows->get_array()[i].find_pointer("/fields", error);
     if (fields == nullptr || !fields->is_array() || fields->get_array().size() < 4) {
@@ -205,18 +206,19 @@ namespace {
 
 constexpr std::string_view kFlink = "flink=";
 constexpr auto kStatusPollInterval = std::chrono::milliseconds(500);
-// Flink's checkpoints cost more than ours.
+// The minimum checkpoint interval, since Flink's checkpoints cost more than ours.
 constexpr uint64_t kIntervalMillisMin = 1'000;
 
 std::atomic<bool> is_unwanted = false;
 
-// The name in Flink: "quorate/pool/job@1797994830335". The number is when the job was submitted.
+// Returns the job's name in Flink: "quorate/pool/job@1797994830335". The number is the submission
+// time.
 std::string name_of(const Assignment& assignment) {
   return "quorate/" + assignment.worker.pool + "/" + assignment.job + "@" +
          std::to_string(assignment.submitted_at_ms);
 }
 
-// True if this was the job before it was submitted anew.
+// Returns true if `name` belongs to an earlier submission of the same job.
 bool is_earlier(const std::string& name, const Assignment& assignment) {
   const std::string ours = name_of(assignment);
   const size_t size = ours.rfind('@') + 1;
@@ -236,8 +238,9 @@ OpenGateway open(const Assignment& assignment) {
         std::to_string(std::max(assignment.interval_ms, kIntervalMillisMin)) + " ms"}});
 }
 
-// Returns the id. An earlier attempt may have started the job, and have died before it could tell.
-// Nobody may have stopped that of an earlier submission, because all workers were down.
+// Submits the job and returns its id. A previous attempt may have submitted it and died before
+// recording the id, so an existing job is reused. A job of an earlier submission is stopped first:
+// it may still be running if all workers were down.
 Result<std::string> start(flink::Gateway& gateway, const Assignment& assignment) {
   const auto jobs = gateway.jobs();
   RETURN_IF_ERROR(jobs);
@@ -251,7 +254,7 @@ Result<std::string> start(flink::Gateway& gateway, const Assignment& assignment)
       RETURN_IF_ERROR(gateway.stop(job.id));
     }
   }
-  JobFunctions functions("", nullptr);  // so that the script can be read, and then refused
+  JobFunctions functions("", nullptr);  // lets translate() reject functions with a clear error
   const auto engine = kernel::Engine::open();
   RETURN_IF_ERROR(engine);
   RETURN_IF_ERROR((*engine)->connect(functions));
@@ -262,11 +265,11 @@ Result<std::string> start(flink::Gateway& gateway, const Assignment& assignment)
   return gateway.submit(*translated);
 }
 
-// Returns when the job has ended, or nobody wants it here any more.
+// Polls the job until it has ended or this process is told to stop.
 //
-// A job does not need the gateway to run. If that does not respond, this waits: an attempt that
-// ends counts as a failure, and after some of them the cluster would give up a job that still runs.
-// A gateway that was started again does not know the session, so there is another one.
+// The job keeps running without the gateway, so this waits while the gateway is down. Ending the
+// attempt would count as a failure, and after several the cluster would give up a job that is still
+// running. A restarted gateway has lost the session, so a new one is opened.
 Status follow(OpenGateway& gateway, const std::string& id, const Assignment& assignment) {
   for (; !is_unwanted; std::this_thread::sleep_for(kStatusPollInterval)) {
     const auto jobs =
@@ -289,7 +292,7 @@ Status follow(OpenGateway& gateway, const std::string& id, const Assignment& ass
                  : Status(Code::kInvalidArgument, "the job " + id + " is " + job->state +
                                                       " in Flink, which has the reason");
     }
-    // An attempt that was lost may have submitted the job as well, after this one had looked.
+    // Stop duplicates: a stale attempt may have submitted the job too, after this one checked.
     for (const flink::FlinkJob& other : *jobs) {
       if (other.name == job->name && other.id != id && !other.has_ended()) {
         RETURN_IF_ERROR((*gateway)->stop(other.id));
@@ -299,7 +302,8 @@ Status follow(OpenGateway& gateway, const std::string& id, const Assignment& ass
   return Status::success();
 }
 
-// The job was cancelled, removed or submitted anew; or another worker follows it.
+// Called after SIGTERM. Stops the job in Flink if it was cancelled, removed or resubmitted, but not
+// if another worker has taken it over.
 Status leave(Client& client, flink::Gateway& gateway, const std::string& id,
              const Assignment& assignment) {
   const auto job = ask(client, verbs::Info{assignment.job, assignment.worker.pool}).wait();
@@ -322,7 +326,8 @@ Status follow_in_flink(Client& client, const Assignment& assignment) {
   }
   std::signal(SIGTERM, [](int) { is_unwanted = true; });
   OpenGateway gateway = open(assignment);
-  // The state is the id, and whose it is: a job may begin with the state of another one.
+  // The state is the id followed by the job's name, because a job may be submitted with the state
+  // of another job.
   const std::string owner = " " + name_of(assignment);
   Result<std::string> id = assignment.state;
   if (id->ends_with(owner)) {

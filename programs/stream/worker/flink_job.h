@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// A job of the cluster that runs in Apache Flink. This process starts it there and follows it.
+// Runs a job of the cluster in Apache Flink. This process submits it there and monitors it.
 #pragma once
 
 #include "programs/stream/worker/assignment.h"
 
 namespace quorate::stream {
 
-// Returns when the job has ended. Its id in Flink is the state of its first checkpoint, so that the
-// next attempt follows the same job.
+// Returns when the job has ended. The job's id in Flink is stored as its first checkpoint, so that
+// the next attempt monitors the same job.
 [[nodiscard]] Status follow_in_flink(Client& client, const Assignment& assignment);
 
 }  // namespace quorate::stream

@@ -16,7 +16,8 @@ namespace {
 bool is_letter(char c) { return std::isalpha(static_cast<unsigned char>(c)) != 0 || c == '_'; }
 bool is_digit(char c) { return std::isdigit(static_cast<unsigned char>(c)) != 0; }
 
-// The text up to the closing quote, of which two in a row mean one; moves `at` behind it.
+// Returns the quoted text that starts at `at`, and moves `at` past it. A doubled quote stands for
+// one.
 Result<std::string> unquoted(std::string_view sql, size_t& at) {
   const char quote = sql[at];
   std::string text;
@@ -33,7 +34,7 @@ Result<std::string> unquoted(std::string_view sql, size_t& at) {
   return Status(Code::kInvalidArgument, "a quote is not closed");
 }
 
-// Moves `at` behind spaces and comments.
+// Moves `at` past whitespace and comments.
 void skip(std::string_view sql, size_t& at) {
   while (at < sql.size()) {
     if (std::isspace(static_cast<unsigned char>(sql[at])) != 0) {
@@ -129,7 +130,7 @@ Word sign(std::string text, bool is_behind_space = false) {
   return {Word::Kind::kSign, std::move(text), is_behind_space};
 }
 
-// The place behind the bracket that closes the one at `begin`.
+// Returns the index after the parenthesis that closes the one at `begin`.
 size_t end_of_bracket(Span words, size_t begin) {
   size_t depth = 0;
   for (size_t at = begin; at < words.size(); ++at) {
@@ -170,7 +171,7 @@ class Query {
   }
 
  private:
-  // Translates what begins at this word; how many words that was.
+  // Translates the construct that starts at `at`, and returns the number of words consumed.
   Result<size_t> step(Span words, size_t at, Words& result) {
     const Word& word = words[at];
     const bool is_call = at + 1 < words.size() && words[at + 1].is("(");
@@ -204,7 +205,7 @@ class Query {
     return size_t{1};
   }
 
-  // INTERVAL 10 SECOND and INTERVAL '10 seconds' are INTERVAL '10' SECOND.
+  // Rewrites INTERVAL 10 SECOND and INTERVAL '10 seconds' as INTERVAL '10' SECOND.
   static Result<size_t> interval(Span words, size_t at, Words& result) {
     const Word& length = words[at + 1];
     result.push_back(words[at]);
@@ -256,7 +257,8 @@ class Query {
     return end - at;
   }
 
-  // A window is a group of its own there only if both of its ends are named.
+  // Flink only treats a GROUP BY as a window aggregation if it lists both window_start and
+  // window_end.
   Result<size_t> group_by(Span words, size_t at, Words& result) {
     size_t end = at + 2;
     if (end < words.size() && words[end].is("ALL")) {
@@ -291,7 +293,8 @@ class Query {
     return result;
   }
 
-  // `value::TYPE`, where the value is the last thing that was written.
+  // Rewrites `value::TYPE` as a CAST. The value is already at the end of `result`, so its start is
+  // searched backwards.
   static Result<size_t> cast(Span words, size_t at, Words& result) {
     size_t begin = result.size() - 1;
     for (size_t depth = 0; begin > 0; --begin) {
@@ -313,7 +316,7 @@ class Query {
   }
 
  public:
-  // The type as DuckDB's SQL names it.
+  // Maps a type name of DuckDB to that of Flink.
   static Result<std::string> type_of(const std::string& type) {
     constexpr std::pair<std::string_view, std::string_view> kTypes[] = {
         {"BOOLEAN", "BOOLEAN"}, {"TINYINT", "TINYINT"}, {"SMALLINT", "SMALLINT"},
@@ -353,7 +356,7 @@ Result<Options> kafka_options(const kernel::Table& table) {
                       option(table, "start") == "latest" ? "latest-offset" : "earliest-offset"},
                      {"sink.delivery-guarantee", "exactly-once"},
                      {"sink.transactional-id-prefix", "quorate-" + table.name},
-                     // Longer than a checkpoint, and no longer than brokers allow.
+                     // This must exceed the duration of a checkpoint, but not the brokers' maximum.
                      {"properties.transaction.timeout.ms", "600000"},
                      {"properties.isolation.level", "read_committed"}};
   if (option(table, "stop") == "latest") {
@@ -365,7 +368,7 @@ Result<Options> kafka_options(const kernel::Table& table) {
     if (column == table.columns.end()) {
       return no_counterpart("a key that is not a column");
     }
-    // Both write the key as a text, as our own sink does. For a number, raw would be its bytes.
+    // Both formats write the key as text, like our own sink. `raw` would write a number in binary.
     options["key.format"] = column->type == "VARCHAR" ? "raw" : "csv";
     options["key.fields"] = key;
   }
@@ -455,7 +458,7 @@ Result<std::vector<std::string>> translate(const std::vector<kernel::Statement>&
     }
     for (const kernel::Node& node : statement.plan.nodes) {
       if (node.kind == kernel::Node::Kind::kSource && !tables.contains(node.table)) {
-        return no_counterpart("the table " + node.table);  // of late rows or skipped lines
+        return no_counterpart("the table " + node.table);  // late rows or skipped lines
       }
     }
     tables.insert(statement.table.name);

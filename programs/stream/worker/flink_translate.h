@@ -6,8 +6,8 @@
 //   GROUP BY page, window_end                       GROUP BY page, window_end, window_start
 //   price::BIGINT                                   CAST(price AS BIGINT)
 //
-// Statements without a counterpart there are refused here, by name. Functions stay as they are:
-// those that Flink does not know, it refuses itself.
+// Constructs that have no equivalent in Flink are rejected here. Function calls are passed through,
+// and Flink rejects those that it does not know.
 #pragma once
 
 #include <string>
@@ -19,29 +19,29 @@
 
 namespace quorate::stream::flink {
 
-// Words: SQL cut into pieces, so that single constructs can be written in another dialect.
-
+// Word: a SQL token. The translation rewrites sequences of tokens.
 struct Word {
   enum class Kind { kName, kQuoted, kText, kNumber, kSign };
   Kind kind = Kind::kSign;
-  std::string text = {};  // of a text or a quoted name: without its quotes
+  std::string text = {};  // strings and quoted names are stored without their quotes
   bool is_behind_space = false;
 
-  [[nodiscard]] bool is(std::string_view word) const;  // a name without quotes, or a sign
+  // matches an unquoted name or a symbol, ignoring case
+  [[nodiscard]] bool is(std::string_view word) const;
 };
 using Words = std::vector<Word>;
 
-// Comments are left out.
+// Splits SQL into tokens, and drops comments.
 [[nodiscard]] Result<Words> words_of(std::string_view sql);
-// Texts quoted in Flink's way.
+// These produce SQL text with Flink's quoting.
 [[nodiscard]] std::string text_of(const Words& words);
 [[nodiscard]] std::string quoted(std::string_view name);
 [[nodiscard]] std::string literal(std::string_view text);
 
 [[nodiscard]] Result<std::string> translate(const kernel::Table& table);
-// A query or a view.
+// Translates a query or a view.
 [[nodiscard]] Result<std::string> translate(std::string_view sql);
-// All statements of a script, of which the last one starts the job.
+// Translates a whole script. The last statement of the result starts the job.
 [[nodiscard]] Result<std::vector<std::string>> translate(
     const std::vector<kernel::Statement>& statements);
 

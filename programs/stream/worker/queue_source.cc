@@ -19,26 +19,26 @@ namespace {
 
 using Clock = std::chrono::steady_clock;
 
-// Messages of a process that was killed come again after this time.
+// The messages of a killed process are redelivered after this time.
 constexpr Duration kMessageLease = Duration::seconds(3);
 constexpr auto kExtendInterval = std::chrono::seconds(1);
-// By then they have come, and been read.
+// After this time, all such messages have been redelivered and read.
 constexpr auto kAllAreBack = std::chrono::seconds(4);
-// A source returns now and then, so that checkpoints go on while nothing comes.
+// read() returns after this time without messages, so that checkpoints continue.
 constexpr Duration kReceiveWait = Duration::millis(20);
-// An empty queue may have messages again after this time. The job looks then, without waiting, even
-// if another source has rows all the time.
+// An empty queue is polled again after this time, even if another source always has rows.
 constexpr auto kRetryInterval = std::chrono::milliseconds(100);
-// Somebody may create the queue at this moment, one partition after the other. A queue that still
-// lacks some after so many looks is broken.
+// The partitions of a queue are created one by one, so a new queue may be incomplete. If it still
+// is after this many tries, it is broken.
 constexpr int kTriesWhileCreated = 50;
-// How often an attempt makes sure that it still has the job, if it has no fence. Another attempt
-// begins after this one was silent for a second.
+// How often an attempt without a fence checks that it still owns the job. The cluster starts
+// another attempt after a second of silence.
 constexpr auto kAskInterval = std::chrono::milliseconds(200);
-// How often the source looks for empty partitions. One of them delays event time by one to two
-// intervals, so that a batch which is on its way to several partitions is not late.
+// How often the source checks for empty partitions. An empty partition holds back the watermark by
+// one to two intervals, so that a batch in flight to several partitions is not late.
 constexpr auto kEmptyInterval = std::chrono::milliseconds(500);
-// A checkpoint names all of them, and must fit into the log of the cluster, which takes 256 KiB.
+// The limit for unacknowledged messages. A checkpoint lists them all, and must fit into a log entry
+// of 256 KiB.
 constexpr size_t kHeldMessagesMax = 50'000;
 
 Message parts_of(const QueueMessage& source, size_t partition) {
@@ -66,9 +66,10 @@ class QueueSource final : public Source {
         fence_(assignment == nullptr ? Fence() : fence_of(*assignment)),
         expects_returns_(assignment != nullptr && assignment->attempt > 1) {}
 
-  // Must be called before all others. A job that was submitted anew cannot know that its
-  // predecessor has messages. But the queue shows how many were taken, of which this source has
-  // `ours`.
+  // Finds out whether the queue is partitioned, and whether another consumer holds messages that
+  // will be redelivered. A resubmitted job cannot know that about its predecessor otherwise. `ours`
+  // is the number of in-flight messages that this source holds. Must be called before the other
+  // functions.
   Status check_other_readers(size_t ours) {
     auto partitions = queue_.partitions().wait();
     for (int tries = 1;
@@ -78,7 +79,7 @@ class QueueSource final : public Source {
       partitions = queue_.partitions().wait();
     }
     if (partitions.status().code() == Code::kNotFound) {
-      return Status::success();  // no message was sent yet
+      return Status::success();  // the queue does not exist yet
     }
     RETURN_IF_ERROR(partitions);
     is_divided_ = partitions->size() > 1;
@@ -105,6 +106,7 @@ class QueueSource final : public Source {
     const Duration wait = is_ready() ? Duration() : kReceiveWait;
     is_ready_ = false;
     read_at_ = Clock::now();
+    // Backpressure: wait until a checkpoint releases messages.
     if (held_.size() >= kHeldMessagesMax) {
       std::this_thread::sleep_for(std::chrono::milliseconds(1));
       return true;
@@ -120,6 +122,8 @@ class QueueSource final : public Source {
     Messages known;
     for (const QueueMessage& message : *messages) {
       const std::string id = message_of(message.receipt);
+      // A redelivered message produces no row. If a complete checkpoint has it, it is acknowledged
+      // again. If it is still held, only its receipt is updated.
       if (settled_.contains(id)) {
         known.push_back({.receipt = message.receipt});
       } else if (held_.insert_or_assign(id, message.receipt).second) {
@@ -140,8 +144,9 @@ class QueueSource final : public Source {
   }
 
   bool is_ready() const override { return is_ready_ || Clock::now() - read_at_ > kRetryInterval; }
-  // Messages that an earlier process had are older than others that were read meanwhile. They must
-  // not be late, so event time waits for them. Then it follows the slowest partition.
+  // Redelivered messages of an earlier process are older than those read meanwhile. The watermark
+  // is held back until they have arrived, so that they are not late. After that, it follows the
+  // slowest partition.
   kernel::Time limit() const override {
     return all_are_back_ && Clock::now() >= *all_are_back_
                ? *std::min_element(times_.begin(), times_.end())
@@ -154,7 +159,8 @@ class QueueSource final : public Source {
     return skipped_before_ + (decoder_ ? decoder_->skipped_lines() : 0);
   }
 
-  // The receipts of all messages that are in the state of the job, and may come again.
+  // The position lists the receipts of all messages that are in the job's state and may be
+  // redelivered.
   Result<std::string> position() const override {
     has_checkpoints_ = true;
     std::string bytes;
@@ -180,7 +186,7 @@ class QueueSource final : public Source {
     Messages done;
     RETURN_IF_ERROR(each_receipt(position, [&](std::string_view receipt) {
       if (const auto held = held_.find(message_of(receipt)); held != held_.end()) {
-        done.push_back({.receipt = held->second});  // it may have come again since
+        done.push_back({.receipt = held->second});  // the newest receipt, if redelivered
       }
     }));
     settled_.forget_old();
@@ -204,16 +210,16 @@ class QueueSource final : public Source {
                         .wait();
     if (messages.status().code() == Code::kInvalidArgument && fence() != nullptr) {
       RETURN_IF_ERROR(check_other_readers(0));
-      return is_divided_ ? Messages() : messages;  // somebody has divided it while it was empty
+      return is_divided_ ? Messages() : messages;  // it was partitioned while it was empty
     }
     RETURN_IF_ERROR(under_fence(messages));
     if (!all_are_back_) {
-      // From now on, the fence keeps earlier attempts out. Until then they may have taken messages,
-      // although nobody had any before.
+      // From now on, the fence keeps earlier attempts out. They may have received messages until
+      // just now, so check again.
       RETURN_IF_ERROR(check_other_readers(messages->size()));
       all_are_back_ = Clock::now() + (expects_returns_ ? kAllAreBack : Clock::duration());
     } else if (!has_read_ && !messages->empty()) {
-      RETURN_IF_ERROR(check_other_readers(messages->size()));  // it may have been created since
+      RETURN_IF_ERROR(check_other_readers(messages->size()));  // the queue may be new
     }
     has_read_ = has_read_ || !messages->empty();
     return messages;
@@ -228,9 +234,10 @@ class QueueSource final : public Source {
     return Status::success();
   }
 
-  // A partition that is empty now has delivered all that was sent before the previous look. So it
-  // is as far as the fastest partition was then. A partition without a leader gives no response,
-  // and keeps its time. The look does not block, because the other partitions still deliver.
+  // Advances the watermarks of empty partitions. A partition that is empty now has delivered
+  // everything that was sent before the previous check. So it gets the watermark that the fastest
+  // partition had then. A partition without a leader does not respond, and keeps its watermark. The
+  // check is asynchronous, because the other partitions still deliver.
   void pass_empty_partitions() {
     if (partitions_query_ && partitions_query_->ready()) {
       const auto partitions = partitions_query_->wait();
@@ -256,7 +263,8 @@ class QueueSource final : public Source {
     return visit(rows);
   }
 
-  // A receipt names the queue, the message and the delivery, of which the last one changes.
+  // A receipt identifies the queue, the message and the delivery. Dropping the last part gives a
+  // stable id.
   static std::string message_of(std::string_view receipt) {
     return std::string(receipt.substr(0, receipt.rfind('-')));
   }
@@ -272,8 +280,8 @@ class QueueSource final : public Source {
                          : Status(Code::kCorrupted, "the position in a queue is damaged");
   }
 
-  // If some receipts are stale, either an earlier process has acknowledged their messages, or a
-  // dying one has got them: then they come again.
+  // A stale receipt means that an earlier process has acknowledged the message, or that a dying one
+  // has received it. In the latter case it will be redelivered, so it is remembered in settled_.
   Status acknowledge(const Messages& messages) {
     for (size_t begin = 0; begin < messages.size(); begin += kernel::kBatchRowsMax) {
       const auto first = messages.begin() + static_cast<ptrdiff_t>(begin);
@@ -297,7 +305,8 @@ class QueueSource final : public Source {
     return Status::success();
   }
 
-  // Messages that wait for a checkpoint must not come again meanwhile.
+  // Extends the leases of the messages that wait for a checkpoint, so that they are not
+  // redelivered.
   Status extend() {
     const auto now = Clock::now();
     if (held_.empty() || now < extend_at_) {
@@ -325,27 +334,29 @@ class QueueSource final : public Source {
   const Assignment* const assignment_;
   const Fence fence_;
   bool is_divided_ = false;   // the queue has several partitions
-  Clock::time_point ask_at_;  // whether the job is still here
-  bool expects_returns_;      // another process may have messages that come again
+  Clock::time_point ask_at_;  // when check_job() next asks the cluster
+  bool expects_returns_;      // another process may hold messages that will be redelivered
   std::unique_ptr<Decoder> decoder_;
-  // By message: its newest receipt. These rows are in the state of the job, but no complete
-  // checkpoint was seen to hold them.
+  // The newest receipt by message id. These messages are in the job's state, but not yet known to
+  // be in a complete checkpoint.
   std::map<std::string, std::string> held_;
   SettledMessages settled_;
   Clock::time_point extend_at_;
-  // The latest watermark of each partition. The id of a message modulo their number is its
-  // partition.
+  // The latest watermark of each partition. A message's partition is its id modulo the number of
+  // partitions.
   std::vector<kernel::Time> times_ = {kernel::kBeginOfTime};
-  std::optional<Pending<std::vector<QueuePartition>>> partitions_query_;  // for empty partitions
+  std::optional<Pending<std::vector<QueuePartition>>> partitions_query_;  // in flight
   Clock::time_point next_query_at_;
   kernel::Time latest_at_query_ = kernel::kBeginOfTime;
-  bool has_read_ = false;                          // any message
-  std::optional<Clock::time_point> all_are_back_;  // none: nothing was received yet
-  bool is_ready_ = true;                           // the last read() found messages
+  bool has_read_ = false;  // a message has been received
+                           // when redeliveries are over; unset before the first receive()
+  std::optional<Clock::time_point> all_are_back_;
+  bool is_ready_ = true;  // the last read() found messages
   Clock::time_point read_at_;
-  // Nobody asks for positions otherwise; then messages are acknowledged as soon as they were read.
+  // Set by position(), which is only called with checkpoints. Without them, messages are
+  // acknowledged as soon as they are read.
   mutable bool has_checkpoints_ = false;
-  uint64_t skipped_before_ = 0;  // by the process whose position this one took over
+  uint64_t skipped_before_ = 0;  // lines skipped before the restart
 };
 
 }  // namespace

@@ -1,16 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// A queue of the cluster as a source: each message counts once.
+// A source that reads a queue of the cluster, and processes each message exactly once.
 //
 //   receive --> rows --> checkpoint n, which names their receipts --> n is complete --> acknowledge
 //
-// A message that was not acknowledged comes again. If a complete checkpoint holds it, it is
-// acknowledged then, and gives no row. So it does not matter where between two of these steps the
-// process dies.
+// An unacknowledged message is redelivered. If a complete checkpoint already contains it, it is
+// acknowledged without producing a row. So the process may die between any two of these steps.
 //
-// An attempt of a job may be suspended, and wake up when another worker has continued the job. If
-// it took messages then, they would come back to that worker after their windows had closed. So it
-// reads under a fence with the token of the attempt. No fence can guard a queue with partitions:
-// there, the attempt asks the cluster a few times per second whether it still has the job.
+// An attempt may be suspended, and wake up after another worker has taken over the job. If it
+// received messages then, they would only reach that worker after their windows had closed. So it
+// reads under a fence with the attempt's token. A partitioned queue cannot be fenced. In that case,
+// the attempt asks the cluster a few times per second whether it still owns the job.
 #pragma once
 
 #include <memory>
@@ -21,7 +20,8 @@
 
 namespace quorate::stream {
 
-// The client must outlive it, and so must the assignment. Null: no worker has started this process.
+// The client and the assignment must outlive the source. `assignment` is null if no worker has
+// started this process.
 [[nodiscard]] Result<std::unique_ptr<Source>> open_queue_source(Client& client,
                                                                 kernel::Engine& engine,
                                                                 const kernel::Table& table,

@@ -25,7 +25,7 @@
 namespace quorate::stream {
 namespace {
 
-// Reads some bytes from the worker, to which standard input is connected. False: it has died.
+// Reads exactly `size` bytes from the worker. Returns false if the worker has died.
 bool read_all(char* bytes, size_t size) {
   while (size > 0) {
     const ssize_t got = ::read(STDIN_FILENO, bytes, size);
@@ -47,12 +47,12 @@ std::optional<std::string> read_from_worker() {
   return read_all(bytes.data(), size) ? std::optional(bytes) : std::nullopt;
 }
 
-// Without its worker nobody says that this job is alive, so it ends too. The cluster is told,
-// because it would notice only when the lease of the worker is over.
+// Exits when the worker dies, since the job's lease is no longer renewed. It notifies the cluster
+// first, which would otherwise have to wait for the lease to expire.
 void end_with_worker(const WorkerOptions& worker) {
   char none = 0;
   (void)read_all(&none, 1);
-  ::alarm(1);  // ends this process in any case
+  ::alarm(1);  // terminates the process even if the cluster does not respond
   if (const auto client = connect(worker); client.ok()) {
     (void)ask(**client, verbs::Leave{worker.name, worker.pool}).wait();
   }
@@ -64,7 +64,8 @@ Status run(Client& client, const Assignment& assignment, std::unique_ptr<kernel:
     return follow_in_flink(client, assignment);
   }
   ClusterTables tables(client, assignment);
-  // The other half is for what the engine does not count: checkpoints, buffers and functions.
+  // State gets half of the limit. The rest is for memory that the engine does not count:
+  // checkpoints, buffers and Python functions.
   const Allowance allowance{.python = assignment.worker.python,
                             .memory_bytes = assignment.worker.memory_bytes / 2};
   const auto job = Job::make({{assignment.job, assignment.script}}, Job::Output::kRefused, &tables,
@@ -90,9 +91,10 @@ verbs::Outcome outcome_of(const Status& status) {
 }  // namespace
 
 int run_assigned_job() {
-  // The Python of another job must not read this memory, which has the worker's token.
+  // Stop the Python functions of other jobs from reading this process's memory, which contains the
+  // worker's token.
   ::prctl(PR_SET_DUMPABLE, 0);
-  // The worker starts this process before it has a job, so that the job need not wait for this.
+  // The worker starts this process ahead of time, so the engine is open before a job arrives.
   auto engine = kernel::Engine::open();
   const auto bytes = read_from_worker();
   if (!bytes) {

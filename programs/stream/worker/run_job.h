@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The process of one job: a worker starts it, and ends it by a signal.
+// Runs a job of the cluster in this process, or exports its state. A worker starts one such process
+// per job, and stops it with a signal.
 #pragma once
 
 #include <string>
@@ -8,20 +9,19 @@
 
 namespace quorate::stream {
 
-// Reads an assignment from standard input, which is a socket to the worker: its size, then its
-// bytes. Runs the job and tells the cluster how it ended. The exit code of the process: 0 if the
-// cluster knows.
+// Reads a length-prefixed assignment from standard input, which is a socket to the worker. Runs the
+// job and reports the outcome to the cluster. Returns the exit code, which is 0 if the worker need
+// not report anything.
 [[nodiscard]] int run_assigned_job();
 
-// The state of a job of the cluster as files that any tool reads.
-
+// Options for exporting the state of a job as Parquet files.
 struct ExportOptions {
   std::string job = {};
   std::string savepoint = {};  // its number; empty: the newest checkpoint
-  std::string directory = {};  // is made if it is not there
+  std::string directory = {};  // created if it does not exist
 };
 
-// Writes the script of the job, and a Parquet file for each operator that keeps something.
+// Writes the job's script, and a Parquet file for each stateful operator.
 [[nodiscard]] Status export_job(const WorkerOptions& cluster, const ExportOptions& options);
 
 }  // namespace quorate::stream

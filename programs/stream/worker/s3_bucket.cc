@@ -104,7 +104,7 @@ std::string endpoint() {
   return environment("AWS_ENDPOINT_URL", "https://s3." + region() + ".amazonaws.com");
 }
 
-// host:port of a URL.
+// Returns the host:port of a URL.
 std::string host_of(const std::string& url) {
   const size_t scheme = url.find("://");
   std::string host = scheme == std::string::npos ? url : url.substr(scheme + 3);
@@ -113,7 +113,7 @@ std::string host_of(const std::string& url) {
   return has_port ? host : host + (url.starts_with("http://") ? ":80" : ":443");
 }
 
-// "/bucket/folder/name", encoded.
+// Returns the percent-encoded "/bucket/folder/name" of a URL.
 std::string path_of(const std::string& url) {
   return encoded("/" + url.substr(kScheme.size()), true);
 }

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Bucket: objects of S3, or of a store that speaks its protocol, such as MinIO or Ceph.
+// Bucket: a client for S3 and compatible stores, such as MinIO or Ceph.
 //
-// The environment says, for this as for other tools of AWS, where it is and who asks:
-// AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION (us-east-1) and AWS_ENDPOINT_URL (that of
-// AWS).
+// It is configured by the standard environment variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY,
+// AWS_REGION (default: us-east-1) and AWS_ENDPOINT_URL (default: AWS).
 #pragma once
 
 #include <ctime>
@@ -17,8 +16,8 @@
 
 namespace quorate::stream::s3 {
 
-// The signature of requests to S3, version 4, as AWS documents it: an HMAC over the request, with a
-// key that is derived from the secret, the day, the region and the service.
+// Requests are signed with AWS Signature Version 4: an HMAC over the request, with a key derived
+// from the secret, the date, the region and the service.
 
 struct Credentials {
   std::string key_id;
@@ -28,17 +27,17 @@ struct Credentials {
 
 struct Request {
   std::string_view method;
-  std::string_view host;   // as the header has it
-  std::string_view path;   // encoded
-  std::string_view query;  // encoded, its fields in order
+  std::string_view host;   // the value of the Host header
+  std::string_view path;   // percent-encoded
+  std::string_view query;  // percent-encoded, with sorted fields
   std::string_view body;
 };
 
-// The headers that a request needs, except that of the host.
+// Returns the headers that authenticate a request. The caller adds the Host header.
 [[nodiscard]] std::map<std::string, std::string> signed_headers(const Request& request,
                                                                 const Credentials& credentials,
                                                                 std::time_t now);
-// All but letters, digits and -_.~ as %XX; a slash stays if it may.
+// Percent-encodes all bytes except letters, digits and -_.~, and optionally the slash.
 [[nodiscard]] std::string encoded(std::string_view text, bool keep_slash);
 
 inline constexpr std::string_view kScheme = "s3://";

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// SettledMessages: messages of a queue whose rows a job has, and that may still come again, because
-// a dying process got them. They must not give rows a second time.
+// SettledMessages: queue messages that are already in a complete checkpoint, but may still be
+// redelivered because a dying process received them. They must not produce rows again.
 //
-// No message is on its way for longer than two minutes. But the job sees it only when it reads: so
-// the time in which it waits for a sink, say, does not count.
+// Such a message is redelivered within two minutes. The job only sees it while it is reading, so
+// time spent elsewhere, such as waiting for a sink, does not count.
 #pragma once
 
 #include <algorithm>
@@ -22,12 +22,12 @@ class SettledMessages {
     read_for_ += std::min<Clock::duration>(now - read_at_, kReadMax);
     read_at_ = now;
   }
-  // Harmless if the message is there.
+  // Does nothing if the message is already known.
   void add(const std::string& message, const std::string& receipt) {
     messages_.try_emplace(message, Settled{receipt, read_for_});
   }
   void remove(const std::string& message) { messages_.erase(message); }
-  // Drops those that cannot come any more.
+  // Drops the messages that can no longer be redelivered.
   void forget_old() {
     std::erase_if(messages_,
                   [this](const auto& one) { return read_for_ - one.second.since > kRememberFor; });
@@ -51,7 +51,7 @@ class SettledMessages {
 
   struct Settled {
     std::string receipt;
-    Clock::duration since;  // in the time of reading
+    Clock::duration since;  // value of read_for_ when it was added
   };
 
   std::map<std::string, Settled> messages_;

@@ -49,7 +49,7 @@ uint64_t memory_of(int process) {
   uint64_t resident = 0;
   uint64_t shared = 0;
   if (!(std::ifstream(folder / "statm") >> all >> resident >> shared)) {
-    return 0;  // it has ended
+    return 0;  // the process has exited
   }
   uint64_t bytes =
       (resident - std::min(resident, shared)) * static_cast<uint64_t>(::sysconf(_SC_PAGESIZE));
@@ -74,7 +74,7 @@ void Leftovers::clean(const Jobs& started) {
   for (const auto& [job, submissions] : started) {
     known_[job].insert(submissions.begin(), submissions.end());
   }
-  for (const std::string& name : store_.list(folder_)) {  // with or without the files in them
+  for (const std::string& name : store_.list(folder_)) {  // folders, or for S3 whole paths
     if (const auto job = percent_decode(name.substr(0, name.find('/')))) {
       known_.try_emplace(*job);
     }
@@ -86,13 +86,15 @@ void Leftovers::clean(const Jobs& started) {
 }
 
 void Leftovers::clean(const std::string& job, std::set<std::string>& submissions) {
-  // Before the savepoints are listed: a new one has the place of this checkpoint or of a later one.
+  // Read this before the list of savepoints. A savepoint that is created in between then refers to
+  // this checkpoint or a later one.
   const auto newest = place_of(job, 0);
   const auto status = ask(client_, verbs::Info{job, worker_.pool}).wait();
   if (!newest.ok() || (!status.ok() && status.status().code() != Code::kNotFound)) {
     return;
   }
-  // If the job has begun anew since, its first state may be a later place of the old submission.
+  // If the job was resubmitted meanwhile, it may have started from a later checkpoint of the old
+  // submission. Try again in the next pass.
   const auto still_newest = place_of(job, 0);
   if (!still_newest.ok() || *still_newest != *newest) {
     return;
@@ -117,11 +119,12 @@ void Leftovers::clean(const std::string& job, std::set<std::string>& submissions
   if (!current.empty()) {
     submissions.insert(current);
   } else if (was_known && submissions.empty()) {
-    store_.remove(folder);  // if it is an empty directory
+    store_.remove(folder);  // only succeeds for an empty directory
   }
 }
 
-// A later job may have begun with the state of this one, and savepoints outlive both.
+// Files of an old submission may still be needed: by a job that started from its state, or by a
+// savepoint.
 bool Leftovers::clean_folder(const std::string& folder, const std::set<std::string>& needed) {
   std::vector<std::string> kept;
   for (const std::string& place : needed) {
@@ -147,13 +150,14 @@ Result<std::string> Leftovers::place_of(const std::string& job, uint64_t savepoi
 
 namespace {
 
-// A worker that is silent for so long is lost. Results must flow again two seconds after its death.
+// The cluster considers a worker dead after this much silence. The goal is that results flow again
+// within two seconds.
 constexpr auto kLease = std::chrono::milliseconds(1000);
 constexpr auto kBeatInterval = kLease / 5;
-// Less than a client waits for a node that owes it an answer.
+// Must be shorter than the client's timeout for a response.
 constexpr auto kTakeWait = std::chrono::milliseconds(1000);
 constexpr auto kCleanInterval = std::chrono::seconds(10);
-// A job can exceed its memory by what it allocates in this time.
+// A job can exceed its memory limit by what it allocates in this interval.
 constexpr auto kWeighInterval = std::chrono::milliseconds(100);
 constexpr auto kTick = std::chrono::milliseconds(5);
 
@@ -185,7 +189,7 @@ Result<std::unique_ptr<Worker>> Worker::make(WorkerOptions options) {
     options.memory_bytes = machine_memory() / 5 * 4 / options.slots;
   }
   if (!options.python.empty()) {
-    ::prctl(PR_SET_DUMPABLE, 0);  // so that functions cannot read the token from this memory
+    ::prctl(PR_SET_DUMPABLE, 0);  // stops Python functions from reading our token
   }
   auto client = connect(options);
   RETURN_IF_ERROR(client);
@@ -231,8 +235,8 @@ void Worker::request_jobs() {
     }
   }
   if (!taking_.has_value() && Clock::now() >= take_again_) {
-    // Each call renews the lease. So a worker without a free slot continues to call, but does not
-    // wait for the answer.
+    // Each call renews the lease. So a worker without a free slot keeps calling, but without
+    // blocking.
     const bool is_full = jobs_.size() >= options_.slots;
     const verbs::Take verb = {options_.name, options_.pool, options_.slots,
                               Duration::millis(kLease.count())};
@@ -242,7 +246,7 @@ void Worker::request_jobs() {
 }
 
 Result<Worker::Process> Worker::spawn() {
-  int sockets[2];  // the first one stays here
+  int sockets[2];  // [0] is ours, [1] the child's
   if (::socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, sockets) != 0) {
     return Status(Code::kResourceExhausted, std::strerror(errno));
   }
@@ -251,7 +255,7 @@ Result<Worker::Process> Worker::spawn() {
   ::posix_spawn_file_actions_adddup2(&actions, sockets[1], STDIN_FILENO);
   std::string program = "/proc/self/exe";
   std::string command = "run-assigned-job";
-  char* const words[] = {command.data(), nullptr};  // main() goes by this name
+  char* const words[] = {command.data(), nullptr};  // main() dispatches on this argv[0]
   Process process{.socket = sockets[0]};
   const int error = ::posix_spawn(&process.id, program.c_str(), &actions, nullptr, words, environ);
   ::posix_spawn_file_actions_destroy(&actions);
@@ -275,7 +279,7 @@ Status Worker::start(Assignment assignment) {
   const Result<Process> process = next_.id != 0 ? std::exchange(next_, {}) : spawn();
   RETURN_IF_ERROR(process);
   say("runs " + assignment.job + " with token " + std::to_string(assignment.token));
-  // The nodes that this worker was given may be gone, so the job gets the others too.
+  // Pass all nodes that the client has discovered, since those on the command line may be gone.
   assignment.worker.nodes.clear();
   for (const std::string& node : client_->nodes()) {
     assignment.worker.nodes += (assignment.worker.nodes.empty() ? "" : ",") + node;
@@ -336,7 +340,7 @@ void Worker::beat() {
     if (said.ok()) {
       hear(*said);
     } else if (said.status().code() == Code::kNotFound) {
-      hear({});  // the cluster has lost this worker
+      hear({});  // the cluster considers this worker dead
     }
   }
   const auto now = Clock::now();
@@ -346,8 +350,9 @@ void Worker::beat() {
   }
 }
 
-// The response may be older than what this worker took or returned meanwhile. So a job that is not
-// here counts as lost on the way only after a while.
+// Reconciles the running jobs with the response to a heartbeat. The response may predate jobs that
+// this worker has since taken or returned. So a missing job is only returned after a while, and a
+// job that started after the heartbeat was sent is not killed.
 void Worker::hear(const verbs::Beaten& said) {
   std::set<uint64_t> wanted;
   for (const verbs::Beaten::Job& job : said.jobs) {
@@ -366,7 +371,8 @@ void Worker::hear(const verbs::Beaten& said) {
     if (!wanted.contains(token) && job.since < beat_at_ && !job.is_unwanted) {
       job.is_unwanted = true;
       say(job.assignment.job + " was cancelled, or another worker has it");
-      // A job in Flink does not end with the process that follows it.
+      // A Flink job outlives the process that monitors it, so that process gets SIGTERM and can
+      // stop the job first.
       ::kill(job.process.id, job.assignment.runner.empty() ? SIGKILL : SIGTERM);
     }
   }

@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// Worker: takes jobs from the cluster, and runs each in a process of its own.
+// Worker: takes jobs from the cluster, and runs each in its own process.
 //
 //   STREAM.TAKE   waits for a job while a slot is free
-//   STREAM.BEAT   says that this worker is alive, and hears which jobs it should have
+//   STREAM.BEAT   is the heartbeat; the response lists the jobs that this worker should have
 //
-// A job that the cluster does not name any more is killed: it was cancelled, or another worker has
-// it. One that it names and that is not here gets back to the cluster: a response was lost.
+// A running job that the cluster no longer lists is killed, because it was cancelled or moved to
+// another worker. A listed job that is not running here is returned to the cluster, because a
+// response was lost.
 //
-// A process is started before there is a job for it, because it takes a while to load the engine.
-// Each has a socket to this worker, by which it gets its job and learns that the worker has died.
+// Processes are started ahead of time, because loading the engine takes a while. Each has a socket
+// to the worker, over which it receives its job and notices if the worker dies.
 #pragma once
 
 #include <chrono>
@@ -26,50 +27,48 @@
 
 namespace quorate::stream {
 
-// The memory that jobs may use, and that they use.
-
-// Reads a size such as 512MB or 2GiB. The units are powers of 1024, with or without the i.
+// Parses a size such as 512MB or 2GiB. The units are powers of 1024, with or without the i.
 [[nodiscard]] std::optional<uint64_t> read_memory_size(std::string_view text);
 
-// The memory of this machine, or of its container if that has less.
+// Returns the memory of this machine, or the container's limit if that is lower.
 [[nodiscard]] uint64_t machine_memory();
 
-// The resident memory of a process and its descendants, without files that they have mapped.
+// Returns the resident memory of a process and its descendants, excluding mapped files.
 [[nodiscard]] uint64_t memory_of(int process);
 
-// Leftovers: deletes the checkpoints of jobs that were removed from the cluster, or submitted anew.
+// Leftovers: deletes the checkpoint files of jobs that were removed or resubmitted.
 //
 //   PLACE/pool/job/1797994830335/12-9     the file of a checkpoint; the number is when the job was
 //                                         submitted, in milliseconds since 1970
 //
-// The cluster knows neither the files nor the place that its workers share, and other clusters may
-// keep theirs in the same place. So a worker remembers which jobs there were: only the files of
-// these are deleted when the cluster does not need them any more.
-
+// The cluster does not know these files or their store, and other clusters may use the same store.
+// So a worker remembers the jobs that it has seen in its cluster, and only deletes their files once
+// they are no longer needed.
 class Leftovers {
  public:
-  // The times at which jobs of each name were submitted, as texts.
+  // The submission times of each job name, as decimal strings.
   using Jobs = std::map<std::string, std::set<std::string>>;
 
-  // Both must outlive it.
+  // Both arguments must outlive this object.
   Leftovers(Client& client, const WorkerOptions& worker);
 
-  // Looks once. `started`: jobs that this worker got since the last call. It waits for the cluster
-  // and for the store, so it belongs on a thread of its own.
+  // Runs one cleanup pass. `started` are the jobs that this worker has received since the last
+  // call. It blocks on the cluster and the store, so it should run on its own thread.
   void clean(const Jobs& started);
 
  private:
   void clean(const std::string& job, std::set<std::string>& submissions);
-  // False if some of its files are needed.
+  // Deletes the unneeded files of a folder. Returns false if some are still needed.
   bool clean_folder(const std::string& folder, const std::set<std::string>& needed);
-  // The file of a savepoint, or for 0 of the newest checkpoint; empty: there is none.
+  // Returns the path of a savepoint's file, or of the newest checkpoint's for 0. Returns "" if
+  // there is no file.
   [[nodiscard]] Result<std::string> place_of(const std::string& job, uint64_t savepoint);
 
   Client& client_;
   const WorkerOptions& worker_;
-  const std::string folder_;  // of the pool
+  const std::string folder_;  // the pool's folder in the store
   CheckpointStore store_;
-  Jobs known_;  // that the cluster had, and that may have files
+  Jobs known_;  // jobs that were seen in the cluster and may have files
 };
 
 class Worker {
@@ -77,21 +76,21 @@ class Worker {
   [[nodiscard]] static Result<std::unique_ptr<Worker>> make(WorkerOptions options);
   ~Worker();
 
-  // Runs until SIGTERM or SIGINT; then other workers continue its jobs.
+  // Runs until SIGTERM or SIGINT. Other workers then take over its jobs.
   [[nodiscard]] Status run();
 
  private:
   using Clock = std::chrono::steady_clock;
   struct Process {
-    int id = 0;       // 0: there is none
+    int id = 0;       // process id; 0: none
     int socket = -1;  // its standard input
   };
   struct Running {
     Assignment assignment;
     Process process;
     Clock::time_point since;
-    bool is_unwanted = false;   // it was killed
-    bool is_too_large = false;  // it was killed for its memory
+    bool is_unwanted = false;   // killed because the cluster no longer lists it
+    bool is_too_large = false;  // killed for exceeding its memory limit
   };
 
   Worker(const WorkerOptions& options, std::unique_ptr<Client> client,
@@ -105,32 +104,34 @@ class Worker {
   void request_jobs();
   void beat();
   void hear(const verbs::Beaten& said);
-  // Starts the process of the next job, if there is a free slot.
+  // Starts a spare process for the next job, if there is a free slot.
   void prepare();
   [[nodiscard]] Status start(Assignment assignment);
-  // Deletes the checkpoints of removed jobs, now and then.
+  // Periodically deletes the checkpoints of removed jobs.
   void clean();
-  // Forgets those that have ended, and tells the cluster of those that could not do so themselves.
+  // Reaps the processes that have exited, and reports the failure of those that could not report it
+  // themselves.
   void reap();
-  // Kills the jobs that use more memory than they may, now and then.
+  // Periodically kills the jobs that exceed their memory limit.
   void weigh();
   void kill_all();
 
   const WorkerOptions options_;
   const std::unique_ptr<Client> client_;
-  const std::unique_ptr<Client> waiting_;  // for calls that wait, which hold up those behind them
+  const std::unique_ptr<Client> waiting_;  // for blocking calls, which would delay the heartbeats
   std::optional<wire::Asked<verbs::Take>> taking_;
   std::optional<wire::Asked<verbs::Beat>> beating_;
-  Clock::time_point beat_at_;                      // when the last one was sent
-  Clock::time_point take_again_;                   // not before
-  Process next_;                                   // without a job
-  Clock::time_point prepare_again_;                // not before
-  std::map<uint64_t, Running> jobs_;               // by token
-  std::map<uint64_t, Clock::time_point> missing_;  // since when the cluster names what is not here
-  Clock::time_point weigh_again_;                  // not before
-  Leftovers::Jobs started_;                        // since leftovers_ was last told
+  Clock::time_point beat_at_;         // when the last heartbeat was sent
+  Clock::time_point take_again_;      // earliest time of the next STREAM.TAKE
+  Process next_;                      // the spare process
+  Clock::time_point prepare_again_;   // earliest time to start another spare
+  std::map<uint64_t, Running> jobs_;  // by token
+                                      // by token: since when a listed job has been missing here
+  std::map<uint64_t, Clock::time_point> missing_;
+  Clock::time_point weigh_again_;  // time of the next memory check
+  Leftovers::Jobs started_;        // jobs not yet passed to leftovers_
   Leftovers leftovers_;
-  Clock::time_point clean_again_;  // not before
+  Clock::time_point clean_again_;  // time of the next cleanup
   std::future<void> cleaning_;     // uses leftovers_
 };
 
