@@ -8,7 +8,7 @@ namespace quorate::stream {
 
 Barriers::~Barriers() {
   if (writing_.valid()) {
-    writing_.wait();  // it reads checkpoint_
+    writing_.wait();  // the writer thread uses checkpoint_
   }
 }
 
@@ -28,11 +28,12 @@ void Barriers::begin(Checkpoint checkpoint, Fill fill, Clock::time_point since) 
   begun_ = since;
   writing_ = std::async(std::launch::async, [this, fill = std::move(fill)]() mutable {
     Status status = fill(checkpoint_);
+    // Release the snapshots before the slow write.
     fill = nullptr;
     status = status.ok() ? store_->complete(checkpoint_) : status;
     bytes_ = checkpoint_.bytes.size();
     written_ = Clock::now();
-    checkpoint_ = {};  // here, since it takes a while to free a large state
+    checkpoint_ = {};  // freeing a large state is slow, so do it on this thread
     return status;
   });
   ++costs_.count;

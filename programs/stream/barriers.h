@@ -17,9 +17,9 @@ struct BarrierCosts {
   uint64_t count = 0;
   uint64_t bytes = 0;
   uint64_t bytes_max = 0;
-  std::chrono::nanoseconds pause = {};  // of processing, all together
+  std::chrono::nanoseconds pause = {};  // total time for which processing was paused
   std::chrono::nanoseconds pause_max = {};
-  std::chrono::nanoseconds took = {};  // until they were complete, all together
+  std::chrono::nanoseconds took = {};  // total time from barrier to completion
   std::chrono::nanoseconds took_last = {};
   std::chrono::nanoseconds took_max = {};
 };
@@ -32,25 +32,26 @@ class Barriers {
       : store_(std::move(store)), pause_(pause) {}
   ~Barriers();
 
-  // The newest complete checkpoint; later ones get the numbers behind it.
+  // Returns the newest complete checkpoint. New checkpoints continue its numbering.
   [[nodiscard]] Result<std::optional<Checkpoint>> newest();
 
-  // One checkpoint at a time is on its way. The first one does not wait if there are results.
+  // Returns true if the next checkpoint should begin. Only one is in flight at a time. The first
+  // checkpoint is due as soon as there are results.
   [[nodiscard]] bool is_due(bool has_results) const {
     return !writing_.valid() && (Clock::now() >= next_ || (costs_.count == 0 && has_results));
   }
-  // True if it is due for as long as the pause between two.
+  // Returns true if the next checkpoint has been due for a whole interval.
   [[nodiscard]] bool is_overdue() const { return Clock::now() >= next_ + pause_; }
-  // The name of the next checkpoint, which StateLog completes.
+  // Returns the name of the next checkpoint. StateLog fills in its remaining fields.
   [[nodiscard]] CheckpointName next() const {
     return {.attempt = store_->attempt(), .number = number_ + 1};
   }
-  // Completes the name and the bytes of a checkpoint, on the thread that writes it.
+  // Serializes a checkpoint and finalizes its name. Runs on the writer thread.
   using Fill = std::function<Status(Checkpoint&)>;
-  // `since`: when the job stopped for it.
+  // Starts writing a checkpoint in the background. `since` is when the job paused for it.
   void begin(Checkpoint checkpoint, Fill fill, Clock::time_point since);
-  // True once for each checkpoint that has become complete. With `wait`, this waits for the one
-  // that is on its way, if there is one.
+  // Returns true once for each checkpoint that has completed. With `wait`, it blocks until the
+  // checkpoint in flight, if any, is complete.
   [[nodiscard]] Result<bool> completed(bool wait);
 
   [[nodiscard]] Checkpoints& store() const { return *store_; }
@@ -59,13 +60,13 @@ class Barriers {
  private:
   const std::unique_ptr<Checkpoints> store_;
   const std::chrono::milliseconds pause_;
-  uint64_t number_ = 0;  // of the newest that was begun
+  uint64_t number_ = 0;  // number of the last checkpoint that was begun
   Clock::time_point next_ = Clock::now();
-  Checkpoint checkpoint_;  // the one that is on its way; of the thread that writes it
-  uint64_t bytes_ = 0;     // that it had
+  Checkpoint checkpoint_;  // in flight; owned by the writer thread
+  uint64_t bytes_ = 0;     // its size
   std::future<Status> writing_;
   Clock::time_point begun_;
-  Clock::time_point written_;  // by the thread that writes, before `writing_` is ready
+  Clock::time_point written_;  // set by the writer thread before `writing_` is ready
   BarrierCosts costs_;
 };
 

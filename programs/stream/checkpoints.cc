@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Checkpoints as files of a directory.
+// Checkpoint names, checkpoint files, and the store that keeps them in a local directory.
 #include "programs/stream/checkpoints.h"
 
 #include <fcntl.h>
@@ -25,9 +25,11 @@ namespace {
 constexpr std::string_view kOneMachine = "checkpoint";
 constexpr std::string_view kPart = "-part";
 
+// Returns true if the checkpoint `by` needs `file`.
 bool is_needed(const CheckpointName& file, const CheckpointName& by) {
   const bool is_between = by.first <= file.number && file.number < by.number;
-  // Files that were joined have the number of the last one of them.
+  // A compacted file has the number of the last file that it replaces. Only a file with a full
+  // state can be the base, so the replaced one is not needed.
   const bool begins_it = file.number != by.first || file.first == 0;
   return file == by || (file.is_part && by.first != 0 && is_between && begins_it);
 }
@@ -79,7 +81,8 @@ std::vector<std::string> needless_files(const std::vector<std::string>& files,
     if (!name || name->attempt > attempt) {
       continue;
     }
-    // A draft of an earlier attempt will never be whole. This attempt may be writing its own.
+    // A draft of an earlier attempt will never be finished. The current attempt may still be
+    // writing its own.
     if (is_draft ? name->attempt < attempt
                  : std::none_of(needing.begin(), needing.end(), needs_it)) {
       needless.push_back(text);
@@ -152,6 +155,7 @@ Status write_checkpoint_file(const std::string& path, std::string_view bytes) {
   if (::rename(draft.c_str(), path.c_str()) != 0) {
     return failed(path);
   }
+  // Sync the directory too, so that the rename is durable.
   const std::string folder = std::filesystem::path(path).parent_path();
   const int directory = ::open(folder.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
   return directory < 0 ? failed(folder) : write_and_close(directory, folder, {}, {});
@@ -171,11 +175,11 @@ namespace {
 
 class CheckpointDirectory final : public Checkpoints {
  public:
-  // `lock`: a descriptor that holds others off.
+  // `lock` is the descriptor that holds the flock() on the directory.
   CheckpointDirectory(std::string path, int lock) : path_(std::move(path)), lock_(lock) {}
   ~CheckpointDirectory() override { ::close(lock_); }
 
-  // Before the first write: nobody will finish the drafts of a process that died.
+  // Removes the unfinished files of a previous process. Call it before the first write.
   void remove_drafts() {
     for (const std::string& file : files()) {
       if (file.ends_with(kDraft)) {
@@ -208,7 +212,7 @@ class CheckpointDirectory final : public Checkpoints {
 
   Status complete(const Checkpoint& checkpoint) override {
     RETURN_IF_ERROR(write_checkpoint_file(path_ + "/" + checkpoint.name.text(), checkpoint.bytes));
-    // The one before stays, in case this one gets damaged.
+    // Keep the previous checkpoint too, in case the new one gets corrupted.
     std::vector<std::string> kept;
     const auto names = complete_ones();
     for (auto name = names.rbegin(); name != names.rend() && kept.size() < 2; ++name) {
@@ -236,7 +240,7 @@ class CheckpointDirectory final : public Checkpoints {
     }
     return files;
   }
-  // By number.
+  // Returns the complete checkpoints by number.
   [[nodiscard]] std::map<uint64_t, CheckpointName> complete_ones() const {
     std::map<uint64_t, CheckpointName> names;
     for (const std::string& file : files()) {

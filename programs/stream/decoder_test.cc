@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of reading JSON. Most lines use a fast path (json_rows.h), the others the JSON functions of
+// Tests of reading JSON. Most lines use a fast path (json.h), the others the JSON functions of
 // SQL, and both must have the same results.
 #include "programs/stream/connectors/decoder.h"
 

@@ -61,7 +61,7 @@ Status Feed::read() {
   const bool waits = !source_->is_ready();
   const Clock::time_point begin = Clock::now();
   Clock::duration delivered = {};
-  bool is_of_query = false;  // the error, which names its place then
+  bool is_of_query = false;  // a query's error already has a position
   const auto more = source_->read([&](Batch& rows) {
     rows_ += rows.rows();
     const Clock::time_point since = Clock::now();
@@ -73,6 +73,8 @@ Status Feed::read() {
   RETURN_IF_ERROR(is_of_query ? more.status() : error_of(table_, more.status()));
   work_ += waits ? Clock::duration() : Clock::now() - begin - delivered;
   RETURN_IF_ERROR(push_skipped());
+  // The watermark can also advance without rows: at the end of input, with the clock, or up to the
+  // limit that the source reports. A limit of kEndOfTime only means that the source sets none.
   const Time limit = !*more           ? kernel::kEndOfTime
                      : goes_by_clock_ ? arrival_time()
                                       : source_->limit();
@@ -113,8 +115,8 @@ Status Feed::push_skipped() {
   return Status::success();
 }
 
-// Time advances between two rows where a window may end there, and otherwise after the batch: so
-// the same rows are late however the input was cut into batches.
+// Splits the batch wherever a window may end, and advances the watermark there and after the last
+// row. So the same rows are late however the input was divided into batches.
 Status Feed::deliver(Batch& rows) {
   const std::vector<Time> watermarks = rows.times(columns_);
   const Time limit = goes_by_clock_ ? kernel::kEndOfTime : source_->limit();
@@ -128,7 +130,7 @@ Status Feed::deliver(Batch& rows) {
     return grain_ > 0 && to > from &&
            (from == kernel::kBeginOfTime || grain_of(to, grain_) != grain_of(from, grain_));
   };
-  // No window ends within most batches, and they save two divisions for each row.
+  // Fast path: usually no window ends within a batch. This saves two divisions per row.
   if (!watermarks.empty() && !may_end(time_, newest)) {
     const Time time = std::max(time_, newest);
     RETURN_IF_ERROR(push(rows));
@@ -170,7 +172,8 @@ Status Feed::push_late(Batch& rows) {
   return Status::success();
 }
 
-// True if the last window that the time is in has ended.
+// Returns true if, for any window of the queries, the last instance that contains `time` has
+// closed.
 bool Feed::is_late(Time time) const {
   if (time_ == kernel::kBeginOfTime || time == kernel::kBeginOfTime) {
     return false;

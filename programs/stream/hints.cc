@@ -8,8 +8,8 @@ namespace quorate::stream {
 namespace {
 
 struct Hint {
-  std::string_view word;  // at which the parser stops
-  std::string_view line;  // the line has this text
+  std::string_view word;  // the token at which the parser fails
+  std::string_view line;  // text that the failing line must contain
   std::string_view text;
 };
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Hints for people who know the SQL of another stream processor.
+// Hints for users who write the SQL dialect of another stream processor.
 #pragma once
 
 #include <string>
@@ -7,7 +7,8 @@
 
 namespace quorate::stream {
 
-// How to say here what the other dialect says at the place of this syntax error; empty if unknown.
+// Given a syntax error, suggests how to write the construct in our dialect. Returns "" if there is
+// no suggestion.
 [[nodiscard]] std::string hint_for(std::string_view error);
 
 }  // namespace quorate::stream

@@ -25,12 +25,13 @@ namespace {
 
 using Kind = kernel::Statement::Kind;
 
-// Rows that wait must not wait for much longer because a window closes.
+// After each step of closing a window, the job reads input for this many times the duration of the
+// step. That limits the latency that a closing window adds.
 constexpr int kRestPerCatchUp = 4;
 
 constexpr const char* kAtTheEnd = "when the input ends";
 
-// Says what a node waits for before it gives rows; empty if it does not.
+// Describes what a node waits for before it emits rows. Returns "" if it does not wait.
 std::string waits_for(const kernel::Node& node) {
   const bool gathers =
       node.kind == kernel::Node::Kind::kAggregate || node.kind == kernel::Node::Kind::kQuery;
@@ -46,8 +47,7 @@ std::string waits_for(const kernel::Node& node) {
 
 bool waits_for_end(const kernel::Node& node) { return waits_for(node) == kAtTheEnd; }
 
-// Returns this node, or one whose rows reach it, for which `is_wanted` is true. Null: there is
-// none.
+// Returns this node or an upstream node for which `is_wanted` is true, or null.
 const kernel::Node* find_upstream(const kernel::Plan& plan, const kernel::Node& node,
                                   const std::function<bool(const kernel::Node&)>& is_wanted) {
   const kernel::Node* found = is_wanted(node) ? &node : nullptr;
@@ -57,8 +57,9 @@ const kernel::Node* find_upstream(const kernel::Plan& plan, const kernel::Node& 
   return found;
 }
 
-// The windows for which rows can be late. Behind the node that merges or expands its panes, a
-// sliding window looks like a tumbling one, but it still ends after each slide.
+// Returns the windows for which rows can be late. Downstream of the node that merges or expands its
+// panes, a sliding window looks like a tumbling one. It still ends after each slide, so the
+// upstream window is returned.
 std::vector<kernel::Window> timed_windows(const kernel::Plan& plan) {
   std::vector<kernel::Window> windows;
   for (const kernel::Node& node : plan.nodes) {
@@ -79,8 +80,8 @@ std::vector<kernel::Window> timed_windows(const kernel::Plan& plan) {
 
 constexpr std::string_view kStandardInput = "standard input";
 
-// The file that the table reads or writes, or the standard input. Empty: another connector, or a
-// device.
+// Returns the canonical path of the table's file, or kStandardInput. Returns "" for devices and
+// other connectors.
 std::string place_of(const kernel::Table& table) {
   const std::string connector = option(table, "connector");
   if (connector != "file") {
@@ -89,7 +90,7 @@ std::string place_of(const kernel::Table& table) {
   std::error_code ignored;
   auto path = std::filesystem::weakly_canonical(
       std::filesystem::absolute(option(table, "path"), ignored), ignored);
-  // A link to a file that is not there yet.
+  // weakly_canonical() does not follow a symlink whose target does not exist yet.
   for (int left = 40; left > 0 && std::filesystem::is_symlink(path, ignored); --left) {
     path = std::filesystem::weakly_canonical(
         path.parent_path() / std::filesystem::read_symlink(path, ignored), ignored);
@@ -186,8 +187,8 @@ Status Job::check(const kernel::Statement& statement) const {
   return check_place(statement.table);
 }
 
-// Fails if the tables of a query share what only one can have. Standard input gives its rows once.
-// A file that is written is empty for those who read it, and two writers replace each other's rows.
+// Fails if two tables conflict over a resource. Standard input can only be read once. A file that
+// is being written is truncated for its readers, and two writers would overwrite each other's rows.
 Status Job::claim(const kernel::Statement& query) {
   if (query.kind != Kind::kQuery) {
     return Status::success();
@@ -208,6 +209,7 @@ Status Job::claim(const kernel::Statement& query) {
     if (place.empty()) {
       continue;
     }
+    // Different paths may be hard links to the same file.
     const auto linked = std::ranges::find_if(claims_, [&place](const auto& known) {
       std::error_code ignored;
       return std::filesystem::equivalent(known.first, place, ignored);
@@ -224,7 +226,7 @@ Status Job::claim(const kernel::Statement& query) {
   return Status::success();
 }
 
-// Fails if the table cannot be reached from here.
+// Fails if the table is not accessible where this job runs.
 Status Job::check_place(const kernel::Table& table) const {
   if (is_in_cluster(table) && cluster_ == nullptr && output_ != Output::kRefused) {
     return Status(Code::kInvalidArgument,
@@ -259,13 +261,13 @@ Result<std::unique_ptr<Sink>> Job::make_sink(const kernel::Statement& query, boo
   if (table.rotate > 0) {
     return open_rotating_sink(*engine_, table, columns, attempt);
   }
-  auto output = open_output(table, is_resumed || share_, attempt);  // a part writes nothing
+  auto output = open_output(table, is_resumed || share_, attempt);  // readers write nothing
   RETURN_IF_ERROR(output);
   return make_line_sink(*engine_, columns, option(table, "format") == "csv",
                         option(table, "header") != "false" && !share_, std::move(*output));
 }
 
-// Two sinks of one table would write over each other.
+// All queries into a table share one sink, because two sinks would overwrite each other.
 Result<std::shared_ptr<Sink>> Job::sink_of(const kernel::Statement& query, bool is_resumed) {
   const auto known = std::find_if(running_.begin(), running_.end(), [&query](const Running& one) {
     return !query.target.empty() && one.statement->target == query.target;
@@ -309,11 +311,11 @@ Status Job::open_feeds() {
                                        : open_source(*engine_, table);
     RETURN_IF_ERROR(error_of(name, source.status()));
     if (share_ && !(*source)->divide(*share_) && !share_->has(number++)) {
-      continue;  // another part reads all of it
+      continue;  // the source cannot be split, and another reader owns it
     }
     feed.open(std::move(*source), table);
     if (barriers_ || share_) {
-      // Fails now if these rows cannot be read again.
+      // Fail early if the source cannot be replayed from a checkpoint.
       RETURN_IF_ERROR(error_of(name, feed.save().status()));
     }
   }
@@ -376,9 +378,9 @@ Status Job::read_all() {
   }
 }
 
-// Returns the feed with rows that is furthest behind, because it delays the windows of the others.
-// Feeds without event time take turns with that one. If none has rows, all take turns: a source
-// notices only when it is read that time goes on.
+// Returns the ready feed with the lowest watermark, because it holds back the windows of the
+// others. Feeds without event time alternate with it. If no feed is ready, all are read
+// round-robin, because a source only advances its watermark when it is read.
 Feed* Job::next_feed() {
   Time slowest = kernel::kEndOfTime;
   for (const auto& [name, feed] : feeds_) {
@@ -462,7 +464,8 @@ Status Job::flush() {
   return Status::success();
 }
 
-// Shows the result that the query would have if the input ended now: a copy of it is told so.
+// Shows the result that the query would have if the input ended now, by signalling the end of input
+// to a copy of the graph.
 Status Job::preview(Running& query) {
   const auto& nodes = query.plan->nodes;
   if (std::none_of(nodes.begin(), nodes.end(), waits_for_end) || query.plan->is_updating()) {
@@ -569,7 +572,8 @@ std::vector<std::string> Job::notes() const {
     if (feed.skipped() > 0) {
       notes.push_back(std::to_string(feed.skipped()) + " lines of " + name + " could not be read");
     }
-    if (!is_resumed_ && feed.has_source() && feed.rows() > 0) {  // otherwise earlier lines count
+    // the lines before a restart are unknown
+    if (!is_resumed_ && feed.has_source() && feed.rows() > 0) {
       for (const std::string& column : feed.source().missing_columns()) {
         notes.push_back("the column " + column + " of " + name +
                         " is always NULL, because no line has such a field");
@@ -598,17 +602,17 @@ uint64_t Job::rows_read() const {
   return rows;
 }
 
-// The checkpoints of a job. Their bytes:
+// The format of a checkpoint:
 //
 //   version u8, engine
-//   number of sources, of each: table, its shape, Feed::save()
-//   number of queries, of each: target, its shape, Sink::seal()
+//   number of sources, for each: table, its shape, Feed::save()
+//   number of queries, for each: target, its shape, Sink::seal()
 //   StateLog::add(), whose states are Graph::save() of each query
 //
-// A shape is a text that defines the meaning of the state. A job with another script can continue
-// from the checkpoint if the common parts of both have the same shape.
+// A shape is a text that describes the meaning of the state. A modified script can resume from the
+// checkpoint if the tables and queries that both scripts have in common have the same shapes.
 
-// Views of the bytes.
+// The fields are views into the checkpoint's bytes.
 struct Job::Image {
   struct Source {
     std::string_view table;
@@ -649,7 +653,7 @@ std::string shape_of(const kernel::Table& table) {
   return text + "by " + table.event_time;
 }
 
-// True if an operator keeps something between two batches.
+// Returns true if the node counts as stateful when shapes are compared.
 bool keeps_state(const kernel::Node& node) {
   switch (node.kind) {
     case kernel::Node::Kind::kSource:
@@ -663,7 +667,7 @@ bool keeps_state(const kernel::Node& node) {
   }
 }
 
-// Empty: the query keeps no state, so that it may change at will.
+// Returns "" for a stateless query, which may therefore change freely.
 std::string shape_of(const kernel::Plan& plan) {
   std::string text;
   for (const kernel::Node& node : plan.nodes) {
@@ -707,7 +711,8 @@ Result<Job::Image> Job::Image::read(std::string_view bytes) {
   return image;
 }
 
-// Notes what belongs to the checkpoint. Its state is written while the job goes on.
+// Captures everything that belongs to the checkpoint. The returned function serializes the state
+// while the job continues.
 Result<Barriers::Fill> Job::save() {
   std::string bytes;
   Writer writer(bytes);
@@ -750,7 +755,7 @@ Result<Barriers::Fill> Job::save() {
   });
 }
 
-// New tables and queries of the script begin now. The state of those that are gone is dropped.
+// Tables and queries that are new in the script start empty. The state of removed ones is dropped.
 Status Job::restore(const Checkpoint& checkpoint) {
   const auto image = Image::read(checkpoint.bytes);
   RETURN_IF_ERROR(image);
@@ -799,13 +804,16 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const Image& image) {
     RETURN_IF_ERROR(found);
     restored.push_back(*found);
     if (*found != nullptr) {
-      // Without a state there may still be another plan, whose times would not fit.
+      // A stateless query may have a different plan now, so its saved watermarks are not restored.
       RETURN_IF_ERROR(query.shape.empty() ? Status::success() : (*found)->graph->restore(of_query));
       RETURN_IF_ERROR((*found)->sink->resume(query.rows));
+      // The previous process may have died before it wrote these rows. Writing them again is
+      // idempotent.
       RETURN_IF_ERROR((*found)->at_sink((*found)->sink->put_out(query.rows)));
     }
   }
-  // Another script, or another job, begins with a whole state of its own.
+  // If the queries have changed or the checkpoint is another job's, the next checkpoint must be a
+  // full one.
   const bool is_same =
       std::equal(running_.begin(), running_.end(), restored.begin(), restored.end(),
                  [](const Running& one, const Running* old) { return &one == old; });
@@ -813,13 +821,15 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const Image& image) {
     log_ = StateLog();
     return Status::success();
   }
+  // Restored state counts as changed. Discard these changes, since the existing files have them.
   for (const Running& query : running_) {
     RETURN_IF_ERROR(query.graph->save(Scope::kNothing));
   }
   return Status::success();
 }
 
-// The query that continues the one of this target and shape; none if the target is not in use now.
+// Returns the running query that continues the saved one with this target and shape. Returns null
+// if no query writes to the target any more, and fails if the shape has changed.
 Result<const Job::Running*> Job::find_query(std::string_view target, std::string_view shape,
                                             const std::vector<const Running*>& restored) const {
   bool has_target = false;
@@ -842,7 +852,7 @@ Result<const Job::Running*> Job::find_query(std::string_view target, std::string
 }
 
 Status Job::export_state(const Checkpoint& checkpoint, const std::string& directory) {
-  parts_ = 2;  // so that no source is opened here
+  parts_ = 2;  // keeps start() from opening the sources
   RETURN_IF_ERROR(start(true));
   RETURN_IF_ERROR(restore(checkpoint));
   for (const Running& query : running_) {
@@ -873,8 +883,9 @@ Status Job::publish() {
   return Status::success();
 }
 
-// REQUIRES: no checkpoint is on its way, which would change the log. If this fails, it is tried
-// again after the next checkpoint, and in the end the whole state is written at once.
+// A failed compaction is retried after the next checkpoint. If it keeps failing, StateLog
+// eventually asks for a full checkpoint. REQUIRES: no checkpoint is in flight, since it would
+// modify log_.
 void Job::join_files() {
   if (joining_.valid()) {
     if (joining_.wait_for(std::chrono::seconds(0)) != std::future_status::ready) {
@@ -891,7 +902,7 @@ void Job::join_files() {
 
 Result<Job::Joined> Job::join(const std::vector<CheckpointName>& files) const {
   std::vector<std::string> states;
-  std::string head;  // of the last file, so that the new one is a checkpoint like that
+  std::string head;  // from the last file, so that the result is the same checkpoint
   for (const CheckpointName& file : files) {
     const auto bytes = barriers_->store().read(file.text());
     RETURN_IF_ERROR(bytes);
@@ -917,12 +928,13 @@ Result<Job::Joined> Job::join(const std::vector<CheckpointName>& files) const {
   return Joined{name, state.size()};
 }
 
-// Between two batches: nothing is on its way between the operators. The last barrier waits until
-// all output is out.
+// Publishes a completed checkpoint, and begins the next one if it is due. Called between two
+// batches, when no rows are in flight. The last barrier blocks until all output is written.
 Status Job::barrier(bool is_last) {
   const size_t held = held_bytes();
   const bool is_full = held > barriers_->store().held_bytes_max();
   const auto begin = Barriers::Clock::now();
+  // Backpressure: if the sinks buffer too much, block until the checkpoint in flight is complete.
   const auto completed = barriers_->completed(is_last || is_full);
   RETURN_IF_ERROR(completed);
   if (*completed) {
@@ -936,7 +948,7 @@ Status Job::barrier(bool is_last) {
     return one.graph->delays_barrier();
   });
   if (must_wait && !is_last && !is_full && !barriers_->is_overdue()) {
-    return Status::success();  // rows pass meanwhile
+    return Status::success();  // keep processing rows instead of waiting for an operator's thread
   }
   RETURN_IF_ERROR(update(true));
   const auto since = Barriers::Clock::now();
@@ -961,15 +973,17 @@ Status Job::barrier(bool is_last) {
   return publish();
 }
 
-// A job that reads its sources in parts (parts.h).
+// Parallel reading (parts.h).
 namespace {
 
-// How often the job takes what the parts have. To take it costs each of them about a millisecond.
+// How often the job collects the state of its readers. Each collection costs a reader about a
+// millisecond.
 constexpr auto kRound = std::chrono::milliseconds(20);
-// A part reads no further ahead of the job, which may wait for a sink.
+// Backpressure: a reader gets at most this far ahead of the job, which may be blocked by a sink.
 constexpr uint64_t kRowsAheadMax = 1'000'000;
 
-// How far all parts are. Those that have been silent for a while do not count, unless all have.
+// Returns the lowest watermark of all readers. Idle readers are ignored. If all are idle, the
+// highest watermark is returned.
 Time time_of(const std::vector<PartialResult>& partials, const std::string& table) {
   Time slowest = kernel::kEndOfTime;
   Time latest = kernel::kBeginOfTime;
@@ -988,7 +1002,7 @@ Time time_of(const std::vector<PartialResult>& partials, const std::string& tabl
 
 }  // namespace
 
-// Runs on the thread of the part; the job outlives it.
+// Runs on a reader thread. The main job outlives it.
 class Job::Copy final : public Part {
  public:
   static Result<std::unique_ptr<Part>> make(const Job& whole, const Share& share) {
@@ -1052,8 +1066,8 @@ class Job::Copy final : public Part {
   }
 
  private:
-  // REQUIRES: all operators are empty, so that no window closes. Only the job itself may come to
-  // the end of time, at which a query may give a row for no rows.
+  // Only the main job may reach kEndOfTime, because a query may then emit a row even without input.
+  // REQUIRES: all operators are empty, so that no window closes.
   static Status tell(Feed& feed, Time time) {
     return time == kernel::kEndOfTime ? Status::success() : feed.advance(time);
   }
@@ -1071,14 +1085,15 @@ class Job::Copy final : public Part {
   }
 
   const std::unique_ptr<Job> job_;
-  const size_t held_max_;                 // rows for the sinks that wait here
-  uint64_t taken_ = 0;                    // rows that the job has
-  std::map<std::string, uint64_t> rows_;  // likewise, by table
+  const size_t held_max_;                 // limit for the bytes that this reader's sinks buffer
+  uint64_t taken_ = 0;                    // rows read at the last collect()
+  std::map<std::string, uint64_t> rows_;  // the same, by table
 };
 
 Status Job::read_in_parts() {
-  // A checkpoint of a job with one thread may hold a window that is closing. The operators behind
-  // it have not been told the time yet, and merge() gives them that of the parts.
+  // A checkpoint of a single-threaded run may hold a window that is closing. Finish it first: its
+  // downstream operators have not seen the watermark yet, and merge() would give them that of the
+  // readers.
   RETURN_IF_ERROR(catch_up(nullptr));
   Order order;
   for (const auto& [name, feed] : feeds_) {
@@ -1129,7 +1144,8 @@ Status Job::merge(const std::vector<PartialResult>& partials) {
   return Status::success();
 }
 
-// Closes windows up to the times that the parts have been told, and finds the next ones.
+// Closes windows up to the watermarks that the readers already know, and computes the next
+// watermarks to announce.
 Status Job::tell_time(const std::vector<PartialResult>& partials, Order& order) {
   for (auto& [name, feed] : feeds_) {
     const Time reached = time_of(partials, name);
@@ -1140,21 +1156,22 @@ Status Job::tell_time(const std::vector<PartialResult>& partials, Order& order) 
       RETURN_IF_ERROR(feed.advance(told));
       told = std::max(told, reached);
     }
-    // Without checkpoints, nobody goes back to what the job has.
+    // Without checkpoints, input is never replayed, so everything that was collected can be
+    // released.
     order.released.at(name) = barriers_ ? feed.take_released() : feed.positions();
   }
   return Status::success();
 }
 
-// The part of a job that deals with results that update: their sinks and their rounds
-// (operators/rounds.h). The check of its memory comes with these rounds.
+// Updating results: their sinks and their rounds (operators/rounds.h). The memory limit is checked
+// along with the rounds.
 namespace {
 
-// Rounds follow each other like this while the source has rows all the time. With checkpoints, rows
-// leave only with those, and each has a round before it.
+// The interval between rounds while input keeps arriving. With checkpoints it can be longer: rows
+// are only written at a checkpoint, and each checkpoint is preceded by a round.
 constexpr auto kUpdatePause = std::chrono::milliseconds(100);
 constexpr auto kUpdatePauseWithCheckpoints = std::chrono::seconds(1);
-// A slow round makes the next one wait, so that it has more rows for its cost.
+// A slow round delays the next one, so that its cost is spread over more rows.
 constexpr int kRestPerUpdate = 2;
 constexpr auto kMemoryPause = std::chrono::milliseconds(50);
 
@@ -1175,7 +1192,8 @@ std::string megabytes(uint64_t bytes) { return std::to_string(bytes / 1'000'000)
 
 }  // namespace
 
-// A query whose rows update must have its table alone: it would delete the rows of others.
+// An updating query must be the only writer of its table, since it could delete the rows of other
+// queries.
 Status Job::prepare(kernel::Statement& statement) const {
   const bool is_updating = statement.plan.is_updating();
   const auto& columns = statement.plan.columns;
@@ -1209,7 +1227,8 @@ Status Job::update(bool is_seen) {
                                    [](const Running& one) { return one.graph->is_full(); });
   const bool has_rested = rest >= kRestPerUpdate * update_took_;
   const bool is_due = rest >= (barriers_ ? kUpdatePauseWithCheckpoints : kUpdatePause);
-  // Without checkpoints, the job is about to wait for rows, perhaps for ever.
+  // Without checkpoints, `is_seen` forces a round, because the job is about to block on input,
+  // possibly forever.
   if (!is_full && !(is_seen && !barriers_) && !(has_rested && (is_seen || is_due))) {
     return Status::success();
   }
@@ -1227,7 +1246,8 @@ bool Job::is_done() const {
   });
 }
 
-// DuckDB counts only a part of the state, and moves some of it to disk instead of failing.
+// DuckDB's own limit is not enough: it counts only part of the state, and spills some of it to disk
+// instead of failing.
 Status Job::check_memory() {
   const auto now = std::chrono::steady_clock::now();
   if (now - memory_checked_ < kMemoryPause) {
@@ -1267,10 +1287,10 @@ Status Job::blame_memory(const Status& status) const {
       megabytes(max) + ". " + std::string(advice_for(*node)) + ", or raise the limit"));
 }
 
-// The report of a job about itself, which goes with its checkpoints (load.h).
+// The load report that is attached to checkpoints (load.h).
 namespace {
 
-// A topic may have thousands, and the report is part of an entry in the log of the cluster.
+// A topic may have thousands of partitions, and the report is stored in a Raft log entry.
 constexpr size_t kPartitionsShown = 50;
 
 }  // namespace

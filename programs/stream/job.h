@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Job: scripts of SQL, running on this thread from their sources to their sinks.
+// Job: runs SQL scripts from their sources to their sinks, on the calling thread.
 #pragma once
 
 #include <chrono>
@@ -26,62 +26,68 @@
 namespace quorate::stream {
 
 struct Script {
-  std::string name;  // what errors call it
+  std::string name;  // used in error messages
   std::string text;
 };
 
-// Allowance: what the owner of this machine lets a job use.
+// Allowance: the resources that the owner of this machine grants to a job.
 struct Allowance {
-  std::string python = {};    // the interpreter for functions; empty: they cannot run
-  uint64_t memory_bytes = 0;  // for the state; 0: most of the machine
+  std::string python = {};    // Python interpreter; empty: Python functions are disabled
+  uint64_t memory_bytes = 0;  // limit for state; 0: most of the machine's memory
 };
 
 class Job {
  public:
-  // The place for rows of queries without INSERT. Refused: there is nobody to see them.
-  // Validated: the job will not run, and is planned as if no table had an end.
+  // Where the rows of queries without INSERT go. kRefused rejects such queries, because a job in a
+  // cluster has no standard output. With kValidated, the job will not run, and is planned as if all
+  // tables were unbounded.
   enum class Output { kLines, kTable, kNowhere, kRefused, kValidated };
 
-  // Later scripts see the tables of earlier ones. The cluster has the tables whose rows are there;
-  // it must outlive the job. Without an engine, the job opens one, which takes some 30 ms.
+  // Plans the scripts. Later scripts can use the tables of earlier ones. `cluster` provides the
+  // tables that are stored in Quorate, and must outlive the job. If `engine` is null, the job opens
+  // one, which takes about 30 ms.
   [[nodiscard]] static Result<std::unique_ptr<Job>> make(
       const std::vector<Script>& scripts, Output output, Cluster* cluster = nullptr,
       std::unique_ptr<kernel::Engine> engine = nullptr, const Allowance& allowance = {});
 
-  // Before run(): read the sources on so many threads (parts.h). One: on that of the job.
+  // Sets the number of reader threads (parts.h). With 1, the job reads on its own thread. Call it
+  // before run().
   void divide(size_t parts) { parts_ = parts; }
-  // Before run(): take checkpoints, and begin with the newest one. `pause`: from one to the next.
+  // Enables checkpoints at the interval `pause`, and makes the job resume from the newest one. Call
+  // it before run().
   void keep(std::unique_ptr<Checkpoints> checkpoints, std::chrono::milliseconds pause) {
     barriers_.emplace(std::move(checkpoints), pause);
   }
   // Runs until all sources have ended.
   [[nodiscard]] Status run();
-  // Instead of run(): writes the state of a checkpoint into Parquet files of the directory, one for
-  // each operator that keeps something.
+  // Writes the state of a checkpoint to Parquet files in the directory, one per stateful operator.
+  // Call it instead of run().
   [[nodiscard]] Status export_state(const Checkpoint& checkpoint, const std::string& directory);
-  // For people: what each query does with a row.
+  // Describes the operators of each query.
   [[nodiscard]] std::string explain() const;
-  // Says why queries cannot run for ever, or again from a checkpoint, one line each.
+  // Returns one line for each reason why a query cannot run indefinitely or resume from a
+  // checkpoint.
   [[nodiscard]] std::vector<std::string> objections() const;
-  // Names the queries that will never give a row, one line each, because they wait for the end of a
-  // source that has none.
+  // Returns one line for each query that will never emit a row, because it waits for the end of an
+  // unbounded source.
   [[nodiscard]] std::vector<std::string> silent_queries() const;
-  // Notes for the user at the end, one line each: late and skipped rows.
+  // Returns the warnings to print when the job ends, such as the counts of late and skipped rows.
   [[nodiscard]] std::vector<std::string> notes() const;
   [[nodiscard]] Losses losses() const;
   [[nodiscard]] uint64_t rows_read() const;
-  // The sum of all sources; nothing with more than one thread.
+  // Returns the summed statistics of all generator sources. They are empty for a parallel job.
   [[nodiscard]] Making making() const;
-  // None unless keep() was called.
+  // The costs are zero unless keep() was called.
   [[nodiscard]] BarrierCosts barrier_costs() const {
     return barriers_ ? barriers_->costs() : BarrierCosts();
   }
 
  private:
-  class Copy;    // a part of this job
-  struct Image;  // what a checkpoint holds
+  class Copy;    // the copy of this job that a reader thread runs
+  struct Image;  // a parsed checkpoint
   struct Running {
-    // Errors of the graph name the query, and those of the sink its table.
+    // Errors of the graph are prefixed with the query's position, and those of the sink with its
+    // table.
     [[nodiscard]] Status at(const Status& status) const {
       return kernel::error_at(statement->place, status);
     }
@@ -91,17 +97,17 @@ class Job {
 
     const kernel::Statement* statement = nullptr;
     const kernel::Plan* plan = nullptr;
-    std::shared_ptr<Sink> sink;  // one for all queries into a table
+    std::shared_ptr<Sink> sink;  // shared by all queries that write to the same table
     std::unique_ptr<Graph> graph;
   };
 
-  struct Claim {  // of a file, or of the standard input
+  struct Claim {  // a table's use of a file or of standard input
     std::string table;
     bool writes = false;
     bool operator==(const Claim&) const = default;
   };
   [[nodiscard]] Status check(const kernel::Statement& statement) const;
-  // Says why the query waits for ever; empty if it does not.
+  // Explains why the query will never emit a row. Returns "" if it can emit rows.
   [[nodiscard]] std::string silence_of(const kernel::Statement& query) const;
   [[nodiscard]] Status check_place(const kernel::Table& table) const;
   [[nodiscard]] Status claim(const kernel::Statement& query);
@@ -118,23 +124,25 @@ class Job {
   [[nodiscard]] size_t held_bytes() const;  // by all sinks
   [[nodiscard]] Status finish();
   [[nodiscard]] Status flush_deferred();
-  // Does a part of the work that the operators have put off, and more while the source has no rows.
-  // All of it if there is no source.
+  // Continues closing windows: one step if the source has rows available, and otherwise until it
+  // has. With a null source, it finishes all steps.
   [[nodiscard]] Status catch_up(const Source* source);
   [[nodiscard]] Status flush();
   [[nodiscard]] Status preview(Running& query);
 
   // Rounds.
   [[nodiscard]] Status prepare(kernel::Statement& statement) const;
-  // Lets results that update have a round if it is time. `is_seen`: its rows would leave right now.
+  // Runs a round for updating results if one is due. `is_seen` means that the output would be
+  // written immediately.
   [[nodiscard]] Status update(bool is_seen);
   // True if all queries have reached their LIMIT.
   [[nodiscard]] bool is_done() const;
   [[nodiscard]] Status check_memory();
-  // If the status says that memory ran out: the same with the operator that needs the most.
+  // If the status is an out-of-memory error, adds the operator that uses the most memory to its
+  // message.
   [[nodiscard]] Status blame_memory(const Status& status) const;
 
-  // Parts.
+  // Parallel readers.
   [[nodiscard]] Status read_in_parts();
   [[nodiscard]] Status merge(const std::vector<PartialResult>& partials);
   [[nodiscard]] Status tell_time(const std::vector<PartialResult>& partials, Order& order);
@@ -143,14 +151,14 @@ class Job {
   [[nodiscard]] Status barrier(bool is_last);
   [[nodiscard]] Result<Barriers::Fill> save();
   [[nodiscard]] Status restore(const Checkpoint& checkpoint);
-  // Hands on what the checkpoint that has become complete holds for others: rows for the sinks, and
-  // the places before which the sources need not go back.
+  // Acts on a completed checkpoint: the sinks write its rows, and the sources release the input
+  // before its positions.
   [[nodiscard]] Status publish();
-  // Joins the files of the state on another thread, when they are many.
+  // Compacts the state files on another thread once they hold too many changes.
   void join_files();
   struct Joined {
     CheckpointName name;
-    size_t bytes = 0;  // of state
+    size_t bytes = 0;  // size of the compacted state
   };
   [[nodiscard]] Result<Joined> join(const std::vector<CheckpointName>& files) const;
   [[nodiscard]] Status restore_queries(const Checkpoint& checkpoint, const Image& image);
@@ -160,35 +168,36 @@ class Job {
 
   // Load.
   [[nodiscard]] Load load();
-  // The work of this thread since the last call, by step.
+  // Returns the work of this thread since the last call, by step.
   [[nodiscard]] std::vector<Work> take_work();
   [[nodiscard]] std::vector<PartitionLoad> slowest_partitions() const;
 
   Allowance allowance_;
-  std::unique_ptr<JobFunctions> functions_;  // before the engine, which uses them
+  std::unique_ptr<JobFunctions> functions_;  // declared before engine_, which uses it
   std::unique_ptr<kernel::Engine> engine_;
   std::vector<Script> scripts_;
   std::vector<kernel::Statement> statements_;
   std::map<std::string, kernel::Table> tables_;
-  std::map<std::string, Claim> claims_;  // the first one of each place
+  std::map<std::string, Claim> claims_;  // the first claim of each file
   Output output_ = Output::kLines;
   Cluster* cluster_ = nullptr;
   std::vector<Running> running_;
   std::map<std::string, Feed> feeds_;  // by table
-  StateLog log_;  // of the thread that writes a checkpoint, as long as there is one
-  std::shared_ptr<const std::string> head_;  // of the newest checkpoint: all but its state
-  std::optional<Barriers> barriers_;         // behind what that thread uses
-  std::future<Result<Joined>> joining_;      // uses the store
-  std::chrono::steady_clock::time_point next_catch_up_;  // while there are rows to be read
+  StateLog log_;                       // owned by the writer thread while a checkpoint is in flight
+  std::shared_ptr<const std::string> head_;  // the newest checkpoint without its state
+  std::optional<Barriers> barriers_;         // declared after the members that its thread uses
+  std::future<Result<Joined>> joining_;      // compaction in progress; uses the store of barriers_
+  // earliest next step of catch_up() while input is available
+  std::chrono::steady_clock::time_point next_catch_up_;
   std::chrono::steady_clock::time_point updated_ = std::chrono::steady_clock::now();
   std::chrono::steady_clock::duration update_took_ = {};
   std::chrono::steady_clock::time_point memory_checked_;
   LoadMeter meter_;
   Steps steps_;
-  uint64_t turns_ = 0;  // of the feeds
+  uint64_t turns_ = 0;  // sequence number for Feed::turn()
   size_t parts_ = 1;
   bool is_resumed_ = false;
-  std::optional<Share> share_;  // this is a part of another job
+  std::optional<Share> share_;  // set if this is a reader of another job
 };
 
 }  // namespace quorate::stream

@@ -6,7 +6,7 @@
 namespace quorate::stream {
 namespace {
 
-// Each has a process for each thread of the job.
+// Each function needs one process per thread of the job.
 constexpr size_t kFunctionsMax = 64;
 
 }  // namespace

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// JobFunctions: does the work of a job's functions in Python, and of get_key().
+// JobFunctions: evaluates the Python functions of a job, and get_key().
 #pragma once
 
 #include <deque>
@@ -16,20 +16,24 @@ namespace quorate::stream {
 
 class JobFunctions final : public kernel::Outside {
  public:
-  // `python`: the interpreter; empty: none is allowed. The cluster may be null.
+  // `python` is the interpreter. If it is empty, Python functions are not allowed. `cluster` may be
+  // null.
   JobFunctions(std::string python, Cluster* cluster)
       : python_(std::move(python)), cluster_(cluster) {}
 
-  // Before the first call: failures count for that job, of which this is a part.
+  // Makes a reader thread count its failures in the main job `whole`. Call it before any function
+  // runs.
   void report_to(const JobFunctions& whole) { failures_ = whole.failures_; }
-  // Starts the processes now, so that a mistake in a source shows before any row is read.
+  // Starts the child processes, so that errors in their source code are reported before any row is
+  // read.
   [[nodiscard]] Status start();
 
   [[nodiscard]] Result<Call> define(const kernel::PythonFunction& function) override;
   [[nodiscard]] Result<Values> look_up(const std::string& keyspace,
                                        const std::vector<std::string>& keys) override;
 
-  // The calls in this process that gave NULL because of on_error = 'skip', by function.
+  // Returns, by function, how many calls in this process failed and returned NULL because of
+  // on_error = 'skip'.
   [[nodiscard]] std::map<std::string, uint64_t> failures() const;
 
  private:

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Load: how busy a job was between two checkpoints, for the people who watch it.
+// Load: metrics on how busy a job was between two checkpoints.
 #pragma once
 
 #include <algorithm>
@@ -12,38 +12,38 @@
 
 namespace quorate::stream {
 
-// StepLoad: a part of the job; steps.h.
+// StepLoad: the load of one step of the job (steps.h).
 struct StepLoad {
   std::string name;
-  std::vector<size_t> inputs;    // places in the list of steps
-  uint64_t rows_per_second = 0;  // that come to it
+  std::vector<size_t> inputs;    // indexes into the list of steps
+  uint64_t rows_per_second = 0;  // input rate
   std::vector<uint64_t> busy;    // percent of the time, by thread
-  std::string hot_key = {};      // of a step that groups: the one with most rows; keys.h
+  std::string hot_key = {};      // the most frequent key, if the step groups rows
   uint64_t hot_share = 0;        // percent of the rows
 };
 
-// PartitionLoad: a part of a source, such as "payments/17".
+// PartitionLoad: the progress of one source partition, such as "payments/17".
 struct PartitionLoad {
   std::string name;
   int64_t event_time = 0;  // microseconds since 1970; 0: no row was read yet
   uint64_t lag = 0;        // rows that were not read yet
 };
 
-// Losses: the input that is in no result.
+// Losses: counts of input that was dropped.
 struct Losses {
-  uint64_t late = 0;      // rows that came after their window had closed
-  uint64_t timeless = 0;  // rows that are in no window, since their event time is NULL
+  uint64_t late = 0;      // rows that arrived after their window had closed
+  uint64_t timeless = 0;  // rows whose event time is NULL
   uint64_t skipped = 0;   // lines that could not be read
 };
 
 struct Load {
-  uint64_t lag = 0;      // rows that the sources hold and the job has not read
-  uint64_t busy = 0;     // processor time, in percent of its threads
+  uint64_t lag = 0;      // rows that are available in the sources but not yet read
+  uint64_t busy = 0;     // CPU usage in percent, averaged over the job's threads
   uint64_t blocked = 0;  // percent of the time in which it waited for sinks and checkpoints
-  std::chrono::milliseconds checkpoint_time = {};  // of the one before
-  // Once a second at most; empty otherwise.
+  std::chrono::milliseconds checkpoint_time = {};  // duration of the previous checkpoint
+  // The next two are filled at most once a second, and are empty otherwise.
   std::vector<StepLoad> steps = {};
-  std::vector<PartitionLoad> partitions = {};  // those furthest behind
+  std::vector<PartitionLoad> partitions = {};  // the partitions with the lowest watermarks
 };
 
 inline uint64_t percent(double part) {
@@ -56,7 +56,7 @@ class LoadMeter {
 
   void add_blocked(Clock::duration time) { blocked_ += time; }
 
-  // Since the last call. `threads`: how many share the work of this process.
+  // Returns the load since the last call. `threads` is the number of threads that share the work.
   [[nodiscard]] Load measure(size_t threads) {
     const Clock::time_point now = Clock::now();
     const std::clock_t processor = std::clock();

@@ -19,6 +19,7 @@ Result<std::unique_ptr<Parts>> Parts::start(size_t count, const Make& make) {
           }
         });
   }
+  // Wait for all threads even after a failure, since they use `make`.
   Status status;
   for (std::future<Status>& one : made) {
     const Status result = one.get();
@@ -50,7 +51,7 @@ Result<std::vector<PartialResult>> Parts::collect(const Order& order) {
   }
   std::vector<PartialResult> partials;
   Status status;
-  for (auto& answer : answers) {  // all of them, since they read the order
+  for (auto& answer : answers) {  // wait for all, even after a failure: they use `order`
     Result<PartialResult> partial = answer.get();
     if (partial.ok()) {
       partials.push_back(std::move(*partial));
@@ -67,8 +68,8 @@ void Parts::run(Runner& runner, Part& part) {
   bool has_work = true;
   while (true) {
     const Order* order = nullptr;
-    std::promise<Result<PartialResult>>
-        answer;  // here, since the next order replaces that of the runner
+    // The promise is moved out of the runner, because the next collect() replaces it there.
+    std::promise<Result<PartialResult>> answer;
     {
       std::unique_lock lock(runner.mutex);
       if (!has_work || !failure.ok()) {
@@ -83,6 +84,7 @@ void Parts::run(Runner& runner, Part& part) {
       }
     }
     if (order != nullptr) {
+      // A failure of work() is reported here, at the next collect().
       answer.set_value(failure.ok() ? part.collect(*order) : Result<PartialResult>(failure));
       has_work = true;
       continue;

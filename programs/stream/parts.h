@@ -1,16 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// Parts: copies of a job that read its sources side by side, each on a thread of its own.
+// Parts: parallel readers. Each part is a copy of the job that reads a share of the sources on its
+// own thread.
 //
 //   part 1: a share of each source -> operators --.  state and rows, some dozens of
 //   part 2: a share of each source -> operators --+- times per second -> the job -> windows, sinks
 //
-// In a part, time never reaches the end of a window, so that all that it reads stays in its
-// operators. The job takes that state and merges it into its own, which is as compact as the
-// groups are few. So a checkpoint knows nothing of parts, and the next process may have more.
+// A part never closes a window, so everything that it reads stays in its operators. The main job
+// periodically takes that state and merges it into its own. With few groups, the state is much
+// smaller than the rows. A checkpoint is independent of the parts, so the next process may use a
+// different number of them.
 //
-// Rows are late at the same moment everywhere: the job closes windows up to a time that it has told
-// the parts one round before. What a part read before it was told is merged by then, and later rows
-// for these windows are late there.
+// All parts agree on which rows are late, because the job only closes windows up to a watermark
+// that it announced to them in the previous round. Everything that a part read before the
+// announcement has been merged by then. The part treats later rows for these windows as late.
 #pragma once
 
 #include <condition_variable>
@@ -30,13 +32,13 @@
 
 namespace quorate::stream {
 
-// Order: what the job tells its parts when it takes their state.
+// Order: the instructions that the job passes to its parts when it collects their state.
 struct Order {
-  std::map<std::string, kernel::Time> times;  // by table: rows before it are late now
+  std::map<std::string, kernel::Time> times;                 // by table: the new watermark
   std::map<std::string, std::vector<std::string>> released;  // positions; see Source::release()
 };
 
-// Harvest: what a part has done since it was last asked.
+// PartialResult: everything that a part has accumulated since the last collect().
 struct PartialResult {
   struct Table {
     std::string position;
@@ -47,7 +49,7 @@ struct PartialResult {
     uint64_t lag = 0;
     std::vector<Partition> partitions;
   };
-  std::map<std::string, Table> tables;                       // those of which it reads a share
+  std::map<std::string, Table> tables;  // the tables of which the part reads a share
   std::vector<std::pair<std::string, std::string>> queries;  // state, rows for the sink
   std::vector<Work> work;                                    // by step
 };
@@ -55,7 +57,7 @@ struct PartialResult {
 class Part {
  public:
   virtual ~Part() = default;
-  // Reads one batch. False: there is nothing to do before collect().
+  // Reads one batch. Returns false if there is nothing to do until the next collect().
   [[nodiscard]] virtual Result<bool> work() = 0;
   [[nodiscard]] virtual Result<PartialResult> collect(const Order& order) = 0;
 };
@@ -65,7 +67,7 @@ class Parts {
   // Called on the thread of the part.
   using Make = std::function<Result<std::unique_ptr<Part>>(const Share& share)>;
 
-  // Waits until all parts are made.
+  // Starts `count` threads, and waits until each has created its part.
   [[nodiscard]] static Result<std::unique_ptr<Parts>> start(size_t count, const Make& make);
   ~Parts();
 
@@ -76,7 +78,7 @@ class Parts {
   struct Runner {
     std::mutex mutex;
     std::condition_variable wake;
-    const Order* order = nullptr;  // that is to be answered
+    const Order* order = nullptr;  // the pending request from collect(), if any
     std::promise<Result<PartialResult>> answer;
     bool is_stopping = false;
     std::thread thread;

@@ -9,18 +9,19 @@
 namespace quorate::stream {
 namespace {
 
-// A checkpoint repeats so much at most. Smaller states need no files in a cluster, since they are
-// in its log.
+// A checkpoint repeats at most this many bytes of earlier ones. In a cluster, a smaller state needs
+// no files, because it is stored in the Raft log.
 constexpr size_t kRepeatedBytesMax = 256 << 10;
-// A restart reads all files one after the other. The job joins them long before, unless that fails.
+// A restart reads all files one by one. This limit is only reached if compaction keeps failing.
 constexpr size_t kFilesMax = 1024;
-// A state of this size is written within milliseconds, so there is no need to join files.
+// A state of this size is rewritten within milliseconds, which is simpler than compaction.
 constexpr size_t kRewrittenBytesMax = 8 << 20;
 
 }  // namespace
 
 kernel::Scope StateLog::next() const {
-  const bool is_repeated = files_.empty();  // the whole state too, so that changes would only add
+  // Without files, each checkpoint repeats the full state anyway, so adding changes saves nothing.
+  const bool is_repeated = files_.empty();
   const bool is_cheap = is_long() && whole_bytes_ <= kRewrittenBytesMax;
   return is_repeated || is_cheap || files_.size() >= kFilesMax ? kernel::Scope::kAll
                                                                : kernel::Scope::kChanges;

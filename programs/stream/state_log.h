@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// StateLog: knows which checkpoints hold the state of a job.
+// StateLog: tracks which checkpoint files together hold the state of a job.
 //
 //   file of 4    [the whole state      ]
 //   file of 6    [changes][changes]
 //   newest, 9    [changes][changes][changes]     and the names of these two files
 //
-// A checkpoint repeats the changes since the last of these files, until they are large enough for a
-// file of their own. When all changes together are as large as the whole state was, the job joins
-// its files into one, while checkpoints go on:
+// A checkpoint repeats all changes since the last of these files, until they are large enough for a
+// file of their own. When the changes add up to the size of the full state, the job compacts its
+// files into one, while checkpoints continue:
 //
 //   file of 6    [the whole state      ]
 //   newest, 15   [changes][changes]
 //
-// So what a checkpoint writes depends on what has changed, not on how large the state is. A small
-// state needs no files: each checkpoint has all of it.
+// So the size of a checkpoint depends on the amount of change, not on the size of the state. A
+// small state needs no files, because each checkpoint contains all of it.
 #pragma once
 
 #include <functional>
@@ -29,25 +29,26 @@ namespace quorate::stream {
 
 class StateLog {
  public:
-  // Says what the next checkpoint must save.
+  // Returns whether the next checkpoint must be full or incremental.
   [[nodiscard]] kernel::Scope next() const;
-  // Adds what the checkpoint of this name has saved. Returns the bytes that belong into it, and
-  // completes the name.
+  // Records the state that a checkpoint has saved. Returns the bytes to store in the checkpoint,
+  // and fills in the dependencies in `name`.
   [[nodiscard]] std::string add(kernel::Scope scope, std::string state, CheckpointName& name);
 
-  // True if a restart would read more changes than state.
+  // Returns true if the changes are at least as large as the full state, so that compaction is
+  // worthwhile.
   [[nodiscard]] bool is_long() const { return changed_bytes_ >= whole_bytes_; }
   [[nodiscard]] std::vector<CheckpointName> files() const;
-  // `whole` has as many bytes of state, and says the same as the files up to that of its number. It
-  // takes their place, unless they are not in use any more.
+  // Replaces all files up to the number of `whole` by that compacted file, which has `bytes` of
+  // state. Does nothing if these files are no longer in use.
   void replace(const CheckpointName& whole, size_t bytes);
-  // Appends the states that a file holds itself. `bytes`: as add() returned them for it.
+  // Appends the states that are stored in one file. `bytes` is what add() returned for it.
   [[nodiscard]] static Status read_states(std::string_view bytes, std::vector<std::string>& states);
-  // Returns the bytes of a checkpoint whose state needs no other file, as add() does.
+  // Returns the bytes of a self-contained checkpoint, in the format of add().
   [[nodiscard]] static std::string whole(std::string_view state);
 
-  // Returns the states that make up that of a checkpoint, the whole one first. `bytes`: as add()
-  // returned them for it. `read`: gives those of another checkpoint, by the name of its file.
+  // Returns the states that make up a checkpoint, starting with the full one. `bytes` is what add()
+  // returned for it. `read` returns these bytes for another checkpoint, given its file name.
   using Read = std::function<Result<std::string>(const std::string& name)>;
   [[nodiscard]] Result<std::vector<std::string>> restore(std::string_view bytes,
                                                          const CheckpointName& name,
@@ -56,12 +57,12 @@ class StateLog {
  private:
   struct File {
     CheckpointName name;
-    size_t bytes = 0;  // of the states that it holds itself
+    size_t bytes = 0;  // size of the states in this file
   };
   void end_file(const CheckpointName& name);
 
   std::vector<File> files_;
-  std::vector<std::string> states_;  // that are in none of them
+  std::vector<std::string> states_;  // the states that are in no file yet
   size_t states_bytes_ = 0;
   size_t whole_bytes_ = 0;  // 0: there is no state yet
   size_t changed_bytes_ = 0;

@@ -7,7 +7,7 @@
 namespace quorate::stream {
 namespace {
 
-// The report is part of an entry in the log of the cluster.
+// Reports are rate-limited because they are stored in the Raft log.
 constexpr auto kLoadInterval = std::chrono::seconds(1);
 
 bool begins_step(const kernel::Node& node) {
@@ -72,7 +72,7 @@ void Steps::add_query(size_t query, const std::vector<Work>& nodes, const Work& 
     Work& step = work[steps[node]];
     step.time += nodes[node].time;
     step.keys.add(nodes[node].keys);
-    // Several queries may read a table, and get the same rows.
+    // Several queries may read the same table, so the maximum avoids counting its rows twice.
     step.rows = is_first[node] ? std::max(step.rows, nodes[node].rows) : step.rows;
   }
   work[result].time += sink.time;

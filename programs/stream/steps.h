@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// Steps: a job as people see it, and how busy each part of it is. A step is a table that the job
-// reads or writes, or an operator that people know from the query. The others count as part of the
-// step before them.
+// Steps: the user's view of a job, and the load of each part of it. A step is a table that the job
+// reads or writes, or an operator that users recognize from the query. Other operators count as
+// part of the preceding step.
 //
 //   bid --> where (price > 100) --> group by auction, window_end --> hot
 //
-// Every thread that reads sources has a copy of all steps (parts.h). The thread that merges what
-// they have comes last.
+// Each reader thread has its own copy of all steps (parts.h). The thread that merges their results
+// is listed last.
 #pragma once
 
 #include <chrono>
@@ -27,8 +27,8 @@ class Steps {
 
   explicit Steps(Clock::time_point begin = Clock::now()) : since_(begin) {}
 
-  // A query whose rows go to the table `target`. Queries must be added in the same order by all
-  // copies of a job.
+  // Adds a query that writes to the table `target`. All copies of a job must add their queries in
+  // the same order.
   void add(const kernel::Plan& plan, const std::string& target);
 
   // ---- the work of one thread, by step
@@ -42,7 +42,7 @@ class Steps {
   // ---- the load of all threads
 
   void note(size_t thread, const std::vector<Work>& work);
-  // Since it last gave something, which it does once a second at most.
+  // Returns the load since the previous report, or nothing if that was less than a second ago.
   [[nodiscard]] std::vector<StepLoad> take_load(Clock::time_point now);
 
  private:
@@ -52,7 +52,7 @@ class Steps {
   };
   struct Query {
     std::vector<size_t> steps;   // by node
-    std::vector<bool> is_first;  // likewise: the rows of the step are those that come here
+    std::vector<bool> is_first;  // by node: true if its input rows are those of the step
     size_t result = 0;
   };
 

@@ -151,7 +151,7 @@ struct Options {
   std::vector<std::string> scripts;
 };
 
-// Returns what is wrong with the words; empty: nothing.
+// Parses the arguments. Returns an error message, or "" on success.
 std::string read_options(const std::vector<std::string>& words, Options& options) {
   std::string memory;
   for (size_t i = 0; i < words.size(); ++i) {
@@ -262,7 +262,7 @@ int start(const Command& command, const Options& options) {
   if (!job.ok()) {
     return fail(job.status());
   }
-  if (command.name == "run" && !terminal) {  // which shows results before the end
+  if (command.name == "run" && !terminal) {  // a terminal shows previews, so it needs no warning
     warn_of_silence(**job);
   }
   (*job)->divide(options.parallel);
@@ -276,8 +276,8 @@ int start(const Command& command, const Options& options) {
   return command.run(**job);
 }
 
-// `quorate stream submit` asks whether the scripts are right: their names and sizes are arguments,
-// and standard input has their texts.
+// Validates scripts for `quorate stream submit`. The arguments are pairs of name and size, and the
+// texts are on standard input.
 int check_scripts(const std::vector<std::string>& words) {
   std::vector<quorate::stream::Script> scripts;
   for (size_t i = 0; i + 1 < words.size(); i += 2) {
@@ -303,7 +303,8 @@ int check_scripts(const std::vector<std::string>& words) {
 int main(int count, char** words) {
   quorate::client::hide_environment();
   if (count == 1 && std::string_view(words[0]) == "run-assigned-job") {
-    return quorate::stream::run_assigned_job();  // a worker calls itself by this name
+    // a worker starts its job processes under this name
+    return quorate::stream::run_assigned_job();
   }
   const std::vector<std::string> arguments(words + 1, words + count);
   if (!arguments.empty() && arguments[0] == "check-scripts") {

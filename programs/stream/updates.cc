@@ -12,7 +12,7 @@
 namespace quorate::stream {
 namespace {
 
-// The numbers of the columns that are the key; none if it is another expression.
+// Returns the indexes of the key columns. The list is empty if the key is some other expression.
 std::vector<size_t> key_columns(const kernel::Table& table) {
   std::vector<std::string> names = table.key;
   if (const std::string key = option(table, "key"); !key.empty()) {
@@ -29,7 +29,8 @@ std::vector<size_t> key_columns(const kernel::Table& table) {
   return columns;
 }
 
-// The column of the last node before the maps that this one of the result is.
+// Traces a result column back through the final maps. Sets `node` to the node in front of them, and
+// returns the column there, or nullopt if a map computes it.
 std::optional<size_t> column_before_maps(const kernel::Plan& plan, size_t column, size_t& node) {
   std::optional<size_t> found = column;
   for (node = plan.nodes.back().inputs[0]; plan.nodes[node].kind == kernel::Node::Kind::kMap;
@@ -44,10 +45,11 @@ Result<kernel::Chain> compile_key(kernel::Engine& engine, const kernel::Table& t
                         "SELECT (" + key_expression(target) + ")::VARCHAR FROM edge");
 }
 
-// The moments at which a node gives its rows.
+// When a node emits its rows.
 enum class Pace : uint8_t { kEvents, kWindows, kSessions, kEnd, kMixed };
 
-// Also asks sessions and lookups to keep rows in order, and notes whether rows pass a union.
+// As side effects, makes sessions and lookups preserve row order, and sets `has_union` if the rows
+// pass a union.
 Pace find_pace(kernel::Plan& plan, size_t number, bool& has_union) {
   using enum kernel::Node::Kind;
   kernel::Node& node = plan.nodes[number];
@@ -100,7 +102,7 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
           "its key must have all columns of GROUP BY. Declare them as its PRIMARY KEY, or select "
           "the others with any_value()");
     }
-    if (columns.size() == 1) {  // each group has a key of its own, so nothing needs to check that
+    if (columns.size() == 1) {  // the key is the group, so it is unique without a check
       totals.gives_upserts = true;
       plan.nodes.pop_back();
       return Status::success();
@@ -114,7 +116,7 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
 }
 
 Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target, kernel::Plan& plan) {
-  // The option key of a topic only chooses the partition.
+  // For a Kafka topic, the option `key` only chooses the partition.
   if (target.key.empty() && option(target, "connector") != "keys") {
     return Status::success();
   }

@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// How the rows of an updating query reach a table. A table with a key gets upserts and deletions.
-// Any other one gets a change log: each row that comes, and each row that goes with the field
-// _deleted.
+// Adapts a plan to the table that it writes. If the result updates, a table with a key receives
+// upserts and deletions. Any other table receives a changelog, in which retracted rows have the
+// field _deleted.
 #pragma once
 
 #include "programs/stream/kernel/engine.h"
 
 namespace quorate::stream {
 
-// Lets the plan give upserts if the table has a key. Fails if its rows cannot be written there.
+// Makes the plan emit upserts if the table has a key. Fails if the table cannot accept the result.
 [[nodiscard]] Status prepare_updates(kernel::Engine& engine, const kernel::Table& target,
                                      kernel::Plan& plan);
-// The same for final rows. A later one replaces the row of its key, so the plan has to check the
-// keys of those that come together.
+// The counterpart for final rows. A later row replaces an earlier one with the same key, so the
+// plan must check that rows which are emitted together have distinct keys.
 [[nodiscard]] Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target,
                                         kernel::Plan& plan);
 
