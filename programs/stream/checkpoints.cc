@@ -197,11 +197,10 @@ class CheckpointDirectory final : public Checkpoints {
     const auto read = [folder = path_ + "/", newest](const std::string& name) {
       auto bytes = read_checkpoint_file(folder + name);
       if (!bytes.ok()) {
-        bytes =
-            bytes.status().saying(bytes.status().message() +
-                                  ". The newest checkpoint needs this file. Bring it "
-                                  "back, or remove " +
-                                  folder + newest.text() + " to begin with the checkpoint before");
+        bytes = bytes.status().saying(
+            bytes.status().message() +
+            ". The newest checkpoint needs this file. Restore it, or remove " + folder +
+            newest.text() + " to resume from the previous checkpoint");
       }
       return bytes;
     };

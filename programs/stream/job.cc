@@ -229,8 +229,9 @@ Status Job::claim(const kernel::Statement& query) {
 // Fails if the table is not accessible where this job runs.
 Status Job::check_place(const kernel::Table& table) const {
   if (is_in_cluster(table) && cluster_ == nullptr && output_ != Output::kRefused) {
-    return Status(Code::kInvalidArgument,
-                  "table " + table.name + " is in a cluster; say which one by --cluster");
+    return Status(
+        Code::kInvalidArgument,
+        "table " + table.name + " is stored in a cluster: specify its address with --cluster");
   }
   const std::string connector = option(table, "connector");
   if (output_ == Output::kRefused && (connector == "stdin" || connector == "stdout")) {
@@ -505,7 +506,7 @@ std::vector<std::string> Job::objections() const {
       }
     }
     for (const std::string& expression : statement.plan.unrepeatable) {
-      objections.push_back(query + "after a restart it would give other rows, because of " +
+      objections.push_back(query + "its results would differ after a restart, because of " +
                            expression);
     }
   }
@@ -566,7 +567,7 @@ std::vector<std::string> Job::notes() const {
                     " rows are in no window, because their event time is NULL or infinite");
   }
   for (const auto& [function, calls] : functions_->failures()) {
-    notes.push_back(std::to_string(calls) + " calls of " + function + " failed, and gave NULL");
+    notes.push_back(std::to_string(calls) + " calls of " + function + " failed and returned NULL");
   }
   for (const auto& [name, feed] : feeds_) {
     if (feed.skipped() > 0) {
@@ -686,10 +687,9 @@ Result<Job::Image> Job::Image::read(std::string_view bytes) {
   Reader reader(bytes);
   Image image;
   if (reader.u8() != kVersion) {
-    return Status(
-        Code::kPreconditionFailed,
-        "the checkpoint was written by another release of Quorate. Begin without it, or go "
-        "on with that release");
+    return Status(Code::kPreconditionFailed,
+                  "the checkpoint was written by another release of Quorate. Start the job without "
+                  "it, or resume it with that release");
   }
   image.engine = reader.bytes();
   image.sources.resize(reader.count(3));
@@ -763,7 +763,7 @@ Status Job::restore(const Checkpoint& checkpoint) {
     return Status(Code::kPreconditionFailed,
                   "the checkpoint was written with DuckDB " + std::string(image->engine) +
                       ", and this engine has " + kernel::engine_version() +
-                      ". Begin without it, or go on with the release that wrote it");
+                      ". Start the job without it, or resume it with the release that wrote it");
   }
   for (const Image::Source& source : image->sources) {
     const std::string name(source.table);
@@ -774,8 +774,8 @@ Status Job::restore(const Checkpoint& checkpoint) {
     if (shape_of(tables_.at(name)) != source.shape) {
       return Status(Code::kPreconditionFailed,
                     "the table " + name +
-                        " has changed since the checkpoint, so that its "
-                        "position does not fit. Give the new table another name");
+                        " has changed since the checkpoint, so its saved position cannot be used. "
+                        "Give the new table another name");
     }
     RETURN_IF_ERROR(feed->second.restore(source.state));
     RETURN_IF_ERROR(feed->second.release(source.state));
@@ -845,8 +845,8 @@ Result<const Job::Running*> Job::find_query(std::string_view target, std::string
   if (has_target) {
     return Status(Code::kPreconditionFailed,
                   "the query into " + (target.empty() ? "standard output" : std::string(target)) +
-                      " has changed since the checkpoint, so that its state does not "
-                      "fit. Let it write into another table, or begin without the state");
+                      " has changed since the checkpoint, so its saved state cannot be used. Write "
+                      "to another table, or start the job without its state");
   }
   return nullptr;
 }

@@ -40,7 +40,8 @@ void JobFunctions::note(const std::string& function, const PythonProcess::Answer
   const std::lock_guard guard(failures_->mutex);
   if (!failures_->counts.contains(function)) {
     std::cerr << "quorate stream: the function " + function +
-                     " gives NULL where it fails. The first failure:\n" + answer.traceback + "\n";
+                     " returns NULL for the rows on which it fails. The first failure:\n" +
+                     answer.traceback + "\n";
   }
   failures_->counts[function] += answer.failures;
 }
@@ -54,7 +55,7 @@ Result<kernel::Outside::Values> JobFunctions::look_up(const std::string& keyspac
                                                       const std::vector<std::string>& keys) {
   if (cluster_ == nullptr) {
     return Status(Code::kPreconditionFailed,
-                  "get_key() reads the keys of a cluster; say which one by --cluster");
+                  "get_key() reads the keys of a cluster: specify its address with --cluster");
   }
   return cluster_->look_up(keyspace, keys);
 }

@@ -123,7 +123,7 @@ Result<std::vector<std::string>> StateLog::restore(std::string_view bytes,
     const std::string text(reader.bytes());
     const auto file = CheckpointName::parse(text);
     if (!file) {
-      return Status(Code::kCorrupted, "a checkpoint names no file: " + text);
+      return Status(Code::kCorrupted, "a checkpoint refers to an invalid file name: " + text);
     }
     files_.push_back({*file});
     const auto other = read(text);

@@ -30,44 +30,44 @@ constexpr std::string_view kHelp = R"(Runs SQL over streams of events, on this m
 
 Usage: quorate stream COMMAND [OPTIONS] SCRIPT...     later scripts see the tables of earlier ones
 
-  run       until the input ends; a table on a terminal, otherwise JSON lines
-  explain   the steps of each query, and what they wait for
-  validate  whether the queries can run for ever, and again after a restart
-  bench     like run, but writes nothing except how fast it was
-  export    writes the state of a job of a cluster into Parquet files: export JOB --to DIRECTORY
-  worker    runs jobs of a cluster on this machine, until it is told to stop
+  run       runs until the input ends; prints a table on a terminal, otherwise JSON lines
+  explain   shows the steps of each query, and what they wait for
+  validate  checks that the queries can run indefinitely and resume after a restart
+  bench     like run, but discards the results and reports the throughput
+  export    writes the state of a cluster's job to Parquet files: export JOB --to DIRECTORY
+  worker    runs the jobs of a cluster on this machine, until SIGTERM or SIGINT
 
 Options of run and bench:
-  --checkpoints DIRECTORY   save the state there, and begin with the state that is there
-  --interval MILLISECONDS   from one checkpoint to the next (default: 1000)
-  --parallel N              read the sources on so many threads (default: 1)
+  --checkpoints DIRECTORY   save checkpoints there, and resume from the newest one
+  --interval MILLISECONDS   time between checkpoints (default: 1000)
+  --parallel N              number of threads that read the sources (default: 1)
   --cluster HOST:PORT,...   the Redis ports of the cluster that has the tables
   --python PROGRAM          the interpreter for functions in Python (default: python3)
-  --memory SIZE             a query fails if the state needs more, for example 512MB or 4GB
+  --memory SIZE             memory limit for the state, for example 512MB or 4GB
 
 Options of export:
-  --to DIRECTORY            for the files (default: the name of the job)
-  --savepoint N             of the job (default: its newest checkpoint)
-  --cluster, --pool         as of worker
+  --to DIRECTORY            output directory (default: the name of the job)
+  --savepoint N             savepoint to export (default: the newest checkpoint)
+  --cluster, --pool         as for worker
 
 Options of worker:
   --cluster HOST:PORT,...   the Redis ports of the cluster (default: 127.0.0.1:7001)
   --slots N                 how many jobs it runs at a time (default: 1)
-  --pool NAME               whose jobs it runs (default: default)
-  --name NAME               another one for each worker process (default: HOST-PID)
+  --pool NAME               the pool to take jobs from (default: default)
+  --name NAME               a unique name for this worker process (default: HOST-PID)
   --checkpoints PLACE       for state over 256 KiB: a directory that all workers share, or
                             s3://BUCKET/FOLDER, with the environment variables of AWS
-  --python PROGRAM          lets jobs have functions in Python, which can do all that your account
-                            can, and names their interpreter (default: no Python)
-  --memory SIZE             for each job, of which its state may take half, for example 4GB
+  --python PROGRAM          enables Python functions with this interpreter. They run with all
+                            permissions of your account (default: disabled)
+  --memory SIZE             memory limit per job, for example 4GB; the state may use half
                             (default: 80 % of the machine, divided by the slots)
 
-Options of all that use a cluster:
-  --tls-authority FILE      if it uses TLS: the authority that signed the nodes' certificates
+Options of all commands that use a cluster:
+  --tls-authority FILE      enables TLS: the authority that signed the nodes' certificates
                             (QUORATE_TLS_AUTHORITY)
   --tls-certificate FILE    your certificate, if the nodes require one
-  --tls-key FILE            its key
-If the cluster controls access: QUORATE_TOKEN, or QUORATE_USER and QUORATE_PASSWORD.
+  --tls-key FILE            the private key of that certificate
+If the cluster requires authentication, set QUORATE_TOKEN, or QUORATE_USER and QUORATE_PASSWORD.
 
 Guide: docs/guide/streams.md
 )";

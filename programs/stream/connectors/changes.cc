@@ -57,7 +57,7 @@ Status Changes::add(std::string_view key, std::string_view value,
   const Key known = key_of_message(key);
   Fields fields;
   if (!value.empty() && !json_.split(value, fields)) {
-    return no_change("the line is no object of JSON");
+    return no_change("the line is not a JSON object");
   }
   const std::string_view mark = value_of(fields, kernel::kDeleted);
   if (!mark.empty() && mark != "true" && mark != "false") {
@@ -84,8 +84,7 @@ Status Changes::add_event(std::string_view value, std::vector<std::string>& obje
     return Status::success();
   }
   if (op != "\"c\"" && op != "\"r\"" && op != "\"u\"") {
-    return no_change("the operation " + as_text(op) +
-                     " changes no single row, as c, r, u and d do");
+    return no_change("the operation " + as_text(op) + " is not supported: only c, r, u and d are");
   }
   if (!json_.split(value_of(event, "after"), after)) {
     return no_change("the event must have the row in the field after");

@@ -71,7 +71,7 @@ Status split_csv(std::string_view line, size_t fields, std::vector<std::string>&
         text += line[at];
       }
       if (at++ >= line.size()) {
-        return Status(Code::kInvalidArgument, "a quoted field does not end");
+        return Status(Code::kInvalidArgument, "a quoted field has no closing quote");
       }
       visit(field++, text);
     } else {

@@ -222,7 +222,7 @@ Status Decoder::prepare_rows(kernel::Engine& engine, const Table& table) {
 
 Status Decoder::fill(Lines lines) {
   if (!csv_ && std::ranges::any_of(lines, is_json_null)) {
-    return Status(Code::kInvalidArgument, "the line is no object of JSON");
+    return Status(Code::kInvalidArgument, "the line is not a JSON object");
   }
   if (has_gaps_) {
     fill_complete(lines);

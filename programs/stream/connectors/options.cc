@@ -91,7 +91,7 @@ std::string mismatch_of(const kernel::Table& table) {
            "rotate = '1 minute'";
   }
   if (!table.message.empty() && connector != "kafka" && connector != "queue") {
-    return table.message.front().name + " is a part of a message, and needs a topic or a queue";
+    return table.message.front().name + " is message metadata, and needs a topic or a queue";
   }
   if (format == "debezium" && std::ranges::any_of(table.key, is_computed)) {
     return "the PRIMARY KEY must be columns of the change events, and cannot be computed";
@@ -156,7 +156,7 @@ bool is_complete(const kernel::Table& table) {
 Status check_use(const kernel::Table& table, bool writes) {
   if (writes && table.is_changing) {
     return Status(Code::kInvalidArgument,
-                  "table " + table.name + " is a source of changes: no query can write there");
+                  "table " + table.name + " is a source of changes, so it is read-only");
   }
   if (!writes && !table.key.empty() && !table.is_changing) {
     return Status(Code::kInvalidArgument,

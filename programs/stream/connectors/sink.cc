@@ -130,7 +130,7 @@ Status put_at(int descriptor, const std::string& name, uint64_t place, std::stri
     return Status(Code::kPreconditionFailed,
                   name + " has lost rows that were written before the checkpoint: it has " +
                       std::to_string(about.st_size) + " bytes instead of " + std::to_string(place) +
-                      ". Bring it back, or begin without the state");
+                      ". Restore the file, or start the job without its state");
   }
   RETURN_IF_ERROR(truncate_at(descriptor, name, place));
   return ::lseek(descriptor, static_cast<off_t>(place), SEEK_SET) < 0
@@ -353,7 +353,7 @@ Result<Output> open_output(const kernel::Table& table, bool is_resumed,
   }
   if (connector != "file") {
     return Status(Code::kInvalidArgument, "table " + table.name + " has the connector '" +
-                                              connector + "', to which nothing can be written");
+                                              connector + "', which cannot be used as a sink");
   }
   const std::string path = option(table, "path");
   const int descriptor = ::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0666);

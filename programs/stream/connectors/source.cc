@@ -268,10 +268,11 @@ class LineSource final : public Source {
     const auto checksum = reader_->checksum_at(offset);
     if (checksum.ok() ? *checksum != known
                       : checksum.status().code() == Code::kPreconditionFailed) {
-      return Status(
-          Code::kPreconditionFailed,
-          reader_->name() + " is not the file of which the job has read " + std::to_string(offset) +
-              " bytes: it was replaced or changed. Bring it back, or begin without the state");
+      return Status(Code::kPreconditionFailed, reader_->name() +
+                                                   " is not the file of which the job has read " +
+                                                   std::to_string(offset) +
+                                                   " bytes: it was replaced or changed. Restore "
+                                                   "the file, or start the job without its state");
     }
     RETURN_IF_ERROR(checksum);
     if (next_line > next_line_) {  // otherwise nothing was read, not even the header
@@ -323,7 +324,7 @@ Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine, const kernel
     return open_nexmark(engine, table);
   } else {
     return Status(Code::kInvalidArgument, "table " + table.name + " has the connector '" +
-                                              connector + "', from which nothing can be read");
+                                              connector + "', which cannot be used as a source");
   }
   if (descriptor < 0) {
     return Status(Code::kNotFound,

@@ -27,7 +27,7 @@ class ViewStream final : public duckdb::ReadStream {
   explicit ViewStream(std::string_view text) : text_(text) {}
   void ReadData(duckdb::data_ptr_t bytes, duckdb::idx_t size) override {
     if (size > text_.size()) {
-      throw duckdb::SerializationException("the state ends too early");
+      throw duckdb::SerializationException("the saved state is truncated");
     }
     std::copy_n(duckdb::const_data_ptr_cast(text_.data()), size, bytes);
     text_.remove_prefix(size);
@@ -76,7 +76,8 @@ duckdb::unique_ptr<duckdb::ColumnDataCollection> from_bytes(
     chunk.Deserialize(deserializer);
     deserializer.End();
     if (chunk.GetTypes() != types) {
-      throw duckdb::InvalidInputException("the state has other columns than the query");
+      throw duckdb::InvalidInputException(
+          "the column types of the saved state do not match the query");
     }
     rows->Append(chunk);
   }

@@ -81,7 +81,7 @@ void take_key(duckdb::CreateTableInfo& info, Table& table) {
                                   table.name);
   }
   if (table.is_changing && info.columns.ColumnExists(duckdb::Identifier(kDeleted))) {
-    throw duckdb::BinderException("table %s: the name %s is reserved for the mark of a deletion",
+    throw duckdb::BinderException("table %s: the name %s is reserved for the deletion flag",
                                   table.name, kDeleted);
   }
 }
@@ -141,7 +141,7 @@ duckdb::LogicalType type_of_last(duckdb::ClientContext& context, const duckdb::C
   });
   if (!unrepeatable.empty()) {
     throw duckdb::BinderException(
-        "its value must follow from the row. For the time at which a row is read, write "
+        "its value must depend only on the row. For the time at which a row is read, write "
         "AS (_arrival)");
   }
   return type;
@@ -152,7 +152,7 @@ duckdb::LogicalType take_computed(duckdb::ClientContext& context, const duckdb::
   const std::string name = column.Name().GetIdentifierName();
   if (std::any_of(message_columns().begin(), message_columns().end(),
                   [&column](const Column& one) { return column.Name() == one.name; })) {
-    throw duckdb::BinderException("this name is reserved for a part of the message");
+    throw duckdb::BinderException("this name is reserved for message metadata");
   }
   const duckdb::ParsedExpression& expression = column.GeneratedExpression();
   const std::string type =
@@ -333,8 +333,7 @@ void check_target(const Table& target) {
         target.name);
   }
   if (!target.computed.empty() || !target.arrival.empty()) {
-    throw duckdb::BinderException("table %s has computed columns, so no query can write there",
-                                  target.name);
+    throw duckdb::BinderException("table %s has computed columns, so it is read-only", target.name);
   }
 }
 
@@ -810,7 +809,7 @@ Result<Chain> Engine::compile(const std::vector<Column>& columns, const std::str
       if (node.kind == Node::Kind::kMap) {
         maps.push_back(node.map);
       } else if (node.kind != Node::Kind::kSource) {
-        throw duckdb::BinderException("an expression over single rows is expected here");
+        throw duckdb::BinderException("the expression must depend on a single row only");
       }
     }
   }));

@@ -523,7 +523,7 @@ duckdb::unique_ptr<Expression> Planner::resolve(const Expression& expression,
       copy, [&](duckdb::BoundColumnRefExpression& column, duckdb::unique_ptr<Expression>& place) {
         const auto found = std::find(input.columns.begin(), input.columns.end(), column.Binding());
         if (found == input.columns.end()) {
-          throw duckdb::BinderException("a subquery refers to the query around it: write a join");
+          throw duckdb::BinderException("a subquery refers to the enclosing query: write a join");
         }
         place =
             reference(column.GetReturnType(), static_cast<size_t>(found - input.columns.begin()));

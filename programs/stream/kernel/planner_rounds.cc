@@ -693,10 +693,8 @@ void Planner::never_expire(Node& node, bool grows) {
   if (grows && std::any_of(node.ttls.begin(), node.ttls.end(), [](Time ttl) { return ttl > 0; })) {
     throw duckdb::BinderException(
         "state_ttl forgets idle keys, but the step '%s' has no key, so it would grow for ever. "
-        "Give "
-        "it one (GROUP BY outside of ROLLUP, PARTITION BY, = in a join), use a window, or leave "
-        "the "
-        "option out",
+        "Give it one (GROUP BY outside of ROLLUP, PARTITION BY, = in a join), use a window, or "
+        "leave the option out",
         node.text.substr(0, node.text.find('\n')));
   }
   node.ttls.assign(node.ttls.size(), 0);
@@ -909,7 +907,7 @@ Planner::Flow Planner::updating_join(duckdb::LogicalOperator& clause) {
   const bool is_as_of = clause.type == ClauseType::LOGICAL_ASOF_JOIN;
   if (is_volatile(clause)) {
     throw Obstacle{
-        "a join whose rows can change needs a condition that gives the same each time. Compute "
+        "a join whose rows can change needs a deterministic condition. Compute "
         "such values in a subquery"};
   }
   if (is_as_of) {

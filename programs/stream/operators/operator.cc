@@ -125,7 +125,7 @@ Status Operator::emit(Batch& batch) {
 Status duplicate_key(std::string_view key) {
   return Status(Code::kInvalidArgument,
                 "two rows of the result have the key '" + shortened(std::string(key)) +
-                    "'. Give the table a PRIMARY KEY that tells its rows apart");
+                    "'. Give the table a PRIMARY KEY that is unique for each row");
 }
 
 size_t bytes_of(const std::vector<kernel::Rows>& inputs) {

@@ -62,8 +62,8 @@ Status RoundOperator::apply(const Changes& changes, uint64_t hash, Partitions& k
   return kept.remove(hash, changes.removed, now())
              ? Status::success()
              : Status(Code::kInvalidArgument,
-                      "a row that changes cannot be found again: a function or a fixed table of "
-                      "this query has given two results for the same values");
+                      "cannot find the row to update: a function or a fixed table of this query "
+                      "has returned different results for the same input");
 }
 
 std::vector<uint64_t> RoundOperator::expired(size_t kept, Time ttl) {

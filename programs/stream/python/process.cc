@@ -90,8 +90,8 @@ Status PythonProcess::start() {
   }
   if (program_.empty()) {
     return failure(Code::kPermissionDenied,
-                   "cannot run, because Python is not allowed here. The owner of a worker allows "
-                   "it by: quorate stream worker --python python3");
+                   "cannot run, because Python is not allowed here. To allow it, start the worker "
+                   "with: quorate stream worker --python python3");
   }
   RETURN_IF_ERROR(spawn());
   const auto ready = exchange(description_of(function_), std::max(timeout_, kFunctionTimeout));
@@ -179,11 +179,10 @@ Status PythonProcess::transfer(char* bytes, size_t size, short event, Clock::tim
                              : ::send(socket_, bytes, size, MSG_DONTWAIT | MSG_NOSIGNAL);
     if (done == 0 || (done < 0 && errno != EAGAIN && errno != EINTR)) {
       const int state = stop();
-      return failure(
-          Code::kUnavailable,
-          WIFSIGNALED(state)
-              ? "has crashed: its process died of signal " + std::to_string(WTERMSIG(state))
-              : "has ended its process, with exit code " + std::to_string(WEXITSTATUS(state)));
+      return failure(Code::kUnavailable,
+                     WIFSIGNALED(state) ? "has crashed: its process died of signal " +
+                                              std::to_string(WTERMSIG(state))
+                                        : "exited with code " + std::to_string(WEXITSTATUS(state)));
     }
     bytes += std::max<ssize_t>(done, 0);
     size -= static_cast<size_t>(std::max<ssize_t>(done, 0));

@@ -21,7 +21,7 @@ std::string to_bytes(const Assignment& assignment) { return verb::encoded(assign
 Result<Assignment> read_assignment(std::string_view bytes) {
   Assignment assignment;
   if (!verb::read_value(bytes, assignment)) {
-    return Status(Code::kCorrupted, "these bytes are no assignment");
+    return Status(Code::kCorrupted, "cannot decode the job assignment");
   }
   return assignment;
 }

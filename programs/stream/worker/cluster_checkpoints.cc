@@ -262,7 +262,7 @@ Result<Checkpoint> read_checkpoint(uint64_t number, const std::string& place,
   }
   const auto name = CheckpointName::parse(name_in(place));
   if (!name) {
-    return Status(Code::kInvalidArgument, place + " is no file of a checkpoint");
+    return Status(Code::kInvalidArgument, place + " is not the name of a checkpoint file");
   }
   checkpoint.name = *name;
   checkpoint.read = [folder = folder_of(place)](const std::string& file) {

@@ -403,7 +403,7 @@ Result<std::unique_ptr<Source>> ClusterTables::open_source(kernel::Engine& engin
   }
   return Status(Code::kInvalidArgument, "table " + table.name + " has the connector '" +
                                             option(table, "connector") +
-                                            "', from which nothing can be read");
+                                            "', which cannot be used as a source");
 }
 
 }  // namespace quorate::stream

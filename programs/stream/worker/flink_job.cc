@@ -130,7 +130,7 @@ Result<json::object> Gateway::call(const std::string& method, const std::string&
   boost::system::error_code error;
   json::value value = json::parse(answer->body, error);
   if (error || !value.is_object()) {
-    return Status(Code::kUnavailable, "Flink: " + path + " returned no JSON");
+    return Status(Code::kUnavailable, "Flink: " + path + " did not return a JSON object");
   }
   return std::move(value.as_object());
 }
@@ -163,8 +163,9 @@ Result<std::string> Gateway::submit(const std::vector<std::string>& statements) 
     }
     job = text_at(*result, "jobID");
   }
-  return job.empty() ? Result<std::string>(Status(Code::kUnavailable, "Flink has started no job"))
-                     : Result<std::string>(job);
+  return job.empty()
+             ? Result<std::string>(Status(Code::kUnavailable, "Flink did not return a job id"))
+             : Result<std::string>(job);
 }
 
 Result<std::vector<FlinkJob>> Gateway::jobs() {
@@ -290,7 +291,7 @@ Status follow(OpenGateway& gateway, const std::string& id, const Assignment& ass
       return job->state == "FINISHED"
                  ? Status::success()
                  : Status(Code::kInvalidArgument, "the job " + id + " is " + job->state +
-                                                      " in Flink, which has the reason");
+                                                      " in Flink. See its logs for the reason");
     }
     // Stop duplicates: a stale attempt may have submitted the job too, after this one checked.
     for (const flink::FlinkJob& other : *jobs) {
@@ -314,7 +315,7 @@ Status leave(Client& client, flink::Gateway& gateway, const std::string& id,
       job.ok() && is_active(job->course.state) &&
       static_cast<uint64_t>(job->course.submitted_at.millis()) == assignment.submitted_at_ms;
   RETURN_IF_ERROR(is_followed ? Status::success() : gateway.stop(id));
-  return Status(Code::kLeaseLost, "the job is not wanted here any more");
+  return Status(Code::kLeaseLost, "the job is no longer assigned to this worker");
 }
 
 }  // namespace

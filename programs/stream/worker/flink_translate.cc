@@ -123,7 +123,7 @@ using Span = std::span<const Word>;
 using Options = std::map<std::string, std::string>;
 
 Status no_counterpart(const std::string& what) {
-  return Status(Code::kInvalidArgument, "Flink has no counterpart of " + what);
+  return Status(Code::kInvalidArgument, "Flink has no equivalent of " + what);
 }
 
 Word sign(std::string text, bool is_behind_space = false) {
