@@ -8,6 +8,41 @@
 namespace quorate::stream {
 namespace {
 
+// Like SQL name comparison, this folds only ASCII letters.
+char small(char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c | 0x20) : c; }
+
+}  // namespace
+
+FoundName find_name(std::string_view name, const std::vector<std::string>& names) {
+  FoundName found;
+  for (size_t i = 0; i < names.size(); ++i) {
+    if (names[i] == name) {
+      return {i, true};
+    }
+    if (found.number == FoundName::kNone &&
+        std::equal(name.begin(), name.end(), names[i].begin(), names[i].end(),
+                   [](char one, char other) { return small(one) == small(other); })) {
+      found.number = i;
+    }
+  }
+  return found;
+}
+
+std::string json_text(std::string_view text) {
+  constexpr std::string_view kDigits = "0123456789abcdef";
+  std::string result = "\"";
+  for (const char c : text) {
+    if (static_cast<unsigned char>(c) < ' ') {
+      result += {'\\', 'u', '0', '0', kDigits[c >> 4], kDigits[c & 15]};
+    } else {
+      result.append(c == '"' || c == '\\' ? 1 : 0, '\\') += c;
+    }
+  }
+  return result + '"';
+}
+
+namespace {
+
 // Puts `mark` around the text, and doubles each mark in it.
 std::string between(std::string_view text, char mark) {
   std::string result(1, mark);
@@ -42,12 +77,13 @@ std::string with_types(std::string_view type,
                        const std::map<std::string_view, std::string_view>& others) {
   std::string result;
   while (!type.empty()) {
-    const bool is_quoted = type[0] == '"' || type[0] == '\'';  // a doubled quote begins anew
+    const bool is_quoted = type[0] == '"' || type[0] == '\'';  // an escaped quote starts a new word
     const size_t end = is_quoted ? std::min(type.find(type[0], 1), type.size() - 1) + 1
                                  : std::max<size_t>(type.find_first_of(" ,()[]"), 1);
     const std::string_view word = type.substr(0, end);
     type.remove_prefix(word.size());
-    // A space follows the name of a field, and the words of a longer type.
+    // A word followed by a space is a field name or part of a longer type name, and is not
+    // replaced.
     const auto other = type.starts_with(' ') ? others.end() : others.find(word);
     result += other == others.end() ? word : other->second;
   }

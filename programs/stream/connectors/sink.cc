@@ -2,19 +2,104 @@
 #include "programs/stream/connectors/sink.h"
 
 #include <fcntl.h>
+#include <sys/file.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
+#include <array>
 #include <cerrno>
+#include <chrono>
 #include <cstring>
 #include <set>
+#include <thread>
 
 #include "base/codec.h"
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
 
 namespace quorate::stream {
+namespace {
+
+// An owner holds the lock for the duration of a write. If it is suspended meanwhile, that can take
+// arbitrarily long. So other attempts give up after this time, and are retried later.
+constexpr auto kLockedMax = std::chrono::seconds(10);
+constexpr auto kLockPause = std::chrono::milliseconds(5);
+
+// The open and locked owner file.
+class OwnerFile {
+ public:
+  explicit OwnerFile(int descriptor) : descriptor_(descriptor) {}
+  ~OwnerFile() { ::close(descriptor_); }  // unlocks it
+  OwnerFile(const OwnerFile&) = delete;
+  OwnerFile& operator=(const OwnerFile&) = delete;
+
+  [[nodiscard]] std::string read() const {
+    std::array<char, 4096> text;
+    const ssize_t size = ::pread(descriptor_, text.data(), text.size(), 0);
+    return std::string(text.data(), static_cast<size_t>(size < 0 ? 0 : size));
+  }
+  [[nodiscard]] bool write(const std::string& name) const {
+    return ::ftruncate(descriptor_, 0) == 0 &&
+           ::pwrite(descriptor_, name.data(), name.size(), 0) == static_cast<ssize_t>(name.size());
+  }
+
+ private:
+  const int descriptor_;
+};
+
+Status owner_error(const std::string& path) {
+  return Status(Code::kUnavailable, path + ": " + std::strerror(errno));
+}
+
+Result<std::unique_ptr<OwnerFile>> lock(const std::string& path, int flags) {
+  const int descriptor = ::open(path.c_str(), O_RDWR | O_CLOEXEC | flags, 0666);
+  if (descriptor < 0) {
+    return owner_error(path);
+  }
+  auto file = std::make_unique<OwnerFile>(descriptor);
+  const auto end = std::chrono::steady_clock::now() + kLockedMax;
+  while (::flock(descriptor, LOCK_EX | LOCK_NB) != 0) {
+    if (errno != EWOULDBLOCK && errno != EINTR) {
+      return owner_error(path);
+    }
+    if (std::chrono::steady_clock::now() > end) {
+      return Status(Code::kUnavailable,
+                    path +
+                        " is locked by an earlier attempt of the job that does not respond. "
+                        "Resume or kill that process");
+    }
+    std::this_thread::sleep_for(kLockPause);
+  }
+  return file;
+}
+
+}  // namespace
+
+Result<std::unique_ptr<FileGuard>> FileGuard::claim(const std::string& path,
+                                                    const Attempt& attempt) {
+  const std::string owner = path + ".owner";
+  const auto file = lock(owner, O_CREAT);
+  RETURN_IF_ERROR(file);
+  RETURN_IF_ERROR(attempt.check());  // under the lock, so that we cannot displace a later attempt
+  if (!(*file)->write(attempt.name)) {
+    return owner_error(owner);
+  }
+  return std::unique_ptr<FileGuard>(new FileGuard(owner, attempt));
+}
+
+Status FileGuard::write(const std::function<Status()>& function) const {
+  const auto file = lock(path_, 0);
+  RETURN_IF_ERROR(file);
+  const std::string owner = (*file)->read();
+  if (owner == attempt_.name) {
+    return function();
+  }
+  RETURN_IF_ERROR(attempt_.check());
+  return Status(Code::kPreconditionFailed,
+                path_ + ": another job writes to the same file: " + owner);
+}
+
 namespace {
 
 constexpr size_t kWriteBytes = 64 << 10;
@@ -45,7 +130,7 @@ Status put_at(int descriptor, const std::string& name, uint64_t place, std::stri
     return Status(Code::kPreconditionFailed,
                   name + " has lost rows that were written before the checkpoint: it has " +
                       std::to_string(about.st_size) + " bytes instead of " + std::to_string(place) +
-                      ". Bring it back, or begin without the state");
+                      ". Restore the file, or start the job without its state");
   }
   RETURN_IF_ERROR(truncate_at(descriptor, name, place));
   return ::lseek(descriptor, static_cast<off_t>(place), SEEK_SET) < 0
@@ -53,7 +138,7 @@ Status put_at(int descriptor, const std::string& name, uint64_t place, std::stri
              : write_all(descriptor, name, text);
 }
 
-// Each name once, as an object needs them: count_star(), count_star()_1.
+// Makes the column names unique, as JSON objects require: count_star(), count_star()_1.
 std::vector<kernel::Column> distinct(std::vector<kernel::Column> columns) {
   std::set<std::string> names;
   for (kernel::Column& column : columns) {
@@ -80,7 +165,8 @@ std::string encoding(const std::vector<kernel::Column>& columns, bool csv) {
   return "SELECT " + list + " FROM edge";
 }
 
-// A condition that holds at least if the value has a number that is not finite. Empty: it cannot.
+// Returns a cheap SQL condition that is true if the value may contain a non-finite number, or "" if
+// its type cannot.
 std::string may_be_infinite(const kernel::Column& column) {
   const std::string name = stream::quoted(column.name);
   if (column.type == "DOUBLE" || column.type == "FLOAT") {
@@ -91,8 +177,10 @@ std::string may_be_infinite(const kernel::Column& column) {
   return has_numbers ? "regexp_matches(" + name + "::VARCHAR, '(?i)inf|nan')" : "";
 }
 
-// The value as a text of JSON. DuckDB writes numbers that are not finite as bare words. If the
-// condition holds, these get a mark on both sides, which becomes a quote; texts get an empty pair.
+// Returns SQL that converts the value to valid JSON. DuckDB writes non-finite numbers as bare
+// words. If the condition holds, a regular expression surrounds these with markers, which then
+// become quotes. Strings are matched too, so that their contents are skipped, and their empty
+// marker pairs are removed.
 std::string valid_json(const std::string& value, const std::string& condition) {
   const std::string text = "to_json(" + value + ")::VARCHAR";
   const std::string marked = "regexp_replace(" + text +
@@ -134,7 +222,7 @@ class LineSink final : public Sink {
   void hold() override { is_held_ = true; }
   size_t held_bytes() const override { return text_.size(); }
 
-  // The place of the text in the whole output, then the text.
+  // Format: the position of the text in the output, then the text.
   Result<std::string> seal() override {
     std::string sealed;
     Writer writer(sealed);
@@ -179,7 +267,7 @@ class LineSink final : public Sink {
   const Output output_;
   std::string text_;
   bool is_held_ = false;
-  uint64_t place_;  // of text_ in the whole output
+  uint64_t place_;  // position of text_ in the output
 };
 
 }  // namespace
@@ -215,7 +303,7 @@ std::string key_expression(const kernel::Table& table) {
     return key;
   }
   const bool is_named = option(table, "connector") == "keys";
-  if (!is_named && table.key.size() > 1) {  // a form from which a source reads the columns again
+  if (!is_named && table.key.size() > 1) {  // JSON, so that a source can parse the columns again
     std::vector<kernel::Column> columns = table.columns;
     std::erase_if(columns, [&table](const kernel::Column& column) {
       return std::ranges::count(table.key, column.name) == 0;
@@ -265,7 +353,7 @@ Result<Output> open_output(const kernel::Table& table, bool is_resumed,
   }
   if (connector != "file") {
     return Status(Code::kInvalidArgument, "table " + table.name + " has the connector '" +
-                                              connector + "', to which nothing can be written");
+                                              connector + "', which cannot be used as a sink");
   }
   const std::string path = option(table, "path");
   const int descriptor = ::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0666);
@@ -280,7 +368,7 @@ Result<Output> open_output(const kernel::Table& table, bool is_resumed,
   if (::fstat(descriptor, &about) != 0 || !S_ISREG(about.st_mode)) {
     return output;
   }
-  std::shared_ptr<const FileGuard> guard;  // none: there is one attempt at a time
+  std::shared_ptr<const FileGuard> guard;  // null if only one attempt can run at a time
   if (attempt.has_value()) {
     auto claimed = FileGuard::claim(path, *attempt);
     RETURN_IF_ERROR(claimed);
@@ -294,7 +382,7 @@ Result<Output> open_output(const kernel::Table& table, bool is_resumed,
   }
   output.put = [file, descriptor, path, write](uint64_t place, std::string_view text) {
     RETURN_IF_ERROR(write([&] { return put_at(descriptor, path, place, text); }));
-    // The next checkpoint does not hold this text any more.
+    // The text must be durable now, because the next checkpoint no longer contains it.
     return ::fdatasync(descriptor) == 0 ? Status::success() : failed_at(path);
   };
   return output;

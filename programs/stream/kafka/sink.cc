@@ -1,21 +1,204 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/stream/kafka/sink.h"
 
+#include <atomic>
 #include <chrono>
+#include <cstdint>
 #include <future>
+#include <memory>
 #include <random>
+#include <string>
+#include <string_view>
+#include <thread>
 #include <utility>
 
 #include "base/codec.h"
 #include "programs/stream/connectors/options.h"
-#include "programs/stream/kafka/transactions.h"
+#include "programs/stream/kafka/client.h"
 
 namespace quorate::stream::kafka {
+
+// Transactions: writes each part of an output to a Kafka topic exactly once, even if processes die.
+//
+// The parts are written in order, each in one transaction. The transaction also commits the running
+// count of records as the offset of a dedicated consumer group. After a crash, the next process
+// reads that offset to find out whether a part was already written:
+//
+//   begin | records of the part | offset of group `id` = end of the part | commit
+//
+// librdkafka cannot resume a transaction after a crash. That is not needed, because the records are
+// in the checkpoint. For the same reason, a transaction timeout cannot lose records. Each record is
+// a length-prefixed key and value. Both start with a marker byte, so that the empty string can
+// stand for NULL.
+struct Part {
+  std::string_view records;
+  uint64_t end = 0;  // total number of records up to the end of this part
+};
+
+class Transactions {
+ public:
+  // `id` is both the transactional id and the name of the consumer group. The table must outlive
+  // this object.
+  Transactions(const kernel::Table& table, std::string id) : table_(table), id_(std::move(id)) {}
+
+  // Blocks until the part is committed, and retries while the brokers are unavailable. kUnavailable
+  // means that the outcome is unknown. REQUIRES: all earlier parts are committed.
+  [[nodiscard]] Status put(const Part& part);
+
+  // Makes a running put() return soon, even if no broker responds. May be called from another
+  // thread.
+  void give_up() { is_given_up_ = true; }
+
+  [[nodiscard]] const std::string& id() const { return id_; }
+
+ private:
+  [[nodiscard]] Status try_to_put(const Part& part);
+  // Creates the producer. This fences other producers with the same id, so that their transactions
+  // can no longer commit.
+  [[nodiscard]] Status open();
+  [[nodiscard]] Result<uint64_t> committed() const;
+  [[nodiscard]] Status commit(const Part& part);
+  template <class Call>
+  [[nodiscard]] Status repeat(const Call& call) const;
+
+  const kernel::Table& table_;
+  const std::string id_;
+  Client producer_;  // null until open(), and after a failure
+  Topic topic_;
+  std::atomic<bool> is_given_up_ = false;
+};
+
+namespace {
+
+// The pause between retries while a broker is unavailable.
+constexpr auto kPauseBetweenTries = std::chrono::milliseconds(100);
+
+// The group's offset is stored for partition 0 of the topic.
+Offsets offsets_of(const kernel::Table& table, uint64_t offset) {
+  Offsets offsets(rd_kafka_topic_partition_list_new(1));
+  rd_kafka_topic_partition_list_add(offsets.get(), topic_of(table).c_str(), 0)->offset =
+      static_cast<int64_t>(offset);
+  return offsets;
+}
+
+// Queues the records in the producer, which sends them asynchronously.
+Status produce(const kernel::Table& table, rd_kafka_topic_t* topic, std::string_view records) {
+  const auto text = [](std::string_view marked) {
+    return marked.empty() ? std::string_view() : marked.substr(1);
+  };
+  for (Reader reader(records); reader.left() > 0;) {
+    const std::string_view key = text(reader.bytes());
+    const std::string_view value = text(reader.bytes());
+    if (rd_kafka_produce(topic, RD_KAFKA_PARTITION_UA, RD_KAFKA_MSG_F_COPY | RD_KAFKA_MSG_F_BLOCK,
+                         const_cast<char*>(value.data()), value.size(), key.data(), key.size(),
+                         nullptr) != 0) {
+      const rd_kafka_resp_err_t error = rd_kafka_last_error();
+      return failure(table, error, rd_kafka_err2str(error));
+    }
+  }
+  return Status::success();
+}
+
+}  // namespace
+
+// The outcome of a failed transaction is determined in the same way as after a crash: with a new
+// producer and the committed offset.
+Status Transactions::put(const Part& part) {
+  while (true) {
+    const Status status = try_to_put(part);
+    if (status.ok()) {
+      return status;
+    }
+    const bool is_fenced =
+        producer_ != nullptr &&
+        rd_kafka_fatal_error(producer_.get(), nullptr, 0) != RD_KAFKA_RESP_ERR_NO_ERROR;
+    if (is_fenced) {
+      return status;
+    }
+    if (producer_ != nullptr && status.code() != Code::kUnavailable) {
+      // An open transaction would block the topic's consumers until it times out.
+      (void)Error(rd_kafka_abort_transaction(producer_.get(), kTimeoutMillis));
+    }
+    topic_.reset();
+    producer_.reset();
+    if (status.code() != Code::kUnavailable || is_given_up_) {
+      return status;
+    }
+    std::this_thread::sleep_for(kPauseBetweenTries);
+  }
+}
+
+Status Transactions::try_to_put(const Part& part) {
+  if (producer_ == nullptr) {
+    RETURN_IF_ERROR(open());
+    const auto end = committed();
+    RETURN_IF_ERROR(end);
+    if (*end >= part.end) {
+      return Status::success();
+    }
+  }
+  return commit(part);
+}
+
+// Repeats a call as long as its error is retriable.
+template <class Call>
+Status Transactions::repeat(const Call& call) const {
+  Error error(call());
+  while (error != nullptr && rd_kafka_error_is_retriable(error.get()) != 0 && !is_given_up_) {
+    std::this_thread::sleep_for(kPauseBetweenTries);
+    error.reset(call());
+  }
+  return error == nullptr ? Status::success()
+                          : failure(table_, rd_kafka_error_code(error.get()),
+                                    rd_kafka_error_string(error.get()));
+}
+
+Status Transactions::open() {
+  auto producer = connect(table_, RD_KAFKA_PRODUCER,
+                          {{"transactional.id", id_},
+                           {"partitioner", "murmur2_random"},  // the default of the Java client
+                           {"retry.backoff.ms", "5"}});
+  RETURN_IF_ERROR(producer);
+  RETURN_IF_ERROR(
+      repeat([&] { return rd_kafka_init_transactions(producer->get(), kTimeoutMillis); }));
+  producer_ = std::move(*producer);
+  topic_.reset(rd_kafka_topic_new(producer_.get(), topic_of(table_).c_str(), nullptr));
+  return Status::success();
+}
+
+Result<uint64_t> Transactions::committed() const {
+  const auto reader = connect(table_, RD_KAFKA_CONSUMER,
+                              {{"group.id", id_}, {"isolation.level", "read_committed"}});
+  RETURN_IF_ERROR(reader);
+  const Offsets offsets = offsets_of(table_, 0);
+  const rd_kafka_resp_err_t error =
+      rd_kafka_committed(reader->get(), offsets.get(), kTimeoutMillis);
+  const rd_kafka_topic_partition_t& found = offsets->elems[0];
+  if (error != RD_KAFKA_RESP_ERR_NO_ERROR || found.err != RD_KAFKA_RESP_ERR_NO_ERROR) {
+    const rd_kafka_resp_err_t why = error != RD_KAFKA_RESP_ERR_NO_ERROR ? error : found.err;
+    return failure(table_, why, rd_kafka_err2str(why));
+  }
+  return found.offset < 0 ? 0 : static_cast<uint64_t>(found.offset);
+}
+
+Status Transactions::commit(const Part& part) {
+  RETURN_IF_ERROR(repeat([&] { return rd_kafka_begin_transaction(producer_.get()); }));
+  RETURN_IF_ERROR(produce(table_, topic_.get(), part.records));
+  const std::unique_ptr<rd_kafka_consumer_group_metadata_t,
+                        Destroy<rd_kafka_consumer_group_metadata_destroy>>
+      group(rd_kafka_consumer_group_metadata_new(id_.c_str()));
+  const Offsets end = offsets_of(table_, part.end);
+  RETURN_IF_ERROR(repeat([&] {
+    return rd_kafka_send_offsets_to_transaction(producer_.get(), end.get(), group.get(), -1);
+  }));
+  return repeat([&] { return rd_kafka_commit_transaction(producer_.get(), -1); });
+}
+
 namespace {
 
 constexpr size_t kGatheredBytesMax = 16 << 20;
 
-// Another one for each process: what it has sent is counted from zero.
+// Each process uses a new id, because it counts its records from zero.
 std::string new_id(const kernel::Table& table) {
   std::random_device random;
   std::string id = "quorate-" + topic_of(table) + "-";
@@ -25,8 +208,8 @@ std::string new_id(const kernel::Table& table) {
   return id;
 }
 
-// Each row is a message. With checkpoints, those of one checkpoint are one transaction, which is in
-// progress while the job continues.
+// Each row becomes a message. With checkpoints, the rows of one checkpoint form one transaction,
+// which runs in the background while the job continues.
 class KafkaSink final : public Sink {
  public:
   KafkaSink(kernel::Table table, kernel::Chain encode)
@@ -56,7 +239,7 @@ class KafkaSink final : public Sink {
     });
   }
 
-  // Without checkpoints: as soon as the transaction before is over.
+  // Without checkpoints, a transaction starts as soon as the previous one has finished.
   Status flush() override {
     const bool is_busy =
         sending_.valid() && sending_.wait_for(std::chrono::seconds(0)) != std::future_status::ready;
@@ -77,7 +260,7 @@ class KafkaSink final : public Sink {
   void hold() override { is_held_ = true; }
   size_t held_bytes() const override { return records_.size(); }
 
-  // A checkpoint replaces the one before it, so the rows of that must be out.
+  // A new checkpoint supersedes the previous one, so the rows of that one must be committed first.
   Result<std::string> seal() override {
     RETURN_IF_ERROR(await_send());
     std::string sealed;
@@ -110,7 +293,8 @@ class KafkaSink final : public Sink {
       return Status::success();
     }
     if (id != transactions_.id()) {
-      // Another process sealed this, and it may have put it out, or be about to.
+      // A previous process sealed these rows. It may have written them, or may still be trying to.
+      // Using its id fences it and reveals the outcome.
       return Transactions(table_, std::string(id)).put({reader.rest(), end});
     }
     send(std::string(reader.rest()), end);
@@ -118,7 +302,7 @@ class KafkaSink final : public Sink {
   }
 
  private:
-  // One transaction at a time.
+  // Starts a transaction in the background. REQUIRES: no other one is running.
   void send(std::string records, uint64_t end) {
     sending_ = std::async(std::launch::async, [this, end, records = std::move(records)] {
       return transactions_.put({records, end});
@@ -129,7 +313,7 @@ class KafkaSink final : public Sink {
   const kernel::Table table_;
   const kernel::Chain encode_;
   std::string records_;  // since the last barrier
-  uint64_t count_ = 0;   // of all records so far
+  uint64_t count_ = 0;   // total number of records so far
   bool is_held_ = false;
   Transactions transactions_;
   std::future<Status> sending_;

@@ -1,16 +1,376 @@
 // SPDX-License-Identifier: Apache-2.0
-// The clauses that work in rounds. Most of them keep their rows by the hash of a key, and run the
-// clause itself over the rows of some keys. That is right if rows with different keys do not affect
-// each other, so all that the planner has to know of a clause is such a key. It may be empty.
-#include <algorithm>
+// The part of Planner that handles joins, sessions and the operators that work in rounds.
+//
+// Most operators that work in rounds store their rows by the hash of a key, and run the clause
+// itself over the rows of the changed keys. That is correct if rows with different keys do not
+// affect each other. So the planner only has to find such a key for each clause. The key may be
+// empty.
 #include <duckdb/function/function_binder.hpp>
 #include <duckdb/planner/expression_binder.hpp>
+
+#include <algorithm>
 #include <utility>
 
 #include "programs/stream/kernel/planner.h"
 #include "programs/stream/kernel/rewrite.h"
 
 namespace quorate::stream::kernel {
+
+// Joins and sessions. Their operators run a query while rows arrive.
+namespace {
+
+using duckdb::JoinType;
+
+JoinType type_of_join(const duckdb::LogicalOperator& join) {
+  return join.type == duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT
+             ? JoinType::INNER
+             : static_cast<const duckdb::LogicalJoin&>(join).join_type;
+}
+
+bool is_equality(const duckdb::JoinCondition& condition) {
+  return condition.IsComparison() &&
+         (condition.GetComparisonType() == duckdb::ExpressionType::COMPARE_EQUAL ||
+          condition.GetComparisonType() == duckdb::ExpressionType::COMPARE_NOT_DISTINCT_FROM);
+}
+
+}  // namespace
+
+std::optional<Planner::Flow> Planner::join(duckdb::LogicalOperator& clause) {
+  const std::vector<Flow*> inputs = flows_below(clause);
+  if (inputs.size() == 1) {
+    const size_t side = flows_.contains(clause.children[0].get()) ? 0 : 1;
+    return is_linear(clause, side) ? std::optional(lookup(clause, text_of_join(clause)))
+                                   : std::nullopt;
+  }
+  if (inputs[0]->is_updating() || inputs[1]->is_updating()) {
+    return std::nullopt;
+  }
+  if (clause.type == duckdb::LogicalOperatorType::LOGICAL_ASOF_JOIN) {
+    return as_of_join(clause.Cast<duckdb::LogicalComparisonJoin>());
+  }
+  if (clause.type == duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN) {
+    auto& join = clause.Cast<duckdb::LogicalComparisonJoin>();
+    if (const auto interval = interval_of(join)) {
+      return interval_join(join, *interval);
+    }
+  }
+  if (type_of_join(clause) != JoinType::INNER) {
+    return std::nullopt;  // an outer join would have to retract rows
+  }
+  Node node = join_node(draft_of(clause), names_of(clause), text_of_join(clause));
+  node.windows = {event_time_in(*inputs[0]), event_time_in(*inputs[1])};
+  Flow flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
+  nodes_.push_back(std::move(node));
+  forget_times(flow);
+  return flow;
+}
+
+Planner::Flow Planner::lookup(duckdb::LogicalOperator& clause, const std::string& text) {
+  Draft draft = draft_of(clause);
+  Flow flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
+  flow = draft.inputs[0].is_updating() ? as_updating(flow) : flow;
+  nodes_.push_back(join_node(std::move(draft), names_of(flow), text));
+  nodes_.back().kind = Node::Kind::kLookup;
+  if (!flow.is_updating() && clause.type != duckdb::LogicalOperatorType::LOGICAL_UNNEST) {
+    auto in_order = lookup_in_order(clause);
+    nodes_.back().in_order = std::move(in_order);
+  }
+  return flow;
+}
+
+// DuckDB may return the rows of a join in the order of the fixed table. This variant of the query
+// sorts them back into input order.
+std::shared_ptr<Query> Planner::lookup_in_order(duckdb::LogicalOperator& clause) {
+  Flow& input = *flows_below(clause)[0];
+  const Flow before = input;
+  input.add(own_column(1), duckdb::LogicalType::BIGINT);
+  Draft draft = draft_of(clause);
+  duckdb::vector<duckdb::BoundOrderByNode> orders;
+  orders.emplace_back(duckdb::OrderType::ASCENDING, duckdb::OrderByNullType::NULLS_LAST,
+                      std::move(names_of(input).back()));
+  input = before;
+  auto order = duckdb::make_uniq<duckdb::LogicalOrder>(std::move(orders));
+  order->children.push_back(std::move(draft.plan));
+  draft.plan = std::move(order);
+  return query_of(std::move(draft), names_of(clause));
+}
+
+Node Planner::join_node(Draft draft, Expressions columns, const std::string& text) {
+  Node node;
+  node.kind = Node::Kind::kJoin;
+  node.text = text;
+  for (const Flow& input : draft.inputs) {
+    node.inputs.push_back(input.node);
+  }
+  node.query = query_of(std::move(draft), std::move(columns));
+  return node;
+}
+
+// A left row is emitted before the join's output watermark passes it, so its time is still an event
+// time.
+std::optional<Planner::Flow> Planner::as_of_join(duckdb::LogicalComparisonJoin& join) {
+  const auto condition = std::find_if(join.conditions.begin(), join.conditions.end(),
+                                      [this](const auto& one) { return matches_only_past(one); });
+  if (condition == join.conditions.end() || !is_linear(join, 0)) {
+    return std::nullopt;
+  }
+  Node node = join_node(draft_of(join), names_of(join), text_of_join(join));
+  const std::vector<Flow*> inputs = flows_below(join);
+  const auto left = condition->GetLHS().Cast<duckdb::BoundColumnRefExpression>().Binding();
+  const auto right = condition->GetRHS().Cast<duckdb::BoundColumnRefExpression>().Binding();
+  node.left_waits = true;
+  node.windows = {event_time_at(left, *inputs[0]), event_time_at(right, *inputs[1])};
+  if (node.windows[1].size > 0) {
+    keep_newest(join, *inputs[1], node);
+  }
+  Flow flow{nodes_.size(), join.GetColumnBindings(), join.types};
+  nodes_.push_back(std::move(node));
+  const TimeColumn time = *times_.of(left);
+  forget_times(flow);
+  times_.set(left, time);
+  return flow;
+}
+
+// Matching pairs are emitted immediately. For each outer side, a separate anti join holds a row
+// until no match can arrive any more.
+Planner::Flow Planner::interval_join(duckdb::LogicalComparisonJoin& join,
+                                     const Interval& interval) {
+  const JoinType type = join.join_type;
+  const bool pads[] = {type == JoinType::LEFT || type == JoinType::OUTER,
+                       type == JoinType::RIGHT || type == JoinType::OUTER};
+  std::vector<size_t> parts;
+  const auto add_part = [&](JoinType part, bool is_swapped) {
+    Node node = interval_node(join, interval, part, is_swapped);
+    node.counts_late = parts.empty();
+    parts.push_back(nodes_.size());
+    nodes_.push_back(std::move(node));
+  };
+  add_part(pads[0] || pads[1] ? JoinType::INNER : type, false);
+  for (const size_t side : {0, 1}) {
+    if (pads[side]) {
+      add_part(JoinType::ANTI, side == 1);
+    }
+  }
+  const Flow flow{parts.size() == 1 ? parts[0] : add_union(parts), join.GetColumnBindings(),
+                  join.types};
+  const TimeColumn times[] = {*times_.of(interval.columns[0]), *times_.of(interval.columns[1])};
+  forget_times(flow);
+  if (!pads[1]) {
+    times_.set(interval.columns[0], times[0]);
+  }
+  if (type == JoinType::INNER || type == JoinType::RIGHT) {
+    times_.set(interval.columns[1], times[1]);
+  }
+  return flow;
+}
+
+Node Planner::interval_node(duckdb::LogicalComparisonJoin& join, Interval interval, JoinType type,
+                            bool is_swapped) {
+  Draft draft = draft_of(join);
+  auto& copy = draft.plan->Cast<duckdb::LogicalComparisonJoin>();
+  copy.join_type = type;
+  if (is_swapped) {
+    std::swap(copy.children[0], copy.children[1]);
+    std::swap(draft.inputs[0], draft.inputs[1]);
+    std::swap(draft.scans[0], draft.scans[1]);
+    for (duckdb::JoinCondition& condition : copy.conditions) {
+      if (condition.IsComparison()) {
+        condition.Swap();
+      }
+    }
+    interval = {{interval.columns[1], interval.columns[0]}, -interval.upper, -interval.lower};
+  }
+  Expressions columns = names_of(join);
+  const auto& present = draft.inputs[0].columns;
+  const auto bindings = join.GetColumnBindings();
+  // An anti join emits the unmatched rows of an outer join, so the other side's columns are NULL.
+  for (size_t i = 0; type == JoinType::ANTI && i < columns.size(); ++i) {
+    if (std::find(present.begin(), present.end(), bindings[i]) == present.end()) {
+      columns[i] = constant(duckdb::Value(join.types[i]));
+    }
+  }
+  std::vector<Window> windows = {event_time_at(interval.columns[0], draft.inputs[0]),
+                                 event_time_at(interval.columns[1], draft.inputs[1])};
+  const std::string text = text_of_join(copy);
+  Node node = join_node(std::move(draft), std::move(columns), text);
+  node.is_interval = true;
+  node.left_waits = type != JoinType::INNER;
+  node.delay = std::max<Time>({interval.upper, node.left_waits ? 0 : -interval.lower, 0});
+  // A row is retained as long as it can match. The minimum is 1, because 0 means forever.
+  windows[0].size = std::max<Time>(interval.upper, 1);
+  windows[1].size = std::max<Time>((node.left_waits ? node.delay : 0) - interval.lower, 1);
+  node.windows = std::move(windows);
+  return node;
+}
+
+std::optional<Planner::Interval> Planner::interval_of(
+    const duckdb::LogicalComparisonJoin& join) const {
+  using Type = duckdb::ExpressionType;
+  if (!is_null_safe(join)) {
+    return std::nullopt;
+  }
+  std::vector<Interval> found;  // for each pair of event times
+  for (const duckdb::JoinCondition& condition : join.conditions) {
+    const auto left = condition.IsComparison() ? shift_of(condition.GetLHS()) : std::nullopt;
+    const auto right = left ? shift_of(condition.GetRHS()) : std::nullopt;
+    if (!right || !times_.is_event_time(left->column) || !times_.is_event_time(right->column)) {
+      continue;
+    }
+    const std::array columns = {left->column, right->column};
+    auto known = std::find_if(found.begin(), found.end(),
+                              [&](const Interval& one) { return one.columns == columns; });
+    known = known == found.end() ? found.insert(known, Interval{columns}) : known;
+    const Type type = condition.GetComparisonType();
+    if (is_equality(condition) || type == Type::COMPARE_LESSTHAN ||
+        type == Type::COMPARE_LESSTHANOREQUALTO) {
+      known->lower = std::max(known->lower, left->length - right->length);
+    }
+    if (is_equality(condition) || type == Type::COMPARE_GREATERTHAN ||
+        type == Type::COMPARE_GREATERTHANOREQUALTO) {
+      known->upper = std::min(known->upper, left->length - right->length);
+    }
+    if (known->lower != kBeginOfTime && known->upper != kEndOfTime) {
+      return *known;
+    }
+  }
+  return std::nullopt;
+}
+
+bool Planner::is_linear(const duckdb::LogicalOperator& join, size_t side) {
+  const JoinType type = type_of_join(join);
+  if (side == 1) {
+    return join.type != duckdb::LogicalOperatorType::LOGICAL_ASOF_JOIN &&
+           (type == JoinType::INNER || type == JoinType::RIGHT);
+  }
+  return type == JoinType::INNER || type == JoinType::LEFT || type == JoinType::SEMI ||
+         type == JoinType::ANTI || type == JoinType::MARK || type == JoinType::SINGLE;
+}
+
+std::array<Planner::Expressions, 2> Planner::keys_of_join(const duckdb::LogicalOperator& join) {
+  std::array<Expressions, 2> keys;
+  if (join.type != duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN ||
+      !is_null_safe(join.Cast<duckdb::LogicalComparisonJoin>())) {
+    return keys;
+  }
+  for (const auto& condition : join.Cast<duckdb::LogicalComparisonJoin>().conditions) {
+    if (is_equality(condition)) {
+      keys[0].push_back(condition.GetLHS().Copy());
+      keys[1].push_back(condition.GetRHS().Copy());
+    }
+  }
+  return keys;
+}
+
+std::string Planner::text_of_join(const duckdb::LogicalOperator& join) {
+  std::string text = "join";
+  for (const auto& [name, value] : join.ParamsToString()) {
+    text += " " + duckdb::StringUtil::Replace(value, "\n", " and ");
+  }
+  return text;
+}
+
+// Returns true if all right rows that satisfy the condition have arrived once the watermark has
+// passed the left row.
+bool Planner::matches_only_past(const duckdb::JoinCondition& condition) const {
+  using Type = duckdb::ExpressionType;
+  if (!condition.IsComparison() ||
+      (condition.GetComparisonType() != Type::COMPARE_GREATERTHAN &&
+       condition.GetComparisonType() != Type::COMPARE_GREATERTHANOREQUALTO)) {
+    return false;
+  }
+  const auto left = times_.of_column(condition.GetLHS());
+  const auto right = times_.of_column(condition.GetRHS());
+  return left && right && left->kind == TimeColumn::Kind::kEvent &&
+         (right->kind == TimeColumn::Kind::kEvent ||
+          (right->kind == TimeColumn::Kind::kEnd && !right->names_session()));
+}
+
+Window Planner::event_time_in(const Flow& input) const {
+  const auto found = std::find_if(input.columns.begin(), input.columns.end(),
+                                  [this](const auto& one) { return times_.is_event_time(one); });
+  return found == input.columns.end() ? Window() : event_time_at(*found, input);
+}
+
+Window Planner::event_time_at(const duckdb::ColumnBinding& column, Flow input) const {
+  return {.size = times_.is_event_time(column) ? times_.of(column)->size : 0,
+          .column = input.add(column, duckdb::LogicalType::TIMESTAMP)};
+}
+
+// The newest right row of a key stays valid however old it is, so it must survive cleanup. If the
+// join has conditions besides keys and event time, any row may be the match, and all rows are kept.
+void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const Flow& right,
+                          Node& node) const {
+  Expressions columns = columns_of(right);
+  std::string keys;
+  for (const duckdb::JoinCondition& condition : join.conditions) {
+    if (is_equality(condition)) {
+      keys += (keys.empty() ? "PARTITION BY c" : ", c") + std::to_string(columns.size());
+      columns.push_back(resolve(condition.GetRHS(), right));
+    } else if (!matches_only_past(condition) ||
+               times_.of(condition.GetRHS())->kind != TimeColumn::Kind::kEvent) {
+      node.windows[1].size = 0;
+      return;
+    }
+  }
+  duckdb::vector<duckdb::LogicalType> types;
+  std::string names;
+  for (const auto& column : columns) {
+    if (types.size() < right.types.size()) {
+      names += (names.empty() ? "c" : ", c") + std::to_string(types.size());
+    }
+    types.push_back(column->GetReturnType());
+  }
+  // The subquery keeps the columns of the input in their order.
+  node.newest = make_query_(
+      types, "SELECT " + names + " FROM (SELECT * FROM edge) QUALIFY row_number() OVER (" + keys +
+                 " ORDER BY c" + std::to_string(node.windows[1].column) + " DESC NULLS LAST) = 1");
+  node.map = std::make_shared<Map>(
+      std::make_unique<Map::Body>(context_, Expressions(), std::move(columns)));
+}
+
+// A session is a run of rows with the same key in which each row follows the previous one within
+// the gap.
+size_t Planner::add_session(const Session& session, Flow& input) {
+  const auto time = times_.of(session.time);
+  if (!time || time->kind != TimeColumn::Kind::kEvent) {
+    throw duckdb::BinderException(
+        "a session goes by the event time of its source: the column that the option watermark of "
+        "its CREATE TABLE names");
+  }
+  expand(input);
+  Expressions columns = columns_of(input);
+  columns.push_back(resolve(session.time, input));
+  columns.push_back(resolve(session.key, input));
+  duckdb::vector<duckdb::LogicalType> types;
+  for (const auto& column : columns) {
+    types.push_back(column->GetReturnType());
+  }
+  const std::string at = "c" + std::to_string(types.size() - 2);
+  const std::string key = "c" + std::to_string(types.size() - 1);
+  const std::string gap = "to_microseconds(" + std::to_string(session.gap) + ")";
+  const std::string by_time = " OVER (PARTITION BY " + key + " ORDER BY " + at;
+
+  Node node;
+  node.kind = Node::Kind::kSession;
+  node.text =
+      "sessions with gaps of up to " + duckdb::Value::INTERVAL(0, 0, session.gap).ToString();
+  node.windows = {{session.gap, session.gap, types.size() - 2, 0, false}};
+  // The query flags each row that starts a session. The running sum of these flags numbers the
+  // sessions of a key, and min() and max() over each number give the bounds.
+  node.query = make_query_(
+      types, "SELECT * EXCLUDE (fresh, number), min(" + at + ") OVER one, max(" + at +
+                 ") OVER one + " + gap + " FROM (SELECT *, sum(fresh)" + by_time +
+                 " RANGE UNBOUNDED PRECEDING) AS number FROM (SELECT *, CASE WHEN " + at +
+                 " - lag(" + at + ")" + by_time + ") <= " + gap +
+                 " THEN 0 ELSE 1 END AS fresh FROM edge)) WINDOW one AS (PARTITION BY " + key +
+                 ", number)");
+  const size_t begin = types.size();
+  node.inputs = {map(input.node, {}, std::move(columns), "time and key")};
+  const std::string signature = "session " + std::to_string(node.inputs[0]) + node.text;
+  input.node = add(std::move(node), signature);
+  return begin;
+}
+
 namespace {
 
 using ClauseType = duckdb::LogicalOperatorType;
@@ -30,7 +390,7 @@ ExpressionList copy_of(const ExpressionList& expressions) {
   return copies;
 }
 
-// The expressions by which all functions of the clause partition.
+// Returns the PARTITION BY expressions that all window functions of the clause share.
 ExpressionList common_partitions(const duckdb::LogicalOperator& clause) {
   ExpressionList keys = copy_of(over_of(clause.expressions[0]).Partitions());
   for (const auto& call : clause.expressions) {
@@ -43,7 +403,7 @@ ExpressionList common_partitions(const duckdb::LogicalOperator& clause) {
   return keys;
 }
 
-// A key is computed when its row comes, and again by the clause in each round.
+// Keys must be deterministic: a key is computed when its row arrives, and again in each round.
 bool are_repeatable(const ExpressionList& keys) {
   return std::none_of(keys.begin(), keys.end(), [](const auto& key) { return key->IsVolatile(); });
 }
@@ -73,7 +433,7 @@ bool is_column(const duckdb::Expression& expression, const duckdb::ColumnBinding
          expression.Cast<duckdb::BoundColumnRefExpression>().Binding() == column;
 }
 
-// The largest value of the column that the condition may accept.
+// Returns the upper bound that the condition imposes on the column, if any.
 std::optional<int64_t> bound_in(const duckdb::Expression& condition,
                                 const duckdb::ColumnBinding& column) {
   using Comparison = duckdb::BoundComparisonExpression;
@@ -97,7 +457,8 @@ bool is_rank(const duckdb::Expression& call) {
          call.Cast<duckdb::BoundWindowExpression>().ArgOrders().empty();
 }
 
-// Adds the earlier rows that the frame of a function has. False: it may have later ones.
+// Records in `memory` which earlier rows the frame of a window function needs. Returns false if the
+// frame may include later rows.
 bool add_frame(const duckdb::BoundWindowExpression& call, Memory& memory) {
   using duckdb::WindowBoundary;
   const WindowBoundary end = call.WindowEnd();
@@ -122,7 +483,7 @@ bool add_frame(const duckdb::BoundWindowExpression& call, Memory& memory) {
   return true;
 }
 
-// The same for any function.
+// Like add_frame(), but for any window function.
 bool add_needs(const duckdb::BoundWindowExpression& call, Memory& memory) {
   using Type = duckdb::ExpressionType;
   switch (call.GetExpressionType()) {
@@ -140,8 +501,8 @@ bool add_needs(const duckdb::BoundWindowExpression& call, Memory& memory) {
   }
 }
 
-// True if the function tells rows with equal times apart. It must then see them in the same order
-// in each round.
+// Returns true if the result depends on the order of rows with equal times. Such a function must
+// see these rows in the same order in each round.
 bool counts_rows(const duckdb::BoundWindowExpression& call) {
   const bool is_of_rows = call.WindowEnd() == duckdb::WindowBoundary::CURRENT_ROW_ROWS ||
                           call.WindowEnd() == duckdb::WindowBoundary::EXPR_PRECEDING_ROWS;
@@ -161,7 +522,7 @@ void add_filter(duckdb::unique_ptr<duckdb::LogicalOperator>& plan,
   plan = std::move(filter);
 }
 
-// Lets the clause give the hash of its input too, and returns that column.
+// Makes the clause output the hash column of its input too, and returns that column.
 duckdb::ColumnBinding hand_on_hash(duckdb::LogicalOperator& clause) {
   auto hash = duckdb::make_uniq<duckdb::BoundColumnRefExpression>(duckdb::LogicalType::UBIGINT,
                                                                   hash_column(0));
@@ -204,8 +565,9 @@ std::string text_of_limit(const duckdb::BoundLimitNode& limit) {
   }
 }
 
-// A checkpoint fits only a clause with the same text, so this has all that decides on its rows.
-// `input`: the first clause below it that is not part of the node.
+// Describes the clause. A checkpoint can only be restored into a node with the same description, so
+// it includes everything that affects the result. `input` is the first clause below that is not
+// part of the node.
 std::string title_of(const duckdb::LogicalOperator& clause, const duckdb::LogicalOperator& input) {
   std::string text = duckdb::StringUtil::Lower(clause.GetName());
   if (clause.type == ClauseType::LOGICAL_ORDER_BY) {
@@ -243,7 +605,7 @@ Planner::Flow Planner::update(duckdb::LogicalOperator& clause) {
     case ClauseType::LOGICAL_DISTINCT:
       return partitions(clause, copy_of(clause.Cast<duckdb::LogicalDistinct>().distinct_targets));
     case ClauseType::LOGICAL_LIMIT: return partitions(clause, {});
-    case ClauseType::LOGICAL_PROJECTION:  // with now(), say: its rows cannot be computed again
+    case ClauseType::LOGICAL_PROJECTION:  // volatile, e.g. now(): results must be stored
     case ClauseType::LOGICAL_FILTER: return partitions(clause, names_of(*inputs[0]));
     case ClauseType::LOGICAL_UNION:
     case ClauseType::LOGICAL_EXCEPT:
@@ -261,7 +623,8 @@ Planner::Flow Planner::update(duckdb::LogicalOperator& clause) {
   }
 }
 
-// Afterwards the flow of the clause has the columns that the node keeps: its own, and the hash.
+// Adds `clause` as an input of `node`. Afterwards its flow has the columns that the node stores:
+// those of the clause, and the hash of the keys.
 void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions& keys,
                               Node& node) {
   Flow& input = flows_.at(&clause);
@@ -274,7 +637,7 @@ void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions
   Expressions columns = columns_of(as_updating(input));
   columns.back() = is_updating ? std::move(columns.back()) : constant(duckdb::Value(false));
   columns.insert(columns.end() - 1, hash_of(std::move(values)));
-  // A subquery that got the same values again would give its rows twice.
+  // The values for a subquery never expire. If they arrived again, it would emit its rows twice.
   const bool may_expire = !is_updating && clause.type != ClauseType::LOGICAL_DELIM_GET;
   node.ttls.push_back(may_expire ? ttl_of(input.node) : 0);
   input = {map(input.node, {}, std::move(columns), "hash of the key"), clause.GetColumnBindings(),
@@ -284,7 +647,8 @@ void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions
   node.formats.push_back(format_of(input.types));
 }
 
-// The binder has applied collations to the keys of all other clauses.
+// Returns the keys of a set operation, with collations applied. For all other clauses, DuckDB's
+// binder has already applied them.
 Planner::Expressions Planner::keys_of_set(const duckdb::LogicalOperator& set,
                                           duckdb::LogicalOperator& input) const {
   Expressions keys = names_of(input);
@@ -307,8 +671,9 @@ duckdb::unique_ptr<duckdb::Expression> Planner::hash_of(Expressions values) cons
   return hash;
 }
 
-// State is forgotten only if all tables that it comes from allow it. Behind a window, even a busy
-// key has rows only when one closes, so it gets that much more time.
+// Returns the TTL of state that derives from this node, or 0 unless all source tables have one.
+// After a window, even a busy key only gets rows when the window closes, so the TTL is extended by
+// the window.
 Time Planner::ttl_of(size_t node) const {
   const Node& one = nodes_[node];
   Time longest = one.kind == Node::Kind::kSource ? tables_.at(one.table).state_ttl : 0;
@@ -328,16 +693,14 @@ void Planner::never_expire(Node& node, bool grows) {
   if (grows && std::any_of(node.ttls.begin(), node.ttls.end(), [](Time ttl) { return ttl > 0; })) {
     throw duckdb::BinderException(
         "state_ttl forgets idle keys, but the step '%s' has no key, so it would grow for ever. "
-        "Give "
-        "it one (GROUP BY outside of ROLLUP, PARTITION BY, = in a join), use a window, or leave "
-        "the "
-        "option out",
+        "Give it one (GROUP BY outside of ROLLUP, PARTITION BY, = in a join), use a window, or "
+        "leave the option out",
         node.text.substr(0, node.text.find('\n')));
   }
   node.ttls.assign(node.ttls.size(), 0);
 }
 
-// The rows end with the columns of the key, and the one that says whether it is deleted.
+// REQUIRES: the last columns of `rows` are the key columns, followed by the deletion flag.
 Planner::Flow Planner::upsert(const Table& table, Flow rows) {
   Node node;
   node.kind = Node::Kind::kUpsert;
@@ -377,6 +740,8 @@ Planner::Flow Planner::partitions(duckdb::LogicalOperator& clause, const Express
   Node node;
   node.kind = Node::Kind::kPartitions;
   node.text = title_of(clause, *inputs[0]);
+  // With append-only input, a row that has dropped out of a top-n or DISTINCT cannot return, so
+  // only the result has to be stored.
   node.keeps_result_only = only_grows && (rank_max || is_distinct || is_top);
   node.is_updating =
       !(only_grows && is_distinct) || clause.Cast<duckdb::LogicalDistinct>().order_by;
@@ -405,7 +770,7 @@ Planner::Flow Planner::partitions(duckdb::LogicalOperator& clause, const Express
   return add_rounds(std::move(node), std::move(result), clause);
 }
 
-// `result`: the columns of the node, without the one that takes rows back.
+// `result` has the output columns of the node, without the retraction flag.
 Planner::Flow Planner::add_rounds(Node node, Flow result, duckdb::LogicalOperator& clause) {
   Flow flow{0, clause.GetColumnBindings(), clause.types};
   if (node.is_updating) {
@@ -422,7 +787,7 @@ Planner::Flow Planner::add_rounds(Node node, Flow result, duckdb::LogicalOperato
   return flow;
 }
 
-// The highest rank that a WHERE above lets pass, if the clause computes only a rank.
+// If the clause computes only a rank, returns the highest rank that an enclosing WHERE accepts.
 std::optional<int64_t> Planner::rank_limit(duckdb::LogicalOperator& clause) const {
   if (clause.type != ClauseType::LOGICAL_WINDOW || clause.expressions.size() != 1 ||
       !is_rank(*clause.expressions[0])) {
@@ -449,7 +814,7 @@ std::optional<int64_t> Planner::rank_limit(duckdb::LogicalOperator& clause) cons
   return std::nullopt;
 }
 
-// The column by which the clause orders first, if time passes it in this order.
+// Returns the first ORDER BY column if it is ascending and follows the watermark.
 std::optional<duckdb::ColumnBinding> Planner::time_order(
     const duckdb::vector<duckdb::BoundOrderByNode>& orders) const {
   if (orders.empty() || orders[0].type != duckdb::OrderType::ASCENDING ||
@@ -493,7 +858,8 @@ std::optional<Planner::Flow> Planner::over(duckdb::LogicalOperator& clause) {
   const TimeColumn time = *times_.of(*column);
   node.windows = {{.column = input.add(*column, duckdb::LogicalType::TIMESTAMP)}};
   node.delay = time.kind == TimeColumn::Kind::kBegin ? time.size : 0;
-  const duckdb::ColumnBinding position = own_column(2);  // negative: the row was given before
+  // negative for rows that were already emitted
+  const duckdb::ColumnBinding position = own_column(2);
   input.add(position, duckdb::LogicalType::BIGINT);
 
   Draft draft = draft_of(clause);
@@ -541,7 +907,7 @@ Planner::Flow Planner::updating_join(duckdb::LogicalOperator& clause) {
   const bool is_as_of = clause.type == ClauseType::LOGICAL_ASOF_JOIN;
   if (is_volatile(clause)) {
     throw Obstacle{
-        "a join whose rows can change needs a condition that gives the same each time. Compute "
+        "a join whose rows can change needs a deterministic condition. Compute "
         "such values in a subquery"};
   }
   if (is_as_of) {

@@ -2,19 +2,95 @@
 #include "programs/stream/operators/graph.h"
 
 #include <algorithm>
+#include <memory>
 #include <numeric>
+#include <utility>
 
 #include "base/codec.h"
+#include "programs/stream/kernel/batch.h"
+#include "programs/stream/kernel/plan.h"
 #include "programs/stream/operators/aggregate.h"
 #include "programs/stream/operators/join.h"
+#include "programs/stream/operators/operator.h"
 #include "programs/stream/operators/ordered.h"
 #include "programs/stream/operators/query.h"
 #include "programs/stream/operators/session.h"
-#include "programs/stream/operators/simple.h"
 #include "programs/stream/operators/unique.h"
 #include "programs/stream/operators/updating.h"
 
 namespace quorate::stream {
+
+// The stateless operators.
+
+// Forwards its input unchanged. Used for sources and UNION ALL.
+class PassOperator final : public Operator {
+ public:
+  using Operator::Operator;
+  [[nodiscard]] Status push(size_t, Batch& batch) override { return emit(batch); }
+  [[nodiscard]] Status end_window(Time end) override { return tell_window_end(end); }
+};
+
+class MapOperator final : public Operator {
+ public:
+  explicit MapOperator(std::shared_ptr<kernel::Map> map) : Operator(1), map_(std::move(map)) {}
+  [[nodiscard]] Status push(size_t, Batch& batch) override {
+    return map_->push(batch, [this](Batch& result) { return emit(result); });
+  }
+  [[nodiscard]] Status end_window(Time end) override { return tell_window_end(end); }
+
+ private:
+  const std::shared_ptr<kernel::Map> map_;
+};
+
+// Drops and counts the rows that have no timestamp, and so belong to no window.
+class TimedOperator final : public Operator {
+ public:
+  explicit TimedOperator(const kernel::Node& node) : Operator(1), node_(node) {}
+  [[nodiscard]] Status push(size_t, Batch& batch) override {
+    const std::vector<Time> times = batch.times(node_.times[0]);
+    if (std::ranges::count(times, kernel::kBeginOfTime) == 0) {
+      return emit(batch);
+    }
+    const std::vector<bool> are_taken_back = node_.is_updating
+                                                 ? kernel::flags_in(batch, batch.columns() - 1)
+                                                 : std::vector<bool>(times.size());
+    std::vector<uint32_t> rows;
+    for (uint32_t row = 0; row < times.size(); ++row) {
+      if (times[row] != kernel::kBeginOfTime) {
+        rows.push_back(row);
+      } else {
+        timeless_rows_ = are_taken_back[row] ? timeless_rows_ - 1 : timeless_rows_ + 1;
+      }
+    }
+    Status status;
+    kernel::pick(batch, std::move(rows), [&](Batch& some) { status = emit(some); });
+    return status;
+  }
+  [[nodiscard]] Status end_window(Time end) override { return tell_window_end(end); }
+
+ private:
+  const kernel::Node& node_;
+};
+
+// Emits a row once for each sliding window that contains its pane.
+class ExpandOperator final : public Operator {
+ public:
+  ExpandOperator(kernel::Window window, std::vector<size_t> times)
+      : Operator(1), window_(window), times_(std::move(times)) {}
+  [[nodiscard]] Status push(size_t, Batch& batch) override {
+    for (Time shift = window_.slide - window_.size; shift <= 0; shift += window_.slide) {
+      RETURN_IF_ERROR(
+          kernel::shifted(batch, times_, shift, [this](Batch& rows) { return emit(rows); }));
+    }
+    return Status::success();
+  }
+  [[nodiscard]] Status end_window(Time end) override { return tell_window_end(end); }
+
+ private:
+  const kernel::Window window_;
+  const std::vector<size_t> times_;
+};
+
 namespace {
 
 std::unique_ptr<Operator> make_operator(const kernel::Node& node, Time grain) {
@@ -51,8 +127,8 @@ struct SavedOperator {
   SavedState state;
 };
 
-// Each operator: its time, its values, and the number of its sections; then the keys of these, each
-// with a piece.
+// Format, for each operator: its watermarks, its values and the number of its sections, then the
+// key and one piece for each section.
 Result<std::string> to_bytes(const std::vector<SavedOperator>& operators) {
   std::string bytes;
   Writer writer(bytes);
@@ -71,14 +147,14 @@ Result<std::string> to_bytes(const std::vector<SavedOperator>& operators) {
   return bytes;
 }
 
-// An operator in some states that follow each other.
+// The state of one operator, collected from a sequence of incremental states.
 struct FoundOperator {
-  std::string_view time;  // in the last one
+  std::string_view time;  // from the last state
   FoundState state;
 };
 
-// The time and the values of the last state replace earlier ones. The pieces of a section add up,
-// and a section that a later state does not name was dropped.
+// The watermarks and values of the last state replace earlier ones. The pieces of a section
+// accumulate. A section that is missing from a later state has been dropped.
 Result<std::vector<FoundOperator>> read_states(const std::vector<std::string_view>& states,
                                                size_t operators) {
   std::vector<FoundOperator> found(operators);
@@ -217,8 +293,8 @@ std::vector<Work> Graph::take_work() const {
   return work;
 }
 
-// The operators only capture their state here. The returned function makes the bytes later, while
-// the graph goes on.
+// The operators only capture their state here. The returned function serializes it later, while the
+// graph keeps running.
 Result<kernel::Snapshot> Graph::snapshot(Scope scope) const {
   std::vector<SavedOperator> saved;
   for (const auto& one : operators_) {
@@ -271,8 +347,7 @@ Result<std::string> Graph::join_states(const std::vector<std::string_view>& stat
     result.time = one.time;
     result.state.values = one.state.values;
     for (const auto& [section, pieces] : one.state.sections) {
-      // These pointers lead into `found`. They are valid because to_bytes() calls the function
-      // below.
+      // The pointers refer to `found`, which is still alive when to_bytes() calls this function.
       result.state.sections[section] = [this, i, key = &section, of_section = &pieces] {
         return operators_[i]->join_pieces(*key, *of_section);
       };

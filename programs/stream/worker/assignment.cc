@@ -21,7 +21,7 @@ std::string to_bytes(const Assignment& assignment) { return verb::encoded(assign
 Result<Assignment> read_assignment(std::string_view bytes) {
   Assignment assignment;
   if (!verb::read_value(bytes, assignment)) {
-    return Status(Code::kCorrupted, "these bytes are no assignment");
+    return Status(Code::kCorrupted, "cannot decode the job assignment");
   }
   return assignment;
 }
@@ -59,7 +59,7 @@ Result<std::unique_ptr<Client>> connect(const WorkerOptions& worker, const std::
   return Client::connect(options);
 }
 
-// The heartbeat of the worker, which says what it should run.
+// Sends the worker's heartbeat, whose response lists the jobs that it should be running.
 Status check_assignment(Client& client, const Assignment& assignment) {
   const auto said = ask(client, verbs::Beat{assignment.worker.name, assignment.worker.pool}).wait();
   if (!said.ok() && said.status().code() != Code::kNotFound) {

@@ -1,36 +1,225 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/stream/worker/flink_job.h"
 
+#include <boost/json/array.hpp>
+#include <boost/json/object.hpp>
+#include <boost/json/parse.hpp>
+#include <boost/json/serialize.hpp>
+
 #include <algorithm>
 #include <atomic>
 #include <chrono>
 #include <csignal>
+#include <map>
+#include <memory>
+#include <string>
 #include <thread>
+#include <vector>
 
+#include "base/status.h"
 #include "base/text.h"
+#include "cli/client/http_client.h"
 #include "programs/stream/job_functions.h"
 #include "programs/stream/kernel/engine.h"
 #include "programs/stream/worker/cluster_checkpoints.h"
-#include "programs/stream/worker/flink_gateway.h"
 #include "programs/stream/worker/flink_translate.h"
+
+namespace quorate::stream::flink {
+
+// Gateway: a client of Apache Flink's SQL gateway, using version 1 of its REST API.
+//
+//   POST /v1/sessions                              a session, which remembers tables
+//   POST /v1/sessions/S/statements                 an operation, which runs a statement
+//   GET  /v1/sessions/S/operations/O/status        until it is FINISHED
+//   GET  /v1/sessions/S/operations/O/result/0      its rows; of an INSERT, the id of the job
+
+struct FlinkJob {
+  std::string id;
+  std::string name;
+  std::string state;  // RUNNING, FINISHED, FAILED, CANCELED and others
+  [[nodiscard]] bool has_ended() const {
+    return state == "FINISHED" || state == "FAILED" || state == "CANCELED";
+  }
+};
+
+class Gateway {
+ public:
+  // The settings apply to all jobs that are submitted through this session.
+  [[nodiscard]] static Result<std::unique_ptr<Gateway>> open(
+      const std::string& url, const std::map<std::string, std::string>& settings);
+  ~Gateway();
+
+  // Runs the statements, the last of which starts a job, and returns the job's id. Fails with
+  // kInvalidArgument if Flink rejects a statement. After any other error, the job may have started.
+  [[nodiscard]] Result<std::string> submit(const std::vector<std::string>& statements);
+  // Returns all jobs that Flink knows, the newest first.
+  [[nodiscard]] Result<std::vector<FlinkJob>> jobs();
+  // Stops the job, with a savepoint if Flink has a savepoint directory.
+  [[nodiscard]] Status stop(const std::string& id);
+
+ private:
+  explicit Gateway(client::Options options) : http_(std::move(options)) {}
+  [[nodiscard]] Result<boost::json::object> call(const std::string& method, const std::string& path,
+                                                 const boost::json::object& body = {});
+  // Runs a statement and waits for its result. `refusal` is the error code to use if Flink cannot
+  // run it.
+  [[nodiscard]] Result<boost::json::object> run(const std::string& statement,
+                                                Code refusal = Code::kUnavailable);
+
+  client::HttpClient http_;
+  std::string session_;
+};
+
+namespace json = boost::json;
+
+namespace {
+
+constexpr auto kPoll = std::chrono::milliseconds(100);
+
+std::string text_at(const json::object& object, std::string_view name) {
+  const json::value* const value = object.if_contains(name);
+  return value != nullptr && value->is_string() ? std::string(value->get_string()) : "";
+}
+
+// Extracts the root cause from a Java stack trace: the first line of the last "Caused by".
+std::string cause_in(const std::string& text) {
+  const size_t last = text.rfind("Caused by: ");
+  const size_t begin = last == std::string::npos ? 0 : last + 11;
+  return text.substr(begin, text.find("\\n", begin) - begin);
+}
+
+}  // namespace
+
+Result<std::unique_ptr<Gateway>> Gateway::open(const std::string& url,
+                                               const std::map<std::string, std::string>& settings) {
+  constexpr std::string_view kHttp = "http://";
+  constexpr std::string_view kHttps = "https://";
+  const bool is_tls = url.starts_with(kHttps);
+  if (!is_tls && !url.starts_with(kHttp)) {
+    return Status(Code::kInvalidArgument, "the SQL gateway must be a URL: http://flink:8083");
+  }
+  std::string node = url.substr(is_tls ? kHttps.size() : kHttp.size());
+  node.resize(std::min(node.find('/'), node.size()));
+  auto gateway = std::unique_ptr<Gateway>(new Gateway({.nodes = {node}, .tls = is_tls}));
+  json::object properties;
+  for (const auto& [name, value] : settings) {
+    properties[name] = value;
+  }
+  const auto session = gateway->call("POST", "/v1/sessions", {{"properties", properties}});
+  RETURN_IF_ERROR(session);
+  gateway->session_ = text_at(*session, "sessionHandle");
+  return gateway;
+}
+
+Gateway::~Gateway() {
+  if (!session_.empty()) {
+    (void)call("DELETE", "/v1/sessions/" + session_);
+  }
+}
+
+Result<json::object> Gateway::call(const std::string& method, const std::string& path,
+                                   const json::object& body) {
+  const bool has_body = method == "POST";
+  const auto answer = http_.call({.method = method,
+                                  .target = path,
+                                  .body = has_body ? json::serialize(body) : "",
+                                  .headers = {{"Content-Type", "application/json"}}});
+  if (!answer.ok()) {
+    return answer.status().saying("Flink: " + cause_in(answer.status().message()));
+  }
+  boost::system::error_code error;
+  json::value value = json::parse(answer->body, error);
+  if (error || !value.is_object()) {
+    return Status(Code::kUnavailable, "Flink: " + path + " did not return a JSON object");
+  }
+  return std::move(value.as_object());
+}
+
+Result<json::object> Gateway::run(const std::string& statement, Code refusal) {
+  const std::string session = "/v1/sessions/" + session_;
+  const auto begun = call("POST", session + "/statements", {{"statement", statement}});
+  RETURN_IF_ERROR(begun);
+  const std::string operation = session + "/operations/" + text_at(*begun, "operationHandle");
+  while (true) {
+    const auto status = call("GET", operation + "/status");
+    RETURN_IF_ERROR(status);
+    const std::string state = text_at(*status, "status");
+    if (state != "INITIALIZED" && state != "PENDING" && state != "RUNNING") {
+      auto result = call("GET", operation + "/result/0");  // has the error after a failure
+      return result.ok() || state != "ERROR"
+                 ? std::move(result)
+                 : Result<json::object>(Status(refusal, result.status().message()));
+    }
+    std::this_thread::sleep_for(kPoll);
+  }
+}
+
+Result<std::string> Gateway::submit(const std::vector<std::string>& statements) {
+  std::string job;
+  for (const std::string& statement : statements) {
+    const auto result = run(statement, Code::kInvalidArgument);
+    if (!result.ok()) {
+      return result.status().saying(result.status().message() + "\nin: " + statement);
+    }
+    job = text_at(*result, "jobID");
+  }
+  return job.empty()
+             ? Result<std::string>(Status(Code::kUnavailable, "Flink did not return a job id"))
+             : Result<std::string>(job);
+}
+
+Result<std::vector<FlinkJob>> Gateway::jobs() {
+  const auto result = run("SHOW JOBS");
+  RETURN_IF_ERROR(result);
+  boost::system::error_code error;
+  const json::value all(*result);
+  const json::value* const rows = all.find_pointer("/results/data", error);
+  std::vector<std::pair<std::string, FlinkJob>> found;  // {start time, job}
+  for (size_t i = 0; rows != nullptr && rows->is_array() && i < rows->get_array().size(); ++i) {
+    const json::value* const fields = rows->get_array()[i].find_pointer("/fields", error);
+    if (fields == nullptr || !fields->is_array() || fields->get_array().size() < 4) {
+      continue;
+    }
+    std::vector<std::string> texts;
+    for (const json::value& field : fields->get_array()) {
+      texts.push_back(field.is_string() ? std::string(field.get_string()) : json::serialize(field));
+    }
+    found.emplace_back(texts[3], FlinkJob{texts[0], texts[1], texts[2]});
+  }
+  std::stable_sort(found.begin(), found.end(),
+                   [](const auto& a, const auto& b) { return a.first > b.first; });
+  std::vector<FlinkJob> jobs;
+  for (auto& [begun, job] : found) {
+    jobs.push_back(std::move(job));
+  }
+  return jobs;
+}
+
+Status Gateway::stop(const std::string& id) {
+  const Status saved = run("STOP JOB " + literal(id) + " WITH SAVEPOINT").status();
+  return saved.ok() ? saved : run("STOP JOB " + literal(id)).status();
+}
+
+}  // namespace quorate::stream::flink
 
 namespace quorate::stream {
 namespace {
 
 constexpr std::string_view kFlink = "flink=";
 constexpr auto kStatusPollInterval = std::chrono::milliseconds(500);
-// Flink's checkpoints cost more than ours.
+// The minimum checkpoint interval, since Flink's checkpoints cost more than ours.
 constexpr uint64_t kIntervalMillisMin = 1'000;
 
 std::atomic<bool> is_unwanted = false;
 
-// The name in Flink: "quorate/pool/job@1797994830335". The number is when the job was submitted.
+// Returns the job's name in Flink: "quorate/pool/job@1797994830335". The number is the submission
+// time.
 std::string name_of(const Assignment& assignment) {
   return "quorate/" + assignment.worker.pool + "/" + assignment.job + "@" +
          std::to_string(assignment.submitted_at_ms);
 }
 
-// True if this was the job before it was submitted anew.
+// Returns true if `name` belongs to an earlier submission of the same job.
 bool is_earlier(const std::string& name, const Assignment& assignment) {
   const std::string ours = name_of(assignment);
   const size_t size = ours.rfind('@') + 1;
@@ -50,8 +239,9 @@ OpenGateway open(const Assignment& assignment) {
         std::to_string(std::max(assignment.interval_ms, kIntervalMillisMin)) + " ms"}});
 }
 
-// Returns the id. An earlier attempt may have started the job, and have died before it could tell.
-// Nobody may have stopped that of an earlier submission, because all workers were down.
+// Submits the job and returns its id. A previous attempt may have submitted it and died before
+// recording the id, so an existing job is reused. A job of an earlier submission is stopped first:
+// it may still be running if all workers were down.
 Result<std::string> start(flink::Gateway& gateway, const Assignment& assignment) {
   const auto jobs = gateway.jobs();
   RETURN_IF_ERROR(jobs);
@@ -65,7 +255,7 @@ Result<std::string> start(flink::Gateway& gateway, const Assignment& assignment)
       RETURN_IF_ERROR(gateway.stop(job.id));
     }
   }
-  JobFunctions functions("", nullptr);  // so that the script can be read, and then refused
+  JobFunctions functions("", nullptr);  // lets translate() reject functions with a clear error
   const auto engine = kernel::Engine::open();
   RETURN_IF_ERROR(engine);
   RETURN_IF_ERROR((*engine)->connect(functions));
@@ -76,11 +266,11 @@ Result<std::string> start(flink::Gateway& gateway, const Assignment& assignment)
   return gateway.submit(*translated);
 }
 
-// Returns when the job has ended, or nobody wants it here any more.
+// Polls the job until it has ended or this process is told to stop.
 //
-// A job does not need the gateway to run. If that does not respond, this waits: an attempt that
-// ends counts as a failure, and after some of them the cluster would give up a job that still runs.
-// A gateway that was started again does not know the session, so there is another one.
+// The job keeps running without the gateway, so this waits while the gateway is down. Ending the
+// attempt would count as a failure, and after several the cluster would give up a job that is still
+// running. A restarted gateway has lost the session, so a new one is opened.
 Status follow(OpenGateway& gateway, const std::string& id, const Assignment& assignment) {
   for (; !is_unwanted; std::this_thread::sleep_for(kStatusPollInterval)) {
     const auto jobs =
@@ -101,9 +291,9 @@ Status follow(OpenGateway& gateway, const std::string& id, const Assignment& ass
       return job->state == "FINISHED"
                  ? Status::success()
                  : Status(Code::kInvalidArgument, "the job " + id + " is " + job->state +
-                                                      " in Flink, which has the reason");
+                                                      " in Flink. See its logs for the reason");
     }
-    // An attempt that was lost may have submitted the job as well, after this one had looked.
+    // Stop duplicates: a stale attempt may have submitted the job too, after this one checked.
     for (const flink::FlinkJob& other : *jobs) {
       if (other.name == job->name && other.id != id && !other.has_ended()) {
         RETURN_IF_ERROR((*gateway)->stop(other.id));
@@ -113,7 +303,8 @@ Status follow(OpenGateway& gateway, const std::string& id, const Assignment& ass
   return Status::success();
 }
 
-// The job was cancelled, removed or submitted anew; or another worker follows it.
+// Called after SIGTERM. Stops the job in Flink if it was cancelled, removed or resubmitted, but not
+// if another worker has taken it over.
 Status leave(Client& client, flink::Gateway& gateway, const std::string& id,
              const Assignment& assignment) {
   const auto job = ask(client, verbs::Info{assignment.job, assignment.worker.pool}).wait();
@@ -124,7 +315,7 @@ Status leave(Client& client, flink::Gateway& gateway, const std::string& id,
       job.ok() && is_active(job->course.state) &&
       static_cast<uint64_t>(job->course.submitted_at.millis()) == assignment.submitted_at_ms;
   RETURN_IF_ERROR(is_followed ? Status::success() : gateway.stop(id));
-  return Status(Code::kLeaseLost, "the job is not wanted here any more");
+  return Status(Code::kLeaseLost, "the job is no longer assigned to this worker");
 }
 
 }  // namespace
@@ -136,7 +327,8 @@ Status follow_in_flink(Client& client, const Assignment& assignment) {
   }
   std::signal(SIGTERM, [](int) { is_unwanted = true; });
   OpenGateway gateway = open(assignment);
-  // The state is the id, and whose it is: a job may begin with the state of another one.
+  // The state is the id followed by the job's name, because a job may be submitted with the state
+  // of another job.
   const std::string owner = " " + name_of(assignment);
   Result<std::string> id = assignment.state;
   if (id->ends_with(owner)) {
