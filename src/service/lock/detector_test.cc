@@ -14,7 +14,6 @@
 
 #include "base/hash.h"
 #include "base/limits.h"
-#include "service/lock/knot.h"
 #include "state/group_machine.h"
 #include "state/listeners_test.h"
 #include "state/registry.h"

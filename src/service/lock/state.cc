@@ -1,14 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands. Owners, holds, queries and snapshots stand in state_owner.cc, state_hold.cc,
-// state_query.cc and state_image.cc.
 #include "service/lock/state.h"
 
 #include <algorithm>
+#include <iterator>
 #include <utility>
 
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/mutant.h"
+#include "base/prng.h"
+#include "service/lock/record.h"
+#include "service/lock/wait_graph.h"
 
 namespace quorate::service::lock {
 namespace {
@@ -446,6 +448,914 @@ Answer State::run(const ExpireDue& command, const ApplyContext& context) {
     done += held - std::min(held, holds_);  // an owner may have thousands of locks
   }
   return expired;
+}
+
+// Locks, holds, queues, and who is served when.
+
+Lock* State::find_lock(DomainId domain, std::string_view name) {
+  const auto found = locks_.find(NameView(domain, name));
+  return found == locks_.end() ? nullptr : &found->second;
+}
+
+const Lock* State::find_lock(DomainId domain, std::string_view name) const {
+  const auto found = locks_.find(NameView(domain, name));
+  return found == locks_.end() ? nullptr : &found->second;
+}
+
+// REQUIRES: it is not there. It must get a holder or a waiter before the command ends.
+Lock& State::make_lock(DomainId domain, std::string_view name, uint64_t limit) {
+  const auto [place, is_new] =
+      locks_.emplace(NameKey(domain, name), Lock{.domain = domain, .limit = limit});
+  ASSERT(is_new);
+  place->second.name = place->first.second;
+  return place->second;
+}
+
+void State::drop_if_unused(const Lock& lock) {
+  if (lock.holds.empty() && lock.queue.empty()) {
+    ASSERT(!lock.is_touched && lock.used == 0);
+    locks_.erase(locks_.find(NameView(lock.domain, lock.name)));
+  }
+}
+
+const Hold* State::find_hold(const Owner* owner, const Lock* lock) {
+  if (owner == nullptr || lock == nullptr) {
+    return nullptr;
+  }
+  const auto found = lock->holds.find(owner->number);
+  return found == lock->holds.end() ? nullptr : &found->second;
+}
+
+// Removing such a lock would change the owner's wait without an update of the graph.
+bool State::is_waited_with(const Owner& owner, const Lock& lock) {
+  return owner.wait.is_waiting() &&
+         std::any_of(owner.wait.items.begin(), owner.wait.items.end(),
+                     [&](const WaitItem& item) { return item.lock == &lock; });
+}
+
+// Returns the token with which the owner has the lock: that of a new hold is `token`, and it stays
+// the same when permits are added. REQUIRES: is_served(), or the lock is free for a new owner.
+Token State::hold(Owner& owner, const WaitItem& item, Token token, Stamp at) {
+  Lock& lock = *item.lock;
+  const auto [place, is_new] = lock.holds.try_emplace(owner.number);
+  Hold& hold = place->second;
+  const uint64_t count = item.mode == Mode::kPermits ? item.permits : 1;
+  if (is_new) {
+    hold = {&owner, item.mode, count, token, at};
+    owner.held.emplace(lock.name, &lock);
+    ++holds_;
+  } else {
+    hold.count += count;
+  }
+  lock.used += item.mode == Mode::kPermits ? count : 0;
+  save(lock, hold);
+  return hold.token;
+}
+
+// Changes a shared hold to an exclusive one. REQUIRES: it is the only holder.
+void State::raise(Owner& owner, Lock& lock, Stamp at) {
+  ASSERT(lock.holds.size() == 1);
+  Hold& hold = lock.holds.at(owner.number);
+  hold.mode = Mode::kExclusive;
+  hold.token = ++numbers_.last_token;
+  hold.since = at;
+  ++numbers_.grants;
+  save(lock, hold);
+}
+
+void State::take_hold(Owner& owner, Lock& lock, Stamp at) {
+  const auto found = lock.holds.find(owner.number);
+  ASSERT(found != lock.holds.end());
+  lock.used -= lock.limit != 0 ? found->second.count : 0;
+  hold_times_.add(lock.domain, lock.name, at - found->second.since);
+  lock.holds.erase(found);
+  owner.held.erase(lock.name);
+  --holds_;
+  const bool was_there = table_.erase(TableKey(owner.domain, owner.name, lock.name).view());
+  ASSERT(was_there);
+  touch(lock);
+}
+
+void State::save(const Lock& lock, const Hold& hold) {
+  record_.clear();
+  encode_hold(lock, hold, record_);
+  table_.put(TableKey(lock.domain, hold.owner->name, lock.name).view(), record_);
+}
+
+// False if it stands there already.
+bool State::enqueue(Owner& owner, const WaitItem& item) {
+  const QueueKey key = owner.wait.key();
+  if (item.mode == Mode::kExclusive) {
+    item.lock->exclusives.insert(key);
+  }
+  return item.lock->queue.emplace(key, Queued{&owner, item.mode, item.permits}).second;
+}
+
+void State::dequeue(Owner& owner) {
+  const QueueKey key = owner.wait.key();
+  for (const WaitItem& item : owner.wait.items) {
+    const size_t removed = item.lock->queue.erase(key);
+    ASSERT(removed == 1);
+    item.lock->exclusives.erase(key);
+  }
+}
+
+void State::note_waiting(Owner& owner) {
+  waiting_.emplace(owner.wait.ticket, &owner);
+  waiting_names_.emplace(owner.name, &owner);
+}
+
+void State::note_ended(const Owner& owner) {
+  constexpr size_t kEndedKept = 1'024;
+  waiting_.erase(owner.wait.ticket);
+  const auto [begin, end] = waiting_names_.equal_range(owner.name);
+  waiting_names_.erase(
+      std::find_if(begin, end, [&](const auto& entry) { return entry.second == &owner; }));
+  ++wake_count_;
+  ended_.push_back(owner.wait.ticket);
+  if (ended_.size() > kEndedKept) {
+    ended_.pop_front();
+  }
+}
+
+// If the lease covered the wait, it begins again now. Otherwise the owner would keep its locks for
+// as long as it would have waited.
+void State::end_wait(Owner& owner, WaitState state, Stamp at) {
+  ASSERT(owner.wait.is_waiting());
+  dequeue(owner);
+  note_ended(owner);
+  remove_due(DueKind::kWait, owner, owner.wait.deadline);
+  for (const WaitItem& item : owner.wait.items) {
+    touch(*item.lock);
+  }
+  owner.wait.state = state;
+  owner.wait.items.clear();
+  if (owner.is_transient) {
+    begin_lease(owner, at);
+  }
+  numbers_.timed_out += state == WaitState::kTimedOut ? 1 : 0;
+  save(owner);
+}
+
+// Earlier waiters count as long as they are in the queue, whatever they wait for.
+bool State::is_served(const Owner& owner, const WaitItem& item) {
+  const Lock& lock = *item.lock;
+  if (owner.wait.is_upgrade) {
+    return lock.holds.size() == 1;
+  }
+  if (is_entered(owner, lock, false)) {
+    return true;
+  }
+  const QueueKey key = owner.wait.key();
+  switch (item.mode) {
+    case Mode::kShared:
+      return (lock.exclusives.empty() || key < *lock.exclusives.begin()) &&
+             (lock.holds.empty() || lock.holds.begin()->second.mode == Mode::kShared);
+    case Mode::kExclusive: return lock.queue.begin()->first == key && lock.holds.empty();
+    case Mode::kPermits:
+      return lock.queue.begin()->first == key && lock.used + item.permits <= lock.limit;
+  }
+  return false;
+}
+
+void State::grant_wait(Owner& owner, Stamp at) {
+  const std::vector<WaitItem> items = owner.wait.items;
+  const bool is_upgrade = owner.wait.is_upgrade;
+  end_wait(owner, WaitState::kGranted, at);
+  if (is_upgrade) {
+    raise(owner, *items.front().lock, at);
+    owner.wait.token = numbers_.last_token;
+  } else {
+    const Token fresh = MUTANT(lock_tokens_stay) ? numbers_.last_token : numbers_.last_token.next();
+    for (const WaitItem& item : items) {
+      owner.wait.token = std::max(owner.wait.token, hold(owner, item, fresh, at));
+    }
+    numbers_.last_token = std::max(numbers_.last_token, owner.wait.token);
+    ++numbers_.grants;
+  }
+  save(owner);
+}
+
+void State::touch(Lock& lock) {
+  if (!lock.is_touched) {
+    lock.is_touched = true;
+    touched_.push_back(&lock);
+  }
+}
+
+// Repeats until nothing changes, because a grant also removes its owner from other queues.
+void State::grant_waiters(Stamp at) {
+  for (size_t next = 0; next < touched_.size(); ++next) {
+    Lock& lock = *touched_[next];
+    lock.is_touched = false;
+    grant_waiters(lock, at);
+    if (!lock.is_touched) {
+      drop_if_unused(lock);
+    }
+  }
+  touched_.clear();
+}
+
+void State::grant_waiters(Lock& lock, Stamp at) {
+  auto place = lock.queue.begin();
+  while (place != lock.queue.end()) {
+    Owner& owner = *place->second.owner;
+    const bool is_shared = place->second.mode == Mode::kShared;
+    ++place;
+    if (owner.wait.deadline <= at) {
+      end_wait(owner, WaitState::kTimedOut, at);
+      continue;
+    }
+    const bool is_granted =
+        std::all_of(owner.wait.items.begin(), owner.wait.items.end(),
+                    [&](const WaitItem& item) { return is_served(owner, item); });
+    if (is_granted) {
+      grant_wait(owner, at);
+    } else if (!is_shared) {
+      return;
+    }
+  }
+}
+
+// ---- how long locks were held ------------------------------------------------------------------
+
+namespace {
+
+NameView kind_of(DomainId domain, std::string_view name) {
+  const size_t end = name.find_last_of("/:");
+  return {domain, name.substr(0, end == std::string_view::npos ? end : end + 1)};
+}
+
+}  // namespace
+
+void HoldTimes::add(DomainId domain, std::string_view name, Duration held) {
+  const NameView key = kind_of(domain, name);
+  auto found = kinds_.find(key);
+  if (found == kinds_.end()) {
+    if (kinds_.size() == kKindsMax) {
+      kinds_.erase(
+          std::min_element(kinds_.begin(), kinds_.end(), [](const auto& left, const auto& right) {
+            return left.second.last < right.second.last;
+          }));
+    }
+    found = kinds_.emplace(NameKey(key), Kind()).first;
+  }
+  Kind& kind = found->second;
+  // A hold that was shorter than a millisecond counts as one, because zero means unknown.
+  const auto millis = static_cast<uint32_t>(std::clamp<int64_t>(held.millis(), 1, UINT32_MAX));
+  if (kind.millis.size() < kHoldsMax) {
+    kind.millis.push_back(millis);
+  } else {
+    kind.millis[kind.count % kHoldsMax] = millis;
+  }
+  ++kind.count;
+  kind.last = ++added_;
+}
+
+HoldTimes::Typical HoldTimes::typical(DomainId domain, std::string_view name) const {
+  const auto found = kinds_.find(kind_of(domain, name));
+  if (found == kinds_.end()) {
+    return {};
+  }
+  std::vector<uint32_t> sorted = found->second.millis;
+  std::sort(sorted.begin(), sorted.end());
+  const auto at = [&sorted](size_t percent) {
+    return Duration::millis(sorted[(sorted.size() * percent + 99) / 100 - 1]);
+  };
+  return {at(50), at(99)};
+}
+
+// Owners: their leases and their ends.
+namespace {
+
+// A fifth more than was asked for at least: stamps may run an eighth faster than time (decision
+// 092), and a leader's clock may run fast as well. A quarter more when a lease begins, because a
+// busy owner should move in the order of ends now and then, and not with each command.
+Duration lease_at_least(const Owner& owner) { return owner.lease + owner.lease / 5; }
+Duration lease_with_slack(const Owner& owner) { return owner.lease + owner.lease / 4; }
+Stamp end_with_slack(const Owner& owner, Stamp at) { return at + lease_with_slack(owner); }
+
+}  // namespace
+
+void State::add_due(DueKind kind, const Owner& owner, Stamp at) {
+  due_.add(at, TableKey(owner.domain, owner.name).due_item(static_cast<char>(kind)));
+}
+
+void State::remove_due(DueKind kind, const Owner& owner, Stamp at) {
+  due_.remove(at, TableKey(owner.domain, owner.name).due_item(static_cast<char>(kind)));
+}
+
+bool State::is_due(DueKind kind, const Owner& owner, Stamp at) const {
+  return due_.contains(at, TableKey(owner.domain, owner.name).due_item(static_cast<char>(kind)));
+}
+
+Owner* State::find_owner(const OwnerRef& who) {
+  const auto found = owners_.find(NameView(who.domain, who.owner));
+  return found == owners_.end() ? nullptr : &found->second;
+}
+
+const Owner* State::find_owner(const OwnerRef& who) const {
+  const auto found = owners_.find(NameView(who.domain, who.owner));
+  return found == owners_.end() ? nullptr : &found->second;
+}
+
+// The caller saves it.
+Owner& State::open_owner(const OwnerRef& who, Duration lease, Stamp at) {
+  const auto [place, is_new] =
+      owners_.emplace(NameKey(who.domain, who.owner), Owner{.domain = who.domain, .lease = lease});
+  ASSERT(is_new);
+  Owner& owner = place->second;
+  owner.name = place->first.second;
+  owner.number = OwnerNumber(++numbers_.last_number);
+  owner.lease_end = end_with_slack(owner, at);
+  add_due(DueKind::kLease, owner, owner.lease_end);
+  return owner;
+}
+
+void State::close_owner(Owner& owner, Stamp at) {
+  if (owner.wait.is_waiting()) {
+    end_wait(owner, WaitState::kCancelled, at);
+  }
+  while (!owner.held.empty()) {
+    take_hold(owner, *owner.held.begin()->second, at);
+  }
+  remove_due(DueKind::kLease, owner, owner.lease_end);
+  table_.erase(TableKey(owner.domain, owner.name).view());
+  owners_.erase(owners_.find(NameView(owner.domain, owner.name)));
+}
+
+// An owner that was created by an acquire is removed when it has nothing left to lose, unless it
+// has not yet been notified of the end of its wait.
+void State::close_if_idle(Owner& owner, Stamp at) {
+  if (owner.is_transient && owner.held.empty() && !owner.wait.is_waiting() &&
+      owner.wait.state != WaitState::kBroken) {
+    close_owner(owner, at);
+  }
+}
+
+// One that was opened chose its lease then, for all that it holds.
+void State::lengthen(Owner& owner, Duration lease) {
+  if (owner.is_transient) {
+    owner.lease = std::max(owner.lease, lease);
+  }
+}
+
+// The caller saves it.
+void State::renew(Owner& owner, Stamp at) {
+  if (owner.lease_end < at + lease_at_least(owner)) {
+    begin_lease(owner, at);
+  }
+}
+
+// The new end may be earlier than the old one: an owner that was opened again with a shorter lease,
+// or whose client died while it waited, must not block others for the rest of the old lease.
+void State::begin_lease(Owner& owner, Stamp at) {
+  move_lease_end(owner, end_with_slack(owner, at));
+}
+
+// One that acquire made sends nothing while it waits: its lease lasts as long as the wait.
+void State::cover(Owner& owner, Stamp deadline) {
+  if (owner.lease_end < deadline + lease_at_least(owner)) {
+    move_lease_end(owner, deadline + lease_at_least(owner));
+  }
+}
+
+void State::move_lease_end(Owner& owner, Stamp end) {
+  remove_due(DueKind::kLease, owner, owner.lease_end);
+  owner.lease_end = end;
+  add_due(DueKind::kLease, owner, owner.lease_end);
+}
+
+void State::save(const Owner& owner) {
+  record_.clear();
+  encode_owner(owner, record_);
+  table_.put(TableKey(owner.domain, owner.name).view(), record_);
+}
+
+std::string State::due_command(Stamp now) const {
+  std::string bytes;
+  write_verb<Command>(Command(ExpireDue{.through = now, .limit = limits::kExpireItemsMax}), bytes);
+  return bytes;
+}
+
+// Owners with heartbeats need no entry, until so many are past their ends that walking over them
+// would take too long. Then one command moves the ends of those that were visited. It covers no
+// others, because it would end owners that it does not name.
+DueStep State::due_step(Stamp now, const Heard& heard) const {
+  constexpr size_t kHeardPerStep = 64;
+  ExpireDue command{.through = now, .limit = limits::kExpireItemsMax};
+  Duration pause = Duration::seconds(3'600);
+  bool is_due = false;
+  bool is_enough = false;
+  size_t seen = 0;
+  Stamp last;
+  const Stamp next = due_.walk(now, [&](Stamp end, std::string_view item) {
+    if (is_enough && end != last) {
+      command.through = last;
+      return false;
+    }
+    last = end;
+    const Owner& owner = owner_of_due(item);
+    if (static_cast<DueKind>(item.front()) == DueKind::kWait) {
+      is_due = true;
+    } else {
+      const Duration silence = heard.silence_of(ServiceId::kLock, item.substr(1));
+      const Duration left = lease_with_slack(owner) - silence;
+      if (left > Duration()) {
+        command.heard.push_back({{owner.domain, owner.name}, silence});
+        pause = std::min(pause, left);
+      } else {
+        is_due = true;
+      }
+    }
+    is_enough = ++seen >= limits::kExpireItemsMax || command.heard.size() >= kHeardPerStep;
+    return true;
+  });
+  if (is_due || command.heard.size() >= kHeardPerStep) {
+    std::string bytes;
+    write_verb<Command>(Command(command), bytes);
+    return {std::move(bytes), {}};
+  }
+  return {{}, next == Stamp::never() ? pause : std::min(pause, next - now)};
+}
+
+const Owner& State::owner_of_due(std::string_view item) const {
+  KeyParts parts;
+  const bool is_owner = parse_key(item.substr(1), parts) && !parts.is_hold;
+  ASSERT(is_owner);
+  const Owner* const owner = find_owner({parts.domain, parts.owner});
+  ASSERT(owner != nullptr);
+  return *owner;
+}
+
+void State::subjects(const Query& query, std::vector<std::string>& out) const {
+  if (const Heartbeat* const beat = std::get_if<Heartbeat>(&query)) {
+    for (const OwnerRef& who : beat->owners) {
+      if (find_owner(who) != nullptr) {
+        out.push_back(subject_of(who));
+      }
+    }
+  }
+}
+
+bool State::has_subject(std::string_view subject) const {
+  KeyParts parts;
+  return parse_key(subject, parts) && !parts.is_hold &&
+         find_owner({parts.domain, parts.owner}) != nullptr;
+}
+
+void State::expire_first(Stamp at, const HeardOwners& heard, Expired& expired) {
+  const std::string_view item = due_.first_item();
+  const Owner& due = owner_of_due(item);
+  Owner& owner = *find_owner({due.domain, due.name});
+  if (static_cast<DueKind>(item.front()) == DueKind::kWait) {
+    end_wait(owner, WaitState::kTimedOut, at);
+    ++expired.waits;
+    return;
+  }
+  const auto alive = heard.find(NameView(owner.domain, owner.name));
+  if (alive != heard.end() && at < at - alive->second + lease_with_slack(owner)) {
+    move_lease_end(owner, at - alive->second + lease_with_slack(owner));
+    save(owner);
+    return;
+  }
+  ++expired.owners;
+  ++numbers_.leases_lost;
+  close_owner(owner, at);
+}
+
+namespace {
+
+WaitStatus status_of(const Owner& owner, uint64_t ahead) {
+  return {.state = owner.wait.state,
+          .ticket = owner.wait.ticket,
+          .token = owner.wait.token,
+          .ahead = ahead,
+          .deadline = owner.wait.deadline,
+          .lease_end = owner.lease_end,
+          .cycle = owner.wait.cycle};
+}
+
+// A page of locks is cheap, however many hold each of them.
+constexpr size_t kTokensScannedMax = 64;
+
+LockSummary summary_of(const Lock& lock) {
+  Token token;
+  size_t seen = 0;
+  for (auto at = lock.holds.begin(); at != lock.holds.end() && seen < kTokensScannedMax; ++at) {
+    token = std::max(token, at->second.token);
+    ++seen;
+  }
+  const Mode mode =
+      lock.holds.empty() ? lock.queue.begin()->second.mode : lock.holds.begin()->second.mode;
+  return {.name = lock.name,
+          .mode = mode,
+          .limit = lock.limit,
+          .used = lock.used,
+          .holders = lock.holds.size(),
+          .waiters = lock.queue.size(),
+          .owner = lock.holds.empty() ? std::string_view() : lock.holds.begin()->second.owner->name,
+          .token = token};
+}
+
+}  // namespace
+
+// A queue is not counted but walked, up to what a person would read.
+uint64_t State::ahead_of(const Owner& owner) {
+  uint64_t ahead = 0;
+  if (owner.wait.is_waiting()) {
+    for (const WaitItem& item : owner.wait.items) {
+      uint64_t here = 0;
+      for (auto at = item.lock->queue.begin();
+           at->first < owner.wait.key() && here < limits::kLockShownMax; ++at) {
+        ++here;
+      }
+      ahead = std::max(ahead, here);
+    }
+  }
+  return ahead;
+}
+
+Answer State::query(const Query& query, Stamp now) const {
+  if (const Heartbeat* const beat = std::get_if<Heartbeat>(&query)) {
+    return answer(*beat, now);
+  }
+  return std::visit([&](const auto& fields) { return answer(fields); }, query);
+}
+
+bool State::wait_of(const OwnerRef& who, WaitStatus& status) const {
+  const Owner* const owner = find_owner(who);
+  if (owner == nullptr) {
+    return false;
+  }
+  status = status_of(*owner, 0);
+  return true;
+}
+
+Answer State::answer(const WaitOf& query) const {
+  const Owner* const owner = find_owner(query.who);
+  if (owner == nullptr) {
+    return Status(Code::kLeaseLost, "there is no such owner, or its lease has expired");
+  }
+  return status_of(*owner, ahead_of(*owner));
+}
+
+Answer State::answer(const Info& query) const {
+  const Lock* const lock = find_lock(query.domain, query.name);
+  if (lock == nullptr) {
+    return Status(Code::kNotFound, "nobody holds this lock or waits for it");
+  }
+  LockDetails details{.limit = lock->limit,
+                      .used = lock->used,
+                      .holder_count = lock->holds.size(),
+                      .waiter_count = lock->queue.size()};
+  const HoldTimes::Typical typical = hold_times_.typical(query.domain, query.name);
+  details.held_p50 = typical.p50;
+  details.held_p99 = typical.p99;
+  for (const auto& [number, hold] : lock->holds) {
+    if (details.holders.size() == limits::kLockShownMax) {
+      break;
+    }
+    details.holders.push_back({hold.owner->name, hold.mode, hold.count, hold.token, hold.since});
+  }
+  for (const auto& [key, queued] : lock->queue) {
+    if (details.waiters.size() == limits::kLockShownMax) {
+      break;
+    }
+    const Wait& wait = queued.owner->wait;
+    details.waiters.push_back({queued.owner->name, queued.mode, queued.permits, wait.is_upgrade,
+                               wait.ticket, wait.since, wait.deadline});
+  }
+  return details;
+}
+
+Answer State::answer(const List& query) const {
+  const uint64_t max = bounded(query.limit, limits::kLockShownMax);
+  LockPage page;
+  auto at = locks_.lower_bound(NameView(query.domain, std::max(query.prefix, query.after)));
+  for (; at != locks_.end() && at->first.first == query.domain; ++at) {
+    const Lock& lock = at->second;
+    if (!lock.name.starts_with(query.prefix)) {
+      break;
+    }
+    if (lock.name == query.after) {
+      continue;
+    }
+    if (page.locks.size() == max) {
+      page.more = true;
+      break;
+    }
+    page.locks.push_back(summary_of(lock));
+  }
+  return page;
+}
+
+Answer State::answer(const OwnerOf& query) const {
+  const Owner* const owner = find_owner(query.who);
+  if (owner == nullptr) {
+    return Status(Code::kNotFound, "there is no such owner");
+  }
+  OwnerDetails details{.number = owner->number,
+                       .lease = owner->lease,
+                       .is_transient = owner->is_transient,
+                       .held_count = owner->held.size(),
+                       .wait = status_of(*owner, ahead_of(*owner))};
+  for (auto at = owner->held.upper_bound(query.after);
+       at != owner->held.end() && details.held.size() < limits::kLockShownMax; ++at) {
+    const Hold& hold = at->second->holds.at(owner->number);
+    details.held.push_back({at->first, hold.mode, hold.count, hold.token});
+  }
+  for (const WaitItem& item : owner->wait.items) {
+    details.waits_for.push_back(item.lock->name);
+  }
+  details.broken = owner->broken;
+  return details;
+}
+
+Answer State::answer(const Stats&) const {
+  return Usage{.locks = locks_.size(),
+               .holds = holds_,
+               .waits = waiting_.size(),
+               .owners = owners_.size(),
+               .grants = numbers_.grants,
+               .queued = numbers_.queued,
+               .timed_out = numbers_.timed_out,
+               .leases_lost = numbers_.leases_lost,
+               .broken = numbers_.broken,
+               .deadlocks_detected = numbers_.deadlocks,
+               .deadlocks_resolved = numbers_.deadlocks};
+}
+
+// The leader that answers this records the heartbeats in its memory.
+Answer State::answer(const Heartbeat& query, Stamp now) const {
+  Alive alive;
+  for (const OwnerRef& who : query.owners) {
+    Alive::Life& life = alive.lives.emplace_back();
+    if (const Owner* const owner = find_owner(who)) {
+      life.number = owner->number;
+      life.lease_end = std::max(owner->lease_end, now + owner->lease);
+      life.broken = owner->broken;
+    }
+  }
+  return alive;
+}
+
+bool State::ended_since(uint64_t wake_count, std::vector<Ticket>& tickets) const {
+  if (wake_count > wake_count_ || wake_count_ - wake_count > ended_.size()) {
+    return false;
+  }
+  tickets.assign(ended_.end() - static_cast<std::ptrdiff_t>(wake_count_ - wake_count),
+                 ended_.end());
+  return true;
+}
+
+// ---- for the search through several groups -----------------------------------------------------
+
+WaitEdges State::edges_of(const Owner& owner) {
+  WaitEdges edges{
+      .who = {owner.domain, owner.name}, .ticket = owner.wait.ticket, .since = owner.wait.since};
+  for (const WaitItem& item : owner.wait.items) {
+    edges.items.push_back(WaitGraph::edges_of(owner, item));
+  }
+  return edges;
+}
+
+void State::tickets_after(Ticket ticket, std::vector<Ticket>& tickets) const {
+  for (auto at = waiting_.upper_bound(ticket); at != waiting_.end(); ++at) {
+    tickets.push_back(at->first);
+  }
+}
+
+bool State::edges_of(Ticket ticket, WaitEdges& edges) const {
+  const auto found = waiting_.find(ticket);
+  if (found == waiting_.end()) {
+    return false;
+  }
+  edges = edges_of(*found->second);
+  return true;
+}
+
+// An item that does not fit is left out; smaller ones behind it may still fit.
+Answer State::answer(const Edges& query) const {
+  Graph graph;
+  size_t edges = 0;
+  for (const std::string_view name : query.owners) {
+    const auto [begin, end] = waiting_names_.equal_range(name);
+    for (auto at = begin; at != end; ++at) {
+      WaitEdges wait = edges_of(*at->second);
+      if (edges + wait.size() > limits::kLockGraphEdgesMax) {
+        graph.cut = true;
+        continue;
+      }
+      edges += wait.size();
+      graph.waits.push_back(std::move(wait));
+    }
+  }
+  return graph;
+}
+
+// Snapshot, digest and invariants of the lock machine.
+//
+//   image = version u8 (1), eight numbers u64 (State::Numbers), image of the table (table.h)
+namespace {
+
+constexpr uint8_t kImageVersion = 1;
+constexpr size_t kImageHeaderBytes = sizeof(uint8_t) + 8 * sizeof(uint64_t);
+
+// The kind and limit of a lock hold for all its holders and waiters.
+bool is_kind(const Lock& lock, Mode mode, uint64_t limit) {
+  return lock.limit == limit && (limit != 0) == (mode == Mode::kPermits);
+}
+
+}  // namespace
+
+std::unique_ptr<SnapshotSource> State::freeze() {
+  std::string header;
+  Writer writer(header);
+  writer.u8(kImageVersion);
+  for (const uint64_t number : numbers_.all()) {
+    writer.u64(number);
+  }
+  return table_.freeze(std::move(header));
+}
+
+void State::restore_begin() {
+  table_.restore_begin(kImageHeaderBytes);
+  due_.clear();
+  owners_.clear();
+  locks_.clear();
+  holds_ = 0;
+  waiting_.clear();
+  waiting_names_.clear();
+  ended_.clear();
+  ++wake_count_;
+  numbers_ = {};
+}
+
+bool State::on_header(std::string_view header) {
+  Reader reader(header);
+  const uint8_t version = reader.u8();
+  numbers_ = {.last_number = reader.u64(), .last_token = Token(reader.u64())};
+  for (uint64_t* const number : {&numbers_.grants, &numbers_.queued, &numbers_.timed_out,
+                                 &numbers_.leases_lost, &numbers_.broken, &numbers_.deadlocks}) {
+    *number = reader.u64();
+  }
+  if (MUTANT(lock_tokens_begin_anew)) {
+    numbers_.last_token = Token();
+  }
+  return version == kImageVersion;
+}
+
+bool State::on_restored(std::string_view key, std::string_view record) {
+  KeyParts parts;
+  if (!parse_key(key, parts)) {
+    return false;
+  }
+  return parts.is_hold ? restore_hold(key, record) : restore_owner(key, record);
+}
+
+bool State::restore_owner(std::string_view key, std::string_view bytes) {
+  KeyParts parts;
+  OwnerRecord record;
+  if (!parse_key(key, parts) || !parse_owner(bytes, record)) {
+    return false;
+  }
+  const auto [place, is_new] =
+      owners_.emplace(NameKey(parts.domain, parts.owner), Owner{.domain = parts.domain});
+  Owner& owner = place->second;
+  owner.name = place->first.second;
+  owner.number = record.number;
+  owner.lease = record.lease;
+  owner.lease_end = record.lease_end;
+  owner.is_transient = record.is_transient;
+  owner.broken = record.broken;
+  owner.wait = std::move(record.wait);
+  add_due(DueKind::kLease, owner, owner.lease_end);
+  return !owner.wait.is_waiting() || restore_wait(owner, record.items);
+}
+
+bool State::restore_wait(Owner& owner, const std::vector<ItemRecord>& items) {
+  for (const ItemRecord& item : items) {
+    Lock* lock = find_lock(owner.domain, item.name);
+    lock = lock == nullptr ? &make_lock(owner.domain, item.name, item.limit) : lock;
+    owner.wait.items.push_back({lock, item.mode, item.permits});
+    if (!is_kind(*lock, item.mode, item.limit) || !enqueue(owner, owner.wait.items.back())) {
+      return false;
+    }
+  }
+  note_waiting(owner);
+  add_due(DueKind::kWait, owner, owner.wait.deadline);
+  return true;
+}
+
+bool State::restore_hold(std::string_view key, std::string_view bytes) {
+  KeyParts parts;
+  HoldRecord record;
+  if (!parse_key(key, parts) || !parse_hold(bytes, record)) {
+    return false;
+  }
+  Owner* const owner = find_owner({parts.domain, parts.owner});
+  Lock* lock = find_lock(parts.domain, parts.name);
+  lock = lock == nullptr ? &make_lock(parts.domain, parts.name, record.limit) : lock;
+  if (owner == nullptr || !is_kind(*lock, record.mode, record.limit)) {
+    return false;
+  }
+  const auto [place, is_new] = lock->holds.try_emplace(
+      owner->number, Hold{owner, record.mode, record.count, record.token, record.since});
+  lock->used += record.mode == Mode::kPermits ? record.count : 0;
+  owner->held.emplace(lock->name, lock);
+  ++holds_;
+  return is_new;
+}
+
+// Equal numbers and tables give equal digests; of a machine that was never used it is 0.
+uint64_t State::digest() const {
+  uint64_t digest = table_.digest();
+  uint64_t salt = 0;
+  for (const uint64_t number : numbers_.all()) {
+    ++salt;
+    digest += number == 0 ? 0 : mix64(mix64(number) + salt);
+  }
+  return digest;
+}
+
+void State::check_invariants() const {
+  table_.check_invariants();
+  due_.check_invariants();
+  ASSERT(touched_.empty());
+  size_t holds = 0;
+  size_t waits = 0;
+  for (const auto& [key, owner] : owners_) {
+    check_owner(owner);
+    holds += owner.held.size();
+    waits += owner.wait.is_waiting() ? 1 : 0;
+  }
+  ASSERT(holds == holds_ && waits == waiting_.size() && waits == waiting_names_.size());
+  ASSERT(table_.size() == owners_.size() + holds_);
+  ASSERT(due_.size() == owners_.size() + waiting_.size());
+  size_t holders = 0;
+  for (const auto& [key, lock] : locks_) {
+    check_lock(lock);
+    holders += lock.holds.size();
+  }
+  ASSERT(holders == holds_);
+}
+
+void State::check_owner(const Owner& owner) const {
+  std::string record;
+  encode_owner(owner, record);
+  ASSERT(table_.find(TableKey(owner.domain, owner.name).view()) == record);
+  ASSERT(is_due(DueKind::kLease, owner, owner.lease_end));
+  ASSERT(owner.number.value() <= numbers_.last_number);
+  for (const auto& [name, lock] : owner.held) {
+    const Hold* const hold = find_hold(&owner, lock);
+    ASSERT(hold != nullptr && hold->token <= numbers_.last_token);
+    record.clear();
+    encode_hold(*lock, *hold, record);
+    ASSERT(table_.find(TableKey(owner.domain, owner.name, name).view()) == record);
+  }
+  ASSERT(owner.wait.is_waiting() != owner.wait.items.empty());
+  if (!owner.wait.is_waiting()) {
+    return;
+  }
+  ASSERT(is_due(DueKind::kWait, owner, owner.wait.deadline));
+  ASSERT(waiting_.at(owner.wait.ticket) == &owner);
+  ASSERT(owner.wait.ticket.value() <= numbers_.last_number);
+  bool all_served = true;
+  for (const WaitItem& item : owner.wait.items) {
+    ASSERT(item.lock->queue.at(owner.wait.key()).owner == &owner);
+    all_served = all_served && is_served(owner, item);
+  }
+  ASSERT(!all_served, "somebody waits who could be served");
+  ASSERT(graph_.find_deadlock(owner).empty(), "somebody waits for itself");
+}
+
+void State::check_lock(const Lock& lock) const {
+  ASSERT(!lock.is_touched && !(lock.holds.empty() && lock.queue.empty()));
+  uint64_t used = 0;
+  for (const auto& [number, hold] : lock.holds) {
+    ASSERT(hold.owner->number == number && hold.owner->held.contains(lock.name));
+    ASSERT((hold.mode == Mode::kPermits) == (lock.limit != 0));
+    ASSERT(hold.mode != Mode::kExclusive || lock.holds.size() == 1);
+    used += lock.limit != 0 ? hold.count : 0;
+  }
+  ASSERT(used == lock.used && used <= lock.limit);
+  size_t exclusives = 0;
+  for (const auto& [key, queued] : lock.queue) {
+    ASSERT(queued.owner->wait.is_waiting() && queued.owner->wait.key() == key);
+    exclusives += lock.exclusives.contains(key) ? 1 : 0;
+    ASSERT(lock.exclusives.contains(key) == (queued.mode == Mode::kExclusive));
+  }
+  ASSERT(exclusives == lock.exclusives.size());
+}
+
+// The size of a map node beside its payload is an estimate.
+size_t State::memory_bytes() const {
+  constexpr size_t kNodeBytes = 64;
+  return table_.memory_bytes() + due_.memory_bytes() +
+         owners_.size() * (sizeof(Owner) + kNodeBytes) +
+         locks_.size() * (sizeof(Lock) + kNodeBytes) + holds_ * (sizeof(Hold) + 2 * kNodeBytes) +
+         waiting_.size() * (sizeof(Queued) + 4 * kNodeBytes);
 }
 
 }  // namespace quorate::service::lock
