@@ -18,6 +18,7 @@
 
 #include <algorithm>
 #include <concepts>
+#include <iterator>
 #include <map>
 #include <memory>
 #include <optional>
@@ -262,7 +263,451 @@ uint64_t Spread<Api>::call(const V& verb, uint64_t partitions, const CallOptions
   return 0;
 }
 
-}  // namespace quorate::service::queue
+// ---- whole queues: one partition after the other ------------------------------------------------
 
-#include "service/queue/spread_rounds.h"  // IWYU pragma: export
-#include "service/queue/spread_shares.h"  // IWYU pragma: export
+template <class Api>
+template <class V>
+struct Spread<Api>::Round {
+  Round(const V& asked, uint64_t count, const CallOptions& options, DoneOf<V> then)
+      : verb(asked),
+        partitions(count),
+        timeout(options.timeout),
+        key(options.key),
+        done(std::move(then)) {}
+  // Removing begins at the end.
+  [[nodiscard]] uint64_t partition() const {
+    return std::same_as<V, Drop> ? partitions - 1 - at : at;
+  }
+
+  OwnedVerb<V> verb;
+  const uint64_t partitions;
+  const Duration timeout;
+  const CommandKey key;
+  DoneOf<V> done;
+  std::optional<Settings> settings = {};  // of the queue that is being removed
+  uint64_t at = 0;
+  bool is_first_step = true;  // in its partition; a retry gets the answer of that
+  typename V::Answer total = {};
+};
+
+template <class Api>
+template <class V>
+void Spread<Api>::configure(const V& verb, uint64_t partitions, const CallOptions& options,
+                            DoneOf<V> done) {
+  const uint64_t wanted = verb.partitions.value_or(partitions);
+  Status refusal;
+  if (wanted > proposer_.groups()) {
+    refusal = Status(Code::kInvalidArgument, "'partitions' must be at most " +
+                                                 std::to_string(proposer_.groups()) +
+                                                 ", the number of groups");
+  } else if (partitions != 1 && wanted != partitions) {
+    refusal = has_partitions(partitions);
+  }
+  if (!refusal.ok()) {
+    done(Result<Configured>(std::move(refusal)), Origin{});
+    return;
+  }
+  go_round(std::make_shared<Round<V>>(verb, wanted, options, std::move(done)));
+}
+
+// Looks first, so that it seldom begins in vain. Then it goes round twice: no partition is removed
+// before all of them have refused to take more messages. If one of them has got a message since,
+// the others are as they were, with all ids that they remember.
+template <class Api>
+void Spread<Api>::remove(const Drop& verb, uint64_t partitions, const CallOptions& options,
+                         DoneOf<Drop> done) {
+  const Drop first = {.queue = verb.queue, .prepares = true};
+  const auto round = std::make_shared<Round<Drop>>(first, partitions, options, std::move(done));
+  read(Info{verb.queue}, partitions, {.timeout = options.timeout},
+       [this, round, alive = api_.waiters().alive()](const Result<QueueDetails>& details,
+                                                     const Origin& origin) {
+         if (!*alive) {
+           return;
+         }
+         const Code code = details.ok() ? Code::kOk : details.status().code();
+         const bool is_partly_gone = code == Code::kNotFound || code == Code::kPreconditionFailed;
+         Status refusal = details.ok() || is_partly_gone ? Status() : details.status();
+         if (details.ok()) {
+           round->settings = details->settings;
+           const Counts& counts = details->counts;
+           const uint64_t living = counts.waiting + counts.delayed + counts.in_flight;
+           refusal = living + counts.dead == 0 ? Status() : not_empty(living, counts.dead);
+         }
+         if (!refusal.ok()) {
+           round->done(Result<Dropped>(std::move(refusal)), origin);
+           return;
+         }
+         go_round(round);
+       });
+}
+
+template <class Api>
+template <class V>
+void Spread<Api>::go_round(std::shared_ptr<Round<V>> round) {
+  const uint64_t partition = round->partition();
+  bool has_key = std::exchange(round->is_first_step, false);
+  if constexpr (std::same_as<V, Drop>) {
+    has_key = round->verb->prepares;  // else a partition would answer as it did in the first round
+  }
+  const CommandKey key = has_key ? round->key : CommandKey();
+  api_.template propose_to<V>(
+      group_of(round->verb->queue, partition),
+      Partitioned{partition, round->partitions, *round->verb},
+      {.timeout = round->timeout, .key = key},
+      [this, round, alive = api_.waiters().alive()](const Result<typename V::Answer>& answer,
+                                                    const Origin& origin) {
+        if (!*alive) {
+          return;
+        }
+        if constexpr (std::same_as<V, Drop>) {
+          const bool is_refused =
+              !answer.ok() && answer.status().code() == Code::kPreconditionFailed;
+          if (is_refused && round->at > 0 && round->settings.has_value()) {
+            const Configure again = configure_as(round->verb->queue, *round->settings);
+            const auto tell = [round, refusal = answer.status()](const Result<Configured>&,
+                                                                 const Origin& where) {
+              round->done(Result<Dropped>(refusal), where);
+            };
+            return go_round(std::make_shared<Round<Configure>>(
+                again, round->partitions, CallOptions{.timeout = round->timeout}, tell));
+          }
+        }
+        if (!answer.ok()) {
+          round->done(answer, origin);
+          return;
+        }
+        if constexpr (Stepwise<V>) {
+          if (round->verb->advance(*answer, round->total)) {
+            return go_round(round);
+          }
+          round->verb->through = {};
+        } else if (round->at == 0) {
+          round->total = *answer;
+        }
+        round->is_first_step = true;
+        if (++round->at < round->partitions) {
+          return go_round(round);
+        }
+        if constexpr (std::same_as<V, Drop>) {
+          if (std::exchange(round->verb->prepares, false)) {
+            round->at = 0;
+            return go_round(round);
+          }
+        }
+        if constexpr (std::same_as<V, Configure>) {
+          learn(std::string(round->verb->queue), round->partitions);
+        } else if constexpr (std::same_as<V, Drop>) {
+          learn(std::string(round->verb->queue), 1);
+        }
+        round->done(Result<typename V::Answer>(round->total), origin);
+      });
+}
+
+// ---- looking ------------------------------------------------------------------------------------
+
+inline void join(const QueueDetails& part, const Origin&, QueueDetails& total) {
+  if (total.number.none()) {
+    total = part;
+    return;
+  }
+  add_up(part.counts, total.counts);
+  if (part.oldest != Stamp() && (total.oldest == Stamp() || part.oldest < total.oldest)) {
+    total.oldest = part.oldest;
+  }
+}
+inline void join(const MessagePage& part, const Origin&, MessagePage& total) {
+  total.messages.insert(total.messages.end(), part.messages.begin(), part.messages.end());
+  total.more = total.more || part.more;
+}
+inline void join(const Places& part, const Origin& origin, Places& total) {
+  for (Places::Place place : part.partitions) {
+    place.group = origin.group;
+    place.node = origin.node;
+    total.partitions.push_back(place);
+  }
+}
+
+// Returns the messages in the order of their numbers, at most as many as requested, and none after
+// a message for which its partition had no room: the next page begins after the last one of this
+// page.
+inline void finish(const Peek& verb, const auto& parts, MessagePage& total) {
+  MessageId last(UINT64_MAX);
+  for (const auto& part : parts) {
+    const MessagePage& page = *part->first;
+    last = page.more && !page.messages.empty() ? std::min(last, page.messages.back().id) : last;
+  }
+  std::erase_if(total.messages, [last](const MessageView& each) { return last < each.id; });
+  std::sort(total.messages.begin(), total.messages.end(),
+            [](const MessageView& one, const MessageView& other) { return one.id < other.id; });
+  const uint64_t max = std::clamp<uint64_t>(verb.limit, 1, limits::kBatchItemsMax);
+  if (total.messages.size() > max) {
+    total.messages.resize(max);
+    total.more = true;
+  }
+}
+template <class V, class Answer>
+void finish(const V&, const auto&, Answer&) {}
+
+// A queue is there in part while it is created or removed, and after either has failed.
+inline Status failure_of(const Status& failure, bool is_partly_there) {
+  return failure.code() == Code::kNotFound && is_partly_there
+             ? Status(Code::kPreconditionFailed,
+                      "some partitions of the queue are missing: create or remove it again")
+             : failure;
+}
+
+template <class Api>
+template <class V>
+void Spread<Api>::read(const V& verb, uint64_t partitions, const CallOptions& options,
+                       DoneOf<V> done) {
+  struct All {
+    OwnedVerb<V> verb;
+    DoneOf<V> done;
+    size_t left;
+    std::vector<std::optional<std::pair<OwnedVerb<typename V::Answer>, Origin>>> answers;
+    Status failure;
+  };
+  const auto all = std::make_shared<All>(
+      All{OwnedVerb<V>(verb), std::move(done), partitions, {}, Status::success()});
+  all->answers.resize(partitions);
+  for (uint64_t partition = 0; partition < partitions; ++partition) {
+    api_.template read_from<V>(
+        group_of(verb.queue, partition), verb, options,
+        [all, partition](const Result<typename V::Answer>& answer, const Origin& origin) {
+          if (answer.ok()) {
+            all->answers[partition].emplace(OwnedVerb<typename V::Answer>(*answer), origin);
+          } else {
+            const bool says_more = answer.status().code() != Code::kNotFound;
+            all->failure = says_more || all->failure.ok() ? answer.status() : all->failure;
+          }
+          if (--all->left != 0) {
+            return;
+          }
+          if (!all->failure.ok()) {
+            const bool is_partly_there =
+                std::any_of(all->answers.begin(), all->answers.end(),
+                            [](const auto& each) { return each.has_value(); });
+            all->done(Result<typename V::Answer>(failure_of(all->failure, is_partly_there)),
+                      origin);
+            return;
+          }
+          typename V::Answer total = {};
+          for (auto& each : all->answers) {
+            join(*each->first, each->second, total);
+          }
+          finish(*all->verb, all->answers, total);
+          all->done(Result<typename V::Answer>(total), all->answers.front()->second);
+        });
+  }
+}
+
+// ---- messages: a share for each partition -------------------------------------------------------
+
+template <class Api>
+template <class V>
+std::vector<Share<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
+                                             const CallOptions& options) {
+  if constexpr (std::same_as<V, Produce>) {
+    // A request that is repeated has its key, and a message its id: they find the same partition.
+    const uint64_t any = options.key.none() ? turns_of(verb.queue).sent++
+                                            : partition_of(options.key.name(), partitions);
+    const V rest = {.queue = verb.queue};
+    return split(rest, &V::messages, verb.messages, [&](const Produce::Message& message) {
+      return !message.key.empty()     ? partition_of(message.key, partitions)
+             : !message.dedup.empty() ? partition_of(message.dedup, partitions)
+                                      : any % partitions;
+    });
+  } else if constexpr (std::same_as<V, Restore>) {
+    std::vector<Share<V>> shares = split(
+        V{.queue = verb.queue}, &V::messages, verb.messages, [&](const Restore::Message& message) {
+          return message.key.empty() ? partition_of(message.number, partitions)
+                                     : partition_of(message.key, partitions);
+        });
+    // Remembered ids, and the last number, are of the partition that the number tells.
+    for (uint64_t partition = 0; partition < partitions; ++partition) {
+      V rest{.queue = verb.queue};
+      std::copy_if(
+          verb.ids.begin(), verb.ids.end(), std::back_inserter(rest.ids),
+          [&](const Restore::Id& id) { return partition_of(id.number, partitions) == partition; });
+      rest.through =
+          partition_of(verb.through, partitions) == partition ? verb.through : MessageId();
+      if (!rest.ids.empty() || !rest.through.none()) {
+        const auto share = std::find_if(shares.begin(), shares.end(), [&](const Share<V>& each) {
+          return each.partition == partition;
+        });
+        Share<V>& into = share == shares.end()
+                             ? shares.emplace_back(Share<V>{.partition = partition, .verb = rest})
+                             : *share;
+        into.verb.ids = rest.ids;
+        into.verb.through = rest.through;
+      }
+    }
+    if (shares.empty()) {  // it has to be answered all the same
+      shares.push_back({.partition = 0, .verb = {.queue = verb.queue}});
+    }
+    return shares;
+  } else if constexpr (std::same_as<V, Append>) {
+    // The partition that knows the last number of a writer gets all of its messages.
+    return {{.partition = partition_of(verb.writer, partitions), .verb = verb}};
+  } else {
+    V rest = verb;  // a lease or a delay is for all of them
+    rest.receipts.clear();
+    return split(rest, &V::receipts, verb.receipts,
+                 [&](const Receipt& receipt) { return partition_of(receipt.message, partitions); });
+  }
+}
+
+template <class Api>
+template <class V>
+struct Spread<Api>::Gathered {
+  struct Part {
+    std::vector<size_t> places = {};
+    std::vector<Receipt> receipts = {};
+    Result<typename V::Answer> answer = Status(Code::kUnavailable, "it was not asked");
+  };
+
+  void merge_part(const Part& part, Produced& total) const {
+    for (size_t at = 0; at < part.places.size(); ++at) {
+      total.messages.resize(std::max(total.messages.size(), part.places[at] + 1));
+      total.messages[part.places[at]] = part.answer->messages[at];
+    }
+  }
+  void merge_part(const Part& part, Settled& total) const {
+    total.done += part.answer->done;
+    total.lease_end = std::max(total.lease_end, part.answer->lease_end);
+    total.stale.insert(total.stale.end(), part.answer->stale.begin(), part.answer->stale.end());
+  }
+  void merge_part(const Part& part, Moved& total) const { total.count += part.answer->count; }
+
+  // A verb that was done in some partitions and not in others is neither done nor refused; nor is
+  // it refused if one of them may have done its share.
+  [[nodiscard]] Result<typename V::Answer> joined() const {
+    typename V::Answer total = {};
+    Status stale;
+    Status failure;
+    size_t done_ones = 0;
+    for (const Part& part : parts) {
+      if (part.answer.ok()) {
+        ++done_ones;
+        merge_part(part, total);
+      } else if (part.answer.status().code() == Code::kLeaseLost) {
+        stale = part.answer.status();
+        if constexpr (std::same_as<typename V::Answer, Settled>) {
+          total.stale.insert(total.stale.end(), part.receipts.begin(), part.receipts.end());
+        }
+      } else if (failure.ok() || part.answer.status().code() == Code::kUnknownOutcome) {
+        failure = part.answer.status();
+      }
+    }
+    if (!failure.ok()) {
+      return done_ones == 0
+                 ? failure
+                 : Status(Code::kUnknownOutcome,
+                          "some partitions did their share, and one did not: " + failure.message());
+    }
+    return done_ones == 0 ? Result<typename V::Answer>(stale) : Result<typename V::Answer>(total);
+  }
+
+  std::vector<Part> parts = {};
+  size_t left = 0;
+  DoneOf<V> done;
+};
+
+template <class Api>
+template <class V>
+void Spread<Api>::send(std::vector<Share<V>> shares, uint64_t partitions,
+                       const CallOptions& options, DoneOf<V> done) {
+  if (shares.size() == 1) {
+    Share<V>& share = shares.front();
+    const GroupId group = group_of(share.verb.queue, share.partition);
+    return api_.template propose_to<V>(
+        group, Partitioned{share.partition, partitions, std::move(share.verb)}, options,
+        std::move(done));
+  }
+  using All = Gathered<V>;
+  const auto all = std::make_shared<All>(All{.left = shares.size(), .done = std::move(done)});
+  for (Share<V>& share : shares) {
+    auto& part = all->parts.emplace_back();
+    part.places = std::move(share.places);
+    if constexpr (requires { share.verb.receipts; }) {
+      part.receipts = share.verb.receipts;
+    }
+  }
+  for (size_t at = 0; at < shares.size(); ++at) {
+    Share<V>& share = shares[at];
+    const GroupId group = group_of(share.verb.queue, share.partition);
+    api_.template propose_to<V>(
+        group, Partitioned{share.partition, partitions, std::move(share.verb)}, options,
+        [all, at](const Result<typename V::Answer>& answer, const Origin& origin) {
+          all->parts[at].answer = answer;
+          if (--all->left == 0) {
+            all->done(all->joined(), origin);
+          }
+        });
+  }
+}
+
+// ---- taking messages ----------------------------------------------------------------------------
+
+template <class Api>
+uint64_t Spread<Api>::wait(const Consume& verb, uint64_t partitions, const CallOptions& options,
+                           DoneOf<Consume> done) {
+  if (api_.waiters().is_full()) {
+    done(Result<Delivered>(
+             Status(Code::kResourceExhausted, "as many clients wait at this node as may")),
+         Origin{});
+    return 0;
+  }
+  const auto kept = api_.keep(verb, options, std::move(done));
+  return api_.waiters().add_any(waits_of(kept, partitions));
+}
+
+template <class Api>
+template <class Kept>
+std::vector<Waiters::Wait> Spread<Api>::waits_of(const std::shared_ptr<Kept>& kept,
+                                                 uint64_t partitions) {
+  // Long enough for an election; then the client tries the other groups.
+  constexpr Duration kAttemptMax = Duration::seconds(2);
+  kept->partitions = partitions;
+  kept->options.timeout = std::min(kept->options.timeout, kAttemptMax);
+  const std::string_view queue = kept->verb->queue;
+  const uint64_t turn = turns_of(queue).received++;
+  std::vector<Waiters::Wait> waits;
+  for (uint64_t at = 0; at < partitions; ++at) {
+    const uint64_t partition = (turn + at) % partitions;
+    const GroupId group = group_of(queue, partition);
+    Waiters::Wait wait = api_.wait_at(
+        group, kept,
+        [this, group, partition, partitions](const auto& each, const CallOptions& how,
+                                             auto on_answer) {
+          using Each = std::decay_t<decltype(each)>;
+          if (partitions == 1) {
+            api_.template propose_to<Each>(group, each, how, std::move(on_answer));
+          } else {
+            api_.template propose_to<Each>(group, Partitioned{partition, partitions, each}, how,
+                                           std::move(on_answer));
+          }
+        });
+    wait.subject = awaited(queue, partitions);
+    waits.push_back(std::move(wait));
+  }
+  return waits;
+}
+
+template <class Api>
+template <class Kept>
+bool Spread<Api>::change(uint64_t wait, const std::shared_ptr<Kept>& kept) {
+  const uint64_t partitions = known_partitions(kept->verb->queue).value_or(kept->partitions);
+  if (partitions == kept->partitions) {
+    return false;
+  }
+  if (kept->options.fence.none()) {
+    api_.waiters().change(wait, waits_of(kept, partitions));
+  } else if (api_.waiters().end_attempt(wait, Waiters::Outcome::kServed, {}) ==
+             Waiters::Next::kAnswer) {
+    kept->done(Result<Delivered>(no_fence()), Origin{});
+  }
+  return true;
+}
+
+}  // namespace quorate::service::queue

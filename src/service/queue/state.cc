@@ -2,6 +2,7 @@
 #include "service/queue/state.h"
 
 #include <algorithm>
+#include <limits>
 #include <optional>
 #include <set>
 #include <utility>
@@ -559,6 +560,581 @@ std::string State::due_command(Stamp now) const {
   std::string command;
   (void)write_verb<Command>(RunDue{.through = now}, command);
   return command;
+}
+
+// One message: its place among the others, how far it has come, and its end.
+
+Stored State::message_of(const Queue& queue, MessageId id) const {
+  const auto record = table_.find(key_of(Kind::kMessage, queue.record.number, id));
+  ASSERT(record.has_value());
+  return parsed<Stored>(*record);
+}
+
+Course State::course_of(const Queue& queue, MessageId id) const {
+  const auto record = table_.find(key_of(Kind::kCourse, queue.record.number, id));
+  return record.has_value() ? parsed<Course>(*record) : Course();
+}
+
+void State::fetch(Stored& message) const {
+  if (!message.spilled.none()) {
+    decode_spilled(spill_.read(message.spilled), message);
+  }
+}
+
+MessageView State::view(MessageId id, Stored message, const Course& course) const {
+  fetch(message);
+  return view_of(id, message, course);
+}
+
+void State::store_body(Stored& message) {
+  if (message.body.size() > kInlineBytesMax) {
+    const std::string bytes = encode_spilled(message);
+    message.spilled = spill_.place(bytes, spill_end_);
+    spill_.put(message.spilled, bytes);
+    spilled_bytes_ += message.spilled.bytes;
+    message.body = {};
+    has_new_numbers_ = true;
+  }
+}
+
+void State::remove_body(const Spilled& body) {
+  if (!body.none()) {
+    spilled_bytes_ -= body.bytes;
+    spill_.remove(body);
+  }
+}
+
+MessageId State::add(Queue& queue, Stored message, const Course& course) {
+  const MessageId id = queue.record.take_number();
+  stand_in_line(queue, id, message.key);
+  enter(queue, id, message, course);
+  store_body(message);
+  const std::string head = encode_head(message);
+  queue.living_bytes += head.size() + message.body_bytes();
+  queue.counts().bytes += head.size() + message.body_bytes();
+  table_.put(table_.locate(key_of(Kind::kMessage, queue.record.number, id)), {head, message.body});
+  if (!course.is_fresh()) {
+    table_.put(key_of(Kind::kCourse, queue.record.number, id), encoded(course));
+  }
+  return id;
+}
+
+// These two change only what is derived, so views of the table outlive them.
+void State::enter(Queue& queue, MessageId id, const Stored& message, const Course& course) {
+  const QueueNumber number = queue.record.number;
+  if (course.state == MessageState::kWaiting) {
+    ++queue.counts().waiting;
+    const bool is_first = message.key.empty() ||
+                          *queue.lines.find(message.key)->second.begin() == id ||
+                          MUTANT(queue_keys_overtake);
+    if (is_first) {
+      take_turn(queue, id, message);
+    }
+  } else {
+    ++(course.state == MessageState::kDelayed ? queue.counts().delayed : queue.counts().in_flight);
+    due_.add(course.until, key_of(Kind::kCourse, number, id));
+  }
+  if (course.state != MessageState::kInFlight && message.expires_at != Stamp::never()) {
+    due_.add(message.expires_at, key_of(Kind::kMessage, number, id));
+  }
+}
+
+void State::leave(Queue& queue, MessageId id, const Stored& message, const Course& course) {
+  const QueueNumber number = queue.record.number;
+  if (course.state == MessageState::kWaiting) {
+    --queue.counts().waiting;
+    queue.turns.erase(turn_of(message, id));
+  } else {
+    --(course.state == MessageState::kDelayed ? queue.counts().delayed : queue.counts().in_flight);
+    due_.remove(course.until, key_of(Kind::kCourse, number, id));
+  }
+  if (course.state != MessageState::kInFlight && message.expires_at != Stamp::never()) {
+    due_.remove(message.expires_at, key_of(Kind::kMessage, number, id));
+  }
+}
+
+void State::take_turn(Queue& queue, MessageId id, const Stored& message) {
+  wake_count_ += queue.turns.empty() ? 1 : 0;
+  queue.turns.insert(turn_of(message, id));
+}
+
+void State::stand_in_line(Queue& queue, MessageId id, std::string_view key) {
+  if (!key.empty()) {
+    auto line = queue.lines.find(key);
+    if (line == queue.lines.end()) {
+      line = queue.lines.emplace(std::string(key), std::set<MessageId>()).first;
+    }
+    line->second.insert(line->second.end(), id);
+  }
+}
+
+// The message behind it may be first now.
+void State::leave_line(Queue& queue, MessageId id, std::string_view key) {
+  if (key.empty()) {
+    return;
+  }
+  const auto line = queue.lines.find(key);
+  line->second.erase(id);
+  if (line->second.empty()) {
+    queue.lines.erase(line);
+    return;
+  }
+  const MessageId first = *line->second.begin();
+  if (first > id && course_of(queue, first).state == MessageState::kWaiting) {
+    take_turn(queue, first, message_of(queue, first));
+  }
+}
+
+void State::change(Queue& queue, MessageId id, const Course& course) {
+  change(queue, id, message_of(queue, id), course_of(queue, id), course);
+}
+
+void State::change(Queue& queue, MessageId id, const Stored& message, const Course& before,
+                   const Course& course) {
+  leave(queue, id, message, before);
+  enter(queue, id, message, course);
+  const std::string key = key_of(Kind::kCourse, queue.record.number, id);
+  if (course.is_fresh()) {
+    table_.erase(key);
+  } else {
+    table_.put(key, encoded(course));
+  }
+}
+
+Spilled State::take_out(Queue& queue, MessageId id, const Course& course) {
+  const std::string key = key_of(Kind::kMessage, queue.record.number, id);
+  const std::string_view record = *table_.find(key);
+  const Stored message = parsed<Stored>(record);
+  const size_t bytes = record.size() + message.spilled.bytes;
+  leave(queue, id, message, course);
+  leave_line(queue, id, message.key);
+  queue.living_bytes -= bytes;
+  queue.counts().bytes -= bytes;
+  table_.erase(key);
+  if (!course.is_fresh()) {
+    table_.erase(key_of(Kind::kCourse, queue.record.number, id));
+  }
+  return message.spilled;
+}
+
+std::string State::take_out_dead(Queue& queue, MessageId id) {
+  const std::string key = key_of(Kind::kDead, queue.record.number, id);
+  std::string record(*table_.find(key));
+  Course course;
+  Stored message;
+  const bool is_whole = parse_dead(record, course, message);
+  ASSERT(is_whole);
+  queue.counts().bytes -= record.size() + message.spilled.bytes;
+  --queue.counts().dead;
+  table_.erase(key);
+  return record;
+}
+
+// The message was delivered as often as allowed. Dead messages stay until an operator handles them.
+void State::bury(Queue& queue, MessageId id, Stamp at) {
+  const std::string message(*table_.find(key_of(Kind::kMessage, queue.record.number, id)));
+  const std::string death = encode_death(course_of(queue, id), at);
+  const Spilled body = take_out(queue, id, course_of(queue, id));
+  ++queue.counts().died;
+  if (MUTANT(queue_forgets_the_dead)) {
+    return remove_body(body);
+  }
+  ++queue.counts().dead;
+  queue.counts().bytes += death.size() + message.size() + body.bytes;
+  table_.put(table_.locate(key_of(Kind::kDead, queue.record.number, id)), {death, message});
+}
+
+// REQUIRES: `course` is the new state, with the deliveries that count.
+void State::give_back(Queue& queue, MessageId id, const Course& course, Stamp at) {
+  const uint64_t max = queue.record.settings.deliveries_max;
+  change(queue, id, course);
+  if (max != 0 && course.deliveries >= max) {
+    bury(queue, id, at);
+  }
+}
+
+void State::run_first_due(const ApplyContext& context) {
+  const std::string key(due_.first_item());
+  KeyParts parts;
+  const bool is_key = parse_key(key, parts);
+  ASSERT(is_key);
+  if (parts.kind == Kind::kDedup) {
+    const DedupRecord dedup = parsed<DedupRecord>(*table_.find(key));
+    if (const Stamp end = dedup.end_at(context); end > context.at) {
+      due_.remove_first();
+      due_.add(end, key);
+      table_.put(key, encoded(DedupRecord{dedup.message, end, context.leapt}));
+      return;
+    }
+  }
+  if (is_memory(parts.kind)) {
+    due_.remove_first();
+    table_.erase(key);
+    return;
+  }
+  Queue& queue = *numbers_.at(parts.queue);
+  touch(queue);
+  if (parts.kind == Kind::kMessage) {
+    ++queue.counts().expired;
+    remove(queue, parts.id);
+    return;
+  }
+  Course course = course_of(queue, parts.id);
+  const bool was_in_flight = course.state == MessageState::kInFlight;
+  course.state = MessageState::kWaiting;
+  course.until = Stamp();
+  if (was_in_flight) {
+    give_back(queue, parts.id, course, context.at);
+  } else {
+    change(queue, parts.id, course);
+  }
+}
+
+// How far the message has come, if the receipt is good.
+std::optional<Course> State::course_by(const Queue* queue, const Receipt& receipt) const {
+  const bool is_here = queue != nullptr && receipt.queue == queue->record.number;
+  const Course course = is_here ? course_of(*queue, receipt.message) : Course();
+  const bool is_good = !course.delivery.none() &&
+                       (course.delivery == receipt.delivery || MUTANT(queue_takes_stale_receipts));
+  return is_good ? std::optional(course) : std::nullopt;
+}
+
+// ---- marks of fences and writers ----------------------------------------------------------------
+
+// Each lock that is new here leaves a mark for days. Marks may exceed the limit of bytes a little,
+// so that consumers with a new lock can empty a full queue. Beyond that, only an acknowledgement
+// leaves one, because it removes a message.
+Status State::check_mark(const Queue* queue, const Fenced& command) const {
+  if (table_.bytes() <= bytes_max_ + bytes_max_ / 8) {
+    return Status::success();
+  }
+  const auto is_good = [&](const Receipt& receipt) {
+    return course_by(queue, receipt).has_value();
+  };
+  const Ack* const ack = std::get_if<Ack>(&command.op);
+  const bool frees =
+      ack != nullptr && std::any_of(ack->receipts.begin(), ack->receipts.end(), is_good);
+  const bool is_marked =
+      queue != nullptr &&
+      table_.find(key_of(Kind::kMark, queue->record.number, mark_name(command.fence))).has_value();
+  return frees || is_marked ? Status::success() : check_room(0);
+}
+
+Status State::pass_fence(const Queue& queue, const Fence& fence, Stamp at) {
+  const std::string key = key_of(Kind::kMark, queue.record.number, mark_name(fence));
+  const auto record = table_.find(key);
+  const FenceMark before = record.has_value() ? mark_of(*record) : FenceMark{};
+  const Result<FenceMark> after = pass(fence, before, at);
+  RETURN_IF_ERROR(after);
+  if (*after != before) {
+    if (record.has_value()) {
+      due_.remove(before.end, key);
+    }
+    due_.add(after->end, key);
+    table_.put(key, encode_mark(*after));
+  }
+  return Status::success();
+}
+
+// The mark of a writer: the number of its last message, and until when it is remembered.
+FenceMark State::mark_of_writer(const Queue& queue, std::string_view writer, Stamp at) const {
+  const auto record = table_.find(key_of(Kind::kWriter, queue.record.number, writer));
+  FenceMark mark = record.has_value() ? mark_of(*record) : FenceMark();
+  mark.greatest = mark.end > at ? mark.greatest : Token();
+  return mark;
+}
+
+Answer State::run(const Append& command, const ApplyContext& context) {
+  const size_t count = command.bodies.size();
+  const Queue* const found = find(command.queue);
+  const uint64_t last =
+      found == nullptr ? 0 : mark_of_writer(*found, command.writer, context.at).greatest.value();
+  const uint64_t known =
+      last < command.first ? 0 : std::min<uint64_t>(last - command.first + 1, count);
+  Produced all{std::vector<Produced::Place>(known)};
+  if (known == count) {
+    return all;
+  }
+  Produce rest{command.queue, {}};
+  for (size_t at = known; at < count; ++at) {
+    rest.messages.push_back({.body = command.bodies[at]});
+  }
+  Answer answer = run(rest, context);
+  if (const auto* const produced = std::get_if<Produced>(&answer)) {
+    const Queue& queue = *find(command.queue);
+    const std::string key = key_of(Kind::kWriter, queue.record.number, command.writer);
+    if (const Stamp end = mark_of_writer(queue, command.writer, context.at).end; end != Stamp()) {
+      due_.remove(end, key);
+    }
+    const FenceMark after{Token(command.first + count - 1), context.at + kFenceKept};
+    due_.add(after.end, key);
+    table_.put(key, encode_mark(after));
+    all.messages.insert(all.messages.end(), produced->messages.begin(), produced->messages.end());
+    answer = std::move(all);
+  }
+  return answer;
+}
+
+// The queries of the queue machine.
+Answer State::query(const Query& query, Stamp) const {
+  spill_.end_reads();
+  Answer said = std::visit([this](const auto& fields) { return answer(fields); }, query);
+  return spill_.is_damaged()
+             ? Status(Code::kUnavailable, "a message cannot be read: its disk has damaged it")
+             : std::move(said);
+}
+
+const Queue* State::find_staying(std::string_view name) const {
+  const Queue* const queue = find(name);
+  return queue == nullptr || queue->record.is_leaving ? nullptr : queue;
+}
+
+uint64_t State::ready(std::string_view subject) const {
+  Reader reader(subject);
+  const uint64_t partitions = reader.varint();
+  const std::string_view name = reader.rest();
+  const Queue* const queue = find(name);
+  if (partitions_of(name) != partitions) {
+    return std::numeric_limits<uint64_t>::max();
+  }
+  return queue == nullptr || queue->record.settings.is_paused ? 0 : queue->turns.size();
+}
+
+Answer State::answer(const Info& query) const {
+  const Queue* const queue = find_staying(query.queue);
+  if (queue == nullptr) {
+    return Status(Code::kNotFound, "there is no such queue");
+  }
+  QueueDetails details{.number = queue->record.number,
+                       .settings = queue->record.settings,
+                       .counts = queue->counts()};
+  const std::string prefix = prefix_of(Kind::kMessage, queue->record.number);
+  const Table::Cursor first = table_.at_or_after(prefix);
+  if (first.valid() && first.key().starts_with(prefix)) {
+    Stored oldest = parsed<Stored>(first.record());
+    fetch(oldest);
+    details.oldest = oldest.produced_at;
+  }
+  return details;
+}
+
+Answer State::answer(const List& query) const {
+  QueuePage page;
+  for (auto at = query.after < query.prefix ? queues_.lower_bound(query.prefix)
+                                            : queues_.upper_bound(query.after);
+       at != queues_.end() && at->first.starts_with(query.prefix); ++at) {
+    if (page.queues.size() == query.page_size()) {
+      page.more = true;
+      break;
+    }
+    if (at->second.record.is_leaving) {
+      continue;
+    }
+    page.queues.push_back(
+        {at->second.name, at->second.record.settings.is_paused, at->second.counts()});
+  }
+  return page;
+}
+
+Answer State::answer(const Peek& query) const {
+  const Queue* const queue = find_staying(query.queue);
+  if (queue == nullptr) {
+    return Status(Code::kNotFound, "there is no such queue");
+  }
+  const uint64_t max = std::clamp<uint64_t>(query.limit, 1, limits::kBatchItemsMax);
+  const Kind kind = query.dead ? Kind::kDead : Kind::kMessage;
+  const std::string prefix = prefix_of(kind, queue->record.number);
+  MessagePage page;
+  size_t bytes = 0;
+  for (Table::Cursor at =
+           table_.at_or_after(key_of(kind, queue->record.number, query.after.next()));
+       at.valid() && at.key().starts_with(prefix); at.next()) {
+    KeyParts parts;
+    Stored message;
+    Course course;
+    const bool is_whole = parse_key(at.key(), parts) &&
+                          (kind == Kind::kDead ? parse_dead(at.record(), course, message)
+                                               : parse(at.record(), message));
+    ASSERT(is_whole);
+    bytes += at.record().size() + message.spilled.bytes;
+    if (page.messages.size() == max || (!page.messages.empty() && bytes > limits::kScanBytesMax)) {
+      page.more = true;
+      break;
+    }
+    course = kind == Kind::kDead ? course : course_of(*queue, parts.id);
+    page.messages.push_back(view(parts.id, message, course));
+  }
+  return page;
+}
+
+// The answer is about the partition in this group.
+Answer State::answer(const Partitions& query) const {
+  const Queue* const queue = find_staying(query.queue);
+  if (queue == nullptr) {
+    return Status(Code::kNotFound, "there is no such queue");
+  }
+  return Places{{{.partition = queue->record.partition, .counts = queue->counts()}}};
+}
+
+Answer State::answer(const Stats&) const {
+  Usage usage;
+  for (const auto& [name, queue] : queues_) {
+    usage.queues += queue.record.partition == 0 ? 1 : 0;
+    add_up(queue.counts(), usage.counts);
+  }
+  return usage;
+}
+
+// Queues in backups: a page of what there is, and messages that come back.
+namespace {
+
+// Walks over the living or the dead messages of a queue.
+class Walk {
+ public:
+  Walk(const Table& table, Kind kind, QueueNumber queue, MessageId after)
+      : prefix_(prefix_of(kind, queue)), at_(table.at_or_after(key_of(kind, queue, after.next()))) {
+    parse_id();
+  }
+  // None at the end.
+  [[nodiscard]] MessageId id() const { return id_; }
+  [[nodiscard]] std::string_view record() const { return at_.record(); }
+  void next() {
+    at_.next();
+    parse_id();
+  }
+
+ private:
+  void parse_id() {
+    KeyParts parts;
+    const bool is_there = at_.valid() && at_.key().starts_with(prefix_);
+    const bool is_key = is_there && parse_key(at_.key(), parts);
+    ASSERT(is_key == is_there);
+    id_ = parts.id;
+  }
+
+  const std::string prefix_;
+  Table::Cursor at_;
+  MessageId id_;
+};
+
+}  // namespace
+
+Answer State::answer(const Copy& query) const {
+  const Queue* const queue = find_staying(query.queue);
+  if (queue == nullptr) {
+    return Status(Code::kNotFound, "there is no such queue");
+  }
+  Copied page{.through = query.through};
+  if (page.through.none()) {
+    if (!copy_messages(*queue, query.after, page)) {
+      page.more = true;
+      return page;
+    }
+    page.through = queue->record.last_message;
+  }
+  page.more = !copy_ids(*queue, query.after_id, page);
+  return page;
+}
+
+// A message is living or dead, and has one number: to walk over both at once finds it once, even
+// if it dies between two pages.
+bool State::copy_messages(const Queue& queue, MessageId after, Copied& page) const {
+  Walk living(table_, Kind::kMessage, queue.record.number, after);
+  Walk dead(table_, Kind::kDead, queue.record.number, after);
+  size_t bytes = 0;
+  while (!living.id().none() || !dead.id().none()) {
+    const bool is_dead = living.id().none() || (!dead.id().none() && dead.id() < living.id());
+    Walk& next = is_dead ? dead : living;
+    Stored message;
+    Course course;
+    const bool is_whole =
+        is_dead ? parse_dead(next.record(), course, message) : parse(next.record(), message);
+    ASSERT(is_whole);
+    bytes += next.record().size() + message.spilled.bytes;
+    if (page.messages.size() == limits::kBatchItemsMax ||
+        (!page.messages.empty() && bytes > limits::kScanBytesMax)) {
+      return false;
+    }
+    course = is_dead ? course : course_of(queue, next.id());
+    page.messages.push_back({view(next.id(), message, course), message.expires_at});
+    next.next();
+  }
+  return true;
+}
+
+bool State::copy_ids(const Queue& queue, std::string_view after, Copied& page) const {
+  const std::string prefix = prefix_of(Kind::kDedup, queue.record.number);
+  const std::string begin = key_of(Kind::kDedup, queue.record.number, after);
+  // Each costs a step, whether or not it is in the page.
+  size_t steps = limits::kBatchItemsMax;
+  for (Table::Cursor at = table_.at_or_after(begin); at.valid() && at.key().starts_with(prefix);
+       at.next()) {
+    if (at.key() == begin) {
+      continue;
+    }
+    if (steps-- == 0) {
+      return false;
+    }
+    KeyParts parts;
+    const bool is_key = parse_key(at.key(), parts);
+    ASSERT(is_key);
+    const DedupRecord dedup = parsed<DedupRecord>(at.record());
+    page.ids.push_back({parts.name, dedup.message, dedup.end});
+  }
+  return true;
+}
+
+Answer State::run(const Restore& command, const ApplyContext& context) {
+  size_t bytes = 0;
+  for (const Restore::Message& message : command.messages) {
+    bytes += message.body.size();
+  }
+  RETURN_IF_ERROR(check_room(bytes));
+  Queue* const queue = find_or_make(command.queue);
+  if (queue == nullptr) {
+    return Status(Code::kQuotaExceeded, "the group has as many queues as it may");
+  }
+  for (const Restore::Message& message : command.messages) {
+    put_back(*queue, message, context.at);
+  }
+  for (const Restore::Id& id : command.ids) {
+    remember(*queue, id.id, {id.number, context.at + id.left, context.leapt});
+  }
+  if (partition_of(command.through, queue->record.settings.partitions) == queue->record.partition) {
+    queue->record.last_message = std::max(queue->record.last_message, command.through);
+  }
+  touch(*queue);
+  return Moved{.count = command.messages.size()};
+}
+
+void State::put_back(Queue& queue, const Restore::Message& message, Stamp at) {
+  const uint64_t partitions = queue.record.settings.partitions;
+  if (message.number > queue.record.last_message &&
+      partition_of(message.number, partitions) == queue.record.partition) {
+    queue.record.last_message = message.number - partitions;
+  }
+  const std::string headers = encode_headers(message.headers);
+  Stored stored{.priority = message.priority,
+                .produced_at = std::max(at - message.age, Stamp()),
+                .key = message.key};
+  stored.expires_at = message.ttl == Duration() ? Stamp::never() : at + message.ttl;
+  stored.headers = headers;
+  stored.body = message.body;
+  Course course{.deliveries = message.deliveries};
+  if (message.dead_for.has_value()) {
+    store_body(stored);
+    const std::string record = encode_death(course, at - *message.dead_for) + encode_head(stored);
+    ++queue.counts().dead;
+    queue.counts().bytes += record.size() + stored.body_bytes();
+    table_.put(table_.locate(key_of(Kind::kDead, queue.record.number, queue.record.take_number())),
+               {record, stored.body});
+    return;
+  }
+  if (message.delay != Duration()) {
+    course.state = MessageState::kDelayed;
+    course.until = at + message.delay;
+  }
+  (void)add(queue, stored, course);
 }
 
 }  // namespace quorate::service::queue
