@@ -168,7 +168,7 @@ function actions(job: Details, again: () => void): Record<Verb, Action> {
 
 /** What takes the results is the bottleneck, not the job itself. */
 const isBlocked = (job: Job) => job.state === 'running' && (job.blocked ?? 0) >= 50
-/** The server counts these, too: is_slow() of src/service/stream/course.h. */
+/** The server counts these, too: is_slow() of src/service/stream/answers.h. */
 export const isSlow = (job: Job) => isBlocked(job) || (job.state === 'running' && (job.busy ?? 0) >= 90 && (job.lag ?? 0) > 0)
 
 /** Event time of old data is far behind, and that is no delay. */
