@@ -2,9 +2,15 @@
 #include "service/task/state.h"
 
 #include <algorithm>
+#include <set>
+#include <type_traits>
+#include <utility>
 
 #include "base/assert.h"
+#include "base/codec.h"
 #include "base/limits.h"
+#include "service/task/choice.h"
+#include "service/task/fit.h"
 
 namespace quorate::service::task {
 
@@ -161,6 +167,411 @@ void State::check_invariants() const {
 
 size_t State::memory_bytes() const {
   return table_.memory_bytes() + due_.memory_bytes() + book_.memory_bytes();
+}
+
+// The queries of the task machine. They only read the book and the table, and have no state.
+namespace {
+
+// The records hold no sentences of ours: what they say follows from their numbers.
+std::string_view reason_of(const RunRecord& run) {
+  if (run.outcome == RunOutcome::kTimedOut) {
+    return "its time limit was over";
+  }
+  const uint64_t max = run.settings.failures_max;
+  const bool failed_too_often =
+      run.outcome == RunOutcome::kFailed && max != 0 && run.counts.failed + run.counts.lost >= max;
+  return failed_too_often ? "too many failures" : run.reason;
+}
+
+// A worker says why it ended a task. If it says nothing, the cluster did so.
+std::string_view message_of(const Try& last) {
+  return last.verdict == Verdict::kTimedOut && last.message.empty()
+             ? "its worker did not end it in time"
+             : last.message;
+}
+
+TaskResult result_of(const Attempt& attempt, const Try& last, bool details) {
+  return {.attempt = last.token.none() ? Attempt() : attempt,
+          .verdict = last.verdict,
+          .duration = last.duration,
+          .code = last.code,
+          .message = message_of(last),
+          .output = details ? last.output : std::string_view(),
+          .output_size = last.output_size};
+}
+
+bool is_wanted(const TaskView& task, Results::Which which) {
+  const Verdict verdict = task.result.verdict;
+  switch (which) {
+    case Results::Which::kAll: return true;
+    case Results::Which::kFailed:
+      return task.state == TaskState::kEnded && !is_success(verdict) &&
+             verdict != Verdict::kCancelled;
+    case Results::Which::kFlaky: return task.flaky;
+    case Results::Which::kRunning: return task.state == TaskState::kRunning;
+    case Results::Which::kEnded: return task.state == TaskState::kEnded;
+    case Results::Which::kWaiting: return task.state < TaskState::kRunning;
+  }
+  return false;
+}
+
+bool is_wanted(const RunRecord& run, List::Which which) {
+  switch (which) {
+    case List::Which::kAll: return true;
+    case List::Which::kRunning: return run.state != RunState::kEnded;
+    case List::Which::kFailed:
+      return run.outcome == RunOutcome::kNone
+                 ? run.counts.failed + run.counts.lost > 0
+                 : run.outcome == RunOutcome::kFailed || run.outcome == RunOutcome::kTimedOut;
+    case List::Which::kPassed: return run.outcome == RunOutcome::kPassed;
+    case List::Which::kCancelled: return run.outcome == RunOutcome::kCancelled;
+  }
+  return false;
+}
+
+// ---- runs ---------------------------------------------------------------------------------------
+
+RunView view_of(const Book& book, const Run& run, Holdups& holdups) {
+  const RunRecord& record = *run.record;
+  RunView view = {.name = record.name,
+                  .pool = record.pool,
+                  .number = run.number,
+                  .state = record.state,
+                  .outcome = record.outcome,
+                  .reason = reason_of(record),
+                  .priority = record.settings.priority,
+                  .weight = record.settings.weight,
+                  .tasks = record.tasks,
+                  .counts = record.counts,
+                  .expected_left = record.expected_left,
+                  .created_at = record.created_at,
+                  .ended_at = record.ended_at,
+                  .waits = holdups.of(run)};
+  for (const auto& [worker, instance] : run.unfit) {
+    view.unfit.push_back(
+        parsed<UnfitRecord>(*book.table().find(unfit_key(run.number, worker))).text);
+  }
+  return view;
+}
+
+Answer answer(const Book& book, const Info& query) {
+  const Run* const run = book.find_run(query.pool, query.run);
+  Holdups holdups;
+  return run == nullptr ? Answer(no_such_run()) : Answer(view_of(book, *run, holdups));
+}
+
+Answer answer(const Book& book, const Wait& query) {
+  const Run* const run = book.find_run(query.pool, query.run);
+  if (run == nullptr) {
+    return no_such_run();
+  }
+  const RunRecord& record = *run->record;
+  return record.state == RunState::kEnded ? Ended{true, record.outcome, record.counts} : Ended();
+}
+
+// A page does not end between runs of the same millisecond, because the next page begins before
+// that time.
+Answer answer(const Book& book, const List& query) {
+  RunPage page;
+  Holdups holdups;
+  for (auto at = book.runs().rbegin(); at != book.runs().rend(); ++at) {
+    const RunRecord& record = *at->second.record;
+    const auto created = static_cast<uint64_t>(record.created_at.millis());
+    if (record.dropped || !record.name.starts_with(query.prefix) ||
+        (!query.pool.empty() && record.pool != query.pool) ||
+        (query.before != 0 && created >= query.before) || !is_wanted(record, query.which)) {
+      continue;
+    }
+    if (page.runs.size() >= page_of(query.limit) &&
+        page.runs.back().created_at.millis() != record.created_at.millis()) {
+      page.more = true;
+      break;
+    }
+    page.runs.push_back(view_of(book, at->second, holdups));
+  }
+  return page;
+}
+
+// ---- tasks --------------------------------------------------------------------------------------
+
+TaskView view_of(const Book& book, const Run& run, const Task& task, bool details) {
+  const Course& course = task.course;
+  const Try& last = course.last;
+  const bool is_blocked = run.blocked.contains(task.number) || run.doomed.contains(task.number);
+  TaskView view = {.task = task.number,
+                   .name = task.spec.name,
+                   .state = is_blocked ? TaskState::kBlocked : course.state,
+                   .flaky = course.flaky,
+                   .tries = course.tries,
+                   .sequence = course.changed,
+                   .worker = last.worker,
+                   .started_at = last.started_at,
+                   .result = result_of({run.number, task.number, last.token}, last, details),
+                   .arguments = task.spec.arguments,
+                   .retry_at = course.state == TaskState::kDelayed ? course.until : Stamp()};
+  if (const Worker* const worker = book.find_worker(run.pool->name, last.worker)) {
+    view.address = worker->record->address;
+  }
+  if (!details) {
+    return view;
+  }
+  view.result.value = last.value;
+  const std::string tries = task_key(run.number, task.number, Part::kTry);
+  for (Table::Cursor at = book.table().at_or_after(tries);
+       at.valid() && at.key().starts_with(tries); at.next()) {
+    const Try other = parsed<Try>(at.record());
+    view.others.push_back({result_of({run.number, task.number, other.token}, other, true),
+                           other.superseded, other.worker, other.started_at});
+  }
+  return view;
+}
+
+// The reason is empty if the task does not wait.
+Sentence why_of(const Book& book, const Run& run, const Task& task, Holdups& holdups) {
+  constexpr size_t kNamedMax = 8;  // each of them is looked up
+  if (task.course.state == TaskState::kDelayed) {
+    return {std::string(kWhyDelayed)};
+  }
+  if (task.course.state != TaskState::kWaiting || run.doomed.contains(task.number)) {
+    return {};
+  }
+  const auto blocked = run.blocked.find(task.number);
+  if (blocked == run.blocked.end()) {
+    return holdups.of(run, run.pool->shapes.find(needs_key(task.spec))->second).why;
+  }
+  const bool is_one = blocked->second == 1;
+  if (task.spec.after.size() + task.spec.after_success.size() > kNamedMax) {
+    return {std::to_string(blocked->second) + " earlier " + (is_one ? "task" : "tasks") +
+            " must end first"};
+  }
+  std::set<TaskNumber> others(task.spec.after.begin(), task.spec.after.end());
+  others.insert(task.spec.after_success.begin(), task.spec.after_success.end());
+  std::string numbers;
+  for (const TaskNumber other : others) {
+    if (book.course_of(run.number, other).state != TaskState::kEnded) {
+      numbers += (numbers.empty() ? "" : ", ") + std::to_string(other.value());
+    }
+  }
+  return {(is_one ? "task " : "tasks ") + numbers + " must end first"};
+}
+
+// The size of the texts of a task, which can be long.
+size_t size_of(const TaskView& task) {
+  size_t bytes = task.name.size() + task.arguments.size() + task.payload.size() +
+                 task.why.text.size() + task.result.message.size() + task.result.output.size() +
+                 task.result.value.size();
+  for (const AttemptView& other : task.others) {
+    bytes += other.result.message.size() + other.result.output.size();
+  }
+  return bytes;
+}
+
+Answer answer(const Book& book, const Results& query) {
+  const Run* const run = book.find_run(query.pool, query.run);
+  if (run == nullptr) {
+    return no_such_run();
+  }
+  TaskPage page;
+  Holdups holdups;
+  size_t bytes = 0;
+  uint64_t scanned = 0;
+  for (uint64_t at = query.after + 1; at > query.after && at <= run->record->tasks; ++at) {
+    if (page.tasks.size() == page_of(query.limit) || bytes > limits::kScanBytesMax ||
+        scanned++ == limits::kTaskScannedMax) {
+      page.more = true;
+      page.next = at - 1;
+      break;
+    }
+    const Task task = book.task_of(*run, TaskNumber(static_cast<uint32_t>(at)));
+    TaskView view = view_of(book, *run, task, query.details);
+    if (is_wanted(view, query.which)) {
+      view.why = why_of(book, *run, task, holdups);
+      view.payload = query.payloads ? task.spec.payload : std::string_view();
+      bytes += size_of(view);
+      page.tasks.push_back(std::move(view));
+    }
+  }
+  return page;
+}
+
+Answer answer(const Book& book, const Events& query) {
+  const Run* const run = book.find_run(query.pool, query.run);
+  if (run == nullptr) {
+    return no_such_run();
+  }
+  EventPage page;
+  size_t bytes = 0;
+  auto ended = run->ended.upper_bound(query.after);
+  auto changed = query.only_ends ? run->changed.end() : run->changed.upper_bound(query.after);
+  while (page.tasks.size() < page_of(query.limit) && bytes <= limits::kScanBytesMax &&
+         (ended != run->ended.end() || changed != run->changed.end())) {
+    const bool is_end = changed == run->changed.end() ||
+                        (ended != run->ended.end() && ended->first < changed->first);
+    const TaskNumber number = is_end ? (ended++)->second : (changed++)->second;
+    const Task task = book.task_of(*run, number);
+    TaskView& view = page.tasks.emplace_back(view_of(book, *run, task, false));
+    view.result.value = query.values ? task.course.last.value : std::string_view();
+    bytes += size_of(view);
+  }
+  page.ended = run->record->state == RunState::kEnded && ended == run->ended.end();
+  return page;
+}
+
+// This only uses the records of the tasks, not the counters of the run.
+Answer answer(const Book& book, const Audit& query) {
+  const Run* const run = book.find_run(query.pool, query.run);
+  if (run == nullptr) {
+    return no_such_run();
+  }
+  ProofPage page = {.state = run->record->state,
+                    .submitted = run->record->tasks,
+                    .ended = run->record->counts.ended()};
+  for (uint64_t at = query.after + 1; at > query.after && at <= run->record->tasks; ++at) {
+    if (page.tasks.size() == page_of(query.limit)) {
+      page.more = true;
+      break;
+    }
+    const TaskNumber number(static_cast<uint32_t>(at));
+    const Course course = book.course_of(run->number, number);
+    const bool has_ended = course.state == TaskState::kEnded;
+    Proof proof = {.task = number, .tries = course.tries};
+    if (has_ended) {
+      proof.verdict = course.last.verdict;
+      proof.token = course.last.token;
+      proof.counted = course.changed;
+    }
+    const std::string tries = task_key(run->number, number, Part::kTry);
+    for (Table::Cursor one = book.table().at_or_after(tries);
+         one.valid() && one.key().starts_with(tries); one.next()) {
+      proof.superseded += parsed<Try>(one.record()).superseded ? 1 : 0;
+    }
+    page.tasks.push_back(proof);
+  }
+  return page;
+}
+
+// ---- workers ------------------------------------------------------------------------------------
+
+Answer answer(const Book& book, const Workers& query) {
+  std::vector<const Worker*> all;
+  for (const auto& [pool_name, pool] : book.pools()) {
+    if (!query.pool.empty() && pool_name != query.pool) {
+      continue;
+    }
+    for (auto at = pool.workers.upper_bound(query.after); at != pool.workers.end(); ++at) {
+      all.push_back(&at->second);
+    }
+  }
+  std::sort(all.begin(), all.end(), [](const auto& a, const auto& b) {
+    return std::pair(a->name, a->pool->name) < std::pair(b->name, b->pool->name);
+  });
+  WorkerPage page;
+  for (const Worker* const worker : all) {
+    if (page.workers.size() == page_of(query.limit)) {
+      page.more = true;
+      break;
+    }
+    const WorkerRecord& record = *worker->record;
+    page.workers.push_back({.name = worker->name,
+                            .pool = worker->pool->name,
+                            .instance = record.instance,
+                            .cpu = record.cpu,
+                            .cpu_used = worker->cpu_used,
+                            .memory = record.memory,
+                            .memory_used = worker->memory_used,
+                            .slots = record.slots,
+                            .labels = record.labels,
+                            .address = record.address,
+                            .draining = record.draining,
+                            .running = worker->running(),
+                            .done = record.done,
+                            .failed = record.failed,
+                            .registered_at = record.registered_at});
+  }
+  return page;
+}
+
+// The worker must also stop what it has not received yet: until it reports such an attempt, this
+// keeps its room and its locks.
+Answer answer(const Book& book, const Beat& query) {
+  const Result<const Worker*> found = book.find_instance(query.pool, query.worker, query.instance);
+  RETURN_IF_ERROR(found);
+  const Worker& worker = **found;
+  Beaten beaten = {.draining = worker.record->draining};
+  for (const Attempt& attempt : query.held) {
+    const auto batch = worker.batches.find({attempt.run, attempt.token});
+    if (batch == worker.batches.end() || !batch->second.tasks.contains(attempt.task) ||
+        book.is_stopping(attempt)) {
+      beaten.stop.push_back(attempt);
+    }
+  }
+  for (const Attempt& attempt : worker.attempts()) {
+    if (book.is_stopping(attempt) &&
+        std::find(query.held.begin(), query.held.end(), attempt) == query.held.end()) {
+      beaten.stop.push_back(attempt);
+    }
+  }
+  return beaten;
+}
+
+Answer answer(const Book& book, const Next& query) {
+  const Result<const Worker*> found = book.find_instance(query.pool, query.worker, query.instance);
+  RETURN_IF_ERROR(found);
+  return taken_of(book, leased_after(book, **found, query.after));
+}
+
+Answer answer(const Book& book, const Stats&) {
+  Usage usage = {
+      .runs = book.runs().size(), .workers = book.workers(), .bytes = book.table().bytes()};
+  for (const auto& [number, run] : book.runs()) {
+    add_up(run.record->counts, usage.counts);
+  }
+  usage.counts.attempts = book.totals().attempts;
+  usage.counts.attempts_lost = book.totals().attempts_lost;
+  usage.counts.superseded = book.totals().superseded;
+  return usage;
+}
+
+}  // namespace
+
+Answer State::query(const Query& query, Stamp) const {
+  const auto answer_one = [this]<class V>(const V& fields) -> Answer {
+    if constexpr (std::is_same_v<V, History>) {
+      return suites_.page(fields);
+    } else {
+      return answer(book_, fields);
+    }
+  };
+  return std::visit(answer_one, query);
+}
+
+// If a client waits for something that does not exist any more, it is ready, too, so that it is
+// notified.
+uint64_t State::ready(std::string_view subject) const {
+  Reader reader(subject);
+  const auto kind = static_cast<char>(reader.u8());
+  const std::string_view pool = reader.bytes();
+  const std::string_view name = reader.bytes();
+  const Sequence after = reader.id<Sequence>();
+  if (!reader.done()) {
+    return 0;
+  }
+  if (kind == kTakes || kind == kLeases) {
+    const Worker* const worker = book_.find_worker(pool, name);
+    const bool has_gone = worker == nullptr;
+    const bool has_task =
+        !has_gone && (kind == kTakes ? has_work(book_, *worker)
+                                     : !leased_after(book_, *worker, after).tasks.empty());
+    return has_gone || has_task ? 1 : 0;
+  }
+  const Run* const run = book_.find_run(pool, name);
+  if (run == nullptr || run->record->state == RunState::kEnded) {
+    return 1;
+  }
+  const bool has_ends = kind != kWaitsForEnd && run->ended.upper_bound(after) != run->ended.end();
+  const bool has_changes =
+      kind == kFollows && run->changed.upper_bound(after) != run->changed.end();
+  return has_ends || has_changes ? 1 : 0;
 }
 
 }  // namespace quorate::service::task

@@ -16,7 +16,6 @@
 
 #include "service/task/query_verbs.h"
 #include "service/task/run_verbs.h"
-#include "service/task/worker_queries.h"
 #include "service/task/worker_verbs.h"
 
 namespace quorate::service::task {
