@@ -2,7 +2,7 @@
 // Converts the calls of a client to commands.
 #include "quorate/client.h"
 
-#include "clients/cpp/calls.h"
+#include "clients/cpp/core.h"
 
 namespace quorate {
 namespace {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "clients/cpp/command.h"
 
-#include "clients/cpp/calls.h"
+#include "clients/cpp/core.h"
 
 namespace quorate::wire {
 namespace {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // The calls that are KV commands (docs/guide/redis.md): with versions and conditions, of many keys,
 // in pages, by indexes.
-#include "clients/cpp/calls.h"
 #include "clients/cpp/command.h"
+#include "clients/cpp/core.h"
 
 namespace quorate {
 namespace {

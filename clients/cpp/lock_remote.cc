@@ -4,13 +4,16 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <cstdlib>
 #include <future>
 #include <thread>
 
-#include "clients/cpp/calls.h"
+#include "clients/cpp/core.h"
+#include "clients/cpp/lock_backend.h"
 #include "clients/cpp/lock_state.h"
-#include "clients/cpp/lock_verbs.h"
 #include "clients/cpp/verbs.h"
+#include "quorate/client.h"
+#include "quorate/locks.h"
 
 namespace quorate {
 namespace {
@@ -178,5 +181,16 @@ Result<std::unique_ptr<LockSession>> LockSession::connect(const ClientOptions& c
   auto backend = std::make_unique<RemoteBackend>(std::move(*core), options);
   return State::open(std::make_unique<State>(std::move(backend), std::move(options), is_named));
 }
+
+// The barrier in the keys of a cluster in other processes.
+
+Barrier::Barrier(Client& client, std::string name, uint32_t parties)
+    : come_([&client, key = locks::barrier_key(name)] { return client.increment(key).wait(); }),
+      arrived_([&client, key = locks::barrier_key(name)]() -> Result<int64_t> {
+        const Result<std::optional<std::string>> count = client.get(key).wait();
+        RETURN_IF_ERROR(count);
+        return count->has_value() ? std::strtoll((*count)->c_str(), nullptr, 10) : 0;
+      }),
+      parties_(parties) {}
 
 }  // namespace quorate

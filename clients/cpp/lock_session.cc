@@ -1,10 +1,182 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <algorithm>
+#include <map>
+#include <thread>
 #include <utility>
 
 #include "clients/cpp/lock_state.h"
 
 namespace quorate {
+
+Grants::Grant Grants::add(const std::vector<std::string>& names, uint64_t count, uint64_t token,
+                          const std::map<std::string, uint64_t>& own) {
+  const auto grant = std::make_shared<Held::Grant>();
+  grant->count = count;
+  for (const std::string& name : names) {
+    const auto found = own.find(name);
+    grant->locks.push_back({name, found == own.end() ? token : found->second});
+  }
+  const std::lock_guard guard(mutex_);
+  if (names.size() == 1 || !own.empty()) {
+    for (const Held::Grant::Lock& lock : grant->locks) {
+      mark_older(lock);
+    }
+  }
+  grants_.insert(grant);
+  return grant;
+}
+
+// An owner that enters a lock again gets its present token, so a smaller token belongs to a lost
+// hold.
+void Grants::mark_older(const Held::Grant::Lock& newest) {
+  for (const Grant& grant : grants_) {
+    for (Held::Grant::Lock& lock : grant->locks) {
+      lock.is_old |= lock.name == newest.name && lock.token < newest.token;
+    }
+  }
+}
+
+bool Grants::has_any(const std::vector<std::string>& names) const {
+  const std::lock_guard guard(mutex_);
+  return std::any_of(grants_.begin(), grants_.end(), [&names](const Grant& grant) {
+    return std::any_of(grant->locks.begin(), grant->locks.end(), [&names](const auto& lock) {
+      return std::find(names.begin(), names.end(), lock.name) != names.end();
+    });
+  });
+}
+
+uint64_t Grants::count_of(const std::string& name) const {
+  const std::lock_guard guard(mutex_);
+  uint64_t count = 0;
+  for (const Grant& grant : grants_) {
+    for (const Held::Grant::Lock& lock : grant->locks) {
+      const bool is_held = lock.name == name && !lock.is_broken && !lock.is_old;
+      count += is_held ? grant->count : 0;
+    }
+  }
+  return count;
+}
+
+void Grants::remove(const Grant& grant) {
+  const std::lock_guard guard(mutex_);
+  grants_.erase(grant);
+}
+
+uint64_t Grants::token_of(const Grant& grant) const {
+  const std::lock_guard guard(mutex_);
+  return grant->locks.front().token;
+}
+
+bool Grants::is_broken(const Grant& grant) const {
+  const std::lock_guard guard(mutex_);
+  return std::any_of(grant->locks.begin(), grant->locks.end(),
+                     [](const Held::Grant::Lock& lock) { return lock.is_broken || lock.is_old; });
+}
+
+void Grants::begin_upgrade(const std::string& name) {
+  const std::lock_guard guard(mutex_);
+  upgrading_ = name;
+}
+
+void Grants::end_upgrade() {
+  const std::lock_guard guard(mutex_);
+  upgrading_.clear();
+}
+
+void Grants::set_token(const std::string& name, uint64_t token) {
+  const std::lock_guard guard(mutex_);
+  for (const Grant& grant : grants_) {
+    for (Held::Grant::Lock& lock : grant->locks) {
+      if (!lock.is_broken && !lock.is_old && lock.name == name) {
+        lock.token = token;
+      }
+    }
+  }
+}
+
+std::set<Grants::Grant> Grants::all() const {
+  const std::lock_guard guard(mutex_);
+  return grants_;
+}
+
+// A larger token than the known one belongs to a later hold: this one was lost in between.
+bool Grants::mark_broken(const std::set<Grant>& asked,
+                         const std::map<std::string, uint64_t>& held) {
+  const std::lock_guard guard(mutex_);
+  bool any = false;
+  for (const Grant& grant : asked) {
+    if (!grants_.contains(grant)) {
+      continue;
+    }
+    for (Held::Grant::Lock& lock : grant->locks) {
+      const auto found = held.find(lock.name);
+      const bool is_lost =
+          found == held.end() || (found->second > lock.token && lock.name != upgrading_);
+      any = any || (is_lost && !lock.is_broken);
+      lock.is_broken = lock.is_broken || is_lost;
+    }
+  }
+  return any;
+}
+
+namespace {
+
+// A refusal is an answer, too: then there is nothing left to release.
+bool is_answered(const Status& status) {
+  return status.code() != Code::kUnavailable && status.code() != Code::kUnknownOutcome &&
+         status.code() != Code::kTimeout;
+}
+
+}  // namespace
+
+void PendingReleases::add(PendingRelease release) {
+  const std::lock_guard guard(mutex_);
+  owed_.push_back(std::move(release));
+}
+
+bool PendingReleases::pay() {
+  const std::lock_guard paying(paying_);
+  return pay_all();
+}
+
+bool PendingReleases::try_to_pay() {
+  const std::unique_lock paying(paying_, std::try_to_lock);
+  return paying.owns_lock() && pay_all();
+}
+
+bool PendingReleases::pay_all() {
+  std::unique_lock guard(mutex_);
+  while (!owed_.empty()) {
+    const PendingRelease release = owed_.front();
+    guard.unlock();
+    const bool is_paid = std::visit([this](const auto& each) { return pay(each); }, release);
+    if (!is_paid) {
+      return false;
+    }
+    guard.lock();
+    owed_.pop_front();
+  }
+  return true;
+}
+
+bool PendingReleases::pay(const locks::Return& lock) {
+  return is_answered(backend_.give_back(lock));
+}
+
+// An upgrade that was granted unheard stays (docs/decisions/locks.md).
+bool PendingReleases::pay(const locks::Claim& claim) {
+  const Result<uint64_t> token = backend_.resolve_claim(claim);
+  const bool is_granted = token.ok() && *token != 0;
+  if (is_granted && claim.is_upgrade) {
+    grants_.set_token(claim.items.front().name, *token);
+  } else if (is_granted) {
+    for (const locks::Item& item : claim.items) {
+      add(locks::Return{item.name, std::max<uint64_t>(item.permits, 1), item.held});
+    }
+  }
+  return is_answered(token.status());
+}
+
 namespace {
 
 using Clock = client::LeaseClock;
@@ -312,6 +484,77 @@ Result<uint32_t> Barrier::wait(Duration timeout) {
     }
     std::this_thread::sleep_for(pause);
   }
+}
+
+// The calls of a session that examine or break the locks of others.
+namespace {
+
+using Clock = client::LeaseClock;
+using client::nanos;
+
+constexpr std::chrono::nanoseconds kLockPollInterval = std::chrono::milliseconds(250);
+
+using States = std::map<std::string, LockState>;
+
+Result<States> all_of(locks::Backend& backend, const std::string& prefix) {
+  States states;
+  for (bool more = true; more;) {
+    Result<std::vector<LockState>> page =
+        backend.list(prefix, states.empty() ? "" : states.rbegin()->first);
+    RETURN_IF_ERROR(page);
+    more = !page->empty();
+    for (LockState& lock : *page) {
+      states[lock.name] = std::move(lock);
+    }
+  }
+  return states;
+}
+
+// False once it is enough.
+bool show_changes(const States& before, const States& now, const LockSession::See& see) {
+  const bool wants_more = std::all_of(before.begin(), before.end(), [&](const auto& lock) {
+    return now.contains(lock.first) || see({.name = lock.first});
+  });
+  return wants_more && std::all_of(now.begin(), now.end(), [&](const auto& lock) {
+           const auto known = before.find(lock.first);
+           return (known != before.end() && known->second == lock.second) || see(lock.second);
+         });
+}
+
+}  // namespace
+
+Result<std::pair<std::string, uint64_t>> LockSession::holder(const std::string& name) {
+  const Result<LockInfo> found = info(name);
+  RETURN_IF_ERROR(found);
+  if (found->holders.empty()) {
+    return Status(Code::kNotFound, "nobody holds it");
+  }
+  return std::pair(found->holders.front().owner, found->holders.front().token);
+}
+
+Result<LockInfo> LockSession::info(const std::string& name) { return state_->backend->info(name); }
+
+Result<std::vector<LockState>> LockSession::list(const std::string& prefix,
+                                                 const std::string& after) {
+  return state_->backend->list(prefix, after);
+}
+
+Result<uint64_t> LockSession::break_lock(const std::string& name, const std::string& owner) {
+  return state_->backend->break_lock(name, owner);
+}
+
+Status LockSession::watch(const std::string& prefix, const See& see, Duration period) {
+  const Clock::time_point end = Clock::now() + nanos(period);
+  for (States shown; Clock::now() < end;) {
+    Result<States> states = all_of(*state_->backend, prefix);
+    RETURN_IF_ERROR(states);
+    if (!show_changes(shown, *states, see)) {
+      break;
+    }
+    shown = std::move(*states);
+    std::this_thread::sleep_for(std::min(kLockPollInterval, end - Clock::now()));
+  }
+  return Status::success();
 }
 
 }  // namespace quorate

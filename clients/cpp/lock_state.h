@@ -6,18 +6,105 @@
 #include <atomic>
 #include <chrono>
 #include <condition_variable>
+#include <cstdint>
+#include <deque>
 #include <map>
 #include <memory>
 #include <mutex>
+#include <set>
+#include <string>
 #include <thread>
+#include <variant>
+#include <vector>
 
 #include "cli/client/lease_clock.h"
 #include "clients/cpp/lock_backend.h"
-#include "clients/cpp/lock_grants.h"
-#include "clients/cpp/lock_pending_releases.h"
 #include "quorate/locks.h"
 
 namespace quorate {
+
+// Grants: the locks that a session was granted and has not released. Its own thread adds and
+// removes them; its keeper thread learns from the cluster which were taken away (Break), and marks
+// them.
+
+// Guarded by the mutex of the Grants that created it.
+struct Held::Grant {
+  struct Lock {
+    std::string name;
+    uint64_t token = 0;
+    bool is_broken = false;  // it was taken away
+    bool is_old = false;     // ... as a later grant of it shows; the keeper has yet to tell it
+  };
+  std::vector<Lock> locks;  // of one acquire; never none
+  uint64_t count = 1;       // permits
+};
+
+class Grants {
+ public:
+  using Grant = std::shared_ptr<Held::Grant>;
+
+  // `token` is for the locks that have none in `own`.
+  Grant add(const std::vector<std::string>& names, uint64_t count, uint64_t token,
+            const std::map<std::string, uint64_t>& own = {});
+  // True if one of them was granted before and is still in this list.
+  [[nodiscard]] bool has_any(const std::vector<std::string>& names) const;
+  // How often the lock was granted, or how many permits of it, and not released.
+  [[nodiscard]] uint64_t count_of(const std::string& name) const;
+  void remove(const Grant& grant);
+  [[nodiscard]] uint64_t token_of(const Grant& grant) const;
+  // True if one of its locks was taken away.
+  [[nodiscard]] bool is_broken(const Grant& grant) const;
+
+  // During an upgrade the cluster may have granted a token that is not yet known here.
+  void begin_upgrade(const std::string& name);
+  void end_upgrade();
+  // Sets the new token in all grants of the lock.
+  void set_token(const std::string& name, uint64_t token);
+
+  // Call this before the request to the cluster, whose answer does not cover later grants.
+  [[nodiscard]] std::set<Grant> all() const;
+  // Marks the grants of `asked` that are still here and have lost a lock. `held` has the names and
+  // tokens that the owner holds. Returns true if there are any.
+  bool mark_broken(const std::set<Grant>& asked, const std::map<std::string, uint64_t>& held);
+
+ private:
+  // Grants of the lock with a smaller token were taken away in between.
+  void mark_older(const Held::Grant::Lock& newest);
+
+  mutable std::mutex mutex_;
+  std::set<Grant> grants_;
+  std::string upgrading_;
+};
+
+// Debts: locks that a session must still release because no node answered when it tried, and waits
+// that ended without a known outcome.
+//
+// A release adds its lock here and tries to release it at once. The keeper thread releases the rest
+// after its next renewal, and so does the next acquire, which could otherwise conflict with it.
+
+class PendingReleases {
+ public:
+  PendingReleases(locks::Backend& backend, Grants& grants) : backend_(backend), grants_(grants) {}
+
+  using PendingRelease = std::variant<locks::Return, locks::Claim>;
+  void add(PendingRelease release);
+  // Releases locks until no node answers. Returns true if none are left.
+  [[nodiscard]] bool pay();
+  // The same, but returns false at once while the other thread is doing it.
+  [[nodiscard]] bool try_to_pay();
+
+ private:
+  [[nodiscard]] bool pay_all();
+  // These return false if no node answers.
+  [[nodiscard]] bool pay(const locks::Return& lock);
+  [[nodiscard]] bool pay(const locks::Claim& claim);
+
+  locks::Backend& backend_;
+  Grants& grants_;
+  std::mutex paying_;
+  std::mutex mutex_;
+  std::deque<PendingRelease> owed_;  // guarded by mutex_; who pays takes from its front
+};
 
 struct LockSession::State {
   using Clock = client::LeaseClock;

@@ -4,7 +4,7 @@
 
 #include <algorithm>
 
-#include "clients/cpp/calls.h"
+#include "clients/cpp/core.h"
 #include "clients/cpp/verbs.h"
 #include "service/queue/partition_verbs.h"
 

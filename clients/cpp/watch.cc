@@ -4,8 +4,8 @@
 
 #include <mutex>
 
-#include "clients/cpp/calls.h"
 #include "clients/cpp/changes.h"
+#include "clients/cpp/core.h"
 
 namespace quorate {
 

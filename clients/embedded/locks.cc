@@ -9,9 +9,8 @@
 #include <random>
 #include <thread>
 
-#include "clients/cpp/lock_barrier.h"
+#include "clients/cpp/lock_backend.h"
 #include "clients/cpp/lock_state.h"
-#include "clients/cpp/lock_verbs.h"
 #include "quorate/database.h"
 #include "service/lock/api.h"
 #include "state/sessions.h"
