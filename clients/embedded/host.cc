@@ -1,9 +1,121 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "clients/embedded/host.h"
 
+#include <atomic>
+#include <mutex>
+#include <optional>
+#include <utility>
+
+#include "clients/cpp/changes.h"
 #include "os/signals.h"
 
 namespace quorate {
+
+namespace {
+
+Change::Kind kind_of(kv::Change::Kind kind) {
+  return kind == kv::Change::Kind::kPut      ? Change::Kind::kPut
+         : kind == kv::Change::Kind::kDelete ? Change::Kind::kDelete
+                                             : Change::Kind::kExpire;
+}
+
+// The program owns it until it leaves, so it may outlive the node.
+class LocalWatch final : public Watch::State {
+ public:
+  LocalWatch(std::string_view after, os::Loop& loop) : State(after), loop_(loop) {}
+  void leave() override { has_left_ = true; }
+  [[nodiscard]] bool has_left() const { return has_left_; }
+
+  // The loop must exist for as long as `wake` is set.
+  void set_wake(UniqueFunction<void()> wake) {
+    const std::lock_guard lock(wake_mutex_);
+    wake_ = std::move(wake);
+  }
+  void on_room() override {
+    const std::lock_guard lock(wake_mutex_);
+    if (wake_) {
+      loop_.post(std::exchange(wake_, nullptr));
+    }
+  }
+
+ private:
+  os::Loop& loop_;
+  std::atomic<bool> has_left_ = false;
+  std::mutex wake_mutex_;
+  UniqueFunction<void()> wake_;
+};
+
+class Sink final : public kv::Watches::Sink {
+ public:
+  Sink(std::shared_ptr<LocalWatch> watch, LocalWatches::Done done)
+      : watch_(std::move(watch)), done_(std::move(done)) {}
+  // Only the first end of a watch counts.
+  ~Sink() override {
+    watch_->set_wake(nullptr);
+    if (!watch_->has_left()) {
+      watch_->end_with(Status(Code::kUnavailable, "the node has stopped"));
+    }
+  }
+
+  [[nodiscard]] bool has_left() const override { return watch_->has_left(); }
+  // The queue does not announce room that takes_more() has seen first, so that is done here.
+  [[nodiscard]] bool has_room() const override {
+    const bool has_room = watch_->takes_more();
+    if (has_room) {
+      watch_->on_room();
+    }
+    return has_room;
+  }
+  [[nodiscard]] bool notify_on_room(UniqueFunction<void()> wake) override {
+    watch_->set_wake(std::move(wake));
+    (void)has_room();  // the program may have made room before `wake` was set
+    return true;
+  }
+
+  void on_start() override {
+    watch_->move_to(cursor());
+    std::exchange(done_, nullptr)(std::make_unique<Watch>(watch_));
+  }
+  void on_change(GroupId, const kv::Change& each) override {
+    Change change;
+    change.kind = kind_of(each.kind);
+    change.key = each.key;
+    change.value = each.value;
+    change.type = redis::name_of(each.type);
+    change.count = each.count;
+    change.version = each.version;
+    change.revision = each.revision.value();
+    change.cursor = cursor();
+    if (each.had_previous) {
+      change.previous = each.previous;
+    }
+    watch_->deliver(std::move(change));
+  }
+  void on_page(size_t) override { watch_->move_to(cursor()); }
+  void on_end(const Status& status) override {
+    if (done_) {
+      std::exchange(done_, nullptr)(status);
+    }
+    watch_->end_with(status);
+  }
+
+ private:
+  const std::shared_ptr<LocalWatch> watch_;
+  LocalWatches::Done done_;  // until it has begun
+};
+
+}  // namespace
+
+void LocalWatches::start(kv::KeyspaceId keyspace, const std::string& prefix,
+                         const std::string& after, Done done) {
+  const auto cursor = after.empty() ? std::nullopt : std::optional<std::string_view>(after);
+  Result<kv::Watches::Spec> spec = watches_.admit(nullptr, keyspace, prefix, cursor);
+  if (!spec.ok()) {
+    return done(spec.status());
+  }
+  const auto watch = std::make_shared<LocalWatch>(after, loop_);
+  watches_.start(std::move(*spec), std::make_shared<Sink>(watch, std::move(done)));
+}
 
 Host::Host(server::Config config, Sink sink)
     : config_(std::move(config)),

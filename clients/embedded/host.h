@@ -14,14 +14,40 @@
 #include <thread>
 #include <utility>
 
-#include "clients/embedded/watches.h"
 #include "coherence/exclusion.h"
+#include "kv/watches.h"
+#include "listener/wait_timer.h"
 #include "os/clock.h"
+#include "os/loop.h"
 #include "quorate/database.h"
+#include "quorate/watch.h"
 #include "server/assembly.h"
 #include "server/log.h"
 
 namespace quorate {
+
+// LocalWatches: what the program that has this node in it watches, and the timer that drives it.
+// All on the node's thread.
+
+class LocalWatches {
+ public:
+  using Done = UniqueFunction<void(Result<std::unique_ptr<Watch>>)>;
+
+  // The loop must have stopped before this is destroyed. The watches then end as unavailable.
+  LocalWatches(kv::Api& api, os::Loop& loop)
+      : loop_(loop),
+        watches_(api),
+        timer_(watches_.loop(), loop.clock(), loop, listener::WaitTimer::Pace::kYielding) {}
+
+  // Nothing to begin after: from now on.
+  void start(kv::KeyspaceId keyspace, const std::string& prefix, const std::string& after,
+             Done done);
+
+ private:
+  os::Loop& loop_;
+  kv::Watches watches_;
+  listener::WaitTimer timer_;
+};
 
 class Host {
  public:

@@ -1,10 +1,108 @@
 // SPDX-License-Identifier: Apache-2.0
 // The calls of a Database on keys that are named: each posts a typed call of the store to the
 // node's thread, and the blocking form waits for its callback.
+#include <string>
+
+#include "clients/cpp/command.h"
+#include "clients/cpp/reply.h"
 #include "clients/embedded/host.h"
-#include "clients/embedded/options.h"
+#include "kv/api.h"
+#include "quorate/database.h"
+#include "resp/txn_words.h"
 
 namespace quorate {
+
+// Converts the options of a Database's calls to those of the store, and the store's answers to
+// those of a Database.
+
+// The results have views of the options.
+[[nodiscard]] kv::WriteOptions write_options(const WriteOptions& options);
+[[nodiscard]] kv::WriteOptions write_options(const PutOptions& options);
+[[nodiscard]] kv::ReadOptions read_options(const GetOptions& options);
+
+[[nodiscard]] kv::Lifetime lifetime_of(const PutOptions& options);
+// For a new expiry time. A TTL that is not positive means that the key expires at once.
+[[nodiscard]] kv::Lifetime lifetime_of(Duration ttl);
+// Returns invalid_argument if there are several conditions.
+[[nodiscard]] Result<kv::Condition> condition_of(const PutOptions& options);
+
+[[nodiscard]] Entry entry_of(const kv::Item& item, const state::Origin& origin);
+
+static_assert(static_cast<int>(ReadLevel::kEventual) ==
+              static_cast<int>(state::Consistency::kEventual));
+
+namespace {
+
+// Converts the fields that both kinds of options have.
+template <class Options>
+kv::WriteOptions common_options(const Options& options) {
+  kv::WriteOptions write;
+  write.timeout = options.timeout;
+  write.fence = {verb::DomainId(options.fence.domain), options.fence.lock,
+                 Token(options.fence.token)};
+  if (!options.idempotency_key.empty()) {
+    write.key = state::CommandKey::of(options.idempotency_key);
+  }
+  return write;
+}
+
+}  // namespace
+
+kv::WriteOptions write_options(const WriteOptions& options) { return common_options(options); }
+kv::WriteOptions write_options(const PutOptions& options) { return common_options(options); }
+
+kv::ReadOptions read_options(const GetOptions& options) {
+  kv::ReadOptions read;
+  read.mode.consistency = static_cast<state::Consistency>(options.level);
+  read.mode.bound = options.bound;
+  if (options.timeout != Duration()) {
+    read.timeout = options.timeout;
+  }
+  return read;
+}
+
+kv::Lifetime lifetime_of(const PutOptions& options) {
+  if (options.keep_ttl) {
+    return kv::Lifetime::keep();
+  }
+  return options.ttl == Duration() ? kv::Lifetime() : kv::Lifetime::lasting(options.ttl);
+}
+
+kv::Lifetime lifetime_of(Duration ttl) {
+  return ttl <= Duration() ? kv::Lifetime::until(Stamp::from_micros(0))
+                           : kv::Lifetime::lasting(ttl);
+}
+
+Result<kv::Condition> condition_of(const PutOptions& options) {
+  using Kind = kv::Condition::Kind;
+  kv::Condition condition;
+  int wanted = 0;
+  const auto want = [&](bool is_wanted, const kv::Condition& each) {
+    condition = is_wanted ? each : condition;
+    wanted += is_wanted ? 1 : 0;
+  };
+  want(options.if_absent, {Kind::kAbsent});
+  want(options.if_present, {Kind::kPresent});
+  want(options.if_version != 0, {Kind::kVersion, options.if_version});
+  want(options.if_revision != 0, {Kind::kModified, options.if_revision});
+  if (options.if_value.has_value()) {
+    want(true, {Kind::kValue, 0, *options.if_value});
+  }
+  if (wanted > 1) {
+    return Status(Code::kInvalidArgument, "a write takes one condition");
+  }
+  return condition;
+}
+
+Entry entry_of(const kv::Item& item, const state::Origin& origin) {
+  return {std::string(item.value),
+          item.version,
+          item.modified.value(),
+          item.expires,
+          origin.staleness,
+          std::string(redis::name_of(item.type)),
+          item.count};
+}
 
 namespace {
 
@@ -239,6 +337,238 @@ Result<TxnDone> Database::txn(Txn txn, WriteOptions options) {
   auto [done, future] = promised<TxnDone>();
   txn_async(std::move(txn), std::move(options), std::move(done));
   return future.get();
+}
+
+// The calls of a Database on keys that are not named: pages, indexes, watches; and its keyspaces.
+
+namespace {
+
+constexpr uint32_t kKeyspacesOfPage = 1000;
+
+KeyspaceInfo info_of(const kv::Keyspace& keyspace) {
+  return {keyspace.name, static_cast<uint32_t>(keyspace.partitions.size()),
+          keyspace.settings.keys_max, keyspace.settings.bytes_max,
+          keyspace.settings.compress_above};
+}
+
+kv::Keyspaces::Wishes wishes_of(const KeyspaceOptions& options) {
+  return {options.keys_max, options.bytes_max, options.compress_above};
+}
+
+// `action(keyspaces, done)` on the node's thread; waits.
+template <class T, class Action>
+Result<T> ask_keyspaces(Host& host, Action action) {
+  std::promise<Result<T>> promise;
+  host.post([&] {
+    action(host.assembly().keyspaces(), [&promise](const Status& status, const T& answer) {
+      promise.set_value(status.ok() ? Result<T>(answer) : Result<T>(status));
+    });
+  });
+  return promise.get_future().get();
+}
+
+Result<KeyspaceInfo> info_of(const Result<kv::Keyspace>& keyspace) {
+  RETURN_IF_ERROR(keyspace);
+  return info_of(*keyspace);
+}
+
+constexpr auto kChanged = [](const kv::Settled& it, const state::Origin&) { return it.steps > 0; };
+
+}  // namespace
+
+// ---- pages --------------------------------------------------------------------------------------
+
+Result<Page> Database::scan(ScanOptions options, GetOptions how) {
+  if (!options.prefix.empty() && !(options.from.empty() && options.below.empty())) {
+    return Status(Code::kInvalidArgument, "a scan is by a prefix, or from one key to another");
+  }
+  const std::string end = kv::prefix_end(options.prefix);
+  std::string behind;
+  kv::Range range{options.from, options.below};
+  if (!options.prefix.empty()) {
+    range = {options.prefix, end};
+  }
+  if (!options.after.empty()) {
+    range = kv::range_behind(range, options.after, options.backwards, behind);
+  }
+  return state_->ask<Page>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<Page> done) {
+    api.scan({keyspace, range, options.backwards, !options.keys_only, options.limit},
+             read_options(how),
+             told<Page>(std::move(done), [](const kv::Page& it, const state::Origin& origin) {
+               Page page;
+               page.resume = it.resume;
+               for (const kv::Item& item : it.items) {
+                 page.items.push_back({std::string(item.key), entry_of(item, origin)});
+               }
+               return page;
+             }));
+  });
+}
+
+Result<Page> Database::find(std::string index, FindOptions options, GetOptions how) {
+  const Result<kv::FindBounds> bounds =
+      kv::bounds_of({options.equals, options.from, options.above, options.to, options.below});
+  RETURN_IF_ERROR(bounds);
+  return state_->ask<Page>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<Page> done) {
+    api.find({.keyspace = keyspace,
+              .index = index,
+              .begin = bounds->begin,
+              .end = bounds->end,
+              .after = options.after,
+              .backwards = options.backwards,
+              .with_values = !options.keys_only,
+              .limit = options.limit},
+             read_options(how),
+             told<Page>(std::move(done), [](const kv::Hits& it, const state::Origin& origin) {
+               Page page;
+               page.resume = it.resume;
+               for (const kv::Hit& hit : it.hits) {
+                 page.items.push_back({std::string(hit.key()), entry_of(hit.item, origin)});
+               }
+               return page;
+             }));
+  });
+}
+
+// ---- indexes ------------------------------------------------------------------------------------
+
+Result<bool> Database::create_index(std::string index, std::string field, bool unique) {
+  return state_->ask<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
+    api.create_index({keyspace, index, field, unique}, {}, told<bool>(std::move(done), kChanged));
+  });
+}
+
+Result<bool> Database::drop_index(std::string index) {
+  return state_->ask<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
+    api.drop_index({keyspace, index}, {}, told<bool>(std::move(done), kChanged));
+  });
+}
+
+Result<std::vector<IndexInfo>> Database::indexes() {
+  using Infos = std::vector<IndexInfo>;
+  return state_->ask<Infos>([](kv::Api& api, kv::KeyspaceId keyspace, Done<Infos> done) {
+    api.indexes({keyspace}, {},
+                told<Infos>(std::move(done), [](const kv::IndexList& list, const state::Origin&) {
+                  Infos infos;
+                  for (const kv::IndexList::Index& it : list.indexes) {
+                    infos.push_back({std::string(it.name), std::string(it.path), it.unique,
+                                     std::string(kv::name_of(it.stage)), it.entries});
+                  }
+                  return infos;
+                }));
+  });
+}
+
+// ---- changes ------------------------------------------------------------------------------------
+
+Result<std::unique_ptr<Watch>> Database::watch(std::string prefix, std::string after) {
+  using Made = std::unique_ptr<Watch>;
+  return state_->ask<Made>([&](kv::Api&, kv::KeyspaceId keyspace, Done<Made> done) {
+    state_->host->watches().start(keyspace, prefix, after, std::move(done));
+  });
+}
+
+// ---- keyspaces ----------------------------------------------------------------------------------
+
+Result<std::unique_ptr<Database>> Database::keyspace(std::string name) {
+  const Result<kv::KeyspaceId> found = ask_keyspaces<kv::KeyspaceId>(
+      *state_->host, [&](kv::Keyspaces& it, auto done) { it.resolve(name, std::move(done)); });
+  RETURN_IF_ERROR(found);
+  return std::unique_ptr<Database>(
+      new Database(std::make_unique<State>(state_->host, found->none() ? "" : std::move(name))));
+}
+
+Result<KeyspaceInfo> Database::create_keyspace(std::string name, KeyspaceOptions options) {
+  return info_of(ask_keyspaces<kv::Keyspace>(*state_->host, [&](kv::Keyspaces& it, auto done) {
+    it.create({name, options.partitions, wishes_of(options)}, std::move(done));
+  }));
+}
+
+Result<KeyspaceInfo> Database::change_keyspace(std::string name, KeyspaceOptions options) {
+  return info_of(ask_keyspaces<kv::Keyspace>(*state_->host, [&](kv::Keyspaces& it, auto done) {
+    it.change(name, wishes_of(options), std::move(done));
+  }));
+}
+
+Result<KeyspaceInfo> Database::drop_keyspace(std::string name) {
+  return info_of(ask_keyspaces<kv::Keyspace>(
+      *state_->host, [&](kv::Keyspaces& it, auto done) { it.drop(name, std::move(done)); }));
+}
+
+Result<std::vector<KeyspaceInfo>> Database::keyspaces() {
+  std::vector<KeyspaceInfo> all;
+  for (bool more = true; more;) {
+    const std::string after = all.empty() ? "" : all.back().name;
+    const auto page = ask_keyspaces<kv::Keyspaces::List>(
+        *state_->host,
+        [&](kv::Keyspaces& it, auto done) { it.list(after, kKeyspacesOfPage, std::move(done)); });
+    RETURN_IF_ERROR(page);
+    for (const kv::Keyspace& each : page->keyspaces) {
+      all.push_back(info_of(each));
+    }
+    more = page->more;
+  }
+  return all;
+}
+
+// A transaction of a Database, by the words and the answers of KV.TXN, so that it may do whatever
+// one of a Client may (docs/decisions/redis.md).
+
+using resp::TxnWords;
+
+namespace {
+
+Result<TxnDone> done_of(const kv::Ran& ran) {
+  std::string bytes;
+  resp::Reply reply(bytes, 2);
+  TxnWords::write(ran, reply);
+  wire::ReplyParser parser;
+  wire::Parsed parsed = Reply{};
+  std::string_view rest = bytes;
+  const bool is_whole = parser.parse(rest, parsed) == wire::ReplyParser::Step::kReply;
+  ASSERT(is_whole && rest.empty(), "a reply is whole");
+  return parsed.ok() ? wire::as_txn_done(std::move(*parsed)) : Result<TxnDone>(parsed.status());
+}
+
+// Returns the slot of a key, if all keys are in one group.
+Result<uint16_t> slot_of_keys(const kv::Api& api, kv::KeyspaceId keyspace, const TxnWords& words) {
+  redis::KeyUses uses;
+  for (const TxnWords::Step& step : words.steps()) {
+    step.command->add_keys(step.arguments, uses);
+  }
+  const uint16_t slot = uses.empty() ? 0 : slot_of(uses.front().key);
+  for (const redis::KeyUse& use : uses) {
+    if (api.group_of(keyspace, use.key) != api.group_of_slot(keyspace, slot)) {
+      return Status(Code::kInvalidArgument, "the keys live in several groups: give them one {tag}");
+    }
+  }
+  return slot;
+}
+
+}  // namespace
+
+void Database::txn_async(Txn txn, WriteOptions options, Done<TxnDone> done) {
+  state_->run<TxnDone>(
+      std::move(done), [txn = std::move(txn), options = std::move(options)](
+                           kv::Api& api, kv::KeyspaceId keyspace, Done<TxnDone> tell) {
+        wire::Command command = {"KV.TXN"};
+        command.add(txn);
+        TxnWords words;
+        const std::string error = words.read(resp::Arguments(command.words()).subspan(1));
+        const Result<uint16_t> slot = slot_of_keys(api, keyspace, words);
+        if (!error.empty() || !slot.ok()) {
+          tell(error.empty() ? slot.status() : wire::status_of_error(error));
+          return;
+        }
+        kv::Run run = words.run();
+        run.keyspace = kv::parent_keyspace(keyspace);
+        run.db = kv::db_of(keyspace);
+        run.access = api.access_of(nullptr, keyspace, *slot, false);
+        api.run(api.group_of_slot(keyspace, *slot), run, write_options(options),
+                [tell = std::move(tell)](const Result<kv::Ran>& ran, const state::Origin&) mutable {
+                  tell(ran.ok() ? done_of(*ran) : Result<TxnDone>(ran.status()));
+                });
+      });
 }
 
 }  // namespace quorate
