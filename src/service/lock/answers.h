@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// The answers of the lock service. Their bytes follow from fields() (verb/rules.h).
+// The results of the lock service's commands and queries. Their encoding is derived from fields()
+// (verb/rules.h).
 //
-// Inside the machine the views of an answer point into it; decoded, into the bytes given.
+// The string views of a result point into the state machine or, after decoding, into the encoded
+// bytes.
 #pragma once
 
 #include <cstdint>
@@ -18,29 +20,29 @@
 
 namespace quorate::service::lock {
 
-// The answers of the lock service to commands, and to queries about waits.
+// ---- results of commands, and the status of a wait
 
-// The numbers are in the log and in snapshots.
+// These values are stored in the log and in snapshots, and must not change.
 enum class WaitState : uint8_t {
-  kNone = 0,  // it never waited
+  kNone = 0,  // the owner has never waited
   kWaiting = 1,
   kGranted = 2,
   kTimedOut = 3,
   kCancelled = 4,
-  kBroken = 5,    // somebody broke a lock that the wait was built on
-  kDeadlock = 6,  // it was the victim of one, through several domains
+  kBroken = 5,    // a lock that the owner held and also waited for was broken
+  kDeadlock = 6,  // chosen as the victim of a deadlock across domains
 };
 
-// Ends of leases and waits are shown with what is left until then.
+// Clients see lease expiry times and deadlines together with the remaining time.
 inline constexpr Rule kLeaseEnd = {.left = "lease_left"};
 inline constexpr Rule kDeadline = {.left = "wait_left"};
 inline constexpr Rule kIfAny = {.omit_default = true};
 
 struct Owned {              // open, renew
-  OwnerNumber number = {};  // of this life of the owner
-  bool opened = false;      // it was not there before
+  OwnerNumber number = {};  // identifies this incarnation of the owner
+  bool opened = false;      // true if the command created the owner
   Stamp lease_end = {};
-  uint64_t broken = 0;  // locks that were taken from it (Break), in this life
+  uint64_t broken = 0;  // number of locks that this incarnation has lost to Break
   static void fields(auto& self, auto& io) {
     io("number", self.number);
     io("opened", self.opened);
@@ -51,17 +53,18 @@ struct Owned {              // open, renew
 };
 
 struct Closed {           // close
-  uint64_t released = 0;  // locks
+  uint64_t released = 0;  // number of locks
   static void fields(auto& self, auto& io) { io("released", self.released); }
   bool operator==(const Closed&) const = default;
 };
 
-// Acquire, upgrade, downgrade. If it is not granted, it is queued: see WaitOf.
+// The result of acquire, upgrade and downgrade. A request that is not granted has been queued;
+// WaitOf reports its outcome.
 struct Acquired {
   bool granted = false;
-  Token token = {};    // the greatest of the items'; that of each which was not held before
-  Ticket ticket = {};  // if queued, as the next two
-  uint64_t ahead = 0;  // waits that are served before, at most, of the longest queue
+  Token token = {};    // the largest token of the items; all newly held items have this one
+  Ticket ticket = {};  // `ticket`, `ahead` and `deadline` are set only if queued
+  uint64_t ahead = 0;  // waiters ahead of this one, in the queue that has the most
   Stamp deadline = {};
   Stamp lease_end = {};
   static void fields(auto& self, auto& io) {
@@ -86,13 +89,13 @@ struct Released {     // release
 };
 
 struct Cancelled {         // cancel
-  bool cancelled = false;  // false: it waited no more
+  bool cancelled = false;  // false if the wait had already ended
   static void fields(auto& self, auto& io) { io("cancelled", self.cancelled); }
   bool operator==(const Cancelled&) const = default;
 };
 
 struct Broken {        // break
-  uint64_t count = 0;  // holders
+  uint64_t count = 0;  // number of holders that lost the lock
   static void fields(auto& self, auto& io) { io("count", self.count); }
   bool operator==(const Broken&) const = default;
 };
@@ -114,7 +117,7 @@ struct WaitStatus {  // WaitOf
   uint64_t ahead = 0;  // if waiting
   Stamp deadline = {};
   Stamp lease_end = {};
-  std::string_view cycle = {};  // of a deadlock
+  std::string_view cycle = {};  // describes the cycle, if the state is kDeadlock
   static void fields(auto& self, auto& io) {
     io("state", self.state);
     io("ticket", self.ticket);
@@ -124,7 +127,7 @@ struct WaitStatus {  // WaitOf
     io("lease_end", self.lease_end);
     io("cycle", self.cycle);
   }
-  // Clients see only what belongs to its state.
+  // Clients see only the fields that are meaningful in the current state.
   static void show(const WaitStatus& wait, auto& io) {
     io("state", wait.state);
     if (wait.state != WaitState::kNone) {
@@ -156,9 +159,9 @@ inline WaitStatus::Shown WaitStatus::shown() const { return {*this}; }
 
 struct Alive {  // heartbeat
   struct Life {
-    OwnerNumber number = {};  // none: there is no such owner, or no more
-    Stamp lease_end = {};     // if it is not heard again
-    uint64_t broken = 0;      // as in Owned: whoever sees it grow asks what it still holds
+    OwnerNumber number = {};  // none if the owner does not exist or has expired
+    Stamp lease_end = {};     // expiry time if no further heartbeat arrives
+    uint64_t broken = 0;      // see Owned; if it grows, the client checks its locks
     static void fields(auto& self, auto& io) {
       io("number", self.number);
       io("lease_end", self.lease_end);
@@ -166,7 +169,7 @@ struct Alive {  // heartbeat
     }
     bool operator==(const Life&) const = default;
   };
-  std::vector<Life> lives = {};  // of each that was named
+  std::vector<Life> lives = {};  // one per owner of the request, in the same order
   static void fields(auto& self, auto& io) { io("lives", self.lives); }
   bool operator==(const Alive&) const = default;
 };
@@ -181,7 +184,7 @@ inline constexpr std::array<std::string_view, 7> kNamesOf<service::lock::WaitSta
 
 namespace quorate::service::lock {
 
-// The data of locks and owners that clients can query.
+// ---- results of queries about locks and owners
 
 struct Holder {
   std::string_view owner = {};
@@ -220,13 +223,13 @@ struct Waiter {
 };
 
 struct LockDetails {          // info
-  uint64_t limit = 0;         // of a semaphore; else 0
-  uint64_t used = 0;          // permits
-  uint64_t holder_count = 0;  // the lists may be cut
+  uint64_t limit = 0;         // total permits of a semaphore; 0 for a lock
+  uint64_t used = 0;          // permits in use
+  uint64_t holder_count = 0;  // the totals; the lists below may be truncated
   uint64_t waiter_count = 0;
-  std::vector<Holder> holders = {};  // in the order of the owners' births
-  std::vector<Waiter> waiters = {};  // in the order of service
-  Duration held_p50 = {};            // of earlier holds of locks of its kind (HoldTimes)
+  std::vector<Holder> holders = {};  // oldest owner first
+  std::vector<Waiter> waiters = {};  // in queue order
+  Duration held_p50 = {};            // hold times of locks with this prefix (HoldTimes)
   Duration held_p99 = {};
   static void fields(auto& self, auto& io) {
     io("limit", self.limit, kIfAny);
@@ -243,13 +246,13 @@ struct LockDetails {          // info
 
 struct LockSummary {
   std::string_view name = {};
-  Mode mode = Mode::kShared;  // as it is held; of the first waiter if nobody holds it
+  Mode mode = Mode::kShared;  // the holders' mode, or the first waiter's if there are none
   uint64_t limit = 0;
   uint64_t used = 0;
   uint64_t holders = 0;
   uint64_t waiters = 0;
-  std::string_view owner = {};  // the first of the holders; nobody's while nobody holds it
-  Token token = {};             // the greatest of the holders' (of the first of very many)
+  std::string_view owner = {};  // the first holder; empty if the lock is not held
+  Token token = {};             // the largest token among the first 64 holders
   static void fields(auto& self, auto& io) {
     io("name", self.name);
     io("mode", self.mode);
@@ -265,7 +268,7 @@ struct LockSummary {
 
 struct LockPage {  // list
   std::vector<LockSummary> locks = {};
-  bool more = false;  // go on after the last of them
+  bool more = false;  // true if more locks follow the last one in this page
   static void fields(auto& self, auto& io) {
     io("locks", self.locks);
     io("more", self.more);
@@ -290,9 +293,9 @@ struct Held {
 struct OwnerDetails {  // OwnerOf
   OwnerNumber number = {};
   Duration lease = {};
-  bool is_transient = false;  // it goes with the last of its locks
+  bool is_transient = false;  // the owner is removed when it releases its last lock
   uint64_t held_count = 0;
-  std::vector<Held> held = {};  // in the order of names; may be cut
+  std::vector<Held> held = {};  // sorted by name; may be truncated
   WaitStatus wait = {};
   std::vector<std::string_view> waits_for = {};
   uint64_t broken = 0;  // as in Owned
@@ -311,7 +314,8 @@ struct OwnerDetails {  // OwnerOf
   bool operator==(const OwnerDetails&) const = default;
 };
 
-// Clients see the end of its lease among its own fields, and what it waits for with its wait.
+// The form that clients see: the lease expiry is a field of the owner, and the awaited locks are a
+// field of the wait.
 struct OwnerDetails::Shown {
   struct Name {
     std::string_view name = {};
@@ -371,7 +375,7 @@ struct Usage {  // stats
   uint64_t holds = 0;
   uint64_t waits = 0;
   uint64_t owners = 0;
-  // Since the group was born:
+  // Totals since the group was created:
   uint64_t grants = 0;
   uint64_t queued = 0;
   uint64_t timed_out = 0;
@@ -395,12 +399,11 @@ struct Usage {  // stats
   bool operator==(const Usage&) const = default;
 };
 
-// Edges: the graph of who waits for whom, in the form in which groups send it to the search for
-// deadlocks (detector.h).
+// ---- the wait-for graph, as groups send it to the deadlock detector (detector.h)
 
-// Blocker: an owner that keeps an item of a wait from being served. The item is served when all
-// blockers without a count are gone, and the permits of the others, with those asked for, are
-// within the limit.
+// Blocker: an owner that prevents an item of a wait from being granted. The item can be granted
+// once all blockers with a count of zero are gone, and the permits of the remaining blockers plus
+// the requested permits are within the limit.
 struct Blocker {
   std::string_view owner = {};
   uint64_t count = 0;  // permits that it holds
@@ -414,7 +417,7 @@ struct Blocker {
 struct WaitEdges {
   struct Item {
     std::string_view name = {};
-    uint64_t permits = 0;  // of a semaphore, as the limit
+    uint64_t permits = 0;  // `permits` and `limit` are set only for a semaphore
     uint64_t limit = 0;
     std::vector<Blocker> blockers = {};
     static void fields(auto& self, auto& io) {
@@ -436,7 +439,7 @@ struct WaitEdges {
     io("items", self.items);
   }
   bool operator==(const WaitEdges&) const = default;
-  // Counts against the limit for edges.
+  // The number of edges that this wait counts towards limits::kLockGraphEdgesMax.
   [[nodiscard]] size_t size() const {
     size_t sum = 1;
     for (const Item& item : items) {
@@ -448,7 +451,7 @@ struct WaitEdges {
 
 struct Graph {  // edges
   std::vector<WaitEdges> waits = {};
-  bool cut = false;  // there was more than an answer may hold
+  bool cut = false;  // true if waits were omitted because of the size limit
   static void fields(auto& self, auto& io) {
     io("waits", self.waits);
     io("cut", self.cut);

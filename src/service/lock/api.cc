@@ -11,22 +11,22 @@
 namespace quorate::service::lock {
 namespace {
 
-// The least time between two questions to the leader of a group that has no replica here.
+// The minimum interval between queries to the leader of a group that has no local replica.
 constexpr Duration kWaitAskPause = Duration::millis(20);
-// All waits are checked for their deadlines, because a replica may have been replaced, and
-// because a notice may be lost.
+// All waits are checked at this interval, because they may be overdue, the replica may have been
+// replaced, or a notification may have been lost.
 constexpr Duration kWaitCheckInterval = Duration::seconds(1);
-// A heartbeat that is lost on the way blocks those behind it, and a lease may last only a second.
+// This is short because a lost heartbeat delays the next batch, and a lease may be only one second.
 constexpr Duration kHeartbeatTimeout = Duration::millis(300);
-// It travels to the leader, which may have to ask a quorum, and a packet may be late.
+// Round trips added to the timeout: to the leader, to its quorum, and a margin for late packets.
 constexpr int kHeartbeatTrips = 4;
 
 Status lost() {
   return Status(Code::kLeaseLost, "there is no such owner, or its lease has expired");
 }
 
-// An owner that was created by its acquire ends with its wait, so a cancelled wait looks like this,
-// too.
+// A transient owner is removed when its wait is cancelled, so a cancelled wait can produce this
+// error, too.
 Status lost_while_waiting() { return Status(Reason::kOwnerEnded); }
 
 // The error for a client whose wait is over without a grant.
@@ -63,6 +63,8 @@ uint64_t Api::wait(const Acquire& acquire, const CallOptions& options, WaitDone 
   waiting->owner = acquire.who.owner;
   waiting->done = std::move(done);
   waiting->timeout = options.timeout + acquire.wait;
+  // Only a call that cannot be retried needs its grant undone if the client leaves. A retry with
+  // the same idempotency key would get the stored result, so the lock must still be held.
   if (options.key.none()) {
     for (const Acquire::Item& item : acquire.items) {
       waiting->takes.emplace(item.name, std::max<uint64_t>(item.permits, 1));
@@ -116,7 +118,7 @@ void Api::begin(uint64_t id, const Result<Acquired>& answer, const Origin& origi
   groups_[group].ids.emplace(answer->ticket, id);
   groups_[group].unseen.push_back(id);
   wake();
-  check_waits(group, false);  // it may be over, and nothing follow
+  check_waits(group, false);  // the wait may have ended already, with no further entry to follow
 }
 
 void Api::give_up(uint64_t wait) {
@@ -131,8 +133,8 @@ void Api::give_up(uint64_t wait) {
   }
 }
 
-// The client left before its answer came. If the answer is lost as well, the grant stays until the
-// lease of the owner ends.
+// Handles the result of a command whose client has left. If the result was lost, too, a granted
+// lock stays held until the owner's lease expires.
 void Api::leave(const Kept& waiting, const Result<Acquired>& answer) {
   if (!answer.ok()) {
     return;
@@ -145,8 +147,8 @@ void Api::leave(const Kept& waiting, const Result<Acquired>& answer) {
   }
 }
 
-// The lock may have been granted since this node last checked. If the call was repeated under its
-// key, the repeated call continues to wait.
+// Cancels an abandoned wait, unless a retry with the same idempotency key is waiting on the same
+// ticket. If the cancel comes too late, the lock may have been granted and must be released.
 void Api::cancel(const Kept& waiting) {
   if (groups_[group_of(waiting->domain)].ids.contains(waiting->ticket)) {
     return;
@@ -172,9 +174,9 @@ void Api::leave_ended(const Kept& waiting) {
        });
 }
 
-// Locks that the owner held before were only entered once more by the grant. They kept their
-// tokens, which a release has to name, so the Api asks for the tokens first. A hold with a larger
-// token was made after the grant, and stays.
+// A lock that the owner already held was only re-entered by the grant and kept its older token. A
+// release must name a token, so the tokens are queried first. A hold with a token larger than
+// `granted` was acquired later and is left alone.
 void Api::give_back(const Kept& waiting, Token granted, std::string_view after) {
   if (waiting->takes.empty()) {
     return;
@@ -185,7 +187,7 @@ void Api::give_back(const Kept& waiting, Token granted, std::string_view after) 
            return;
          }
          const std::string last(owner->held.back().name);
-         std::map<std::string_view, Token> tokens;  // the answer ends with the first release
+         std::map<std::string_view, Token> tokens;  // copied: a release invalidates `owner`
          for (const Held& each : owner->held) {
            const auto taken = waiting->takes.find(each.name);
            if (taken != waiting->takes.end() && each.token <= granted) {
@@ -217,7 +219,7 @@ Api::Kept Api::remove(uint64_t id) {
   return waiting;
 }
 
-// A `done` may begin or give up waits, so the walk is over numbers.
+// Callbacks may start or abandon waits, so the loops iterate over copied ids.
 void Api::poll(Instant now) {
   now_ = now;
   const bool is_check = now >= check_at_;
@@ -255,7 +257,7 @@ void Api::on_applied(GroupId group) {
   }
 }
 
-// The end of a wait is final, so a replica that knows the wait need not be up to date.
+// The outcome of a wait is final, so it is safe to read it from a replica that lags behind.
 void Api::check_waits(GroupId group, bool at_all) {
   const auto found = groups_.find(group);
   if (found == groups_.end() || found->second.ids.empty()) {
@@ -293,7 +295,8 @@ void Api::check_waits(GroupId group, bool at_all) {
   }
 }
 
-// Normally the leader ends a wait. Without a leader, the client must not wait for the next one.
+// Normally the leader times a wait out. If the group has no leader, this fails the call instead of
+// blocking the client indefinitely.
 void Api::end_overdue(const GroupWaits& waits, Stamp now) {
   std::vector<uint64_t> overdue;
   for (const auto& [ticket, id] : waits.ids) {
@@ -317,6 +320,7 @@ void Api::check_wait(uint64_t id, const State& state, const LocalRead& here) {
   const Origin& origin = here.origin;
   const Kept waiting = waits_.at(id);
   WaitStatus status;
+  // A replica that has not applied the acquire yet would report an older wait, or no owner.
   if (origin.index < waiting->index) {
     groups_[origin.group].unseen.push_back(id);
   } else if (state.wait_of(waiting->who(), status)) {
@@ -345,7 +349,7 @@ void Api::ask_leader(GroupWaits& waits) {
     }
     const Kept waiting = found->second;
     if (std::exchange(waiting->asked, true)) {
-      waits.unseen.push_back(id);  // the response that is under way may be too old
+      waits.unseen.push_back(id);  // the response in flight may be stale
       continue;
     }
     call(WaitOf{waiting->who()}, {.mode = kWithNotification},
@@ -360,7 +364,7 @@ void Api::ask_leader(GroupWaits& waits) {
 void Api::on_leader(uint64_t id, const Result<WaitStatus>& answer, const Origin& origin) {
   waits_.at(id)->asked = false;
   if (answer.ok()) {
-    handle_status(id, *answer, origin, {});  // as the leader has just said it
+    handle_status(id, *answer, origin, {});  // fresh from the leader: no check of the lease
   } else if (answer.status().code() == Code::kLeaseLost) {
     end(id, lost_while_waiting(), origin);
   } else {
@@ -376,14 +380,19 @@ void Api::handle_status(uint64_t id, const WaitStatus& status, const Origin& ori
   } else if (status.state == WaitState::kGranted) {
     const Acquired granted = {
         .granted = true, .token = status.token, .lease_end = status.lease_end};
-    status.lease_end <= now ? confirm(id, granted) : end(id, granted, origin);
+    if (status.lease_end <= now) {
+      confirm(id, granted);
+    } else {
+      end(id, granted, origin);
+    }
   } else if (status.state != WaitState::kWaiting) {
     end(id, failure_of(status), origin);
   }
 }
 
-// This node was suspended for as long as the lease. Another owner may hold the lock by now, unless
-// another heartbeat of this owner came meanwhile. So the owner renews its lease first.
+// The grant was noticed only after the lease end, for example because this node was suspended.
+// Unless heartbeats kept the owner alive, another owner may hold the lock by now. So the lease is
+// renewed before the grant is reported.
 void Api::confirm(uint64_t id, Acquired granted) {
   const Kept waiting = remove(id);
   heartbeat(waiting->who(), [waiting, granted](const Result<Owned>& owned, const Origin& origin) {

@@ -1,19 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
-// Api: the typed interface to the locks of a cluster. It is the same as for every service
+// Api: the typed interface to the locks of a cluster. It works like that of any other service
 // (verb/api.h), except for three verbs:
 //
 //   Acquire, Upgrade   `done` is called when the wait is over, unless `background` is set
-//   Renew              goes as a heartbeat, without an entry in the log
+//   Renew              is sent as a heartbeat and does not create a log entry
 //
-// A wait ends with a grant or with a failure: timeout if the lock did not become free in time,
-// lease_lost if the owner ended meanwhile, or a lock that the wait was built on was broken,
-// precondition_failed if somebody cancelled the wait, deadlock with the cycle, unknown_outcome if
-// the group says nothing for longer than the wait and the time-out together.
+// A wait ends with a grant or with one of these errors:
 //
-// The wait itself is state of the group: an acquire that is queued has a ticket. When the replica
-// of this node has applied entries, the Api looks at those of its waits that have ended. If there
-// is no replica here, poll() asks the leader after each notice of an entry. It also ends waits that
-// are overdue.
+//   timeout               the lock did not become free in time
+//   lease_lost            the owner ended, or a lock that it held and waited for was broken
+//   precondition_failed   the wait was cancelled
+//   deadlock              the message describes the cycle
+//   unknown_outcome       the group did not respond within the wait time plus the call's timeout
+//
+// Waits are part of the replicated state: a queued acquire is identified by a ticket. Whenever the
+// local replica has applied entries, the Api completes the calls whose waits have ended. If this
+// node has no replica, poll() queries the leader after each notification of a new entry. poll()
+// also fails overdue waits.
 #pragma once
 
 #include <concepts>
@@ -42,10 +45,10 @@ class Api final : public verb::Api<State>, private AppliedListener {
   template <class V>
   uint64_t call(const V& verb, const CallOptions& options, DoneOf<V> done);
 
-  // Cancels the wait. A lock that was granted without an answer is released, and locks that the
-  // owner held before stay. If the acquire can be repeated, by its key or session, the repeated
-  // call gets the grant instead. An upgrade that was granted without an answer stays too; see
-  // docs/decisions/locks.md.
+  // Cancels the wait because its client has left. A lock that was granted but not yet reported is
+  // released; locks that the owner held before are kept. If the acquire can be retried (it has an
+  // idempotency key or a session), the grant is kept for the retry. An unreported upgrade is kept
+  // as well; see docs/decisions/locks.md.
   void give_up(uint64_t wait) override;
   void poll(Instant now) override;
   [[nodiscard]] Instant next_poll() const override;
@@ -53,7 +56,7 @@ class Api final : public verb::Api<State>, private AppliedListener {
   [[nodiscard]] size_t waiting() const override { return waits_.size(); }
 
   using verb::Api<State>::proposer;
-  // A domain lives where its number would, as a key.
+  // A domain belongs to the same group as the key that is its number in decimal.
   [[nodiscard]] GroupId group_of(DomainId domain) const {
     return verb::Api<State>::group_of(std::to_string(domain.value()));
   }
@@ -66,31 +69,32 @@ class Api final : public verb::Api<State>, private AppliedListener {
     DomainId domain = {};
     std::string owner;
     WaitDone done;
-    Ticket ticket = {};  // none: the command is under way
-    Index index = {};    // of the queued answer: a replica that is behind knows nothing yet
-    std::map<std::string, uint64_t, std::less<>> takes;  // levels by name; if not repeatable
-    Duration timeout = {};                               // with the wait and its command
-    Stamp overdue = {};                                  // after that, since the first look of all
-    bool asked = false;                                  // the leader, over the network
+    Ticket ticket = {};  // none while the command is in flight
+    Index index = {};    // log index at which it was queued; a replica must reach it first
+                         // counts to release by name; empty if the call can be retried
+    std::map<std::string, uint64_t, std::less<>> takes;
+    Duration timeout = {};  // wait time plus call timeout
+    Stamp overdue = {};     // first periodic check + timeout
+    bool asked = false;     // a query to the leader is in flight
     [[nodiscard]] OwnerRef who() const { return {domain, owner}; }
   };
   using Kept = std::shared_ptr<Waiting>;
 
-  // The waits in one group, except those whose command is on its way.
+  // The waits in one group, except those whose command is still in flight.
   struct GroupWaits {
-    std::multimap<Ticket, uint64_t> ids;  // a call that was repeated under its key has one ticket
-    std::vector<uint64_t> unseen;         // nobody was asked since they began or may have ended
-    uint64_t wake_count = 0;              // State::wake_count(), as of the last look
-    bool is_remote = false;               // the last look found no replica here
-    bool is_stale = false;                // and all waits may have ended
-    Instant ask_at = {};                  // the leader is not asked before
+    std::multimap<Ticket, uint64_t> ids;  // retries under one idempotency key share a ticket
+    std::vector<uint64_t> unseen;         // not checked since they began or may have ended
+    uint64_t wake_count = 0;              // State::wake_count() at the last check
+    bool is_remote = false;               // the last check found no local replica
+    bool is_stale = false;                // any wait may have ended; used only if is_remote
+    Instant ask_at = {};                  // earliest time of the next query to the leader
   };
   struct Beat {
     DomainId domain = {};
     std::string owner;
     BeatDone done;
   };
-  // The heartbeats of one group: those that are on their way, and those that go next.
+  // The heartbeats for one group: the batch in flight, and those queued for the next batch.
   struct Beats {
     std::vector<Beat> asked;
     std::vector<Beat> next;
@@ -111,7 +115,8 @@ class Api final : public verb::Api<State>, private AppliedListener {
   void leave(const Kept& waiting, const Result<Acquired>& answer);
   void cancel(const Kept& waiting);
   void leave_ended(const Kept& waiting);
-  // Works through the locks of the owner page by page: the next page is behind `after`.
+  // Releases what an unreported grant added. Reads the owner's locks page by page, starting after
+  // the name `after`.
   void give_back(const Kept& waiting, Token granted, std::string_view after = {});
   void check_waits(GroupId group, bool at_all);
   void check_wait(uint64_t id, const State& state, const LocalRead& here);
@@ -125,21 +130,21 @@ class Api final : public verb::Api<State>, private AppliedListener {
   }
   Kept remove(uint64_t id);
 
-  // The owner is alive: its lease begins again at this call. Heartbeats that come while one is on
-  // its way to the group go together with the next one.
+  // Restarts the owner's lease. Heartbeats that arrive while a batch is in flight are sent together
+  // in the next batch.
   void heartbeat(const OwnerRef& who, BeatDone done);
   void send_beats(GroupId group);
   void take_beats(GroupId group, const Result<Alive>& answer, const Origin& origin);
 
   UniqueFunction<void()> wake_;
   std::map<uint64_t, Kept> waits_;
-  std::map<uint64_t, Kept> leaving_;  // given up while the command was under way
+  std::map<uint64_t, Kept> leaving_;  // abandoned while the command was in flight
   std::map<GroupId, GroupWaits> groups_;
   std::map<GroupId, Beats> beats_;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
-  uint64_t last_id_ = 0;   // zero until the first wait; only then does this object listen
-  Instant now_ = {};       // of the last poll
-  Instant check_at_ = {};  // when all waits are looked at next
+  uint64_t last_id_ = 0;   // zero until the first wait, which registers the listener
+  Instant now_ = {};       // time of the last poll
+  Instant check_at_ = {};  // time of the next periodic check of all waits
 };
 
 template <class V>

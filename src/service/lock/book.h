@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// Book: owners and locks as objects in memory, with the holders and waiters of each lock.
+// The in-memory objects of the lock machine: owners, and locks with their holders and waiters.
 //
-// Only owners have records: one for each owner, with its wait, and one for each lock that it holds
-// (record.h). The locks are derived from these. So a lock that nobody holds or waits for takes no
-// room, and there is one place less that could disagree.
+// Only owners are stored: one record for each owner, including its wait, and one for each lock that
+// it holds (record.h). The Lock objects are derived from these records, so an unused lock takes no
+// space and cannot disagree with its owners. Invariants:
 //
-//   1. Lock::holds and Owner::held name each other, as do Lock::queue and the items of a wait.
-//   2. A lock is held by one owner exclusively, or by any number shared, or is a semaphore of which
-//      no more than `limit` permits are used; never two of these.
-//   3. Nobody waits who could be served: the first of a queue, and who stands behind none that it
-//      conflicts with, waits for something that is not free.
-//   4. Nobody waits for itself, by however many others (wait_graph.h).
+//   1. Lock::holds and Owner::held refer to each other, as do Lock::queue and the items of a wait.
+//   2. A lock is exactly one of: held exclusively by one owner, shared by any number of owners, or
+//      a semaphore with at most `limit` permits in use.
+//   3. No wait could be granted now: each has an item that conflicts with a holder or with an
+//      earlier waiter.
+//   4. No owner waits for itself, directly or through other owners (wait_graph.h).
 //
-// Nodes of the maps stay where they are, so objects point to each other.
+// std::map never moves its elements, so the objects can hold pointers to each other.
 #pragma once
 
 #include <compare>
@@ -35,7 +35,7 @@ struct Owner;
 // The position in a queue. An upgrade comes first, since no other waiter can be served before it.
 struct QueueKey {
   uint8_t rank = 1;    // 0: an upgrade
-  Ticket ticket = {};  // of the first call that waits: Wait::place
+  Ticket ticket = {};  // Wait::place, which stays the same when the request is repeated
   auto operator<=>(const QueueKey&) const = default;
 };
 
@@ -55,13 +55,13 @@ struct Queued {
 
 struct Lock {
   DomainId domain = {};
-  std::string_view name = {};  // of the map's own key
-  uint64_t limit = 0;          // of a semaphore; else 0
-  uint64_t used = 0;           // permits
+  std::string_view name = {};  // points into the key of the map
+  uint64_t limit = 0;          // total permits of a semaphore; 0 for a lock
+  uint64_t used = 0;           // permits in use
   std::map<OwnerNumber, Hold> holds = {};
   std::map<QueueKey, Queued> queue = {};
-  std::set<QueueKey> exclusives = {};  // those of the queue; to find the one before, at once
-  bool is_touched = false;             // stands in the list of those to settle
+  std::set<QueueKey> exclusives = {};  // the exclusive waiters in `queue`, for fast lookup
+  bool is_touched = false;             // true while the lock is in State::touched_
 };
 
 struct WaitItem {
@@ -73,36 +73,37 @@ struct WaitItem {
 struct Wait {
   WaitState state = WaitState::kNone;
   bool is_upgrade = false;
-  Ticket ticket = {};  // of the last call that asked for it
-  Ticket place = {};   // of the first one; never greater
+  Ticket ticket = {};  // ticket of the most recent request
+  Ticket place = {};   // ticket of the first request; at most `ticket`
   Token token = {};
   Stamp since = {};
   Stamp deadline = {};
-  std::vector<WaitItem> items = {};  // of a wait that is not over
-  std::string cycle = {};            // of one that was the victim of a deadlock
+  std::vector<WaitItem> items = {};  // empty once the wait has ended
+  std::string cycle = {};            // describes the cycle if the state is kDeadlock
   [[nodiscard]] bool is_waiting() const { return state == WaitState::kWaiting; }
   [[nodiscard]] QueueKey key() const { return {static_cast<uint8_t>(is_upgrade ? 0 : 1), place}; }
 };
 
 struct Owner {
   DomainId domain = {};
-  std::string_view name = {};  // of the map's own key
+  std::string_view name = {};  // points into the key of the map
   OwnerNumber number = {};
   Duration lease = {};
   Stamp lease_end = {};
   bool is_transient = false;
-  uint64_t broken = 0;  // holds that Break took from it
+  uint64_t broken = 0;  // number of holds lost to Break
   Wait wait = {};
   std::map<std::string_view, Lock*> held = {};
 
-  // The last search in the graph of waits that came by here.
+  // Marks of WaitGraph: the numbers of the last searches that visited this owner and that found it
+  // able to finish.
   mutable uint64_t seen_in = 0;
   mutable uint64_t finished_in = 0;
 };
 
 using NameKey = std::pair<DomainId, std::string>;
 
-// For look-ups without a copy of the name.
+// A transparent comparator, so that a lookup does not copy the name.
 struct NameOrder {
   using is_transparent = void;
   template <class Left, class Right>
@@ -117,21 +118,21 @@ using NameView = std::pair<DomainId, std::string_view>;
 using Owners = std::map<NameKey, Owner, NameOrder>;
 using Locks = std::map<NameKey, Lock, NameOrder>;
 
-// How long locks were held, for people. Locks share their times with others whose names are equal
-// up to the last '/' or ':', since many locks are used once. Known to this process alone; it is not
-// state.
+// Hold-time statistics for diagnostics. Many locks are used only once, so locks whose names are
+// equal up to the last '/' or ':' count as one kind. The statistics are local to this process and
+// not replicated.
 class HoldTimes {
  public:
   struct Typical {
-    Duration p50 = {};  // zero: none has ended yet
+    Duration p50 = {};  // zero if no hold has ended yet
     Duration p99 = {};
   };
   void add(DomainId domain, std::string_view name, Duration held);
   [[nodiscard]] Typical typical(DomainId domain, std::string_view name) const;
 
  private:
-  static constexpr size_t kKindsMax = 256;  // the kind that ended longest ago is dropped first
-  static constexpr size_t kHoldsMax = 128;  // the newest of each kind
+  static constexpr size_t kKindsMax = 256;  // the least recently updated kind is evicted
+  static constexpr size_t kHoldsMax = 128;  // number of recent samples per kind
   struct Kind {
     std::vector<uint32_t> millis = {};
     uint64_t count = 0;
@@ -141,7 +142,8 @@ class HoldTimes {
   uint64_t added_ = 0;
 };
 
-// True if the owner holds the lock in such a way that this item of its wait only enters it again.
+// Returns true if the owner already holds the lock, so that this item of its wait is only a
+// re-entry.
 [[nodiscard]] inline bool is_entered(const Owner& owner, const Lock& lock, bool is_upgrade) {
   return lock.limit == 0 && !is_upgrade && lock.holds.contains(owner.number);
 }

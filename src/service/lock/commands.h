@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands of the lock service: those of owner_verbs.h and hold_verbs.h, and what only the
-// program itself proposes. Bytes, limits and rights follow from the declarations
-// (verb/rules.h says how). Decoded texts are views of the bytes given.
+// The commands of the lock service. Their encoding, limits and required rights are derived from the
+// declarations (see verb/rules.h). Decoded strings are views into the encoded bytes.
 #pragma once
 
 #include <array>
@@ -21,14 +20,12 @@
 
 namespace quorate::service::lock {
 
-// Verbs about owners of locks, and the types that all verbs of locks share.
+// A domain is a numbered namespace for locks and owners, like a keyspace for keys. A domain lives
+// in one group, so several of its locks can be acquired atomically, and a deadlock among them is
+// detected immediately.
 //
-// A domain is a number here, as a keyspace is for keys: a set of locks and owners that live
-// together in one group, so that several can be taken at once and every deadlock among them is
-// seen.
-//
-// An owner is a line of execution: it waits for one thing at a time. Whoever holds a lock, in one
-// thread or another, holds it as an owner; two threads that exclude each other are two owners.
+// An owner stands for one thread of execution: it has at most one pending wait. Locks are held by
+// owners, so two threads that must exclude each other need two owners.
 
 using verb::DomainId;
 // See answers.h.
@@ -46,10 +43,10 @@ struct OwnerDetails;
 struct Usage;
 struct Alive;
 
-// Identifies one call of a waiting owner; the tickets of a group grow. If the owner repeats its
-// call while it waits, the wait gets the new ticket and keeps its place in the queues.
+// Identifies one request of a waiting owner. Tickets increase within a group. If the owner repeats
+// its request while it waits, the wait gets a new ticket but keeps its place in the queues.
 using Ticket = Strong<struct TicketTag>;
-// One life of an owner, from open to its end; the next owner of that name has another number.
+// Identifies one incarnation of an owner. A later owner with the same name gets a new number.
 using OwnerNumber = Strong<struct OwnerNumberTag>;
 
 enum class Mode : uint8_t {
@@ -71,8 +68,7 @@ inline constexpr Rule kLockName = {.min = 1,
                                    .text = "Name of the lock: any bytes.",
                                    .example = R"("accounts/7")",
                                    .resource = Resource::kName};
-// The lease of an owner that was created by an acquire without one: long enough for a user with
-// curl.
+// The default lease of an owner. It is long enough for interactive use with curl.
 inline constexpr uint64_t kLeasePresetMillis = 30'000;
 inline constexpr Rule kOwnerLease = {
     .min = limits::kSessionTtlMillisMin,
@@ -107,8 +103,8 @@ struct OwnerRef {
   bool operator==(const OwnerRef&) const = default;
 };
 
-// Makes an owner, or renews it with this lease if it is there. It lives while it is renewed, and at
-// least this long after each time.
+// Creates an owner, or renews an existing one with this lease. The owner lives for at least the
+// lease duration after each renewal.
 struct Open {
   using Answer = lock::Owned;
   static constexpr bool kMayGrow = true;
@@ -130,7 +126,7 @@ struct Open {
   bool operator==(const Open&) const = default;
 };
 
-// Refused with lease_lost if there is no such owner (any more).
+// Fails with lease_lost if the owner does not exist or has expired.
 struct Renew {
   using Answer = lock::Owned;
   static constexpr Verb kVerb = {
@@ -161,7 +157,7 @@ struct Close {
   bool operator==(const Close&) const = default;
 };
 
-// Ends a wait; nothing happens if it is over already.
+// Cancels a wait. Does nothing if the wait has already ended.
 struct Cancel {
   using Answer = lock::Cancelled;
   static constexpr Verb kVerb = {.name = "cancel",
@@ -172,7 +168,7 @@ struct Cancel {
                                  .said = "{cancelled?cancelled:it was not waiting}"};
   static constexpr Rule kTicket = {.text = "Only the wait with this ticket.", .example = "18"};
   OwnerRef who = {};
-  Ticket ticket = {};  // none: whatever it waits for
+  Ticket ticket = {};  // none: cancel the current wait, whatever its ticket
   static constexpr void fields(auto& self, auto& io) {
     io("", self.who);
     io("ticket", self.ticket, kTicket);
@@ -190,11 +186,11 @@ inline constexpr std::array<std::string_view, 3> kNamesOf<service::lock::Mode> =
 
 namespace quorate::service::lock {
 
-// Verbs that take locks and release them.
+// ---- commands that acquire and release locks
 
-// Takes all items or none. A lock that is held already is entered once more (re-entrance), permits
-// are added to those that are held; either keeps the token that it has. If something is not free:
-// refused (wait zero), or queued.
+// Acquires all items or none. A lock that the owner already holds is re-entered, and permits are
+// added to those that it holds; in both cases the token stays the same. If an item is not free, the
+// request is queued, or rejected if `wait` is zero.
 struct Acquire {
   using Answer = lock::Acquired;
   static constexpr bool kMayGrow = true;
@@ -228,7 +224,7 @@ struct Acquire {
 
     std::string_view name = {};
     Mode mode = Mode::kExclusive;
-    uint64_t permits = 0;  // of a semaphore, with the number that it has; else both are 0
+    uint64_t permits = 0;  // requested permits and total permits of a semaphore; both 0 for a lock
     uint64_t limit = 0;
     static void fields(auto& self, auto& io) {
       io("name", self.name, kLockName);
@@ -255,12 +251,13 @@ struct Acquire {
   OwnerRef who = {};
   std::vector<Item> items = {};
   Duration wait = {};  // zero: do not wait
-  // Creates the owner if it does not exist, until it releases the last of its locks. With zero, the
-  // owner must exist, or the result is lease_lost. An existing owner keeps the longer lease.
+  // If the owner does not exist, it is created with this lease and removed when it releases its
+  // last lock. With zero, a missing owner is a lease_lost error. An owner that an earlier acquire
+  // created keeps the longer of the two leases.
   Duration lease = {};
   bool background = false;
-  // The wait whose end the client may have missed. Without it, an owner that repeats its request
-  // after the grant would enter the lock a second time.
+  // The ticket of a wait whose outcome the client may have missed. Without it, an owner that
+  // repeats its request after the grant would enter the lock a second time.
   Ticket ticket = {};
   static constexpr void fields(auto& self, auto& io) {
     io("", self.who);
@@ -305,7 +302,8 @@ struct Acquire::Item::Input {
   }
 };
 
-// Changes a shared lock to an exclusive one, before all waiters, with a new token.
+// Converts a shared hold to an exclusive one with a new token. The upgrade goes ahead of all
+// waiters.
 struct Upgrade {
   using Answer = lock::Acquired;
   static constexpr Verb kVerb = {.name = "upgrade",
@@ -345,7 +343,7 @@ struct Downgrade {
   bool operator==(const Downgrade&) const = default;
 };
 
-// The refusal of a release with the token 0, which would release whatever is held.
+// The error message for an explicit token of 0, which would otherwise release any hold.
 inline constexpr std::string_view kNoToken =
     "no hold has the token 0; without a token, any hold is released";
 
@@ -365,7 +363,7 @@ struct Release {
   OwnerRef who = {};
   std::string_view name = {};
   uint64_t count = 1;  // levels of re-entrance, or permits; 0: all
-  Token token = {};    // if given: refused if the hold is later than it, or it was never given
+  Token token = {};    // if set, it must have been issued, and must not be older than the hold
   static constexpr void fields(auto& self, auto& io) {
     io("", self.who);
     io("name", self.name, kLockName);
@@ -375,7 +373,8 @@ struct Release {
   bool operator==(const Release&) const = default;
 };
 
-// Takes a lock from its holders, who are not asked: for people who know that these are gone.
+// Removes the holders of a lock without their consent. Meant for operators who know that the
+// holders are dead.
 struct Break {
   using Answer = lock::Broken;
   static constexpr Verb kVerb = {
@@ -400,9 +399,9 @@ struct Break {
   bool operator==(const Break&) const = default;
 };
 
-// Ends the owners whose leases, and the waits whose deadlines, are over by `through`, at most
-// `limit` of both; proposed by the leader. `heard` names the owners whose heartbeats the leader has
-// received since; these are in no log. Their leases run from the last heartbeat.
+// Proposed by the leader. Expires the leases and waits that are due at or before `through`, at most
+// `limit` in total. Heartbeats are not logged, so `heard` lists the owners from which the leader
+// has received one. Their leases are extended, counting from the last heartbeat.
 struct ExpireDue {
   using Answer = lock::Expired;
   static constexpr Rule kHeard = {.max = limits::kLockOwnersMax};
@@ -410,7 +409,7 @@ struct ExpireDue {
   uint64_t limit = 0;
   struct Alive {
     OwnerRef who = {};
-    Duration silence = {};  // since it was heard
+    Duration silence = {};  // time since the owner's last heartbeat
     static void fields(auto& self, auto& io) {
       io("", self.who);
       io("silence", self.silence);
@@ -433,7 +432,7 @@ struct Resolve {
   static constexpr Rule kCycle = {.max = limits::kLockCycleBytesMax};
   OwnerRef who = {};
   Ticket ticket = {};
-  std::string_view cycle = {};  // for people
+  std::string_view cycle = {};  // human-readable description
   static void fields(auto& self, auto& io) {
     io("", self.who);
     io("ticket", self.ticket);

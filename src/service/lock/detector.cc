@@ -86,10 +86,10 @@ bool Knot::is_served(const KnotWait& wait, const std::set<std::string>& stuck) {
   });
 }
 
-// At first all waiting owners count as stuck; then those that can continue are set free, until
-// nothing changes.
+// Starts with all waiting owners marked as stuck, then frees those that can continue until it
+// reaches a fixed point.
 std::set<std::string> Knot::stuck() const {
-  std::map<std::string_view, size_t> left;  // waits that are not served yet
+  std::map<std::string_view, size_t> left;  // per owner: waits not yet found grantable
   std::set<std::string> stuck;
   for (const auto& [key, wait] : waits_) {
     ++left[key.first];
@@ -128,11 +128,11 @@ std::vector<std::pair<std::string_view, Knot::Link>> Knot::links_of(
   return links;
 }
 
-// Returns the shortest cycle, which only contains stuck owners.
+// A breadth-first search over the stuck owners.
 std::vector<Knot::Link> Knot::cycle_through(std::string_view owner,
                                             const std::set<std::string>& stuck) const {
   const std::string start(owner);
-  std::map<std::string_view, std::pair<std::string_view, Link>> reached;  // from where, by what
+  std::map<std::string_view, std::pair<std::string_view, Link>> reached;  // predecessor and edge
   std::deque<std::string_view> line;
   if (stuck.contains(start)) {
     line.push_back(start);
@@ -196,15 +196,15 @@ std::string text_of(const std::vector<Knot::Link>& cycle) {
 
 namespace {
 
-// Waits that one search begins with; the others begin the next.
+// The maximum number of waits that start one search. The rest start the next search.
 constexpr size_t kOriginsMax = 256;
-// One search asks about at most this many owners. In the end it asks again about those that are
-// stuck, and about the origins.
+// The maximum number of owners that one search queries. The confirmation may name all of them plus
+// the origins, and must fit into one query.
 constexpr size_t kAskedMax = limits::kLockGraphOwnersMax - kOriginsMax;
-// Rounds of questions without a poll in between: where this node leads all groups they are answered
-// at once, and a crowd that stands in line would take thousands of them.
+// The maximum number of query rounds between two polls. If this node leads all groups, queries
+// complete synchronously, and a long queue would block the loop for thousands of rounds.
 constexpr size_t kRoundsAtOnce = 4;
-// The least time between two polls. It is also the resolution of the deadlines of a search.
+// The minimum interval between polls, and thus the resolution of a search's deadlines.
 constexpr Duration kDetectorStep = Duration::millis(5);
 
 }  // namespace
@@ -219,7 +219,8 @@ Detector::~Detector() {
   proposer_.remove_listener(*this);
 }
 
-// A new leader applies an entry of its own first, so it finds the waits of its predecessor here.
+// A new leader always applies an entry of its own, so this also picks up the waits that began under
+// its predecessor.
 void Detector::on_applied(GroupId group) {
   if (has_changes_) {
     return;
@@ -247,7 +248,7 @@ void Detector::note_change() {
   }
 }
 
-// Polls are the only clock here, so they go on while the time of an answer has to be measured.
+// The detector learns the time only from polls, so they continue while any query is being timed.
 Instant Detector::next_poll() const {
   Instant next = has_changes_ || search_ != nullptr || questions_ > 0 ? now_ : Instant::never();
   for (const auto& [group, watched] : watched_) {
@@ -259,7 +260,7 @@ Instant Detector::next_poll() const {
   return std::max(next, now_ + kDetectorStep);
 }
 
-// The waits that a search begins with may be old, because it confirms them.
+// A search may start from stale local data, because the second pass confirms every wait.
 void Detector::poll(Instant now) {
   now_ = now;
   has_changes_ = false;
@@ -271,6 +272,7 @@ void Detector::poll(Instant now) {
   if (search_ != nullptr && now >= search_->enough) {
     search_->is_late = true;
   }
+  // Resume a search that end_round() paused.
   if (search_ != nullptr && std::exchange(search_->rounds, 0) == kRoundsAtOnce) {
     follow();
   }
@@ -303,6 +305,7 @@ void Detector::watch(GroupId group, const State& state, Instant now) {
     watched.young.emplace_back(now + options_.first_check, ticket);
     watched.seen = ticket;
   }
+  // A wait has ended, which may have uncovered a cycle. Search the older waits again soon.
   if (std::exchange(watched.wake_count, state.wake_count()) != state.wake_count()) {
     for (auto& [due, ticket] : watched.old) {
       due = std::min(due, now + options_.quick_recheck);
@@ -343,7 +346,8 @@ void Detector::begin(std::unique_ptr<Search> search) {
   follow();
 }
 
-// Asks what those wait for who stand in the way, and were not asked after yet; or decides.
+// Queries the waits of all blockers that have not been queried yet. If there are none, proceeds to
+// the confirmation or ends the search.
 void Detector::follow() {
   Search& search = *search_;
   std::set<std::string> names = search.first.blockers();
@@ -373,8 +377,8 @@ void Detector::note_cut() {
   search_->is_cut = true;
 }
 
-// Every group is asked for all names, because an owner may wait in any of them. The last answer may
-// come before this returns, and end the search.
+// Every group is asked for all names, because an owner may wait in any of them. The last response
+// may arrive synchronously and end the search before this function returns.
 void Detector::ask(const std::set<std::string>& names) {
   Edges edges;
   for (const std::string& name : names) {
@@ -390,7 +394,7 @@ void Detector::ask(const std::set<std::string>& names) {
     }
   }
   if (search_->awaited.empty()) {
-    search_.reset();  // what is wrong will not be over in a moment
+    search_.reset();  // no group is reachable; an immediate retry would not help
     return;
   }
   for (const GroupId group : std::set(search_->awaited)) {
@@ -437,6 +441,7 @@ bool Detector::hear(uint64_t number, GroupId group, bool is_answered) {
   if (is_answered) {
     pace.took = now_ - pace.asked;
   }
+  // Searches that skipped this group may have missed a cycle, so they are due again now.
   if (std::exchange(pace.is_passed_over, false)) {
     for (auto& [id, watched] : watched_) {
       for (auto& [due, ticket] : watched.old) {
@@ -482,12 +487,12 @@ void Detector::add_graph(GroupId group, const Graph& graph) {
 
 void Detector::end_round() {
   if (search_->silent.size() == proposer_.groups()) {
-    search_.reset();  // what is wrong will not be over in a moment
+    search_.reset();  // no group is reachable; an immediate retry would not help
   } else if (search_->pass == Pass::kConfirm) {
     resolve();
   } else if (++search_->rounds < kRoundsAtOnce) {
     follow();
-  }  // else the next poll does
+  }  // otherwise the next poll continues the search
 }
 
 void Detector::confirm(const std::set<std::string>& stuck) {
@@ -514,9 +519,9 @@ void Detector::resolve() {
       stuck = knot.stuck();
       cycle = knot.cycle_through(origin.owner, stuck);
     }
-    // It may be in one still: something moved between the two readings, which need not have been
-    // a part of it. Or it stands behind one that is another's to break. What was not to be seen now
-    // will not be in a moment.
+    // The origin seemed stuck, but no cycle through it was confirmed. An unrelated change between
+    // the two passes may have hidden the cycle, or the origin may be blocked by a cycle that
+    // another search resolves. Retry at once, unless the search was incomplete: it would be again.
     if (!search->is_cut && counts_.found == found_before && seemed.contains(origin.owner)) {
       search_again(origin);
     }
@@ -532,8 +537,8 @@ void Detector::search_again(const Begun& origin) {
   }
 }
 
-// A wait only names the nearest owners that block it. The others show when these are gone, and may
-// close another cycle. So the search continues after the victim was refused.
+// A wait lists only its nearest blockers. Further blockers appear when those are gone, and may
+// close another cycle. So the origin is searched again after the victim has been aborted.
 void Detector::refuse(const std::vector<Knot::Link>& cycle, const Begun& origin) {
   ++counts_.found;
   const KnotWait& victim = victim_of(cycle);

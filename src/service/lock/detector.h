@@ -1,38 +1,40 @@
 // SPDX-License-Identifier: Apache-2.0
-// Detector: finds deadlocks that go through several domains, in whichever groups they live, and
-// ends each by refusing one wait of it.
+// Detector: finds deadlocks that span several domains, in the same group or in different ones, and
+// resolves each by aborting one of its waits.
 //
-// One per node. It looks after the waits of the groups that its node leads. Within a domain no wait
-// begins that would close a cycle (wait_graph.h); between domains that cannot be known when it
-// begins, so a wait that has lasted for a while starts a probe, which follows the edges from group
-// to group (Chandy, Misra and Haas: edge chasing), all waits of one moment in one search:
+// Each node runs one detector for the groups that it leads. Within a domain, a wait that would
+// close a cycle is rejected immediately (wait_graph.h). Across domains this is not known when the
+// wait begins. So a wait that has lasted for some time starts a search, which follows the wait-for
+// edges from group to group (edge chasing, as in Chandy, Misra and Haas). Waits that are due at the
+// same time share one search:
 //
-//   ask      whom the waits at hand stand behind; ask all groups what those wait for; again, until
-//            nobody new turns up                                                    (first Knot)
-//   decide   who of them can never go on; nobody: done
-//   confirm  ask all groups once more for those who are stuck; only waits that are exactly as they
-//            were count                                                             (second Knot)
-//   resolve  of each cycle the youngest wait ends, if it is still the one that was seen
+//   ask      query all groups for the waits of the blocking owners; repeat until no new owner
+//            appears                                                                (first Knot)
+//   decide   compute the owners that can never continue; if there are none, stop
+//   confirm  query all groups again for the stuck owners; keep only the waits that have not
+//            changed                                                                (second Knot)
+//   resolve  abort the youngest wait of each cycle, if it still has the same ticket
 //
-// No false alarm: a wait that was read twice with one ticket lasted from the first reading to the
-// second. Between the two passes there is one moment at which all waits that count were there,
-// each behind the same owners, and these, who were waiting themselves, could not go on: a deadlock.
-// It stays one until somebody from outside ends a wait of it (a time-out, a cancel, an end of a
-// lease, a break), and then the victim's refusal is late by as much as one round trip.
-// No deadlock is missed: a cycle is closed by the last of its waits to begin, and that wait starts
-// a probe which finds all others there. If the probe is lost, another follows. While a wait that
-// stands between two others is read, it may end: the probe has not seen then that the cycle goes on
-// without it. So when waits have ended, those of the same group are looked at anew.
+// There are no false positives. A wait that is read twice with the same ticket existed for the
+// whole time between the reads. So at some instant between the two passes, all confirmed waits
+// existed together and blocked each other, which is a deadlock. Only an outside event (a timeout,
+// cancel, lease expiry or break) can end it. In that case the victim may be aborted needlessly, up
+// to one round trip later.
 //
-// A search decides with what it has seen when a group does not answer, when there are more owners
-// or edges than it may look at, or when it takes long: whoever was not read counts as free
-// (knot.h), so what is found is true, and one lock that thousands wait for hides no cycle of
-// others. A group that keeps a question for longer than is usual for it, because it has no leader
-// say, is passed over by all searches until that question comes back; then they look anew.
+// No deadlock is missed. The last wait to begin closes the cycle and starts a search, which finds
+// all other waits in place. A search that fails is repeated. A wait in the middle of a chain may
+// end during a search and hide that the cycle persists without it. So whenever a wait ends, the
+// other waits of its group are searched again.
 //
-// It reads and proposes through the Proposer and owns no clock. It asks for a poll when a wait has
-// begun or ended, when a wait is due for a search, and while a search is under way. All of it runs
-// on one loop; the Proposer outlives it.
+// A search decides on partial data if a group does not respond, if it reaches the limit of owners
+// or edges, or if it takes too long. Owners that were not read count as free (see Knot), so every
+// reported deadlock is real, and a lock with thousands of waiters does not hide other cycles. A
+// group that responds unusually slowly, for example because it has no leader, is skipped by all
+// searches until the pending query returns. The searches are then repeated.
+//
+// The detector reads and proposes through the Proposer and has no clock of its own. It requests a
+// poll when a wait begins or ends, when a wait is due for a search, and while a search is running.
+// It runs on a single event loop. The Proposer must outlive it.
 #pragma once
 
 #include <cstdint>
@@ -55,18 +57,15 @@
 
 namespace quorate::service::lock {
 
-// Knot: the waits of several domains and groups, as they were read, and the owners among them that
-// can never continue.
+// Knot: a copy of waits from several domains and groups, from which the deadlocked owners are
+// computed. It performs no I/O.
 //
-// This answers the same question as wait_graph.h does for one domain, with copies: owners with the
-// same name are one client, wherever they hold and wait. An owner that does not wait is free. A
-// waiting owner is free if all its waits can be served after the free owners have released their
-// locks. All others are stuck. An owner without data counts as free, so a knot that was only partly
-// read never reports an owner that is not stuck.
-//
-// Pure: it reads nothing by itself (detector.h does).
+// It does across domains what wait_graph.h does within one. Owners with the same name count as one
+// client in all domains. An owner that does not wait is free. A waiting owner is free if all its
+// waits can be granted after the free owners have released their locks. All other owners are stuck.
+// An owner without data counts as free, so an incomplete knot never reports a false deadlock.
 
-// WaitEdges that own their bytes, and the group that they were read from.
+// A copy of WaitEdges that owns its strings, plus the group from which it was read.
 struct KnotWait {
   struct Blocker {
     std::string owner;
@@ -93,29 +92,30 @@ struct KnotWait {
 
 class Knot {
  public:
-  // The one waits in `wait` for `item`, which the next one has, or is to have before.
+  // One edge of a cycle: `wait` is blocked on the lock `item`, which the next owner holds or is
+  // queued for earlier.
   struct Link {
     const KnotWait* wait = nullptr;
     std::string_view item = {};
   };
 
-  // In place of what was read before of this owner in this domain.
+  // Adds a wait. It replaces any earlier wait of the same owner in the same domain.
   void add(KnotWait wait);
   void remove(const KnotWait& wait);
   // The owners that block others.
   [[nodiscard]] std::set<std::string> blockers() const;
-  // Chooses so many of these names: first those that block an owner together with the fewest
-  // others. So a lock that thousands share leaves room for all others.
+  // Chooses at most `max` of `names`, preferring owners that block an item with few other blockers.
+  // This keeps a lock with thousands of holders from using up the limit.
   [[nodiscard]] std::set<std::string> nearest(const std::set<std::string>& names, size_t max) const;
   [[nodiscard]] size_t edges() const { return edges_; }
 
   // The owners that can never continue.
   [[nodiscard]] std::set<std::string> stuck() const;
-  // The shortest cycle of those through the owner, each waiting for the next; empty if he is stuck,
-  // but not in a cycle himself.
+  // Returns the shortest cycle through the owner, in which each wait is blocked by the next. The
+  // result is empty if the owner is not in a cycle, even if it is stuck behind one.
   [[nodiscard]] std::vector<Link> cycle_through(std::string_view owner,
                                                 const std::set<std::string>& stuck) const;
-  // The waits that are the same in both, item by item.
+  // Returns the waits that are identical in both knots.
   [[nodiscard]] Knot both(const Knot& other) const;
 
  private:
@@ -129,7 +129,7 @@ class Knot {
   size_t edges_ = 0;
 };
 
-// The wait that is refused: the youngest of the cycle, by the stamps of its groups.
+// Returns the wait to abort: the youngest of the cycle, by the timestamps of the groups.
 [[nodiscard]] const KnotWait& victim_of(const std::vector<Knot::Link>& cycle);
 // "a waits for x of b, b waits for y of a", with the domains if there are several.
 [[nodiscard]] std::string text_of(const std::vector<Knot::Link>& cycle);
@@ -137,14 +137,20 @@ class Knot {
 class Detector final : public Companion, private AppliedListener {
  public:
   struct Options {
-    Duration first_check = Duration::millis(20);     // after a wait began
-    Duration recheck = Duration::millis(500);        // after a search, while it goes on
-    Duration quick_recheck = Duration::millis(40);   // ... but when waits of its group have ended
-    Duration answer = Duration::millis(250);         // a question to a group lives for so long
-    Duration prompt = Duration::millis(25);          // ... and is waited for so long, and twice as
-                                                     // long besides as its last answer took
-    Duration asking = Duration::millis(400);         // then it decides with what it knows
-    Duration search_timeout = Duration::seconds(1);  // with one search
+    // The delay from the start of a wait to its first search.
+    Duration first_check = Duration::millis(20);
+    // The interval between searches while the wait lasts.
+    Duration recheck = Duration::millis(500);
+    // The delay of the next search after another wait in the group has ended.
+    Duration quick_recheck = Duration::millis(40);
+    // The timeout of a query to a group.
+    Duration answer = Duration::millis(250);
+    // A group is skipped if it needs this much more than twice its last response time.
+    Duration prompt = Duration::millis(25);
+    // After this time, a search stops following edges and decides on the data that it has.
+    Duration asking = Duration::millis(400);
+    // After this time, a search is abandoned.
+    Duration search_timeout = Duration::seconds(1);
   };
   struct Counts {
     static constexpr Rule kSearches = {.text = "Searches for deadlocks through several domains.",
@@ -156,10 +162,10 @@ class Detector final : public Companion, private AppliedListener {
         .counter = true};
 
     uint64_t searches = 0;
-    uint64_t found = 0;        // cycles, confirmed
-    uint64_t resolved = 0;     // of these, ended by this detector; the others by another
-    uint64_t unconfirmed = 0;  // searches whose waits had moved on when they were read again
-    uint64_t given_up = 0;     // searches that did not see all: a silent group, or too much of it
+    uint64_t found = 0;        // confirmed cycles
+    uint64_t resolved = 0;     // confirmed cycles that this detector was the first to resolve
+    uint64_t unconfirmed = 0;  // searches in which the second pass confirmed no cycle
+    uint64_t given_up = 0;     // incomplete searches: a group was silent or a limit was reached
     static void fields(auto& self, auto& io) {
       io("searches", self.searches, kSearches);
       io("given_up", self.given_up, kGivenUp);
@@ -179,24 +185,24 @@ class Detector final : public Companion, private AppliedListener {
   [[nodiscard]] const Counts& counts() const { return counts_; }
 
  private:
-  // The waits of a group that is led here, in the order in which they are looked at.
+  // The waits of a group that this node leads, in the order in which they are due for a search.
   struct Watched {
     Ticket seen = {};
     uint64_t wake_count = 0;  // State::wake_count(), as of the last poll
     std::deque<std::pair<Instant, Ticket>> young;
-    std::deque<std::pair<Instant, Ticket>> old;  // they were in a search already
-    std::vector<Ticket> again;                   // ... which came to nothing certain
+    std::deque<std::pair<Instant, Ticket>> old;  // already searched at least once
+    std::vector<Ticket> again;                   // to be searched again at once
   };
   struct Begun {
     GroupId group = {};
     Ticket ticket = {};
     std::string owner;
   };
-  // How a group answers.
+  // The response time of a group.
   struct Pace {
     Instant asked = {};
-    Duration took = {};           // for its last answer
-    bool is_passed_over = false;  // until what it was asked comes back
+    Duration took = {};           // duration of the last query
+    bool is_passed_over = false;  // skipped until the pending query returns
   };
   enum class Pass : uint8_t { kAsk, kConfirm };
   struct Search {
@@ -208,15 +214,16 @@ class Detector final : public Companion, private AppliedListener {
     std::set<std::string> asked;
     Knot first;
     Knot second;
-    std::set<GroupId> silent;   // they are not asked again
-    std::set<GroupId> awaited;  // in the round at hand
-    size_t edges = 0;           // that were answered in this pass
+    std::set<GroupId> silent;   // groups that this search no longer queries
+    std::set<GroupId> awaited;  // groups that have not responded in this round
+    size_t edges = 0;           // edges received in this pass
     size_t rounds = 0;          // since the last poll
-    bool is_late = false;       // it is time to decide
-    bool is_cut = false;        // something was not seen
+    bool is_late = false;       // it is time to decide on the data so far
+    bool is_cut = false;        // the data is incomplete
   };
 
-  // Distance delays a question by the way to the leader, its round, and some jitter.
+  // The allowance for network latency in one query: a round trip to the leader, one for its quorum
+  // check, and one for jitter.
   [[nodiscard]] Duration question_time() const { return proposer_.round_trip() * 3; }
   void on_applied(GroupId group) override;
   void note_change();
@@ -226,7 +233,7 @@ class Detector final : public Companion, private AppliedListener {
   void follow();
   void ask(const std::set<std::string>& names);
   void note_cut();
-  // A group has answered; true if the current search waits for it.
+  // Records the response of a group. Returns true if the current search was waiting for it.
   [[nodiscard]] bool hear(uint64_t search, GroupId group, bool is_answered);
   void pass_over_the_slow();
   void on_answer(uint64_t search, GroupId group, const Status& status, std::string_view bytes);
@@ -241,12 +248,12 @@ class Detector final : public Companion, private AppliedListener {
   Proposer& proposer_;
   const Options options_;
   UniqueFunction<void()> wake_;
-  Instant now_ = {};  // of the last poll
+  Instant now_ = {};  // time of the last poll
   std::map<GroupId, Watched> watched_;
   std::map<GroupId, Pace> paces_;
   std::unique_ptr<Search> search_;
   uint64_t last_search_ = 0;
-  size_t questions_ = 0;      // that are under way
+  size_t questions_ = 0;      // queries in flight
   bool has_changes_ = false;  // a wait has begun or ended since the last poll
   Counts counts_;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);

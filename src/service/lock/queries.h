@@ -11,9 +11,10 @@
 
 namespace quorate::service::lock {
 
-struct Graph;  // edges.h
+struct Graph;  // answers.h
 
-// Tells how the last wait of an owner ended; lease_lost if there is no such owner.
+// Reports the state of an owner's most recent wait. Fails with lease_lost if there is no such
+// owner.
 struct WaitOf {
   using Answer = lock::WaitStatus;
   static constexpr Verb kVerb = {
@@ -62,8 +63,8 @@ struct List {
   static constexpr Rule kLimit = {.text = "Most locks in the answer (1000).", .word = "count"};
   DomainId domain = {};
   std::string_view prefix = {};
-  std::string_view after = {};  // go on behind this name
-  uint64_t limit = 0;           // 0: the greatest page
+  std::string_view after = {};  // continue after this name
+  uint64_t limit = 0;           // 0: the maximum page size
   static constexpr void fields(auto& self, auto& io) {
     io("domain", self.domain, kDomain);
     io("prefix", self.prefix, kPrefix);
@@ -73,7 +74,7 @@ struct List {
   bool operator==(const List&) const = default;
 };
 
-// Lists the locks that an owner holds and waits for; not_found if it is not there.
+// Lists the locks that an owner holds and waits for; not_found if there is no such owner.
 struct OwnerOf {
   using Answer = lock::OwnerDetails;
   static constexpr Verb kVerb = {.name = "owner",
@@ -82,7 +83,7 @@ struct OwnerOf {
                                  .http = "GET /v1/lock-owners/{owner...}"};
   static constexpr Rule kAfter = {.text = "Of what it holds, continue after this name."};
   OwnerRef who = {};
-  std::string_view after = {};  // of what it holds, go on behind this name
+  std::string_view after = {};  // list the held locks after this name
   static constexpr void fields(auto& self, auto& io) {
     io("", self.who);
     io("after", self.after, kAfter);
@@ -90,7 +91,7 @@ struct OwnerOf {
   bool operator==(const OwnerOf&) const = default;
 };
 
-// Counts over the whole group.
+// Returns statistics for the whole group.
 struct Stats {
   using Answer = lock::Usage;
   static constexpr Verb kVerb = {.name = "stats",
@@ -101,14 +102,14 @@ struct Stats {
                                   .text = kDomain.text,
                                   .is_local = true,
                                   .resource = Resource::kScope};
-  DomainId domain = {};  // only says which group is asked
+  DomainId domain = {};  // only selects the group
   static void fields(auto& self, auto& io) { io("domain", self.domain, kWhere); }
-  void need(auto&) const {}  // it names nothing, and every caller may read the metrics
+  void need(auto&) const {}  // no rights needed: any caller may read metrics
   bool operator==(const Stats&) const = default;
 };
 
-// Names owners that are alive. It is sent as a heartbeat (proposer.h), which renews their leases
-// without an entry in the log.
+// Renews the leases of the listed owners. It is sent as a heartbeat (proposer.h), so it creates no
+// log entry.
 struct Heartbeat {
   using Answer = lock::Alive;
   static constexpr Rule kOwners = {.max = limits::kLockHeartbeatOwnersMax,

@@ -29,7 +29,7 @@ bool fits(Mode mode, uint64_t permits, uint64_t limit) {
   return limit == 0;
 }
 
-// REQUIRES: it is or was one.
+// REQUIRES: wait.state is not kNone.
 void write_wait(Writer& writer, const Wait& wait) {
   const bool is_asked_again = wait.place != wait.ticket;
   writer.u8(

@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// The bytes of the records in the machine's table.
+// The encoding of the records in the lock machine's table.
 //
 //   key of an owner = (domain number * 2) varint, owner
 //   owner           = number varint, lease varint, lease end stamp, flags u8, [broken varint],
 //                     wait state u8, [kind u8, ticket varint, [place varint], token varint,
 //                     since stamp, deadline stamp, items or the cycle of a deadlock]
-//   flags           = 1: transient, 2: locks were taken from it, so many
-//   kind            = 1: an upgrade, 2: it was asked for again, and its place is of an older ticket
+//   flags           = 1: transient, 2: `broken` is present
+//   kind            = 1: an upgrade, 2: the request was repeated, and `place` is present
 //   item            = name bytes, mode u8, permits varint, limit varint
 //   key of a hold   = (domain number * 2 + 1) varint, owner bytes, name
 //   hold            = mode u8, count varint, token varint, since stamp, limit varint
 //
-// A varint is prefix-free, so the owners of one domain are adjacent, and come before all of its
-// holds: a reader of an image knows the owner when a hold comes. The items only exist while the
+// Varints are prefix-free, so the owners of a domain are adjacent and sort before its holds. A
+// snapshot reader therefore sees each owner before its holds. Items are present only while the
 // owner waits.
 #pragma once
 
@@ -29,7 +29,7 @@
 
 namespace quorate::service::lock {
 
-// A key of the table, built in place: each command makes several.
+// A table key in a fixed buffer. Each command builds several keys, so this avoids allocations.
 class TableKey {
  public:
   TableKey(DomainId domain, std::string_view owner) {
@@ -45,7 +45,7 @@ class TableKey {
   }
 
   [[nodiscard]] std::string_view view() const { return {bytes_ + 1, size_ - 1}; }
-  // An item of Due: the key behind what it is due for.
+  // Returns the key prefixed with `kind`, as an item for Due.
   [[nodiscard]] std::string_view due_item(char kind) {
     bytes_[0] = kind;
     return {bytes_, size_};
@@ -69,7 +69,7 @@ class TableKey {
   char bytes_[1 + 2 * kNumberBytesMax + limits::kNameBytesMax + limits::kLockNameBytesMax];
 };
 
-// The name of the owner in heartbeats.
+// Returns the name under which the leader tracks the owner's heartbeats.
 [[nodiscard]] inline std::string subject_of(const OwnerRef& who) {
   return std::string(TableKey(who.domain, who.owner).view());
 }
@@ -78,7 +78,7 @@ struct KeyParts {
   DomainId domain = {};
   bool is_hold = false;
   std::string_view owner = {};
-  std::string_view name = {};  // of a hold
+  std::string_view name = {};  // set only for a hold
 };
 
 struct ItemRecord {
@@ -94,7 +94,7 @@ struct OwnerRecord {
   Stamp lease_end = {};
   bool is_transient = false;
   uint64_t broken = 0;
-  Wait wait = {};  // without its items, and whole otherwise
+  Wait wait = {};  // complete except for its items
   std::vector<ItemRecord> items = {};
 };
 
@@ -106,11 +106,11 @@ struct HoldRecord {
   uint64_t limit = 0;
 };
 
-// These append.
+// Both functions append to `record`.
 void encode_owner(const Owner& owner, std::string& record);
 void encode_hold(const Lock& lock, const Hold& hold, std::string& record);
 
-// These take bytes of an image, which are not verified yet: false if no State wrote them.
+// These functions parse untrusted snapshot data. They return false if it is malformed.
 [[nodiscard]] bool parse_key(std::string_view key, KeyParts& parts);
 [[nodiscard]] bool parse_owner(std::string_view record, OwnerRecord& owner);
 [[nodiscard]] bool parse_hold(std::string_view record, HoldRecord& hold);

@@ -97,6 +97,7 @@ Answer State::run(const Close& command, const ApplyContext& context) {
 
 Answer State::run(const Acquire& command, const ApplyContext& context) {
   Owner* owner = find_owner(command.who);
+  // A client that reconnects may have missed its grant. Report the grant instead of re-entering.
   if (owner != nullptr && is_granted_since(command, *owner)) {
     renew(*owner, context.at);
     save(*owner);
@@ -119,6 +120,7 @@ Answer State::run(const Acquire& command, const ApplyContext& context) {
     return not_free();
   }
   RETURN_IF_ERROR(is_granted ? Status() : check_queues());
+  // All checks that could reject a new owner have passed: it holds nothing, so it cannot deadlock.
   if (owner == nullptr) {
     owner = &open_owner(command.who, command.lease, context.at);
     owner->is_transient = true;
@@ -135,8 +137,8 @@ Answer State::run(const Acquire& command, const ApplyContext& context) {
   return begin_wait(*owner, std::move(wait), command.lease);
 }
 
-// The wait that the client continues was granted, and nobody has released or broken the locks. A
-// later hold has a larger token.
+// Returns true if the wait that the command continues has been granted, and its locks have not been
+// released or broken since. A later hold would have a larger token.
 bool State::is_granted_since(const Acquire& command, const Owner& owner) const {
   return owner.wait.state == WaitState::kGranted && !command.ticket.none() &&
          owner.wait.ticket == command.ticket &&
@@ -153,6 +155,7 @@ void State::find_asked(const Acquire& command) {
   }
 }
 
+// Creates the locks in asked_ that do not exist yet.
 // REQUIRES: the command will hold or wait for all of them.
 void State::make_asked(const Acquire& command) {
   for (size_t n = 0; n < asked_.size(); ++n) {
@@ -212,8 +215,8 @@ bool State::is_free(const Acquire& command, const Owner* owner) const {
                     });
 }
 
-// A lock that the owner holds already keeps its token. The answer has the largest of all tokens: no
-// hold is later, so a release with that token works for each of them.
+// A lock that the owner already holds keeps its token. The result carries the largest token of all
+// items, which Release accepts for each of them.
 Answer State::grant(Owner& owner, const Acquire& command, Stamp at) {
   const Token fresh = numbers_.last_token.next();
   Token token;
@@ -228,8 +231,8 @@ Answer State::grant(Owner& owner, const Acquire& command, Stamp at) {
   return Acquired{.granted = true, .token = token, .lease_end = owner.lease_end};
 }
 
-// The wait is added to the queues before the check, so that the graph needs no hypothetical waits.
-// An owner that holds nothing that others wait for blocks no other owner.
+// The wait is queued before the deadlock check and removed again if the check fails, so the graph
+// only has to handle real waits. The check is skipped if no lock of this owner has waiters.
 Answer State::begin_wait(Owner& owner, Wait wait, Duration lease) {
   wait.state = WaitState::kWaiting;
   wait.place = wait.ticket = Ticket(numbers_.last_number + 1);
@@ -260,8 +263,8 @@ Answer State::begin_wait(Owner& owner, Wait wait, Duration lease) {
   return go_on_waiting(owner, lease, owner.wait.since);
 }
 
-// The wait only belongs to the newest call. An earlier one, whose client may be gone, gets an
-// answer that says so, and has no effect any more when it is cancelled by its own ticket.
+// Handles a repeated request. The wait gets a new ticket, so it belongs to the newest call. The
+// earlier call fails, and a later cancel with its old ticket has no effect.
 Answer State::ask_again(Owner& owner, Duration wait, Duration lease, Stamp at) {
   if (wait == Duration()) {
     return not_free();
@@ -271,12 +274,12 @@ Answer State::ask_again(Owner& owner, Duration wait, Duration lease, Stamp at) {
   owner.wait.ticket = Ticket(++numbers_.last_number);
   owner.wait.deadline = at + wait;
   if (owner.is_transient) {
-    begin_lease(owner, at);  // it covered the time before
+    begin_lease(owner, at);  // the old lease was extended to the old deadline
   }
   return go_on_waiting(owner, lease, at);
 }
 
-// REQUIRES: it stands in the queues, with a new ticket.
+// REQUIRES: the owner's wait is in the queues and has a new ticket.
 Answer State::go_on_waiting(Owner& owner, Duration lease, Stamp at) {
   note_waiting(owner);
   add_due(DueKind::kWait, owner, owner.wait.deadline);
@@ -363,6 +366,8 @@ Answer State::run(const Release& command, const ApplyContext& context) {
   if (held == nullptr) {
     return not_held();
   }
+  // An acquire of several locks reports only the largest token, so a newer token is accepted, too.
+  // An older token belongs to an earlier hold and must not release this one.
   const bool is_meant = held->token <= command.token && command.token <= numbers_.last_token;
   if (!command.token.none() && !is_meant) {
     return Status(Code::kPreconditionFailed, "this owner holds the lock with another token");
@@ -399,7 +404,7 @@ Answer State::run(const Cancel& command, const ApplyContext& context) {
   return Cancelled{true};
 }
 
-// The victim is notified like at any end of a wait, and keeps its other locks.
+// The victim learns of the deadlock from the state of its wait, and keeps the locks that it holds.
 Answer State::run(const Resolve& command, const ApplyContext& context) {
   Owner* const owner = find_owner(command.who);
   if (owner == nullptr || !owner->wait.is_waiting() || command.ticket != owner->wait.ticket) {
@@ -445,12 +450,12 @@ Answer State::run(const ExpireDue& command, const ApplyContext& context) {
   for (uint64_t done = 0; done < max && due_.next() <= through; ++done) {
     const size_t held = holds_;
     expire_first(context.at, heard, expired);
-    done += held - std::min(held, holds_);  // an owner may have thousands of locks
+    done += held - std::min(held, holds_);  // released locks count towards the limit
   }
   return expired;
 }
 
-// Locks, holds, queues, and who is served when.
+// ---- locks, holds and wait queues
 
 Lock* State::find_lock(DomainId domain, std::string_view name) {
   const auto found = locks_.find(NameView(domain, name));
@@ -462,7 +467,7 @@ const Lock* State::find_lock(DomainId domain, std::string_view name) const {
   return found == locks_.end() ? nullptr : &found->second;
 }
 
-// REQUIRES: it is not there. It must get a holder or a waiter before the command ends.
+// REQUIRES: the lock does not exist, and it gets a holder or a waiter before the command ends.
 Lock& State::make_lock(DomainId domain, std::string_view name, uint64_t limit) {
   const auto [place, is_new] =
       locks_.emplace(NameKey(domain, name), Lock{.domain = domain, .limit = limit});
@@ -486,15 +491,16 @@ const Hold* State::find_hold(const Owner* owner, const Lock* lock) {
   return found == lock->holds.end() ? nullptr : &found->second;
 }
 
-// Removing such a lock would change the owner's wait without an update of the graph.
+// Returns true if the owner's pending wait includes this lock. Changing its hold on such a lock
+// would add edges to the wait-for graph without a deadlock check.
 bool State::is_waited_with(const Owner& owner, const Lock& lock) {
   return owner.wait.is_waiting() &&
          std::any_of(owner.wait.items.begin(), owner.wait.items.end(),
                      [&](const WaitItem& item) { return item.lock == &lock; });
 }
 
-// Returns the token with which the owner has the lock: that of a new hold is `token`, and it stays
-// the same when permits are added. REQUIRES: is_served(), or the lock is free for a new owner.
+// Adds the item to the owner's holds and returns the token of the hold. A new hold gets `token`; an
+// existing hold keeps its token. REQUIRES: the item can be granted.
 Token State::hold(Owner& owner, const WaitItem& item, Token token, Stamp at) {
   Lock& lock = *item.lock;
   const auto [place, is_new] = lock.holds.try_emplace(owner.number);
@@ -512,7 +518,7 @@ Token State::hold(Owner& owner, const WaitItem& item, Token token, Stamp at) {
   return hold.token;
 }
 
-// Changes a shared hold to an exclusive one. REQUIRES: it is the only holder.
+// Converts a shared hold to an exclusive one. REQUIRES: the owner is the only holder.
 void State::raise(Owner& owner, Lock& lock, Stamp at) {
   ASSERT(lock.holds.size() == 1);
   Hold& hold = lock.holds.at(owner.number);
@@ -542,7 +548,7 @@ void State::save(const Lock& lock, const Hold& hold) {
   table_.put(TableKey(lock.domain, hold.owner->name, lock.name).view(), record_);
 }
 
-// False if it stands there already.
+// Returns false if the owner is already in the queue of this lock.
 bool State::enqueue(Owner& owner, const WaitItem& item) {
   const QueueKey key = owner.wait.key();
   if (item.mode == Mode::kExclusive) {
@@ -578,8 +584,8 @@ void State::note_ended(const Owner& owner) {
   }
 }
 
-// If the lease covered the wait, it begins again now. Otherwise the owner would keep its locks for
-// as long as it would have waited.
+// The lease of a transient owner was extended to cover the wait, so it restarts now. Otherwise a
+// dead client would keep its locks until the original deadline.
 void State::end_wait(Owner& owner, WaitState state, Stamp at) {
   ASSERT(owner.wait.is_waiting());
   dequeue(owner);
@@ -597,7 +603,8 @@ void State::end_wait(Owner& owner, WaitState state, Stamp at) {
   save(owner);
 }
 
-// Earlier waiters count as long as they are in the queue, whatever they wait for.
+// Returns true if the item can be granted now. An earlier waiter blocks it even if that waiter is
+// itself blocked only by another lock.
 bool State::is_served(const Owner& owner, const WaitItem& item) {
   const Lock& lock = *item.lock;
   if (owner.wait.is_upgrade) {
@@ -643,7 +650,7 @@ void State::touch(Lock& lock) {
   }
 }
 
-// Repeats until nothing changes, because a grant also removes its owner from other queues.
+// touched_ can grow during the loop, because a grant also removes its owner from other queues.
 void State::grant_waiters(Stamp at) {
   for (size_t next = 0; next < touched_.size(); ++next) {
     Lock& lock = *touched_[next];
@@ -661,7 +668,7 @@ void State::grant_waiters(Lock& lock, Stamp at) {
   while (place != lock.queue.end()) {
     Owner& owner = *place->second.owner;
     const bool is_shared = place->second.mode == Mode::kShared;
-    ++place;
+    ++place;  // advance first: ending the wait erases the entry
     if (owner.wait.deadline <= at) {
       end_wait(owner, WaitState::kTimedOut, at);
       continue;
@@ -672,6 +679,8 @@ void State::grant_waiters(Lock& lock, Stamp at) {
     if (is_granted) {
       grant_wait(owner, at);
     } else if (!is_shared) {
+      // A blocked writer or semaphore waiter blocks the rest of the queue. A blocked reader does
+      // not, because it may be waiting for another lock.
       return;
     }
   }
@@ -725,12 +734,12 @@ HoldTimes::Typical HoldTimes::typical(DomainId domain, std::string_view name) co
   return {at(50), at(99)};
 }
 
-// Owners: their leases and their ends.
+// ---- owners and their leases
 namespace {
 
-// A fifth more than was asked for at least: stamps may run an eighth faster than time (decision
-// 092), and a leader's clock may run fast as well. A quarter more when a lease begins, because a
-// busy owner should move in the order of ends now and then, and not with each command.
+// A lease always lasts at least 20% longer than requested, because timestamps may advance 12.5%
+// faster than real time, and the leader's clock may be fast as well. A restarted lease gets 25%, so
+// that a busy owner is moved in due_ only occasionally, not by every command.
 Duration lease_at_least(const Owner& owner) { return owner.lease + owner.lease / 5; }
 Duration lease_with_slack(const Owner& owner) { return owner.lease + owner.lease / 4; }
 Stamp end_with_slack(const Owner& owner, Stamp at) { return at + lease_with_slack(owner); }
@@ -759,7 +768,7 @@ const Owner* State::find_owner(const OwnerRef& who) const {
   return found == owners_.end() ? nullptr : &found->second;
 }
 
-// The caller saves it.
+// The caller must save() the owner.
 Owner& State::open_owner(const OwnerRef& who, Duration lease, Stamp at) {
   const auto [place, is_new] =
       owners_.emplace(NameKey(who.domain, who.owner), Owner{.domain = who.domain, .lease = lease});
@@ -784,8 +793,8 @@ void State::close_owner(Owner& owner, Stamp at) {
   owners_.erase(owners_.find(NameView(owner.domain, owner.name)));
 }
 
-// An owner that was created by an acquire is removed when it has nothing left to lose, unless it
-// has not yet been notified of the end of its wait.
+// Removes a transient owner that neither holds nor awaits a lock. An owner whose wait was broken is
+// kept, so that its client can still read the outcome.
 void State::close_if_idle(Owner& owner, Stamp at) {
   if (owner.is_transient && owner.held.empty() && !owner.wait.is_waiting() &&
       owner.wait.state != WaitState::kBroken) {
@@ -793,14 +802,14 @@ void State::close_if_idle(Owner& owner, Stamp at) {
   }
 }
 
-// One that was opened chose its lease then, for all that it holds.
+// Only a transient owner takes its lease from acquires. An opened owner keeps the lease from Open.
 void State::lengthen(Owner& owner, Duration lease) {
   if (owner.is_transient) {
     owner.lease = std::max(owner.lease, lease);
   }
 }
 
-// The caller saves it.
+// The caller must save() the owner.
 void State::renew(Owner& owner, Stamp at) {
   if (owner.lease_end < at + lease_at_least(owner)) {
     begin_lease(owner, at);
@@ -813,7 +822,7 @@ void State::begin_lease(Owner& owner, Stamp at) {
   move_lease_end(owner, end_with_slack(owner, at));
 }
 
-// One that acquire made sends nothing while it waits: its lease lasts as long as the wait.
+// A transient owner sends no heartbeats while it waits, so its lease is extended past the deadline.
 void State::cover(Owner& owner, Stamp deadline) {
   if (owner.lease_end < deadline + lease_at_least(owner)) {
     move_lease_end(owner, deadline + lease_at_least(owner));
@@ -838,9 +847,10 @@ std::string State::due_command(Stamp now) const {
   return bytes;
 }
 
-// Owners with heartbeats need no entry, until so many are past their ends that walking over them
-// would take too long. Then one command moves the ends of those that were visited. It covers no
-// others, because it would end owners that it does not name.
+// Heartbeats do not move lease ends in the replicated state, so live owners accumulate at the front
+// of due_. They need no log entry until there are too many to scan; then one command moves their
+// lease ends. `through` stops at the last item visited, because the command would expire any live
+// owner that it does not list.
 DueStep State::due_step(Stamp now, const Heard& heard) const {
   constexpr size_t kHeardPerStep = 64;
   ExpireDue command{.through = now, .limit = limits::kExpireItemsMax};
@@ -850,6 +860,7 @@ DueStep State::due_step(Stamp now, const Heard& heard) const {
   size_t seen = 0;
   Stamp last;
   const Stamp next = due_.walk(now, [&](Stamp end, std::string_view item) {
+    // `through` is inclusive, so the scan can only stop between two different times.
     if (is_enough && end != last) {
       command.through = last;
       return false;
@@ -936,7 +947,7 @@ WaitStatus status_of(const Owner& owner, uint64_t ahead) {
           .cycle = owner.wait.cycle};
 }
 
-// A page of locks is cheap, however many hold each of them.
+// Bounds the cost of listing a lock that has many holders.
 constexpr size_t kTokensScannedMax = 64;
 
 LockSummary summary_of(const Lock& lock) {
@@ -960,7 +971,7 @@ LockSummary summary_of(const Lock& lock) {
 
 }  // namespace
 
-// A queue is not counted but walked, up to what a person would read.
+// Finding a position takes a walk over the queue, so the count stops at limits::kLockShownMax.
 uint64_t State::ahead_of(const Owner& owner) {
   uint64_t ahead = 0;
   if (owner.wait.is_waiting()) {
@@ -1109,7 +1120,7 @@ bool State::ended_since(uint64_t wake_count, std::vector<Ticket>& tickets) const
   return true;
 }
 
-// ---- for the search through several groups -----------------------------------------------------
+// ---- for the deadlock detector
 
 WaitEdges State::edges_of(const Owner& owner) {
   WaitEdges edges{
@@ -1135,7 +1146,7 @@ bool State::edges_of(Ticket ticket, WaitEdges& edges) const {
   return true;
 }
 
-// An item that does not fit is left out; smaller ones behind it may still fit.
+// A wait that exceeds the edge limit is omitted; smaller ones after it may still fit.
 Answer State::answer(const Edges& query) const {
   Graph graph;
   size_t edges = 0;
@@ -1162,7 +1173,7 @@ namespace {
 constexpr uint8_t kImageVersion = 1;
 constexpr size_t kImageHeaderBytes = sizeof(uint8_t) + 8 * sizeof(uint64_t);
 
-// The kind and limit of a lock hold for all its holders and waiters.
+// All holders and waiters of a lock must agree on whether it is a semaphore, and on its limit.
 bool is_kind(const Lock& lock, Mode mode, uint64_t limit) {
   return lock.limit == limit && (limit != 0) == (mode == Mode::kPermits);
 }
@@ -1188,6 +1199,7 @@ void State::restore_begin() {
   waiting_.clear();
   waiting_names_.clear();
   ended_.clear();
+  // With ended_ empty, this makes ended_since() fail, so that callers recheck all their waits.
   ++wake_count_;
   numbers_ = {};
 }
@@ -1268,7 +1280,7 @@ bool State::restore_hold(std::string_view key, std::string_view bytes) {
   return is_new;
 }
 
-// Equal numbers and tables give equal digests; of a machine that was never used it is 0.
+// The digest covers the table and the counters. It is 0 for a machine that was never used.
 uint64_t State::digest() const {
   uint64_t digest = table_.digest();
   uint64_t salt = 0;
@@ -1349,7 +1361,7 @@ void State::check_lock(const Lock& lock) const {
   ASSERT(exclusives == lock.exclusives.size());
 }
 
-// The size of a map node beside its payload is an estimate.
+// The overhead per map node is an estimate.
 size_t State::memory_bytes() const {
   constexpr size_t kNodeBytes = 64;
   return table_.memory_bytes() + due_.memory_bytes() +

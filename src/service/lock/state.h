@@ -1,17 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// State: the lock machine of one group.
+// State: the replicated state machine for the locks of one group.
 //
-// A Table keeps a record of each owner and of each lock that it holds (record.h); snapshot and
-// digest are the table's. Beside it stands what is derived, the objects of book.h, and a few
-// numbers that only grow: of owners and tickets, of tokens, of what has happened. Tokens are the
-// group's and not a lock's, so a lock needs no record to remember the last of them.
+// A Table stores a record for each owner and for each lock that it holds (record.h), and provides
+// the snapshot and the digest. The objects of book.h are derived from it. The rest of the state is
+// a few monotonic counters for owner numbers, tickets, fencing tokens and statistics. There is one
+// token counter per group, so an unused lock needs no record to remember its last token.
+// Invariants:
 //
 //   1. The invariants of book.h hold after each command.
-//   2. A grant's token is greater than all tokens before it, of all locks of the group.
-//   3. due_ holds exactly the lease ends of all owners and the deadlines of all waits.
-//   4. A refusal changes nothing, but that a deadlock is counted.
-//   5. A lease ends by the leader's command alone. A wait that is over is never granted, whenever
-//      the command comes.
+//   2. A new token is larger than all earlier tokens of all locks in the group.
+//   3. due_ contains exactly the lease ends of all owners and the deadlines of all waits.
+//   4. A rejected command changes nothing except the deadlock counter.
+//   5. Only the leader's ExpireDue command ends a lease. A wait whose deadline has passed is never
+//      granted, even if that command is late.
 #pragma once
 
 #include <array>
@@ -44,7 +45,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
  public:
   static constexpr ServiceId kService = ServiceId::kLock;
   static constexpr ServiceName kName = {"lock", "locks", "Locks", "run a command under a lock"};
-  static constexpr bool kScopesLiveTogether = true;  // a domain, with all its locks and owners
+  static constexpr bool kScopesLiveTogether = true;  // all of a domain is in one group
   using Api = lock::Api;
   using Companion = lock::Detector;
   using Stats = lock::Stats;
@@ -57,23 +58,23 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
   // REQUIRES: the command passed check().
   [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
-  // REQUIRES: the query passed check(). The answer's views are good until the next apply().
+  // REQUIRES: the query passed check(). Views in the result are valid until the next apply().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
   // The hot path for waiting clients, without a variant; returns false if there is no such owner.
   [[nodiscard]] bool wait_of(const OwnerRef& who, WaitStatus& status) const;
-  // Grows whenever a wait ends: while it stays the same, wait_of() need not be called. It belongs
-  // to this process and is not part of the state.
+  // A counter that increases whenever a wait ends. Callers need not call wait_of() while it is
+  // unchanged. It is local to this process and not replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
-  // The waits that ended since wake_count() was `wake_count`, the newest last; false if that is not
-  // known any more: any wait may have ended.
+  // Returns the tickets of the waits that have ended since wake_count() had the given value, oldest
+  // first. Returns false if the history is too short; any wait may have ended then.
   [[nodiscard]] bool ended_since(uint64_t wake_count, std::vector<Ticket>& tickets) const;
 
-  // The cycle of the last deadlock, for people. Known to this process alone; it is not state.
+  // Describes the most recent deadlock, for diagnostics. It is not replicated.
   [[nodiscard]] const std::string& last_deadlock() const { return last_deadlock_; }
 
-  // ---- what the search for deadlocks through several groups looks at (detector.h)
+  // ---- for the deadlock detector (detector.h)
   [[nodiscard]] bool has_waits() const { return !waiting_.empty(); }
-  // The tickets of waits that began after this one, in their order.
+  // Appends the tickets of all current waits that are larger than `ticket`, in ascending order.
   void tickets_after(Ticket ticket, std::vector<Ticket>& tickets) const;
   // The edges of the wait with this ticket; false if there is none.
   [[nodiscard]] bool edges_of(Ticket ticket, WaitEdges& edges) const;
@@ -96,9 +97,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] size_t memory_bytes() const;
 
  private:
-  // Numbers: they stand in the image before the table.
+  // The counters. A snapshot stores them before the table.
   struct Numbers {
-    uint64_t last_number = 0;  // of owners and tickets
+    uint64_t last_number = 0;  // the last owner number or ticket issued
     Token last_token = {};
     uint64_t grants = 0;
     uint64_t queued = 0;
@@ -138,7 +139,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void remove_due(DueKind kind, const Owner& owner, Stamp at);
   [[nodiscard]] bool is_due(DueKind kind, const Owner& owner, Stamp at) const;
 
-  // state_owner.cc: owners, their leases and their ends.
+  // Owners and their leases.
   [[nodiscard]] Owner* find_owner(const OwnerRef& who);
   [[nodiscard]] const Owner* find_owner(const OwnerRef& who) const;
   Owner& open_owner(const OwnerRef& who, Duration lease, Stamp at);
@@ -154,7 +155,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   using HeardOwners = std::map<NameView, Duration>;
   void expire_first(Stamp at, const HeardOwners& heard, Expired& expired);
 
-  // state_hold.cc: locks, holds, and who is served when.
+  // Locks, holds and wait queues.
   [[nodiscard]] Lock* find_lock(DomainId domain, std::string_view name);
   [[nodiscard]] const Lock* find_lock(DomainId domain, std::string_view name) const;
   Lock& make_lock(DomainId domain, std::string_view name, uint64_t limit);
@@ -176,7 +177,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void grant_waiters(Stamp at);
   void grant_waiters(Lock& lock, Stamp at);
 
-  // state.cc
+  // The steps of an acquire.
   [[nodiscard]] bool is_granted_since(const Acquire& command, const Owner& owner) const;
   void find_asked(const Acquire& command);
   void make_asked(const Acquire& command);
@@ -186,7 +187,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Status check_queues() const;
   [[nodiscard]] bool is_free(const Acquire& command, const Owner* owner) const;
   [[nodiscard]] Answer grant(Owner& owner, const Acquire& command, Stamp at);
-  // REQUIRES: `wait` has items and the time it began; it is refused if it would close a cycle.
+  // Queues the wait, or rejects it if it would cause a deadlock.
+  // REQUIRES: the items, start time and deadline of `wait` are set.
   [[nodiscard]] Answer begin_wait(Owner& owner, Wait wait, Duration lease);
   [[nodiscard]] Answer ask_again(Owner& owner, Duration wait, Duration lease, Stamp at);
   [[nodiscard]] Answer go_on_waiting(Owner& owner, Duration lease, Stamp at);
@@ -203,7 +205,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
   Table table_;
   Numbers numbers_;
-  Due due_;  // derived, as all below
+  Due due_;  // this and all following members are derived or local
   Owners owners_;
   Locks locks_;
   size_t holds_ = 0;
@@ -212,10 +214,10 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   uint64_t wake_count_ = 0;
   std::string last_deadlock_;
   HoldTimes hold_times_;
-  std::deque<Ticket> ended_;    // of the waits that made the last of the news
-  std::vector<Lock*> touched_;  // of the command at hand, as all below
-  std::vector<Lock*> asked_;    // for each item of an acquire; null: nobody uses it
-  std::string record_;          // in the making
+  std::deque<Ticket> ended_;    // tickets of the most recently ended waits
+  std::vector<Lock*> touched_;  // locks whose waiters the current command may have unblocked
+  std::vector<Lock*> asked_;    // the lock for each item of the current acquire; null if unused
+  std::string record_;          // scratch buffer for encoding
   mutable WaitGraph graph_;
 };
 

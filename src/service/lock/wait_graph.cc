@@ -14,7 +14,7 @@ namespace {
 constexpr size_t kShownNameBytesMax = 64;
 constexpr size_t kShownCycleMax = 16;
 
-// Names are any bytes; a message is read by people.
+// Names may contain any bytes, so they are made printable and truncated for the message.
 void append_name(std::string_view name, std::string& text) {
   for (const char byte : name.substr(0, kShownNameBytesMax)) {
     const auto number = static_cast<uint8_t>(byte);
@@ -27,7 +27,7 @@ void append_name(std::string_view name, std::string& text) {
 
 using Blockers = std::vector<const Owner*>;
 
-// The exclusive one before a place in the queue, or end().
+// Returns the nearest exclusive waiter ahead of `key`, or end() if there is none.
 std::map<QueueKey, Queued>::const_iterator exclusive_before(const Lock& lock, const QueueKey& key) {
   const auto at = lock.exclusives.lower_bound(key);
   return at == lock.exclusives.begin() ? lock.queue.end() : lock.queue.find(*std::prev(at));
@@ -58,7 +58,7 @@ void add_for_shared(const Lock& lock, const Owner& owner, Blockers& blockers) {
     blockers.push_back(before->second.owner);
     return;
   }
-  // Holders exclude the asker only if there is one, exclusively.
+  // Only an exclusive holder blocks a shared request.
   if (!lock.holds.empty() && lock.holds.begin()->second.mode == Mode::kExclusive) {
     add_holders(lock, owner, blockers);
   }
@@ -70,7 +70,7 @@ const Owner* queued_before(const Lock& lock, const QueueKey& key) {
   return at == lock.queue.begin() ? nullptr : std::prev(at)->second.owner;
 }
 
-// Its own permits are in its way only if all the others would not do.
+// The owner blocks itself only if its request would not fit even after all other holders release.
 void add_for_permits(const WaitItem& item, const Owner& owner, Blockers& blockers) {
   const Lock& lock = *item.lock;
   if (const Owner* const before = queued_before(lock, owner.wait.key())) {
@@ -122,7 +122,8 @@ std::vector<const Owner*> WaitGraph::blockers_of(const Owner& owner) {
   return blockers;
 }
 
-// All holders of a semaphore count, this owner too: it keeps its permits while it waits.
+// All holders of a semaphore are listed, including this owner, which keeps its permits while it
+// waits.
 WaitEdges::Item WaitGraph::edges_of(const Owner& owner, const WaitItem& item) {
   WaitEdges::Item edges{.name = item.lock->name};
   if (item.mode != Mode::kPermits) {
@@ -168,7 +169,8 @@ std::vector<const Owner*> WaitGraph::find_deadlock(const Owner& owner) {
   return is_finished(owner) ? Blockers() : shortest_cycle(owner);
 }
 
-// Afterwards seen_ has all owners that this one waits for, directly or not.
+// A breadth-first search. Afterwards seen_ contains all owners that `owner` waits for, directly or
+// indirectly.
 bool WaitGraph::reaches_itself(const Owner& owner) {
   ++search_;
   seen_.assign(1, &owner);
@@ -186,7 +188,7 @@ bool WaitGraph::reaches_itself(const Owner& owner) {
   return is_found;
 }
 
-// Starts with the owners that do not wait, so that a chain needs a single pass.
+// Visits the owners in reverse order of discovery, so that a simple chain is freed in one pass.
 void WaitGraph::set_free() {
   for (bool moved = true; moved;) {
     moved = false;
@@ -228,7 +230,7 @@ bool WaitGraph::is_served(const Owner& owner, const WaitItem& item) const {
 // without its wait all of them were free.
 std::vector<const Owner*> WaitGraph::shortest_cycle(const Owner& owner) {
   const uint64_t finished = search_++;
-  std::map<OwnerNumber, const Owner*> waits_for_it;  // the one that was looked at before
+  std::map<OwnerNumber, const Owner*> waits_for_it;  // predecessors in the search
   Blockers line{&owner};
   owner.seen_in = search_;
   for (size_t at = 0; at < line.size(); ++at) {

@@ -1,18 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// The graph of who waits for whom, which shows whether an owner waits for itself.
+// The wait-for graph of one domain, used to detect deadlocks when a wait begins.
 //
-// An owner waits for one request at a time, and continues when all items of it are served. An owner
-// that does not wait is assumed to release its locks some day. So an owner is free if it does not
-// wait, or if all owners that it waits for are free; all others are in a deadlock. For locks that
-// is the same as a cycle. For permits it is not: if some of the holders release enough, the owner
-// can continue. So the search first looks for cycles, and then sets free all owners that can
-// continue, until nothing changes. It misses no deadlock and reports no false one.
+// An owner has at most one pending request, and continues when all items of that request are
+// granted. An owner that does not wait is assumed to release its locks eventually. So an owner is
+// free if it does not wait, or if all owners that it waits for are free; all other owners are
+// deadlocked. For plain locks, a deadlock is the same as a cycle. For semaphores it is not, because
+// the waiter can continue as soon as enough of the holders release their permits. The search
+// therefore first looks for a cycle, and then marks owners as free until it reaches a fixed point.
+// The result is exact.
 //
-// A waiter also waits for those before it in the queue, so the fair order counts too:
-//   exclusive, upgrade   for the run of shared ones before it, and the exclusive one before these,
-//                        or else all holders
-//   shared               for the exclusive one before it, or else the exclusive holder
-//   permits              for the one before it, and enough of the holders
+// Queues are fair, so a waiter also waits for those ahead of it. By mode, it waits for:
+//   exclusive, upgrade   the shared waiters directly ahead, and the exclusive waiter before them
+//                        or, if there is none, all holders
+//   shared               the nearest exclusive waiter ahead, or else the exclusive holder
+//   permits              the waiter directly ahead, and enough of the holders
 //
 // An owner whose wait would close a cycle is refused (State::begin_wait). Grants, releases and
 // expiry only remove edges, so the check at the beginning of a wait is sufficient, and the victim
@@ -27,29 +28,30 @@
 
 namespace quorate::service::lock {
 
-// One of a cycle waits for a lock of the next.
+// One edge of a cycle: `owner` waits for `lock`, and is blocked by the owner of the next step.
 struct CycleStep {
   std::string_view owner = {};
   std::string_view lock = {};
-  std::string note = {};  // behind the lock
+  std::string note = {};  // printed after the name of the lock
 };
 
-// "a waits for x of b, b waits for y of a"; for people, so names and length are cut.
+// Formats a cycle as "a waits for x of b, b waits for y of a". Long names and long cycles are
+// truncated.
 [[nodiscard]] std::string text_of(const std::vector<CycleStep>& cycle);
 
 class WaitGraph {
  public:
-  // The owners of the cycle, the given one first, each waiting for the next and the last for the
-  // first; empty if it is in no deadlock. REQUIRES: the owner waits, and stands in the queues;
-  // without it there is no deadlock.
+  // Returns the owners of the cycle, starting with `owner`; each waits for the next, and the last
+  // for the first. The result is empty if `owner` is not deadlocked. REQUIRES: the owner's wait is
+  // in the queues, and there is no deadlock without that wait.
   [[nodiscard]] std::vector<const Owner*> find_deadlock(const Owner& owner);
 
-  // The owners that this one waits for directly, some perhaps more than once. It is among them
-  // itself if it wants permits that it holds.
+  // Returns the owners that `owner` waits for directly, possibly with duplicates. They include
+  // `owner` itself if its own permits block its request.
   [[nodiscard]] static std::vector<const Owner*> blockers_of(const Owner& owner);
-  // The same for one item of its wait, in the form for other groups (Blocker).
+  // Returns the blockers of one item of the wait, in the form that is sent to the detector.
   [[nodiscard]] static WaitEdges::Item edges_of(const Owner& owner, const WaitItem& item);
-  // The lock for which the one waits for the other. REQUIRES: it does.
+  // Returns the lock on which `blocker` blocks `owner`. REQUIRES: there is such a lock.
   [[nodiscard]] static const Lock& lock_between(const Owner& owner, const Owner& blocker);
 
  private:
@@ -60,7 +62,7 @@ class WaitGraph {
   [[nodiscard]] bool is_finished(const Owner& owner) const { return owner.finished_in == search_; }
   [[nodiscard]] std::vector<const Owner*> shortest_cycle(const Owner& owner);
 
-  uint64_t search_ = 0;             // the number of the search at hand
+  uint64_t search_ = 0;             // the number of the current search
   std::vector<const Owner*> seen_;  // in the order in which they were found
 };
 
