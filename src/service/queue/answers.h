@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// The answers of the queue service. Their bytes and their JSON follow from fields()
-// (verb/rules.h).
+// The results of the queue service's commands and queries. Their encoding and their JSON form are
+// derived from fields() (verb/rules.h).
 //
-// Inside the machine the views of an answer point into it; decoded, into the bytes given.
+// The string views of a result point into the state machine or, after decoding, into the encoded
+// bytes.
 #pragma once
 
 #include <cstdint>
@@ -17,8 +18,7 @@
 
 namespace quorate::service::queue {
 
-// The settings and counters of a queue.
-
+// The settings of a queue. Configure (queue_verbs.h) describes each of them.
 struct Settings {
   Duration lease = Duration::seconds(30);
   uint64_t deliveries_max = 20;
@@ -43,7 +43,8 @@ struct Settings {
   bool operator==(const Settings&) const = default;
 };
 
-// Counts of what is in a queue now, and of what has happened since it was made; or sums of a group.
+// The current message counts of a queue, and its totals since it was created. Also used for the
+// sums over a group.
 struct Counts {
   static constexpr Rule kWaiting = {.text = "Messages that wait for a consumer.",
                                     .metric = "waiting_messages"};
@@ -73,18 +74,18 @@ struct Counts {
       .metric = "dropped",
       .counter = true};
 
-  uint64_t waiting = 0;  // also those that wait behind others of their key
+  uint64_t waiting = 0;  // includes messages blocked by an earlier one with the same key
   uint64_t delayed = 0;
   uint64_t in_flight = 0;
   uint64_t dead = 0;
-  uint64_t bytes = 0;  // of all of them
+  uint64_t bytes = 0;  // total size of all messages, including dead ones
   uint64_t produced = 0;
   uint64_t delivered = 0;
-  uint64_t redelivered = 0;  // of these
+  uint64_t redelivered = 0;  // the part of `delivered` that was not a first delivery
   uint64_t acknowledged = 0;
-  uint64_t expired = 0;  // their time to live was over
-  uint64_t died = 0;     // delivered too often
-  uint64_t dropped = 0;  // pushed out by newer ones, or purged
+  uint64_t expired = 0;  // their TTL ran out
+  uint64_t died = 0;     // they reached the delivery limit
+  uint64_t dropped = 0;  // evicted from a full queue, or purged
   static void fields(auto& self, auto& io) {
     io("waiting", self.waiting, kWaiting);
     io("delayed", self.delayed, kDelayed);
@@ -111,7 +112,7 @@ struct Configured {
 struct Produced {
   struct Place {
     MessageId id = {};
-    bool is_new = false;  // false: a message with its id came before, and this is that one
+    bool is_new = false;  // false for a duplicate; `id` then refers to the original
     static void fields(auto& self, auto& io) {
       io("id", self.id);
       io("is_new", self.is_new);
@@ -200,7 +201,7 @@ struct Delivered {
 
 struct Settled {
   uint64_t done = 0;
-  Stamp lease_end = {};  // of extend
+  Stamp lease_end = {};  // set only by extend
   std::vector<Receipt> stale = {};
   static void fields(auto& self, auto& io) {
     io("done", self.done);
@@ -213,7 +214,7 @@ struct Settled {
 struct Moved {
   uint64_t count = 0;
   bool more = false;
-  MessageId through = {};  // to go on with
+  MessageId through = {};  // pass this to the next step
   static void fields(auto& self, auto& io) {
     io("count", self.count);
     io("more", self.more, kInternal);
@@ -243,7 +244,7 @@ struct QueueDetails {
   QueueNumber number = {};
   Settings settings = {};
   Counts counts = {};
-  Stamp oldest = {};  // when the first of its living messages came; zero: there is none
+  Stamp oldest = {};  // when the oldest live message was produced; zero if none
   static void fields(auto& self, auto& io) {
     io("number", self.number, kInternal);
     io("settings", self.settings);
@@ -266,7 +267,7 @@ struct QueuePage {
     bool operator==(const Summary&) const = default;
   };
   std::vector<Summary> queues = {};
-  bool more = false;  // go on after the last of them
+  bool more = false;  // true if more queues follow the last one in this page
   static void fields(auto& self, auto& io) {
     io("queues", self.queues);
     io("more", self.more);
@@ -295,7 +296,7 @@ struct Usage {
   bool operator==(const Usage&) const = default;
 };
 
-// A page of a queue as a backup has it.
+// One page of a queue's contents, for a backup.
 struct Copied {
   struct Message {
     MessageView message = {};
@@ -319,7 +320,7 @@ struct Copied {
   };
   std::vector<Message> messages = {};
   std::vector<Id> ids = {};
-  MessageId through = {};  // the newest message that there was; none: there are more messages
+  MessageId through = {};  // the newest message id; none while more messages follow
   bool more = false;
   static void fields(auto& self, auto& io) {
     io("messages", self.messages);
@@ -330,16 +331,16 @@ struct Copied {
   bool operator==(const Copied&) const = default;
 };
 
-// A refusal: the sender of the command was wrong about the number of partitions. Nothing has
-// changed.
+// The command was rejected, without any effect, because its sender assumed the wrong number of
+// partitions.
 struct Repartitioned {
   std::string_view queue = {};
-  uint64_t partitions = 0;  // 0: there is no such queue here
+  uint64_t partitions = 0;  // 0 if the queue does not exist in this group
   static void fields(auto& self, auto& io) {
     io("queue", self.queue);
     io("partitions", self.partitions);
   }
-  // It holds for now only: a group must not keep it for the key of a request that is repeated.
+  // This error is transient, so the group must not store it as the result for an idempotency key.
   [[nodiscard]] static Status refusal() {
     return Status(Code::kUnavailable,
                   "the partitions of the queue have just changed: repeat the request");
@@ -351,7 +352,7 @@ struct Places {
   struct Place {
     uint64_t partition = 0;
     GroupId group = {};
-    NodeId node = {};  // that leads the group
+    NodeId node = {};  // the leader of the group
     Counts counts = {};
     static void fields(auto& self, auto& io) {
       io("partition", self.partition);
@@ -366,7 +367,8 @@ struct Places {
   bool operator==(const Places&) const = default;
 };
 
-// The position of an answer is in its bytes: alternatives are only ever added at the end.
+// The encoding of a result contains its index in this variant, so new alternatives must be
+// appended.
 using Answer =
     std::variant<Status, Configured, Produced, Delivered, Settled, Moved, Dropped, Ran,
                  QueueDetails, QueuePage, MessagePage, Usage, Copied, Repartitioned, Places>;

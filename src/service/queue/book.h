@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Book: the queues of a group with what is derived from their messages.
+// The in-memory indexes of a queue, which are derived from its stored messages. Invariants:
 //
-//   1. Turns are those of all messages that a consumer could get now: they wait, and no earlier
-//      message of their key is there.
-//   2. A line has all living messages of a key, and there is none without a message.
-//   3. Each living message is counted once, as waiting, delayed or in flight.
+//   1. Queue::turns contains exactly the messages that can be delivered now: they are waiting, and
+//      no earlier live message has the same key.
+//   2. Queue::lines has an entry for each key with live messages, which lists all of them.
+//   3. Each live (not dead) message is counted once: as waiting, delayed or in flight.
 #pragma once
 
 #include <bit>
@@ -23,18 +23,17 @@
 
 namespace quorate::service::queue {
 
-// TurnSet: the messages that a consumer could get now, in the order of delivery.
-//
-// Ten million messages may wait in one queue, so a message takes a bit here, and not a node of a
-// tree: 64 numbers that follow one another share one.
-
-// The order of delivery: higher priorities first, then as the messages came.
+// Turn: a position in the delivery order. Higher priorities come first, then older messages.
 struct Turn {
   uint64_t rank = 0;
   MessageId id = {};
   auto operator<=>(const Turn&) const = default;
 };
 
+// TurnSet: the messages that can be delivered now, in delivery order.
+//
+// A queue may hold ten million waiting messages, so this is a sparse bitmap: each map node covers
+// 64 consecutive message ids.
 class TurnSet {
  public:
   [[nodiscard]] bool empty() const { return size_ == 0; }
@@ -45,13 +44,13 @@ class TurnSet {
     const auto bit = static_cast<uint64_t>(std::countr_zero(bits));
     return {place.rank, MessageId(place.run * kRun + bit)};
   }
-  // Harmless if it is there.
+  // Does nothing if the turn is already in the set.
   void insert(const Turn& turn) {
     uint64_t& bits = runs_[place_of(turn)];
     size_ += (bits & bit_of(turn)) == 0 ? 1 : 0;
     bits |= bit_of(turn);
   }
-  // Harmless if it is not there.
+  // Does nothing if the turn is not in the set.
   void erase(const Turn& turn) {
     const auto found = runs_.find(place_of(turn));
     if (found == runs_.end() || (found->second & bit_of(turn)) == 0) {
@@ -63,7 +62,7 @@ class TurnSet {
       runs_.erase(found);
     }
   }
-  // The size of a node beside its payload is an estimate.
+  // The overhead per map node is an estimate.
   [[nodiscard]] size_t memory_bytes() const { return runs_.size() * (sizeof(Place) + 48); }
   bool operator==(const TurnSet&) const = default;
 
@@ -90,12 +89,13 @@ class TurnSet {
 }
 
 struct Queue {
-  std::string_view name = {};  // of the map's own key
+  std::string_view name = {};  // points into the key of the map
   QueueRecord record = {};
   TurnSet turns = {};
+  // The live messages of each key, in order.
   std::map<std::string, std::set<MessageId>, std::less<>> lines = {};
-  uint64_t living_bytes = 0;  // of the records of living messages, and of their bodies
-  bool is_touched = false;    // its record is to be written
+  uint64_t living_bytes = 0;  // size of the records and bodies of live messages
+  bool is_touched = false;    // the record has changed and must be saved
 
   [[nodiscard]] Counts& counts() { return record.counts; }
   [[nodiscard]] const Counts& counts() const { return record.counts; }
@@ -104,7 +104,7 @@ struct Queue {
   }
 };
 
-// For look-ups without a copy of the name.
+// The comparator is transparent, so that a lookup does not copy the name.
 using Queues = std::map<std::string, Queue, std::less<>>;
 
 }  // namespace quorate::service::queue

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs of backups: all that a queue holds, page by page while it is used, and back into a
-// queue.
+// The verbs for backups. Copy reads a queue page by page while it is in use, and Restore writes the
+// pages back.
 //
-// A copy is cut by number: it has each message up to the newest one that there was when the last
-// of them was read (`through`), unless it was acknowledged before its page was read. A backup keeps
-// the remembered ids of these messages alone, so that a producer that repeats a message which came
-// after the copy is not told that it is known.
+// A copy ends at a message id, `through`: the newest id at the time when the last page of messages
+// was read. It contains every message up to that id, except those that were acknowledged before
+// their page was read. A backup keeps only the deduplication ids of these messages. Otherwise a
+// producer that resends a later message after a restore would have it dropped as a duplicate.
 #pragma once
 
 #include <cstdint>
@@ -63,7 +63,7 @@ struct Restore {
           "numbers if the queue has none as large.",
       .rights = rights::kAdmin,
       .word = "-"};
-  // Far from where counting would end.
+  // The maximum leaves enough room that later message ids cannot overflow.
   static constexpr Rule kNumber = {.max = INT64_MAX, .text = "Its number in the backup."};
 
   struct Message {

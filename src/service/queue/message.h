@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Messages as clients see them, and the numbers by which they are named.
+// Messages as clients see them, and the numbers that identify them.
 #pragma once
 
 #include <array>
@@ -15,15 +15,15 @@
 
 namespace quorate::service::queue {
 
-// One life of a queue; the next one of its name has another number.
+// Identifies one incarnation of a queue. A later queue with the same name gets a new number.
 using QueueNumber = Strong<struct QueueNumberTag>;
-// Grows within a queue, in the order in which its messages came.
+// Identifies a message. Ids increase within a queue, in order of arrival.
 using MessageId = Strong<struct MessageIdTag>;
-// One delivery of a message to a consumer; grows within a queue.
+// Identifies one delivery of a message to a consumer. The numbers increase within a queue.
 using DeliveryNumber = Strong<struct DeliveryNumberTag>;
 
-// A consumer needs it to settle a message. It is stale once the message was delivered again, or was
-// returned to the queue. For users it is one word: "3-17-42".
+// Receipt: the handle with which a consumer acks, nacks or extends a delivery. It becomes stale
+// when the message is delivered again or nacked. Users see it as a string such as "3-17-42".
 struct Receipt {
   QueueNumber queue = {};
   MessageId message = {};
@@ -63,10 +63,10 @@ inline constexpr Rule kUntil = {.left = "until_left", .omit_default = true};
 struct MessageView {
   MessageId id = {};
   MessageState state = MessageState::kWaiting;
-  DeliveryNumber delivery = {};  // the last one; none: there was none, or it was given back
+  DeliveryNumber delivery = {};  // the latest delivery; none if never delivered, or nacked
   uint64_t deliveries = 0;
   Stamp produced_at = {};
-  Stamp until = {};  // the end of a delay or lease; of a dead message: when it died
+  Stamp until = {};  // the end of the delay or lease, or when the message died
   uint64_t priority = 0;
   std::string_view key = {};
   std::vector<Header> headers = {};

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs that send, take and settle messages.
+// The verbs that produce, consume and acknowledge messages.
 #pragma once
 
 #include <cstdint>
@@ -130,9 +130,9 @@ struct Produce {
   bool operator==(const Produce&) const = default;
 };
 
-// Sends messages that a writer has numbered one by one. Its last number is remembered for a week,
-// however many messages there were, so the writer may repeat what came last even after a long
-// outage. It sends in order: a number below the last one is always known.
+// Produces messages that carry consecutive sequence numbers of one writer. The queue remembers only
+// the writer's last number, for a week, so the writer can safely resend its last batch even after a
+// long outage. The writer must send in order: any number up to the last one counts as a duplicate.
 struct Append {
   using Answer = Produced;
   static constexpr bool kMayGrow = true;
@@ -179,9 +179,9 @@ struct Append {
   bool operator==(const Append&) const = default;
 };
 
-// Identifies the subject that a consumer waits for: a queue, and the number of partitions that the
-// consumer assumes. If that number is wrong, it may continue (State::ready()), and gets the right
-// one from the refusal.
+// Encodes the subject that a consumer waits for: the queue, and the number of partitions that the
+// consumer assumes. If that number is wrong, State::ready() wakes the consumer, and the rejection
+// of its command tells it the right number.
 [[nodiscard]] inline std::string awaited(std::string_view queue, uint64_t partitions) {
   std::string subject;
   Writer(subject).varint(partitions);
@@ -191,7 +191,8 @@ struct Append {
 
 struct Nack;
 
-// Delivers what there is now, at most `limit` messages; the Api waits if there is nothing.
+// Delivers at most `limit` of the messages that are available now. If there are none, the Api does
+// the waiting.
 struct Consume {
   using Answer = Delivered;
   static constexpr Verb kVerb = {
@@ -261,7 +262,7 @@ struct Nack {
   std::string_view queue = {};
   std::vector<Receipt> receipts = {};
   Duration delay = {};
-  bool unheard = false;  // no consumer saw them: it does not count as a delivery
+  bool unheard = false;  // the consumer never got them, so the delivery does not count
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("receipts", self.receipts, kReceipts);
@@ -299,8 +300,8 @@ struct Extend {
   bool operator==(const Extend&) const = default;
 };
 
-// A command with a fence (fence.h): precondition_failed if a client has used this queue since then
-// with a larger token of the lock.
+// A command with a fence (fence.h). It fails with precondition_failed if the queue has already seen
+// a larger token of the same lock.
 struct Fenced {
   using Op = std::variant<Produce, Consume, Ack, Nack, Extend>;
   verb::Fence fence = {};

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Queues with partitions: which partition a message goes to, and how commands name it.
+// Partitioned queues: how messages are assigned to partitions, and how commands address a
+// partition.
 //
-// Each partition is a queue of the same name in a group of its own, the first where the name lives.
-// All messages of a key go to one partition, so their order is kept. The numbers of the messages of
-// a partition leave its own number as the rest when they are divided by the number of partitions:
-// so a receipt tells where its message is, and no two messages of a queue have one number.
+// Each partition is a queue with the same name in a different group. Partition 0 is in the group
+// that the name maps to. All messages with the same key go to one partition, which preserves their
+// order. A message id modulo the number of partitions is its partition. So a receipt identifies the
+// partition, and ids are unique across the whole queue.
 #pragma once
 
 #include <cstdint>
@@ -22,8 +23,8 @@
 
 namespace quorate::service::queue {
 
-// A command for one partition of a queue that has several; refused (Repartitioned) if the queue
-// has another number of them.
+// A command for one partition of a partitioned queue. The result is Repartitioned if the queue has
+// a different number of partitions.
 struct Partitioned {
   using Op = std::variant<Configure, Produce, Consume, Ack, Nack, Extend, Purge, Redrive, Drop,
                           Restore, Append>;
@@ -65,20 +66,21 @@ struct Partitions {
   return id.value() % partitions;
 }
 
-// Why a queue does not get another number of partitions.
+// The error for an attempt to change the number of partitions.
 [[nodiscard]] inline Status has_partitions(uint64_t partitions) {
   return Status(Code::kPreconditionFailed,
                 "the queue has " + std::to_string(partitions) +
                     " partitions: remove it first to choose another number");
 }
-// Why a queue is not removed.
+// The error for an attempt to drop a queue that has messages.
 [[nodiscard]] inline Status not_empty(uint64_t living, uint64_t dead) {
   return Status(Code::kPreconditionFailed, "the queue is not empty: purge its " +
                                                std::to_string(living) + " living and " +
                                                std::to_string(dead) + " dead messages first");
 }
 
-// A part of a verb, and which of the items of its list are in it.
+// The part of a verb that goes to one partition. `places` has the indexes of its items in the
+// original verb.
 template <class V>
 struct Share {
   uint64_t partition = 0;
@@ -86,8 +88,8 @@ struct Share {
   std::vector<size_t> places = {};
 };
 
-// One share for each partition that `choose(item)` names. Each begins as a copy of `rest`: the verb
-// with all its fields but the items.
+// Splits the items into one share per partition, as chosen by `choose(item)`. Each share starts as
+// a copy of `rest`, which is the verb without its items.
 template <class V, class Item, class Choose>
 [[nodiscard]] std::vector<Share<V>> split(const V& rest, std::vector<Item> V::*list,
                                           const std::vector<Item>& items, Choose choose) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs about whole queues: settings, clearing, and looking at what is there.
+// The verbs that configure, purge, drop and inspect whole queues.
 #pragma once
 
 #include <algorithm>
@@ -20,7 +20,7 @@ namespace quorate::service::queue {
 
 inline constexpr Rule kDeadInstead = {.text = "Only the dead messages.", .example = "false"};
 
-// Changes the settings that are given, and makes the queue if it is not there.
+// Changes the given settings, and creates the queue if it does not exist.
 struct Configure {
   using Answer = Configured;
   static constexpr Verb kVerb = {
@@ -70,7 +70,7 @@ struct Configure {
   std::optional<uint64_t> deliveries_max = {};
   std::optional<Duration> ttl = {};
   std::optional<Duration> dedup_window = {};
-  std::optional<uint64_t> messages_max = {};  // waiting and in flight
+  std::optional<uint64_t> messages_max = {};  // counts live messages only
   std::optional<uint64_t> bytes_max = {};
   std::optional<bool> drops_oldest = {};
   std::optional<bool> paused = {};
@@ -92,7 +92,8 @@ struct Configure {
 
 inline constexpr Rule kThrough = {.internal = true};
 
-// Removes so many messages at a time, up to `through`; none: the newest that is there.
+// Removes the messages up to `through`, a limited number per step. If `through` is none, the first
+// step sets it to the newest message.
 struct Purge {
   using Answer = Moved;
   static constexpr Verb kVerb = {.name = "purge",
@@ -154,7 +155,8 @@ struct Drop {
   static constexpr Rule kPrepares = {.internal = true};
 
   std::string_view queue = {};
-  // The partition stays, but takes nothing any more until it is removed or configured again.
+  // The first phase of dropping a partitioned queue: the partition remains, but rejects other
+  // commands until it is dropped or configured again.
   bool prepares = false;
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
@@ -163,7 +165,7 @@ struct Drop {
   bool operator==(const Drop&) const = default;
 };
 
-// Does what is due by `through`, at most `limit` things. The leader proposes it.
+// Processes at most `limit` timers that are due at or before `through`. The leader proposes it.
 struct RunDue {
   using Answer = Ran;
   Stamp through = {};
@@ -203,15 +205,15 @@ struct List {
 
   std::string_view prefix = {};
   std::string_view after = {};
-  uint64_t limit = 0;  // 0: as many as one answer may have
+  uint64_t limit = 0;  // 0: the maximum page size
   static constexpr void fields(auto& self, auto& io) {
     io("prefix", self.prefix, kPrefix);
     io("after", self.after, kAfter);
     io("limit", self.limit, kLimit);
   }
   [[nodiscard]] uint64_t page_size() const { return bounded(limit, limits::kScanItemsMax); }
-  // Each group gives as many as the whole answer may have, so the first of them all are among
-  // these. A queue with partitions is in several groups.
+  // Each group returns up to a full page, so the first page of the merged list is complete. A
+  // partitioned queue appears in several groups; its counts are summed.
   [[nodiscard]] QueuePage merge(const std::vector<QueuePage>& pages) const {
     std::map<std::string_view, QueuePage::Summary> queues;
     QueuePage merged;

@@ -29,6 +29,7 @@ std::string prefix_of(Kind kind, QueueNumber queue) {
 
 std::string key_of(Kind kind, QueueNumber queue, MessageId id) {
   std::string key = prefix_of(kind, queue);
+  // Big-endian, so that the keys sort by message id.
   Writer(key).u64(__builtin_bswap64(id.value()));
   return key;
 }

@@ -1,25 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
-// The bytes of the records in the machine's table.
+// The encoding of the records in the queue machine's table.
 //
-//   numbers            0                                  -> number of the last queue varint, end
-//                                                            of the spilled bodies varint
-//   queue              1, name                            -> number varint, last message varint,
-//                                                            last delivery varint, settings, counts
-//   message            2, queue varint, id u64 (big)      -> priority u8 | 0x10 if it ends | 0x20
-//                                                            if it is spilled, [came stamp], [end
-//                                                            stamp], key bytes, headers bytes, body
-//                        of a spilled one, instead of the body: address varint, bytes varint,
-//                        crc32c u32; there its came stamp stands in front of the body
-//   course             3, queue varint, id u64 (big)      -> state u8, deliveries varint,
-//                                                            last delivery varint, until stamp
-//   dead message       4, queue varint, id u64 (big)      -> deliveries varint, died stamp, message
-//   id of a message    5, queue varint, id text           -> message varint, end stamp
-//   mark of a fence    6, queue varint, name (fence.h)    -> mark (fence.h)
-//   mark of a writer   7, queue varint, name of the writer -> its last number, as a mark (fence.h)
+//   counters        0                                  -> last queue number varint, end of the
+//                                                         spill varint
+//   queue           1, name                            -> QueueRecord
+//   message         2, queue varint, id u64 big-endian -> priority u8 | 0x10 if it expires | 0x20
+//                                                         if it is spilled, [produced stamp],
+//                                                         [expiry stamp], key bytes, headers bytes,
+//                                                         body
+//   course          3, queue varint, id u64 big-endian -> state u8, deliveries varint,
+//                                                         last delivery varint, until stamp
+//   dead message    4, queue varint, id u64 big-endian -> deliveries varint, died stamp, message
+//   dedup id        5, queue varint, id text           -> DedupRecord
+//   fence mark      6, queue varint, name (fence.h)    -> mark (fence.h)
+//   writer mark     7, queue varint, name of writer    -> last sequence number, as a mark (fence.h)
 //
-// A message is written once, and only has a course once its state has changed: delayed, delivered
-// or returned. All messages of one queue are adjacent, in order; a reader of an image knows the
-// queue when its messages come, and a message when its course comes.
+// A spilled message has address varint, size varint and crc32c u32 in place of the body. Its
+// produced stamp is stored in the spill, in front of the body.
+//
+// A message record is written once. Its delivery state is a separate record, the course, which
+// exists only after the message has been delayed or delivered. The messages of a queue are adjacent
+// and in order. A snapshot reader sees each queue before its messages, and each message before its
+// course.
 #pragma once
 
 #include <cstdint>
@@ -46,7 +48,7 @@ enum class Kind : char {
   kWriter = 7,
 };
 
-// True for what is remembered for a while about messages that may be gone.
+// Returns true for records that expire on their own, independently of any message.
 [[nodiscard]] constexpr bool is_memory(Kind kind) {
   return kind == Kind::kDedup || kind == Kind::kMark || kind == Kind::kWriter;
 }
@@ -55,7 +57,7 @@ enum class Kind : char {
 [[nodiscard]] std::string queue_key(std::string_view name);
 // The key of a message, of its course, or of a dead message.
 [[nodiscard]] std::string key_of(Kind kind, QueueNumber queue, MessageId id);
-// The key of an id, or of a mark.
+// The key of a deduplication id or of a mark.
 [[nodiscard]] std::string key_of(Kind kind, QueueNumber queue, std::string_view name);
 // The prefix of all keys of a kind and a queue.
 [[nodiscard]] std::string prefix_of(Kind kind, QueueNumber queue);
@@ -66,34 +68,35 @@ struct KeyParts {
   MessageId id = {};
   std::string_view name = {};
 };
-// False if no State wrote it.
+// Returns false if the key is malformed.
 [[nodiscard]] bool parse_key(std::string_view key, KeyParts& parts);
 
-// A longer body may be in a file. To name its place there takes some 15 bytes.
+// Longer bodies are spilled. The reference to a spilled body takes about 15 bytes.
 inline constexpr size_t kInlineBytesMax = 64;
 
-// A message as it came.
+// The immutable part of a message.
 struct Stored {
   uint64_t priority = 0;
-  Stamp produced_at = {};  // not known of a spilled message: it is there, too
+  Stamp produced_at = {};  // for a spilled message, unset until the body is loaded
   Stamp expires_at = Stamp::never();
   std::string_view key = {};
-  std::string_view headers = {};  // as a list (verb/bytes.h); empty: none
+  std::string_view headers = {};  // an encoded list (verb/bytes.h); empty if there are none
   std::string_view body = {};     // empty if it is spilled
   Spilled spilled = {};
   [[nodiscard]] size_t body_bytes() const { return body.size() + spilled.bytes; }
 };
 
-// The spill has these bytes of a message.
+// Encodes the part of a message that is stored in the spill.
 [[nodiscard]] std::string encode_spilled(const Stored& message);
 void decode_spilled(std::string_view bytes, Stored& message);
 
+// Course: the delivery state of a message.
 struct Course {
   MessageState state = MessageState::kWaiting;
   uint64_t deliveries = 0;
   DeliveryNumber delivery = {};
   Stamp until = {};
-  // True if nothing has happened to the message, so that it needs no record.
+  // Returns true for the initial state, which needs no record.
   [[nodiscard]] bool is_fresh() const { return *this == Course(); }
   static void fields(auto& self, auto& io) {
     io("state", self.state);
@@ -110,9 +113,9 @@ struct QueueRecord {
   DeliveryNumber last_delivery = {};
   Settings settings = {};
   Counts counts = {};
-  uint64_t partition = 0;   // which one this is
-  bool is_leaving = false;  // it was empty, and takes no messages any more (Drop::prepares)
-  // That of the next message (partition_verbs.h).
+  uint64_t partition = 0;   // the index of this partition
+  bool is_leaving = false;  // being dropped; accepts no more messages (Drop::prepares)
+                            // Allocates the next message id. See partition_verbs.h for the stride.
   MessageId take_number() {
     last_message = last_message + settings.partitions;
     return last_message;
@@ -132,9 +135,10 @@ struct QueueRecord {
 struct DedupRecord {
   MessageId message = {};
   Stamp end = {};
-  Duration leapt = {};  // ApplyContext::leapt, as `end` was reckoned
+  Duration leapt = {};  // ApplyContext::leapt when `end` was computed
 
-  // An id is remembered for its whole window in measured time: leaps of the stamps put the end off.
+  // Returns the end of the deduplication window. Clock jumps since the record was written postpone
+  // it, so that the id is remembered for the whole window in real time.
   [[nodiscard]] Stamp end_at(const ApplyContext& context) const {
     return end + (context.leapt - leapt);
   }
@@ -151,23 +155,23 @@ struct DedupRecord {
 [[nodiscard]] std::vector<Header> decode_headers(std::string_view bytes);
 [[nodiscard]] bool are_headers(std::string_view bytes);
 
-// All of a message but a body that is not spilled, which stands behind.
+// Encodes a message record except for an inline body, which the caller appends.
 [[nodiscard]] std::string encode_head(const Stored& message);
-// These bytes stand in front of the record of a message that died.
+// Encodes the prefix that turns a message record into the record of a dead message.
 [[nodiscard]] std::string encode_death(const Course& course, Stamp at);
 
-// These take bytes of an image, which are not verified yet: false if no State wrote them. The
-// headers of a message are another question (are_headers), not asked whenever it is looked at.
+// These functions parse untrusted snapshot data and return false if it is malformed. Headers are
+// validated separately by are_headers(), to keep ordinary reads cheap.
 [[nodiscard]] bool parse(std::string_view record, Stored& message);
 [[nodiscard]] bool parse(std::string_view record, Course& course);
 [[nodiscard]] bool parse(std::string_view record, QueueRecord& queue);
 [[nodiscard]] bool parse(std::string_view record, DedupRecord& dedup);
-// `until` of the course is when it died.
+// Sets `course.until` to the time at which the message died.
 [[nodiscard]] bool parse_dead(std::string_view record, Course& course, Stored& message);
 
 [[nodiscard]] MessageView view_of(MessageId id, const Stored& message, const Course& course);
 
-// REQUIRES: the record is one of the table.
+// REQUIRES: the record comes from the table, so it is well-formed.
 template <class T>
 [[nodiscard]] T parsed(std::string_view record) {
   T value;

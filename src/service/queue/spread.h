@@ -1,19 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-// Spread: calls about queues with partitions, as commands to the groups that have them.
+// Spread: routes calls on partitioned queues to the groups that hold the partitions.
 //
-//   produce                 a share to each partition that a message goes to, all at once
-//   ack, nack, extend       likewise, by the numbers of the messages
-//   consume                 one partition after the other, beginning with another one each time;
-//                           a client that waits does so for all of them
-//   set, purge, redrive     one partition after the other; the first decides whether it may be
-//   drop                    twice, the last one first, so that an unfinished removal can be
-//                           repeated
-//   info, peek, partitions  all of them, as one answer
-//   other commands          refused: they are not in Partitioned::Op
+//   produce                 splits the messages by partition and sends the shares in parallel
+//   ack, nack, extend       likewise, by the message ids in the receipts
+//   consume                 tries the partitions in turn, starting at a different one each time;
+//                           a waiting client waits on all of them
+//   set, purge, redrive     visits the partitions in order; the first one decides conflicts
+//   drop                    two passes, from the last partition to the first, so that an
+//                           interrupted drop can be repeated
+//   info, peek, partitions  queries all partitions and merges the results
+//   other commands          rejected, because they are not in Partitioned::Op
 //
-// This node knows how many partitions a queue has from its replica of the group in which the name
-// lives, or else asks that group once. A command that is wrong about the number is refused by the
-// group (Repartitioned). A fence cannot guard several groups at once, so it is refused.
+// The home group of a queue is the group that its name maps to. A node reads the number of
+// partitions from its replica of the home group, or else queries that group and caches the number.
+// A group rejects a command that assumes the wrong number (Repartitioned). Fenced commands are
+// rejected, because a fence cannot guard several groups atomically.
 #pragma once
 
 #include <algorithm>
@@ -61,15 +62,17 @@ class Spread {
  public:
   Spread(Api& api, Proposer& proposer) : api_(api), proposer_(proposer) {}
 
-  // False: the call is none of ours. Else `done` is taken, and `waiting` is what give_up() takes.
+  // Returns false if the call needs no routing. Otherwise consumes `done`, and sets `waiting` to
+  // the id for give_up() if the call waits.
   template <class V>
   [[nodiscard]] bool try_route(Checked<V> checked, const CallOptions& options, DoneOf<V>& done,
                                uint64_t& waiting);
-  // After an attempt of a waiting client has failed. True: the queue has another number of
-  // partitions than when it began to wait, and the client waits for those from now on.
+  // Called after an attempt of a waiting consumer has failed. Returns true if the number of
+  // partitions has changed since the wait began; the wait then moves to the new partitions.
   template <class Kept>
   [[nodiscard]] bool change(uint64_t wait, const std::shared_ptr<Kept>& kept);
-  // Only the group in which the name lives knows the number; without a queue there it is one.
+  // Updates the cached number of partitions. Only the home group's number is authoritative, and a
+  // queue that does not exist there counts as having one partition.
   void learn(const Repartitioned& refusal, GroupId from) {
     if (from == api_.group_of(refusal.queue)) {
       learn(std::string(refusal.queue), std::max<uint64_t>(refusal.partitions, 1));
@@ -113,7 +116,8 @@ class Spread {
   [[nodiscard]] std::vector<Waiters::Wait> waits_of(const std::shared_ptr<Kept>& kept,
                                                     uint64_t partitions);
 
-  // Neighbours of the group of the name; there are at least as many groups as partitions.
+  // Partitions are in consecutive groups, starting at the home group. There are at least as many
+  // groups as partitions.
   [[nodiscard]] GroupId group_of(std::string_view queue, uint64_t partition) const {
     const uint64_t home = api_.group_of(queue).value() - 1;
     return GroupId(static_cast<uint32_t>(1 + (home + partition) % proposer_.groups()));
@@ -121,8 +125,8 @@ class Spread {
 
   Api& api_;
   Proposer& proposer_;
-  // The next partition, counted for each queue and for both directions. With a common counter, a
-  // client that uses two queues in turn would always find the same partition of each.
+  // Round-robin counters, per queue and per direction. With a single counter, a client that
+  // alternates between two queues could always hit the same partition of each.
   struct Turns {
     uint64_t sent = 0;
     uint64_t received = 0;
@@ -130,10 +134,10 @@ class Spread {
   [[nodiscard]] Turns& turns_of(std::string_view queue);
 
   std::map<std::string, Turns, std::less<>> turns_;
-  std::map<std::string, uint64_t, std::less<>> learned_;  // of queues without a replica here
+  std::map<std::string, uint64_t, std::less<>> learned_;  // partition counts; see learn()
 };
 
-// ---- which calls --------------------------------------------------------------------------------
+// ---- routing ------------------------------------------------------------------------------------
 
 template <class Api>
 std::optional<uint64_t> Spread<Api>::known_partitions(std::string_view queue) const {
@@ -174,19 +178,19 @@ bool Spread<Api>::try_route(Checked<V> checked, const CallOptions& options, Done
     return false;
   } else {
     const V& verb = *checked;
-    const bool may_spread = proposer_.groups() > 1;  // for partitions are in different groups
+    const bool may_spread = proposer_.groups() > 1;  // each partition needs its own group
     if (!may_spread && !std::same_as<V, Partitions> && !std::same_as<V, Configure>) {
       return false;
     }
     const std::optional<uint64_t> partitions =
         may_spread ? known_partitions(verb.queue) : std::optional<uint64_t>(1);
-    // No group refuses a query as misplaced. If it went by this node's copy, which may lag, it
-    // could show one partition as the whole queue.
+    // Groups do not check the number of partitions for queries. If a query relied on the local
+    // replica, which may lag, it could report one partition as the whole queue.
     const bool asks_first =
         Api::template kIsQuery<V> && may_spread && !MUTANT(queue_queries_trust_the_copy);
     if (!partitions.has_value() || asks_first) {
-      // The client may give up, which ask() could not notice. The call begins in the group of the
-      // name, which refuses it if there are other partitions: then change() continues.
+      // A consumer may give up its wait, which ask() does not support. So the call starts in the
+      // home group. If the queue is partitioned, that group rejects it and change() takes over.
       if constexpr (std::same_as<V, Consume>) {
         return false;
       } else {
@@ -210,6 +214,7 @@ bool Spread<Api>::try_route(Checked<V> checked, const CallOptions& options, Done
   }
 }
 
+// Queries the home group for the number of partitions, then routes the call.
 template <class Api>
 template <class V>
 void Spread<Api>::ask(const V& verb, const CallOptions& options, DoneOf<V> done) {
@@ -274,7 +279,7 @@ struct Spread<Api>::Round {
         timeout(options.timeout),
         key(options.key),
         done(std::move(then)) {}
-  // Removing begins at the end.
+  // Drop visits the partitions in reverse order, so that the home partition goes last.
   [[nodiscard]] uint64_t partition() const {
     return std::same_as<V, Drop> ? partitions - 1 - at : at;
   }
@@ -284,9 +289,9 @@ struct Spread<Api>::Round {
   const Duration timeout;
   const CommandKey key;
   DoneOf<V> done;
-  std::optional<Settings> settings = {};  // of the queue that is being removed
+  std::optional<Settings> settings = {};  // to undo an aborted drop
   uint64_t at = 0;
-  bool is_first_step = true;  // in its partition; a retry gets the answer of that
+  bool is_first_step = true;  // only a partition's first step uses the idempotency key
   typename V::Answer total = {};
 };
 
@@ -310,9 +315,9 @@ void Spread<Api>::configure(const V& verb, uint64_t partitions, const CallOption
   go_round(std::make_shared<Round<V>>(verb, wanted, options, std::move(done)));
 }
 
-// Looks first, so that it seldom begins in vain. Then it goes round twice: no partition is removed
-// before all of them have refused to take more messages. If one of them has got a message since,
-// the others are as they were, with all ids that they remember.
+// Checks first that the queue is empty, so that a drop rarely has to be undone. The drop then has
+// two phases: no partition is removed until all of them have stopped accepting messages. If one has
+// received a message in the meantime, the others are reopened with their deduplication ids intact.
 template <class Api>
 void Spread<Api>::remove(const Drop& verb, uint64_t partitions, const CallOptions& options,
                          DoneOf<Drop> done) {
@@ -347,7 +352,7 @@ void Spread<Api>::go_round(std::shared_ptr<Round<V>> round) {
   const uint64_t partition = round->partition();
   bool has_key = std::exchange(round->is_first_step, false);
   if constexpr (std::same_as<V, Drop>) {
-    has_key = round->verb->prepares;  // else a partition would answer as it did in the first round
+    has_key = round->verb->prepares;  // a reused key would replay the first phase's result
   }
   const CommandKey key = has_key ? round->key : CommandKey();
   api_.template propose_to<V>(
@@ -362,6 +367,7 @@ void Spread<Api>::go_round(std::shared_ptr<Round<V>> round) {
         if constexpr (std::same_as<V, Drop>) {
           const bool is_refused =
               !answer.ok() && answer.status().code() == Code::kPreconditionFailed;
+          // This partition is not empty. Reopen those that were prepared, then report the error.
           if (is_refused && round->at > 0 && round->settings.has_value()) {
             const Configure again = configure_as(round->verb->queue, *round->settings);
             const auto tell = [round, refusal = answer.status()](const Result<Configured>&,
@@ -403,7 +409,7 @@ void Spread<Api>::go_round(std::shared_ptr<Round<V>> round) {
       });
 }
 
-// ---- looking ------------------------------------------------------------------------------------
+// ---- queries ------------------------------------------------------------------------------------
 
 inline void join(const QueueDetails& part, const Origin&, QueueDetails& total) {
   if (total.number.none()) {
@@ -427,9 +433,8 @@ inline void join(const Places& part, const Origin& origin, Places& total) {
   }
 }
 
-// Returns the messages in the order of their numbers, at most as many as requested, and none after
-// a message for which its partition had no room: the next page begins after the last one of this
-// page.
+// Sorts the merged messages by id and applies the limit. The page must not extend past the last
+// message of a partition that has more, because the next page would skip those messages.
 inline void finish(const Peek& verb, const auto& parts, MessagePage& total) {
   MessageId last(UINT64_MAX);
   for (const auto& part : parts) {
@@ -448,7 +453,7 @@ inline void finish(const Peek& verb, const auto& parts, MessagePage& total) {
 template <class V, class Answer>
 void finish(const V&, const auto&, Answer&) {}
 
-// A queue is there in part while it is created or removed, and after either has failed.
+// Only some partitions exist while a queue is being created or dropped, or after either has failed.
 inline Status failure_of(const Status& failure, bool is_partly_there) {
   return failure.code() == Code::kNotFound && is_partly_there
              ? Status(Code::kPreconditionFailed,
@@ -508,7 +513,8 @@ template <class V>
 std::vector<Share<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
                                              const CallOptions& options) {
   if constexpr (std::same_as<V, Produce>) {
-    // A request that is repeated has its key, and a message its id: they find the same partition.
+    // A retry must reach the same partition, so the choice depends on the idempotency key of the
+    // request or the deduplication id of the message, if there is one.
     const uint64_t any = options.key.none() ? turns_of(verb.queue).sent++
                                             : partition_of(options.key.name(), partitions);
     const V rest = {.queue = verb.queue};
@@ -523,7 +529,7 @@ std::vector<Share<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
           return message.key.empty() ? partition_of(message.number, partitions)
                                      : partition_of(message.key, partitions);
         });
-    // Remembered ids, and the last number, are of the partition that the number tells.
+    // Deduplication ids and `through` go to the partition of their message id.
     for (uint64_t partition = 0; partition < partitions; ++partition) {
       V rest{.queue = verb.queue};
       std::copy_if(
@@ -542,15 +548,15 @@ std::vector<Share<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
         into.verb.through = rest.through;
       }
     }
-    if (shares.empty()) {  // it has to be answered all the same
+    if (shares.empty()) {  // an empty request still needs a response
       shares.push_back({.partition = 0, .verb = {.queue = verb.queue}});
     }
     return shares;
   } else if constexpr (std::same_as<V, Append>) {
-    // The partition that knows the last number of a writer gets all of its messages.
+    // All messages of a writer go to one partition, which tracks its last sequence number.
     return {{.partition = partition_of(verb.writer, partitions), .verb = verb}};
   } else {
-    V rest = verb;  // a lease or a delay is for all of them
+    V rest = verb;  // every share keeps the lease or delay
     rest.receipts.clear();
     return split(rest, &V::receipts, verb.receipts,
                  [&](const Receipt& receipt) { return partition_of(receipt.message, partitions); });
@@ -579,8 +585,8 @@ struct Spread<Api>::Gathered {
   }
   void merge_part(const Part& part, Moved& total) const { total.count += part.answer->count; }
 
-  // A verb that was done in some partitions and not in others is neither done nor refused; nor is
-  // it refused if one of them may have done its share.
+  // Merges the results of all shares. The outcome is unknown if only some partitions succeeded, or
+  // if the outcome of any share is unknown.
   [[nodiscard]] Result<typename V::Answer> joined() const {
     typename V::Answer total = {};
     Status stale;
@@ -647,7 +653,7 @@ void Spread<Api>::send(std::vector<Share<V>> shares, uint64_t partitions,
   }
 }
 
-// ---- taking messages ----------------------------------------------------------------------------
+// ---- consuming ----------------------------------------------------------------------------------
 
 template <class Api>
 uint64_t Spread<Api>::wait(const Consume& verb, uint64_t partitions, const CallOptions& options,

@@ -8,17 +8,18 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/crc.h"
 #include "base/limits.h"
 #include "base/mutant.h"
 
 namespace quorate::service::queue {
 namespace {
 
-// A full queue looks at this many messages to find the oldest that may go. If all of them are in
-// flight, it refuses the new message.
+// The number of messages that a full queue scans for ones to evict. If it cannot evict enough of
+// them, for example because they are in flight, it rejects the new messages.
 constexpr size_t kDropScanMax = limits::kBatchItemsMax;
 
-// With the bodies that may be in files: it must fit a snapshot.
+// The limit for the table plus all spilled bodies, which must fit into a snapshot.
 constexpr uint64_t kStoredBytesMax = 16 * limits::kQueueBytesMax;
 
 Status no_such_queue() { return Status(Code::kNotFound, "there is no such queue"); }
@@ -39,7 +40,8 @@ void set_if(const std::optional<T>& from, T& to) {
 
 }  // namespace
 
-// Its sender believes that the queue has one partition: not known of others, which say theirs.
+// Returns the name of the queue if the command assumes that it has a single partition. Returns an
+// empty name for Partitioned and RunDue.
 template <class Fields>
 std::string_view undivided(const Fields& fields) {
   if constexpr (std::same_as<Fields, Fenced>) {
@@ -62,7 +64,7 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
       },
       command);
   save_touched();
-  if (spill_.is_damaged()) {  // the process ends, and other replicas go on
+  if (spill_.is_damaged()) {  // this process will exit; other replicas continue
     return Status(Code::kUnknownOutcome, "a message cannot be read: its disk has damaged it");
   }
   return answer;
@@ -143,7 +145,8 @@ uint64_t State::partitions_of(std::string_view name) const {
   return queue == nullptr ? 1 : queue->record.settings.partitions;
 }
 
-// Partitions come from Configure alone: a message must not make one of a queue that was removed.
+// Only Configure creates a partition. A late message must not recreate a partition of a dropped
+// queue.
 Answer State::run(const Partitioned& command, const ApplyContext& context) {
   const std::string_view name =
       std::visit([](const auto& fields) { return fields.queue; }, command.op);
@@ -154,7 +157,7 @@ Answer State::run(const Partitioned& command, const ApplyContext& context) {
     return too_many_queues();
   }
   if (queue == nullptr && std::holds_alternative<Drop>(command.op)) {
-    return Dropped{};  // by a try before this one
+    return Dropped{};  // an earlier attempt has dropped it
   }
   if (configures) {
     RETURN_IF_ERROR(become_partition(*queue, command));
@@ -177,9 +180,8 @@ Status State::become_partition(Queue& queue, const Partitioned& command) {
   Settings& settings = queue.record.settings;
   const bool is_same =
       settings.partitions == command.partitions && queue.record.partition == command.partition;
-  // The first partition decides: of two clients that choose different numbers, one is refused
-  // there. What the other groups have is then left over from a removal that did not come to its
-  // end.
+  // Partition 0 decides: if two clients choose different numbers, one of them is rejected there. A
+  // mismatch in any other group is left over from an incomplete drop, and is overwritten.
   if (!is_same && command.partition == 0 && settings.partitions != 1) {
     return has_partitions(settings.partitions);
   }
@@ -197,7 +199,7 @@ Status State::become_partition(Queue& queue, const Partitioned& command) {
   ++wake_count_;
   settings.partitions = command.partitions;
   queue.record.partition = command.partition;
-  // The next number must be larger than all that the queue has assigned.
+  // The next id must be larger than all earlier ones, and congruent to the partition index.
   const uint64_t rounds = queue.record.last_message.value() / command.partitions;
   queue.record.last_message =
       MessageId((rounds + (rounds == 0 ? 0 : 1)) * command.partitions + command.partition);
@@ -223,7 +225,7 @@ Answer State::run(const Drop& command, const ApplyContext&) {
   table_.erase(queue_key(queue->name));
   numbers_.erase(queue->record.number);
   queues_.erase(queues_.find(command.queue));
-  return Dropped{};  // ids and marks go when their time is over
+  return Dropped{};  // deduplication ids and marks expire on their own
 }
 
 // ---- sending ------------------------------------------------------------------------------------
@@ -253,7 +255,8 @@ Status State::check_room(size_t bytes) const {
                            "the queues of the group have reached their limit of bytes");
 }
 
-// The load of the messages that are new; `queue` is null if there is no such queue yet.
+// Counts the messages that are not duplicates, and their bytes. `queue` is null if it does not
+// exist yet.
 State::Load State::load_of(const Queue* queue, const Produce& produce,
                            const ApplyContext& context) const {
   const Settings settings = queue != nullptr ? queue->record.settings : Settings();
@@ -270,7 +273,8 @@ State::Load State::load_of(const Queue* queue, const Produce& produce,
   return load;
 }
 
-// Only a queue that has a limit is ever full, and such a queue was there before.
+// Enforces the queue's limits, evicting the oldest messages if it is configured to. A queue that
+// this command has just created has no limits, so a rejection never leaves a new queue behind.
 Status State::make_room(Queue& queue, const Load& load) {
   const Settings& settings = queue.record.settings;
   const auto over = [](uint64_t now, uint64_t more, uint64_t max) {
@@ -295,6 +299,7 @@ Status State::make_room(Queue& queue, const Load& load) {
       bytes_over -= std::min(bytes_over, bytes);
     }
   }
+  // Nothing is evicted unless that makes enough room for the whole batch.
   if (messages_over > 0 || bytes_over > 0) {
     return Status(Code::kResourceExhausted, "the queue is full: it has " +
                                                 std::to_string(queue.living()) + " messages of " +
@@ -368,6 +373,7 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
          expired < limits::kExpireItemsMax) {
     const MessageId id = queue->turns.first().id;
     const Stored message = message_of(*queue, id);
+    // The leader's RunDue may be late, and an expired message must never be delivered.
     if (message.expires_at <= context.at) {
       ++expired;
       remove(*queue, id);
@@ -390,7 +396,7 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
   queue->counts().expired += expired;
   if (!taken.empty() || expired != 0) {
     touch(*queue);
-    save_touched();  // the views below are of the table as it stays
+    save_touched();  // now, because a later write would invalidate the views
   }
   delivered.messages.reserve(taken.size());
   for (const auto& [id, course] : taken) {
@@ -428,15 +434,19 @@ Answer State::run(const Ack& command, const ApplyContext&) {
 }
 
 Answer State::run(const Nack& command, const ApplyContext& context) {
-  return settle_all(
-      command.queue, command.receipts, [&](Queue& queue, MessageId id, const Course& before) {
-        Course course{.deliveries = before.deliveries - (command.unheard ? 1 : 0)};
-        if (command.delay != Duration()) {
-          course.state = MessageState::kDelayed;
-          course.until = context.at + command.delay;
-        }
-        command.unheard ? change(queue, id, course) : give_back(queue, id, course, context.at);
-      });
+  return settle_all(command.queue, command.receipts,
+                    [&](Queue& queue, MessageId id, const Course& before) {
+                      Course course{.deliveries = before.deliveries - (command.unheard ? 1 : 0)};
+                      if (command.delay != Duration()) {
+                        course.state = MessageState::kDelayed;
+                        course.until = context.at + command.delay;
+                      }
+                      if (command.unheard) {
+                        change(queue, id, course);
+                      } else {
+                        give_back(queue, id, course, context.at);
+                      }
+                    });
 }
 
 Answer State::run(const Extend& command, const ApplyContext& context) {
@@ -447,6 +457,7 @@ Answer State::run(const Extend& command, const ApplyContext& context) {
   const Stamp end = context.at + lease;
   Answer answer =
       settle_all(command.queue, command.receipts, [&](Queue& queue, MessageId id, Course course) {
+        // If the lease has run out but the receipt is still valid, this takes the message back.
         course.state = MessageState::kInFlight;
         course.until = end;
         change(queue, id, course);
@@ -457,8 +468,8 @@ Answer State::run(const Extend& command, const ApplyContext& context) {
   return answer;
 }
 
-// The token counts as seen before the command is looked at: its holder is the newest, whatever
-// becomes of what he asks for. So the queue has to be there.
+// The fence mark is raised before the command runs, because its sender is the newest holder even if
+// the command fails. The mark belongs to the queue, so the queue is created if necessary.
 Answer State::run(const Fenced& command, const ApplyContext& context) {
   const std::string_view name =
       std::visit([](const auto& fields) { return fields.queue; }, command.op);
@@ -471,7 +482,7 @@ Answer State::run(const Fenced& command, const ApplyContext& context) {
   return std::visit([&](const auto& fields) { return run(fields, context); }, command.op);
 }
 
-// ---- what people do, and time -------------------------------------------------------------------
+// ---- administration and timers ------------------------------------------------------------------
 
 std::vector<MessageId> State::first_of(const Queue& queue, Kind kind, MessageId& through,
                                        bool& more) const {
@@ -523,7 +534,7 @@ Answer State::run(const Redrive& command, const ApplyContext& context) {
     return no_such_queue();
   }
   Moved moved{.through = command.through};
-  size_t bytes = 0;  // that were read and written again, on every replica at once
+  size_t bytes = 0;  // bounds the I/O, which stalls all replicas at the same time
   for (const MessageId id : first_of(*queue, Kind::kDead, moved.through, moved.more)) {
     if (bytes >= limits::kScanBytesMax) {
       moved.more = true;
@@ -537,7 +548,7 @@ Answer State::run(const Redrive& command, const ApplyContext& context) {
     fetch(message);
     const Spilled before = std::exchange(message.spilled, {});
     message.produced_at = context.at;
-    message.expires_at = Stamp::never();  // somebody wants it to be done
+    message.expires_at = Stamp::never();  // a redriven message has no TTL
     (void)add(*queue, message, {});
     remove_body(before);
     ++moved.count;
@@ -562,7 +573,7 @@ std::string State::due_command(Stamp now) const {
   return command;
 }
 
-// One message: its place among the others, how far it has come, and its end.
+// ---- single messages ----------------------------------------------------------------------------
 
 Stored State::message_of(const Queue& queue, MessageId id) const {
   const auto record = table_.find(key_of(Kind::kMessage, queue.record.number, id));
@@ -619,7 +630,8 @@ MessageId State::add(Queue& queue, Stored message, const Course& course) {
   return id;
 }
 
-// These two change only what is derived, so views of the table outlive them.
+// enter() and leave() add a message to the counts and indexes and remove it from them. They do not
+// write to the table, so views into it stay valid.
 void State::enter(Queue& queue, MessageId id, const Stored& message, const Course& course) {
   const QueueNumber number = queue.record.number;
   if (course.state == MessageState::kWaiting) {
@@ -668,7 +680,8 @@ void State::stand_in_line(Queue& queue, MessageId id, std::string_view key) {
   }
 }
 
-// The message behind it may be first now.
+// Removes the message from the line of its key. The next message with that key may become
+// deliverable.
 void State::leave_line(Queue& queue, MessageId id, std::string_view key) {
   if (key.empty()) {
     return;
@@ -730,7 +743,8 @@ std::string State::take_out_dead(Queue& queue, MessageId id) {
   return record;
 }
 
-// The message was delivered as often as allowed. Dead messages stay until an operator handles them.
+// Moves a message that has reached the delivery limit to the dead messages, where it stays until it
+// is purged or redriven.
 void State::bury(Queue& queue, MessageId id, Stamp at) {
   const std::string message(*table_.find(key_of(Kind::kMessage, queue.record.number, id)));
   const std::string death = encode_death(course_of(queue, id), at);
@@ -744,7 +758,8 @@ void State::bury(Queue& queue, MessageId id, Stamp at) {
   table_.put(table_.locate(key_of(Kind::kDead, queue.record.number, id)), {death, message});
 }
 
-// REQUIRES: `course` is the new state, with the deliveries that count.
+// Returns a message to the queue, or buries it if it has reached the delivery limit. `course` is
+// its new state.
 void State::give_back(Queue& queue, MessageId id, const Course& course, Stamp at) {
   const uint64_t max = queue.record.settings.deliveries_max;
   change(queue, id, course);
@@ -760,6 +775,7 @@ void State::run_first_due(const ApplyContext& context) {
   ASSERT(is_key);
   if (parts.kind == Kind::kDedup) {
     const DedupRecord dedup = parsed<DedupRecord>(*table_.find(key));
+    // A clock jump has extended the deduplication window, so the timer is set again.
     if (const Stamp end = dedup.end_at(context); end > context.at) {
       due_.remove_first();
       due_.add(end, key);
@@ -779,6 +795,7 @@ void State::run_first_due(const ApplyContext& context) {
     remove(queue, parts.id);
     return;
   }
+  // A delay or a lease has ended. The delivery number is kept, so the receipt stays valid.
   Course course = course_of(queue, parts.id);
   const bool was_in_flight = course.state == MessageState::kInFlight;
   course.state = MessageState::kWaiting;
@@ -790,7 +807,7 @@ void State::run_first_due(const ApplyContext& context) {
   }
 }
 
-// How far the message has come, if the receipt is good.
+// Returns the delivery state of the message, or nothing if the receipt is stale.
 std::optional<Course> State::course_by(const Queue* queue, const Receipt& receipt) const {
   const bool is_here = queue != nullptr && receipt.queue == queue->record.number;
   const Course course = is_here ? course_of(*queue, receipt.message) : Course();
@@ -801,9 +818,9 @@ std::optional<Course> State::course_by(const Queue* queue, const Receipt& receip
 
 // ---- marks of fences and writers ----------------------------------------------------------------
 
-// Each lock that is new here leaves a mark for days. Marks may exceed the limit of bytes a little,
-// so that consumers with a new lock can empty a full queue. Beyond that, only an acknowledgement
-// leaves one, because it removes a message.
+// Each new lock leaves a fence mark that is kept for days. Marks may exceed the size limit by an
+// eighth, so that consumers with a new lock can still drain a full queue. Beyond that, only an ack
+// may add a mark, because it also removes a message.
 Status State::check_mark(const Queue* queue, const Fenced& command) const {
   if (table_.bytes() <= bytes_max_ + bytes_max_ / 8) {
     return Status::success();
@@ -836,7 +853,7 @@ Status State::pass_fence(const Queue& queue, const Fence& fence, Stamp at) {
   return Status::success();
 }
 
-// The mark of a writer: the number of its last message, and until when it is remembered.
+// Returns the last sequence number of a writer, and the time until which it is remembered.
 FenceMark State::mark_of_writer(const Queue& queue, std::string_view writer, Stamp at) const {
   const auto record = table_.find(key_of(Kind::kWriter, queue.record.number, writer));
   FenceMark mark = record.has_value() ? mark_of(*record) : FenceMark();
@@ -875,7 +892,8 @@ Answer State::run(const Append& command, const ApplyContext& context) {
   return answer;
 }
 
-// The queries of the queue machine.
+// ---- queries ------------------------------------------------------------------------------------
+//
 Answer State::query(const Query& query, Stamp) const {
   spill_.end_reads();
   Answer said = std::visit([this](const auto& fields) { return answer(fields); }, query);
@@ -894,6 +912,8 @@ uint64_t State::ready(std::string_view subject) const {
   const uint64_t partitions = reader.varint();
   const std::string_view name = reader.rest();
   const Queue* const queue = find(name);
+  // A consumer that assumes the wrong number is woken, so that its command is rejected and
+  // rerouted.
   if (partitions_of(name) != partitions) {
     return std::numeric_limits<uint64_t>::max();
   }
@@ -967,7 +987,7 @@ Answer State::answer(const Peek& query) const {
   return page;
 }
 
-// The answer is about the partition in this group.
+// Reports only the partition in this group; Spread merges the results.
 Answer State::answer(const Partitions& query) const {
   const Queue* const queue = find_staying(query.queue);
   if (queue == nullptr) {
@@ -985,17 +1005,17 @@ Answer State::answer(const Stats&) const {
   return usage;
 }
 
-// Queues in backups: a page of what there is, and messages that come back.
+// ---- backup and restore -------------------------------------------------------------------------
 namespace {
 
-// Walks over the living or the dead messages of a queue.
+// Iterates over the live or the dead messages of a queue.
 class Walk {
  public:
   Walk(const Table& table, Kind kind, QueueNumber queue, MessageId after)
       : prefix_(prefix_of(kind, queue)), at_(table.at_or_after(key_of(kind, queue, after.next()))) {
     parse_id();
   }
-  // None at the end.
+  // Returns none at the end.
   [[nodiscard]] MessageId id() const { return id_; }
   [[nodiscard]] std::string_view record() const { return at_.record(); }
   void next() {
@@ -1036,8 +1056,8 @@ Answer State::answer(const Copy& query) const {
   return page;
 }
 
-// A message is living or dead, and has one number: to walk over both at once finds it once, even
-// if it dies between two pages.
+// Merges live and dead messages by id. A message keeps its id when it dies, so it is copied exactly
+// once even if it dies between two pages.
 bool State::copy_messages(const Queue& queue, MessageId after, Copied& page) const {
   Walk living(table_, Kind::kMessage, queue.record.number, after);
   Walk dead(table_, Kind::kDead, queue.record.number, after);
@@ -1065,7 +1085,7 @@ bool State::copy_messages(const Queue& queue, MessageId after, Copied& page) con
 bool State::copy_ids(const Queue& queue, std::string_view after, Copied& page) const {
   const std::string prefix = prefix_of(Kind::kDedup, queue.record.number);
   const std::string begin = key_of(Kind::kDedup, queue.record.number, after);
-  // Each costs a step, whether or not it is in the page.
+  // The number of ids that still fit into the page.
   size_t steps = limits::kBatchItemsMax;
   for (Table::Cursor at = table_.at_or_after(begin); at.valid() && at.key().starts_with(prefix);
        at.next()) {
@@ -1109,6 +1129,7 @@ Answer State::run(const Restore& command, const ApplyContext& context) {
 
 void State::put_back(Queue& queue, const Restore::Message& message, Stamp at) {
   const uint64_t partitions = queue.record.settings.partitions;
+  // Keep the original id if it is still available: take_number() will return it next.
   if (message.number > queue.record.last_message &&
       partition_of(message.number, partitions) == queue.record.partition) {
     queue.record.last_message = message.number - partitions;
@@ -1135,6 +1156,326 @@ void State::put_back(Queue& queue, const Restore::Message& message, Stamp at) {
     course.until = at + message.delay;
   }
   (void)add(queue, stored, course);
+}
+
+// Snapshot and invariants of the queue machine.
+//
+// The snapshot is that of the table (table.h), except that each spilled message is followed by its
+// bytes from the spill.
+
+namespace {
+
+// An upper bound for the size of an entry including its body.
+constexpr size_t kImageEntryBytesMax = 2 * limits::kValueBytesMax;
+
+// The first entry of a piece of a table snapshot, or the trailer of the snapshot.
+struct ImageEntry {
+  size_t bytes = 0;  // encoded size; 0 if the entry is incomplete or malformed
+  Spilled body = {};
+};
+
+Spilled body_of(std::string_view key, std::string_view record) {
+  KeyParts parts;
+  Stored message;
+  Course course;
+  if (!parse_key(key, parts)) {
+    return {};
+  }
+  const bool is_message = (parts.kind == Kind::kMessage && parse(record, message)) ||
+                          (parts.kind == Kind::kDead && parse_dead(record, course, message));
+  return is_message ? message.spilled : Spilled();
+}
+
+ImageEntry first_entry(std::string_view image) {
+  Reader reader(image);
+  const uint64_t key_bytes_and_one = reader.varint();
+  if (key_bytes_and_one == 0) {  // the trailer: a count and a digest
+    (void)reader.varint();
+    (void)reader.u64();
+    return {.bytes = reader.ok() ? image.size() - reader.left() : 0};
+  }
+  const uint64_t record_bytes = reader.varint();
+  const std::string_view key = reader.raw(static_cast<size_t>(key_bytes_and_one - 1));
+  const std::string_view record = reader.raw(static_cast<size_t>(record_bytes));
+  return reader.ok() ? ImageEntry{image.size() - reader.left(), body_of(key, record)}
+                     : ImageEntry();
+}
+
+// Adds the spilled bodies to a table snapshot. It pins the spill, because a body that is removed in
+// the meantime may still have to be written.
+class WithBodies final : public SnapshotSource {
+ public:
+  WithBodies(Spill& spill, std::unique_ptr<SnapshotSource> table)
+      : spill_(spill), table_(std::move(table)) {
+    spill_.hold();
+  }
+  ~WithBodies() override {
+    table_.reset();
+    spill_.release();
+  }
+
+  // If a body is corrupted, the snapshot never completes, and the process exits.
+  bool next(size_t bytes_target, std::string& out) override {
+    if (left_.empty() && has_more_) {
+      piece_.clear();
+      has_more_ = table_->next(bytes_target, piece_);
+      left_ = piece_;
+    }
+    const size_t end = out.size() + bytes_target;
+    while (!left_.empty() && out.size() < end && !spill_.is_damaged()) {
+      const ImageEntry entry = first_entry(left_);
+      ASSERT(entry.bytes != 0, "a table gives whole entries");
+      out.append(left_.substr(0, entry.bytes));
+      left_.remove_prefix(entry.bytes);
+      if (!entry.body.none()) {
+        (void)spill_.append(entry.body, out);
+      }
+    }
+    return has_more_ || !left_.empty() || spill_.is_damaged();
+  }
+
+ private:
+  Spill& spill_;
+  std::unique_ptr<SnapshotSource> table_;
+  std::string piece_;
+  std::string_view left_;  // the unprocessed part of piece_
+  bool has_more_ = true;
+};
+
+}  // namespace
+
+std::unique_ptr<SnapshotSource> State::freeze() {
+  return std::make_unique<WithBodies>(spill_, table_.freeze());
+}
+
+void State::restore_begin() {
+  table_.restore_begin();
+  restoring_.clear();
+  spill_.clear();
+  spill_end_ = 0;
+  spilled_bytes_ = 0;
+  due_.clear();
+  queues_.clear();
+  numbers_.clear();
+  last_number_ = {};
+  partitioned_ = 0;
+}
+
+Status State::restore_piece(std::string_view piece) {
+  restoring_.append(piece);
+  std::string_view left = restoring_;
+  Status status;
+  while (status.ok() && !left.empty()) {
+    const ImageEntry entry = first_entry(left);
+    const std::string_view rest = left.substr(entry.bytes);
+    const bool is_known = entry.bytes != 0 && rest.size() >= entry.body.bytes;
+    if (!is_known && left.size() <= kImageEntryBytesMax) {
+      break;  // the entry continues in the next piece
+    }
+    // If the data is too long for any entry, it is passed on so that the table rejects it.
+    status = restore_entry(is_known ? left.substr(0, entry.bytes) : left, entry.body,
+                           rest.substr(0, entry.body.bytes));
+    left = is_known ? rest.substr(entry.body.bytes) : std::string_view();
+  }
+  if (!status.ok()) {
+    restore_begin();
+    return status;
+  }
+  restoring_.erase(0, restoring_.size() - left.size());
+  return status;
+}
+
+Status State::restore_entry(std::string_view entry, const Spilled& body, std::string_view bytes) {
+  RETURN_IF_ERROR(table_.restore_piece(entry, this));
+  if (body.none()) {
+    return Status::success();
+  }
+  if (!spill_.is_place(body, spill_end_) || crc32c(bytes) != body.checksum) {
+    return Status(Code::kCorrupted, "the body of a message is not what its record says");
+  }
+  spill_.put(body, bytes, Spill::When::kRestoring);
+  spilled_bytes_ += body.bytes;
+  return Status::success();
+}
+
+Status State::restore_end() {
+  Status status = restoring_.empty()
+                      ? table_.restore_end()
+                      : Status(Code::kCorrupted, "the image of the queues is cut short");
+  if (status.ok()) {
+    spill_.end_restore(spill_end_);
+  } else {
+    restore_begin();
+  }
+  return status;
+}
+
+bool State::on_restored(std::string_view key, std::string_view record) {
+  KeyParts parts;
+  if (!parse_key(key, parts)) {
+    return false;
+  }
+  switch (parts.kind) {
+    case Kind::kNumbers: {
+      Reader reader(record);
+      last_number_ = reader.id<QueueNumber>();
+      spill_end_ = reader.varint();
+      return reader.done();
+    }
+    case Kind::kQueue: return restore_queue(parts.name, record);
+    case Kind::kMessage:
+    case Kind::kCourse:
+    case Kind::kDead: return restore_message(parts, record);
+    case Kind::kDedup: {
+      DedupRecord dedup;
+      const bool is_whole = parse(record, dedup);
+      due_.add(is_whole ? dedup.end : Stamp(), key);
+      return is_whole;
+    }
+    case Kind::kMark:
+    case Kind::kWriter: {
+      FenceMark mark;
+      const bool is_whole = parse_mark(record, mark) && mark.end != Stamp::never();
+      due_.add(is_whole ? mark.end : Stamp(), key);
+      return is_whole;
+    }
+  }
+  return false;
+}
+
+// The messages follow later in the snapshot, and are counted again as they are restored.
+bool State::restore_queue(std::string_view name, std::string_view record) {
+  QueueRecord stored;
+  if (!parse(record, stored) || numbers_.contains(stored.number)) {
+    return false;
+  }
+  const auto place = queues_.emplace(std::string(name), Queue()).first;
+  Queue& queue = place->second;
+  queue.name = place->first;
+  queue.record = stored;
+  Counts& counts = queue.counts();
+  counts.waiting = counts.delayed = counts.in_flight = counts.dead = counts.bytes = 0;
+  numbers_.emplace(stored.number, &queue);
+  partitioned_ += stored.settings.partitions == 1 ? 0 : 1;
+  return true;
+}
+
+bool State::restore_message(const KeyParts& parts, std::string_view record) {
+  const auto found = numbers_.find(parts.queue);
+  if (found == numbers_.end()) {
+    return false;
+  }
+  Queue& queue = *found->second;
+  Stored message;
+  Course course;
+  if (parts.kind == Kind::kCourse) {
+    if (!table_.find(key_of(Kind::kMessage, parts.queue, parts.id)) || !parse(record, course)) {
+      return false;
+    }
+    // The message was restored earlier with the initial state. Move it to its real state.
+    message = message_of(queue, parts.id);
+    leave(queue, parts.id, message, {});
+    enter(queue, parts.id, message, course);
+    return true;
+  }
+  const bool is_dead = parts.kind == Kind::kDead;
+  const bool is_whole = is_dead ? parse_dead(record, course, message) : parse(record, message);
+  if (!is_whole || !are_headers(message.headers)) {
+    return false;
+  }
+  const size_t bytes = record.size() + message.spilled.bytes;
+  queue.counts().bytes += bytes;
+  if (is_dead) {
+    ++queue.counts().dead;
+    return true;
+  }
+  queue.living_bytes += bytes;
+  stand_in_line(queue, parts.id, message.key);
+  enter(queue, parts.id, message, {});
+  return true;
+}
+
+void State::check_invariants() const {
+  table_.check_invariants();
+  due_.check_invariants();
+  spill_.check_invariants();
+  ASSERT(touched_.empty() && numbers_.size() == queues_.size());
+  size_t due = 0;
+  size_t entries = last_number_.none() ? 0 : 1;
+  for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
+    KeyParts parts;
+    const bool is_key = parse_key(at.key(), parts);
+    ASSERT(is_key);
+    if (is_memory(parts.kind)) {
+      ++due;
+      ++entries;
+    }
+  }
+  size_t partitioned = 0;
+  for (const auto& [name, queue] : queues_) {
+    check_queue(queue);
+    partitioned += queue.record.settings.partitions == 1 ? 0 : 1;
+    entries += 1 + queue.living() + queue.counts().dead;
+    due += queue.counts().delayed + queue.counts().in_flight;
+  }
+  size_t courses = 0;
+  uint64_t spilled = 0;
+  for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
+    KeyParts parts;
+    (void)parse_key(at.key(), parts);
+    spilled += body_of(at.key(), at.record()).bytes;
+    courses += parts.kind == Kind::kCourse ? 1 : 0;
+    if (parts.kind == Kind::kMessage) {
+      const Queue& queue = *numbers_.at(parts.queue);
+      const bool expires = message_of(queue, parts.id).expires_at != Stamp::never();
+      due += expires && course_of(queue, parts.id).state != MessageState::kInFlight ? 1 : 0;
+    }
+  }
+  ASSERT(table_.size() == entries + courses);
+  ASSERT(due_.size() == due && partitioned_ == partitioned && spilled_bytes_ == spilled);
+}
+
+void State::check_queue(const Queue& queue) const {
+  ASSERT(numbers_.at(queue.record.number) == &queue && queue.record.number <= last_number_);
+  ASSERT(table_.find(queue_key(queue.name)) == encoded(queue.record));
+  TurnSet turns;
+  std::map<std::string_view, MessageId> firsts;
+  uint64_t in_lines = 0;
+  uint64_t living = 0;
+  const std::string prefix = prefix_of(Kind::kMessage, queue.record.number);
+  for (Table::Cursor at = table_.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
+       at.next(), ++living) {
+    KeyParts parts;
+    (void)parse_key(at.key(), parts);
+    const Stored message = parsed<Stored>(at.record());
+    const Course course = course_of(queue, parts.id);
+    const bool is_first = message.key.empty() || firsts.emplace(message.key, parts.id).second;
+    in_lines += message.key.empty() ? 0 : 1;
+    if (is_first && course.state == MessageState::kWaiting) {
+      turns.insert(turn_of(message, parts.id));
+    }
+    ASSERT(is_first || course.state != MessageState::kInFlight, "one of a key at a time");
+    ASSERT(course.delivery <= queue.record.last_delivery);
+  }
+  ASSERT(turns == queue.turns && living == queue.living());
+  ASSERT(partition_of(queue.record.last_message, queue.record.settings.partitions) ==
+         queue.record.partition);
+  for (const auto& [key, line] : queue.lines) {
+    ASSERT(!line.empty() && firsts.at(key) == *line.begin());
+    in_lines -= line.size();
+  }
+  ASSERT(in_lines == 0);
+}
+
+// The overhead per map or set node is an estimate.
+size_t State::memory_bytes() const {
+  constexpr size_t kNodeBytes = 48;
+  size_t bytes = table_.memory_bytes() + due_.memory_bytes() + spill_.memory_bytes();
+  for (const auto& [name, queue] : queues_) {
+    bytes += sizeof(Queue) + name.size() + 2 * kNodeBytes + queue.turns.memory_bytes() +
+             queue.lines.size() * (sizeof(std::set<MessageId>) + 2 * kNodeBytes);
+  }
+  return bytes;
 }
 
 }  // namespace quorate::service::queue

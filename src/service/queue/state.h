@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// State: the queue machine of one group.
+// State: the replicated state machine for the queues of one group.
 //
-// All that there is to keep stands in a Table (record.h): messages, how far each has come, ids that
-// came before, marks of fences. Beside it stands what is derived: whose turn it is (book.h), and
-// when what is due.
+// All persistent state is in a Table (record.h): messages, their delivery state, deduplication ids
+// and fence marks. The delivery order (book.h) and the timers are derived from it. Invariants:
 //
 //   1. The invariants of book.h hold after each command.
-//   2. A message is in flight for one consumer at most, and of one key one message at most.
-//   3. A receipt is good from a delivery until the message is delivered again, given back, done
-//      with or dead; also after its lease, as long as nobody else has got the message.
-//   4. due_ holds exactly: the end of each delay and lease; when a living message that is not in
-//      flight expires; when an id or a mark may be forgotten.
-//   5. A refusal changes nothing, but that a fence was passed.
-//   6. A body of more than kInlineBytesMax is in the spill, under the place that the record of
-//      its message has; it is nobody else's.
+//   2. A message is in flight for at most one consumer, and at most one message per key is in
+//      flight.
+//   3. A receipt is valid until its message is delivered again, nacked, removed or dead. It
+//      outlasts its lease as long as no other consumer has received the message.
+//   4. due_ contains exactly the end of each delay and lease, the expiry of each live message that
+//      is not in flight, and the expiry of each deduplication id and mark.
+//   5. A rejected command changes nothing, except that it may raise a fence mark.
+//   6. A body of more than kInlineBytesMax is in the spill, at the address in its message record.
+//      No two messages share an address.
 #pragma once
 
 #include <cstdint>
@@ -45,7 +45,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   static constexpr ServiceName kName = {"queue", "queues", "Queues",
                                         "send messages between programs"};
   using Fenced = queue::Fenced;
-  // The calls about a queue with partitions go there (verb/call.h).
+  // Routes the calls on partitioned queues (verb/call.h).
   template <class Api>
   using Spread = queue::Spread<Api>;
   using Misplaced = Repartitioned;
@@ -53,10 +53,11 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
   struct Options {
     uint64_t hash_seed = 0;  // of the table; see Table
-    // Takes long bodies when memory is short; null: they stay there. It outlives the machine.
+    // Receives spilled bodies when memory is short; if null, they stay in memory. It must outlive
+    // the machine.
     SpillDisk* disk = nullptr;
-    uint64_t spill_block_bytes = Spill::kBlockBytes;  // the same at all replicas
-    uint64_t bytes_max = limits::kQueueBytesMax;      // of the table; likewise
+    uint64_t spill_block_bytes = Spill::kBlockBytes;  // must be equal on all replicas
+    uint64_t bytes_max = limits::kQueueBytesMax;      // table size limit; likewise
   };
   State() : State(Options{}) {}
   explicit State(const Options& options)
@@ -72,13 +73,14 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
   // REQUIRES: the query passed check(). The answer's views are valid until the next apply().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
-  // The number of the queue of that name, as this group knows it; 1 if there is none.
+  // Returns the number of partitions of the queue, as known to this group; 1 if there is no such
+  // queue.
   [[nodiscard]] uint64_t partitions_of(std::string_view queue) const;
-  // How many messages consumers would get now who wait for this (awaited()).
+  // Returns the number of messages available to consumers that wait for `subject` (see awaited()).
   [[nodiscard]] uint64_t ready(std::string_view subject) const;
 
-  // Grows when there is a message for clients that waited while there was none, or when the number
-  // of partitions of a queue changes. It belongs to this process and is not part of the state.
+  // A counter that increases when a queue without deliverable messages gets one, or when the
+  // partitions of a queue change. It is local to this process and not replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
 
   [[nodiscard]] Stamp next_due() const { return due_.next(); }
@@ -108,7 +110,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Answer run(const Restore& command, const ApplyContext& context);
   Answer run(const Partitioned& command, const ApplyContext& context);
   Answer run(const Append& command, const ApplyContext& context);
-  // Calls settle(message, course) for each message whose receipt is good.
+  // Calls action(queue, id, course) for each message whose receipt is valid.
   template <class Action>
   Answer settle_all(std::string_view queue, const std::vector<Receipt>& receipts, Action action);
 
@@ -122,15 +124,15 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // Null if there is no such queue.
   [[nodiscard]] Queue* find(std::string_view name);
   [[nodiscard]] const Queue* find(std::string_view name) const;
-  // Null also if it is being removed.
+  // Also returns null if the queue is being dropped.
   [[nodiscard]] const Queue* find_staying(std::string_view name) const;
-  // Makes it if it is not there; null if there are as many as there may be.
+  // Creates the queue if necessary. Returns null if the group has reached its limit of queues.
   [[nodiscard]] Queue* find_or_make(std::string_view name);
   [[nodiscard]] Status become_partition(Queue& queue, const Partitioned& command);
   void touch(Queue& queue);
   void save_touched();
 
-  // state_message.cc: one message, from its place in the queue to its end.
+  // The life cycle of a single message.
   [[nodiscard]] Stored message_of(const Queue& queue, MessageId id) const;
   [[nodiscard]] Course course_of(const Queue& queue, MessageId id) const;
   [[nodiscard]] MessageId add(Queue& queue, Stored message, const Course& course);
@@ -140,23 +142,23 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void stand_in_line(Queue& queue, MessageId id, std::string_view key);
   void leave_line(Queue& queue, MessageId id, std::string_view key);
   void change(Queue& queue, MessageId id, const Course& course);
-  // REQUIRES: `message` and `before` are as the table has them.
+  // REQUIRES: `message` and `before` match the records in the table.
   void change(Queue& queue, MessageId id, const Stored& message, const Course& before,
               const Course& course);
   void remove(Queue& queue, MessageId id) { remove(queue, id, course_of(queue, id)); }
   void remove(Queue& queue, MessageId id, const Course& course) {
     remove_body(take_out(queue, id, course));
   }
-  // The body stays where it is spilled: there.
+  // Removes the message but not its spilled body, and returns the location of that body.
   Spilled take_out(Queue& queue, MessageId id, const Course& course);
-  // The record of a dead message, which goes.
+  // Removes a dead message from the table and returns its record.
   [[nodiscard]] std::string take_out_dead(Queue& queue, MessageId id);
-  // A long body goes into the spill, and its place into the message.
+  // Moves a long body to the spill, and stores its location in the message.
   void store_body(Stored& message);
   void remove_body(const Spilled& body);
-  // Reads what is spilled of it.
+  // Loads the message body if it was spilled.
   void fetch(Stored& message) const;
-  // The same as view_of(), of a message that may be spilled.
+  // Like view_of(), but loads a spilled body first.
   [[nodiscard]] MessageView view(MessageId id, Stored message, const Course& course) const;
   [[nodiscard]] Status check_room(size_t bytes) const;
   void bury(Queue& queue, MessageId id, Stamp at);
@@ -180,12 +182,13 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] std::optional<Course> course_by(const Queue* queue, const Receipt& receipt) const;
   [[nodiscard]] Status check_mark(const Queue* queue, const Fenced& command) const;
   [[nodiscard]] Status pass_fence(const Queue& queue, const Fence& fence, Stamp at);
-  // state_copy.cc
+  // Backup and restore.
   void put_back(Queue& queue, const Restore::Message& message, Stamp at);
-  // False if there are more than a page has room for.
+  // These return false if the page is full and more items follow.
   [[nodiscard]] bool copy_messages(const Queue& queue, MessageId after, Copied& page) const;
   [[nodiscard]] bool copy_ids(const Queue& queue, std::string_view after, Copied& page) const;
-  // At most kExpireItemsMax of a part, up to `through`, which is set if it is none.
+  // Returns the ids of the first kExpireItemsMax live or dead messages up to `through`. If
+  // `through` is none, it is set to the newest id.
   [[nodiscard]] std::vector<MessageId> first_of(const Queue& queue, Kind kind, MessageId& through,
                                                 bool& more) const;
 
@@ -197,19 +200,19 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void check_queue(const Queue& queue) const;
 
   Table table_;
-  Spill spill_;                   // bodies
+  Spill spill_;                   // long message bodies
   const uint64_t bytes_max_;      // Options::bytes_max
-  uint64_t spill_end_ = 0;        // behind the last of them; as the table has it
-  std::string restoring_;         // of an image: an entry that is cut off
-  bool has_new_numbers_ = false;  // the table has older ones
+  uint64_t spill_end_ = 0;        // the address after the last spilled body; stored in the table
+  std::string restoring_;         // an incomplete entry of the snapshot being restored
+  bool has_new_numbers_ = false;  // last_number_ or spill_end_ must be saved
   uint64_t spilled_bytes_ = 0;    // derived
-  Due due_;                       // derived, as all below; items are keys of table_
+  Due due_;                       // derived, like all below; its items are keys of table_
   Queues queues_;
   std::map<QueueNumber, Queue*> numbers_;
-  QueueNumber last_number_ = {};  // as the table has it
-  size_t partitioned_ = 0;        // queues that have several partitions
+  QueueNumber last_number_ = {};  // stored in the table
+  size_t partitioned_ = 0;        // number of partitioned queues
   uint64_t wake_count_ = 0;
-  std::vector<Queue*> touched_;  // by the command at hand
+  std::vector<Queue*> touched_;  // queues changed by the current command
 };
 
 static_assert(Machine<State>);

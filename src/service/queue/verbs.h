@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs of the queue service. Bytes, limits, rights, HTTP routes, Redis commands and flags of
-// the command line follow from their declarations (verb/rules.h says how).
+// The verbs of the queue service. Their encoding, limits, required rights, HTTP routes, Redis
+// commands and command-line flags are derived from the declarations (see verb/rules.h).
 //
-// Decoded texts are views of the bytes given. A queue is there from the first message that is sent
-// to it, or from Configure on.
+// Decoded strings are views into the encoded bytes. A queue is created by its first message or by
+// Configure.
 #pragma once
 
 #include <variant>
@@ -15,7 +15,7 @@
 
 namespace quorate::service::queue {
 
-// The position of a verb is in its bytes: alternatives are only ever added at the end.
+// The encoding of a verb contains its index in this variant, so new alternatives must be appended.
 using Command = std::variant<Configure, Produce, Consume, Ack, Nack, Extend, Purge, Redrive, Drop,
                              Fenced, RunDue, Restore, Partitioned, Append>;
 
