@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// The answers of the stream service. Their encoding and their JSON are derived from fields()
-// (verb/rules.h).
+// The results of the stream service's commands and queries. Their encoding and their JSON form are
+// derived from fields() (verb/rules.h).
 //
-// Inside the machine, the views of an answer point into it; after decoding, into the given bytes.
+// The string views of a result point into the state machine or, after decoding, into the encoded
+// bytes.
 #pragma once
 
 #include <array>
@@ -21,23 +22,22 @@
 
 namespace quorate::service::stream {
 
-// The states of a job, and how an attempt to run it may end.
-
 enum class JobState : uint8_t {
-  kWaiting = 0,  // for a worker, or for the end of a pause after a failure
+  kWaiting = 0,  // for a worker, or for the backoff after a failure
   kRunning = 1,
   kFinished = 2,  // its input has ended
-  kFailed = 3,    // a restart would not help, or too many did not
+  kFailed = 3,    // a permanent error, or too many failures in a row
   kCancelled = 4,
 };
 [[nodiscard]] constexpr bool is_active(JobState state) { return state <= JobState::kRunning; }
 
+// How an attempt to run a job has ended.
 enum class Outcome : uint8_t {
   kFinished = 0,
-  kBroken = 1,    // something outside the job failed: try again
-  kHopeless = 2,  // the job itself is wrong
-  kReturned = 3,  // the worker has not begun, or stops; this counts as no failure
-  kFull = 4,      // a sink has no room: try again until it has
+  kBroken = 1,    // a transient error outside the job: retry
+  kHopeless = 2,  // an error in the job itself: do not retry
+  kReturned = 3,  // the worker did not start the job, or is stopping; not a failure
+  kFull = 4,      // a sink is full: retry until it has room
 };
 
 }  // namespace quorate::service::stream
@@ -53,7 +53,7 @@ inline constexpr std::array<std::string_view, 5> kNamesOf<service::stream::Outco
 
 namespace quorate::service::stream {
 
-// The progress and the state of a job, in the form that answers and records share.
+// ---- the progress and state of a job, used in both results and records
 
 inline constexpr Rule kOmitted = {.omit_default = true};
 
@@ -69,7 +69,7 @@ struct SourceRows {
   bool operator==(const SourceRows&) const = default;
 };
 
-// The figures that a worker reports about a job with each checkpoint.
+// The metrics that a worker reports about a job with each checkpoint.
 struct Load {
   static constexpr Rule kLag = {.text = "Rows that the sources hold and the job has not read.",
                                 .example = "0"};
@@ -119,7 +119,8 @@ struct Load {
   bool operator==(const Load&) const = default;
 };
 
-// True if a job is too slow for its sources: it is busy and still behind, or its sinks delay it.
+// Returns true if a job cannot keep up with its sources: it is busy and still lags, or its sinks
+// apply backpressure.
 [[nodiscard]] constexpr bool is_slow(const Load& load) {
   return (load.busy >= 90 && load.lag > 0) || load.blocked >= 50;
 }
@@ -129,11 +130,11 @@ struct Progress {
   static constexpr Rule kCheckpointAt = {.age = "checkpoint_age", .omit_default = true};
   static constexpr Rule kEventTime = {.age = "event_time_lag", .omit_default = true};
 
-  uint64_t checkpoint = 0;       // the number of the newest complete one
-  uint64_t state_bytes = 0;      // of that
-  Stamp checkpoint_at = {};      // when it was complete
-  uint64_t rows = 0;             // read, up to there
-  Stamp event_time = {};         // of the source that is furthest behind; zero: there is none
+  uint64_t checkpoint = 0;       // number of the newest complete checkpoint
+  uint64_t state_bytes = 0;      // state size of that checkpoint
+  Stamp checkpoint_at = {};      // when that checkpoint was completed
+  uint64_t rows = 0;             // rows read up to that checkpoint
+  Stamp event_time = {};         // event time of the slowest source; zero if unknown
   uint64_t rows_per_second = 0;  // between the last two checkpoints
   Load load = {};
   static void fields(auto& self, auto& io) {
@@ -148,18 +149,18 @@ struct Progress {
   bool operator==(const Progress&) const = default;
 };
 
-// The state of a job, stored in the same way.
+// The life-cycle state of a job. It is stored in this form, too.
 struct Course {
   JobState state = JobState::kWaiting;
-  uint64_t attempt = 0;  // how often it was given to a worker
-  Token token = {};      // of the running attempt
+  uint64_t attempt = 0;  // number of times the job was assigned to a worker
+  Token token = {};      // fencing token of the running attempt
   std::string_view worker = {};
-  uint64_t failures = 0;        // in a row
-  std::string_view error = {};  // of the last one
+  uint64_t failures = 0;        // consecutive failures
+  std::string_view error = {};  // message of the last failure
   Stamp submitted_at = {};
   Stamp started_at = {};
   Stamp ended_at = {};
-  Stamp resume_at = {};  // the end of the pause after a failure
+  Stamp resume_at = {};  // the end of the backoff after a failure
   static void fields(auto& self, auto& io) {
     io("state", self.state);
     io("attempt", self.attempt);
@@ -176,7 +177,7 @@ struct Course {
 };
 
 struct Submitted {
-  bool created = false;  // false: this very job was there already
+  bool created = false;  // false if an identical job already existed
   static void fields(auto& self, auto& io) { io("created", self.created); }
   bool operator==(const Submitted&) const = default;
 };
@@ -209,13 +210,15 @@ struct Saved {
   bool operator==(const Saved&) const = default;
 };
 
-// A complete checkpoint. It contains the state, or the place where the state is.
+// A complete checkpoint. It contains either the state or the location (`place`) of a file with the
+// state.
 struct Checkpoint {
   static constexpr Rule kOwner = {.internal = true};
   uint64_t number = 0;  // 0: there is none
   std::string_view place = {};
   std::string_view state = {};
-  // The job whose workers wrote the file and delete it; empty: the job that has this checkpoint.
+  // The job whose workers wrote the file and will delete it. Empty if that is the job that has this
+  // checkpoint.
   std::string_view owner = {};
   static void fields(auto& self, auto& io) {
     io("number", self.number);
@@ -229,14 +232,14 @@ struct Checkpoint {
 // A job that a worker has to run.
 struct Assignment {
   std::string_view job = {};
-  Token token = {};  // the index of the entry that gave it: a later attempt has a larger one
+  Token token = {};  // log index of the assignment; larger for later attempts
   uint64_t attempt = 0;
   std::string_view script = {};
   Duration interval = {};
   uint64_t parallel = 1;
   std::string_view runner = {};
   Checkpoint checkpoint = {};
-  Stamp submitted_at = {};  // tells this job from earlier ones of its name
+  Stamp submitted_at = {};  // distinguishes jobs that had the same name
   static void fields(auto& self, auto& io) {
     io("job", self.job);
     io("token", self.token);
@@ -258,7 +261,7 @@ struct Taken {
 };
 
 struct Completed {
-  std::vector<std::string_view> keep = {};  // places that are still needed; others may be deleted
+  std::vector<std::string_view> keep = {};  // files that are still needed; others may be deleted
   static void fields(auto& self, auto& io) { io("keep", self.keep); }
   bool operator==(const Completed&) const = default;
 };
@@ -269,8 +272,8 @@ struct Left {
   bool operator==(const Left&) const = default;
 };
 
-// The jobs that a worker should be running. It must stop all others, and return those that it does
-// not have.
+// The result of a heartbeat: the jobs that the worker should be running. The worker must stop all
+// other jobs, and return any listed job that it is not running.
 struct Beaten {
   struct Job {
     std::string_view name = {};
@@ -338,7 +341,7 @@ struct WorkerPage {
     std::string_view name = {};
     std::string_view pool = {};
     uint64_t slots = 0;
-    uint64_t jobs = 0;  // that it has
+    uint64_t jobs = 0;  // number of jobs that it runs
     Stamp joined_at = {};
     static void fields(auto& self, auto& io) {
       io("name", self.name);
@@ -354,7 +357,7 @@ struct WorkerPage {
   bool operator==(const WorkerPage&) const = default;
 };
 
-// Counts events of the group since it was created. Stored in the table in this form.
+// Event counters since the group was created. They are stored in this form.
 struct Totals {
   static constexpr Rule kCheckpoints = {
       .text = "Checkpoints completed.", .metric = "checkpoints", .counter = true};
@@ -401,7 +404,8 @@ struct Usage {
   bool operator==(const Usage&) const = default;
 };
 
-// The bytes of an answer contain its position here, so alternatives may only be added at the end.
+// The encoding of a result contains its index in this variant, so new alternatives must be
+// appended.
 using Answer = std::variant<Status, Submitted, Ended, Removed, Saved, Taken, Completed, Left, Ran,
                             JobDetails, JobPage, WorkerPage, Beaten, Usage, Rescaled, Checkpoint>;
 

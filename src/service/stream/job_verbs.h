@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs for users: submit a job, watch its state, end it.
+// The verbs with which users submit, inspect and end jobs.
 #pragma once
 
 #include <cstdint>
@@ -33,11 +33,12 @@ inline constexpr Rule kParallel = {.min = 1,
                                    .text = "How many threads read the sources of the job (1).",
                                    .example = "4"};
 
-// The name of a finished job may be used again: the new job begins from the start, unless `from`
-// says otherwise.
+// The name of a job that has ended may be reused. The new job starts with empty state unless `from`
+// is set.
 //
-// A script can do whatever the workers of the pool can do (docs/guide/streams.md), so it needs the
-// right to write to the pool. It sees the rows in the state of `from`.
+// A script can do anything that the workers of the pool can do (docs/guide/streams.md), so
+// submitting requires the right to write to the pool. It also requires the right to read `from`,
+// because the script sees the rows in that job's state.
 struct Submit {
   using Answer = Submitted;
   static constexpr bool kMayGrow = true;
@@ -174,7 +175,8 @@ struct Remove {
   bool operator==(const Remove&) const = default;
 };
 
-// This also works while the job runs: a savepoint is the newest complete checkpoint, which is kept.
+// A savepoint is a retained copy of the newest complete checkpoint. It can be taken while the job
+// runs.
 struct Savepoint {
   using Answer = Saved;
   static constexpr Verb kVerb = {.name = "savepoint",
@@ -211,7 +213,7 @@ struct Info {
   bool operator==(const Info&) const = default;
 };
 
-// Returns the state with which a job would begin, for tools that examine it.
+// Returns the newest checkpoint or a savepoint of a job, for tools that inspect its state.
 struct GetState {
   using Answer = Checkpoint;
   static constexpr Verb kVerb = {.name = "state",

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-// The bytes of the records in the machine's table.
+// The encoding of the records in the stream machine's table.
 //
 //   totals        0                                        -> Totals
 //   job           1, pool bytes, name                      -> JobRecord
-//   what it runs  2, pool bytes, name                      -> Spec
+//   specification 2, pool bytes, name                      -> Spec
 //   checkpoint    3, pool bytes, name                      -> Checkpoint
 //   savepoint     4, pool bytes, name bytes, number u64 big-endian -> Checkpoint
 //   worker        5, pool bytes, name                      -> WorkerRecord
 //   report        6, pool bytes, name of the job           -> Report
 //
-// The record of a job changes with each checkpoint, so its long and constant parts are in a record
-// of their own.
+// The job record changes with each checkpoint, so the large, constant parts of a job are in a
+// separate record, the Spec.
 #pragma once
 
 #include <cstdint>
@@ -47,16 +47,16 @@ struct Address {
 struct KeyParts {
   Kind kind = Kind::kTotals;
   Address address = {};
-  uint64_t number = 0;  // of a savepoint
+  uint64_t number = 0;  // set only for a savepoint
 };
-// Returns false if no State wrote the key.
+// Returns false if the key is malformed.
 [[nodiscard]] bool parse_key(std::string_view key, KeyParts& parts);
 
 struct JobRecord {
   Course course = {};
   Progress progress = {};
-  uint64_t turn = 0;           // the smallest is next: the entry since which it waits, or less
-  uint64_t interruptions = 0;  // by the loss of its worker, since its last checkpoint
+  uint64_t turn = 0;           // queue position, smallest first; usually a log index
+  uint64_t interruptions = 0;  // workers lost since the last checkpoint
   static void fields(auto& self, auto& io) {
     io("course", self.course);
     io("progress", self.progress);
@@ -72,7 +72,7 @@ struct Spec {
   uint64_t parallel = 1;
   std::string_view runner = {};
   std::string_view script = {};
-  std::string_view from = {};  // the job with whose state it began, and which savepoint of it
+  std::string_view from = {};  // the job and savepoint that provided the initial state
   uint64_t savepoint = 0;
   static void fields(auto& self, auto& io) {
     io("interval", self.interval);
@@ -89,7 +89,7 @@ struct Spec {
 struct WorkerRecord {
   uint64_t slots = 0;
   Duration lease = {};
-  Stamp lease_end = {};  // unless the leader hears of it
+  Stamp lease_end = {};  // heartbeats extend the lease beyond this
   Stamp joined_at = {};
   static void fields(auto& self, auto& io) {
     io("slots", self.slots);

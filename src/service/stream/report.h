@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Report: how the parts of a running job do, for people who look for its bottleneck, and the
-// checkpoints that it has completed lately.
+// Report: per-operator and per-partition metrics of a running job, and its recent checkpoints.
+// Users read it to find the bottleneck of a job.
 #pragma once
 
 #include <cstdint>
@@ -22,11 +22,11 @@ struct Report {
     static constexpr Rule kHotKey = {.max = limits::kStreamMetricBytesMax, .omit_default = true};
     static constexpr Rule kIfAny = {.omit_default = true};
     std::string_view name = {};
-    std::vector<uint64_t> inputs = {};  // places of the steps that give it rows
+    std::vector<uint64_t> inputs = {};  // indexes of the upstream steps
     uint64_t rows_per_second = 0;
     std::vector<uint64_t> busy = {};  // percent of the time, by thread
-    std::string_view hot_key = {};    // of a step that groups: the one with most rows lately
-    uint64_t hot_share = 0;           // percent of the rows
+    std::string_view hot_key = {};    // for a grouping step, the recently most frequent key
+    uint64_t hot_share = 0;           // percent of the rows that have that key
     static void fields(auto& self, auto& io) {
       io("name", self.name, kPartName);
       io("inputs", self.inputs, kList);
@@ -54,9 +54,9 @@ struct Report {
     static constexpr Rule kTook = {.omit_default = true};
     uint64_t number = 0;
     Stamp at = {};
-    Duration took = {};  // zero: not known yet, since the next one reports it
+    Duration took = {};  // zero until the next checkpoint reports it
     uint64_t bytes = 0;
-    bool is_whole = false;  // false: it holds only what has changed since earlier ones
+    bool is_whole = false;  // false for an incremental checkpoint
     static void fields(auto& self, auto& io) {
       io("number", self.number);
       io("at", self.at, kAt);
@@ -68,7 +68,7 @@ struct Report {
   };
 
   std::vector<Step> steps = {};
-  std::vector<Partition> partitions = {};   // the one that is furthest behind first
+  std::vector<Partition> partitions = {};   // the slowest first
   std::vector<Completed> checkpoints = {};  // the newest last
   static void fields(auto& self, auto& io) {
     io("steps", self.steps);

@@ -10,12 +10,13 @@
 namespace quorate::service::stream {
 namespace {
 
-// The pause doubles with each consecutive failure.
+// The backoff doubles with each consecutive failure.
 constexpr Duration kFirstPause = Duration::millis(250);
 constexpr uint64_t kDoublingsMax = 8;  // 64 s
-// So often in a row a job may lose its worker before it waits as if it had failed.
+// A job may lose its worker this many times between checkpoints before it backs off as after a
+// failure.
 constexpr uint64_t kInterruptionsFree = 2;
-// How soon a job finds out that there is room again in its sinks.
+// The retry interval for a job whose sink is full.
 constexpr Duration kPauseWhileFull = Duration::seconds(5);
 // A job that ran for so long counts as healthy, so its failures are counted from zero again.
 constexpr Duration kRanWell = Duration::seconds(60);
@@ -34,7 +35,7 @@ Stamp event_stamp(uint64_t micros) {
   return Stamp::from_micros(static_cast<int64_t>(std::min<uint64_t>(micros, INT64_MAX)));
 }
 
-// A wrong figure is no reason to refuse the checkpoint that it comes with.
+// Clamps invalid metrics, which are no reason to reject the checkpoint that they come with.
 std::vector<Report::Step> plausible(std::vector<Report::Step> steps) {
   for (Report::Step& step : steps) {
     std::erase_if(step.inputs, [&steps](uint64_t input) { return input >= steps.size(); });
@@ -76,6 +77,7 @@ Status State::find_running(const V& command, JobRecord& job) const {
                       "the job was given to another worker since, or it has ended");
 }
 
+// Adds the job to the derived index for its state (held_, waiting_ or due_), or removes it.
 void State::index(std::string_view key, const JobRecord& job, bool add) {
   KeyParts parts;
   const bool is_key = parse_key(key, parts);
@@ -98,8 +100,10 @@ void State::index(std::string_view key, const JobRecord& job, bool add) {
   } else if (job.course.state == JobState::kWaiting && job.course.resume_at == Stamp()) {
     change(waiting_, std::string(address.pool), std::pair(job.turn, std::string(address.name)));
     wake_count_ += add ? 1 : 0;
+  } else if (job.course.state == JobState::kWaiting && add) {
+    due_.add(job.course.resume_at, key);
   } else if (job.course.state == JobState::kWaiting) {
-    add ? due_.add(job.course.resume_at, key) : due_.remove(job.course.resume_at, key);
+    due_.remove(job.course.resume_at, key);
   }
 }
 
@@ -112,6 +116,7 @@ void State::save(const Address& address, const JobRecord& job) {
     ++jobs_;
   }
   table_.put(key, bytes);
+  // Parsed from the copy, because put() may have invalidated the views in `job`.
   index(key, parsed<JobRecord>(bytes), true);
 }
 
@@ -204,6 +209,7 @@ Status State::begin_with(const Submit& command, const Address& job, JobRecord& r
     // The other job deletes this file when it has a newer one.
     return Status(Code::kPreconditionFailed, "make a savepoint of that job, and name it");
   }
+  // The file stays with the job that wrote it, which must keep it while this job needs it.
   if (!checkpoint.place.empty()) {
     const std::string_view owner = checkpoint.owner.empty() ? command.from : checkpoint.owner;
     checkpoint.owner = owner == command.job ? std::string_view() : owner;
@@ -245,11 +251,13 @@ Answer State::run(const Rescale& command, const ApplyContext& context) {
   Spec spec;
   (void)find(Kind::kSpec, address, spec);
   if (spec.parallel == command.parallel) {
-    return Rescaled{command.parallel};  // also if this is sent again
+    return Rescaled{command.parallel};  // also the result of a retry
   }
   spec.parallel = command.parallel;
   table_.put(key_of(Kind::kSpec, address), encoded(spec));
-  (void)find(Kind::kJob, address, job);  // its views ended with that change
+  (void)find(Kind::kJob, address, job);  // put() invalidated its views
+  // Requeueing revokes the token. The worker stops the job at its next heartbeat, and the next
+  // attempt uses the new number of threads.
   if (job.course.state == JobState::kRunning) {
     wait_in_front(command.pool, job, context);
     save(address, job);
@@ -347,6 +355,7 @@ Answer State::run(const Take& command, const ApplyContext& context) {
   Assignment given{.token = job.course.token,
                    .attempt = job.course.attempt,
                    .submitted_at = job.course.submitted_at};
+  // The name in the result must point into the table, because `name` is a local copy.
   KeyParts parts;
   (void)parse_key(table_.at_or_after(key_of(Kind::kSpec, address)).key(), parts);
   given.job = parts.address.name;
@@ -368,7 +377,7 @@ Answer State::run(const Complete& command, const ApplyContext& context) {
   RETURN_IF_ERROR(find_running(command, job));
   Progress& progress = job.progress;
   if (command.number == progress.checkpoint) {
-    return Completed{needed_places(address)};  // sent again: the response was lost
+    return Completed{needed_places(address)};  // a retry after a lost response
   }
   if (command.number != progress.checkpoint + 1 && !MUTANT(stream_skips_checkpoints)) {
     return Status(Code::kPreconditionFailed,
@@ -406,6 +415,7 @@ void State::save_report(const Address& job, const Complete& command, Stamp at) {
   Report report;
   (void)find(Kind::kReport, job, report);
   auto& checkpoints = report.checkpoints;
+  // A worker knows how long a checkpoint took only afterwards, and reports it with the next one.
   if (!checkpoints.empty()) {
     checkpoints.back().took = command.load.checkpoint_time;
   }
@@ -438,7 +448,7 @@ Duration State::pause_after(uint64_t failures) {
   return kFirstPause * (int64_t{1} << std::min(failures - 1, kDoublingsMax));
 }
 
-// The job has done nothing wrong, so it does not lose its slot to a job that waits.
+// The job is not at fault, so it does not lose its slot to a job that was waiting.
 void State::wait_in_front(std::string_view pool, JobRecord& job,
                           const ApplyContext& context) const {
   wait_again(job, context, {});
@@ -447,9 +457,9 @@ void State::wait_in_front(std::string_view pool, JobRecord& job,
   }
 }
 
-// The worker of the job is lost, or does not have it. Usually the job has not caused that. But if
-// it happens again and again before the job completes a checkpoint, the job may bring down its
-// workers, and with them all their jobs.
+// Requeues a job whose worker was lost or has returned it. Usually the job is not the cause. But if
+// this happens repeatedly without a checkpoint in between, the job may be crashing its workers, and
+// their other jobs with them, so it backs off.
 void State::interrupt(std::string_view pool, JobRecord& job, const ApplyContext& context) const {
   ++job.interruptions;
   if (job.interruptions <= kInterruptionsFree) {
@@ -511,7 +521,7 @@ Answer State::run(const Leave& command, const ApplyContext& context) {
   return Left{remove_worker(address, context, false)};
 }
 
-// Other workers continue its jobs.
+// Unregisters the worker and requeues its jobs. Returns the number of jobs.
 uint64_t State::remove_worker(const Address& address, const ApplyContext& context, bool is_lost) {
   const std::string pool(address.pool);
   const std::string key = key_of(Kind::kWorker, address);
@@ -520,12 +530,16 @@ uint64_t State::remove_worker(const Address& address, const ApplyContext& contex
   due_.remove(parsed<WorkerRecord>(*table_.find(key)).lease_end, key);
   table_.erase(key);
   --workers_;
-  // Each goes in front of those before, so this order leaves them in the order of their names.
+  // Each job is put at the front of the queue, so the reverse order leaves them sorted by name.
   for (auto name = jobs.rbegin(); name != jobs.rend(); ++name) {
     const Address at{pool, *name};
     JobRecord job;
     (void)find(Kind::kJob, at, job);
-    is_lost ? interrupt(pool, job, context) : wait_in_front(pool, job, context);
+    if (is_lost) {
+      interrupt(pool, job, context);
+    } else {
+      wait_in_front(pool, job, context);
+    }
     if (MUTANT(stream_loses_jobs)) {
       job.course.resume_at = context.at + Duration::seconds(3'600);
     }
@@ -534,7 +548,7 @@ uint64_t State::remove_worker(const Address& address, const ApplyContext& contex
   return jobs.size();
 }
 
-// ---- time ---------------------------------------------------------------------------------------
+// ---- timers -------------------------------------------------------------------------------------
 
 Answer State::run(const RunDue& command, const ApplyContext& context) {
   const Stamp through = std::min(command.through, context.at);
@@ -555,6 +569,7 @@ Answer State::run(const RunDue& command, const ApplyContext& context) {
     }
     WorkerRecord worker;
     (void)find(Kind::kWorker, parts.address, worker);
+    // Heartbeats are not logged, so the command lists the workers that the leader has heard from.
     const std::optional<Stamp> lease_end = renewed.end_of(key, worker.lease, context.at);
     if (lease_end.has_value() && !MUTANT(stream_ignores_heartbeats)) {
       worker.lease_end = *lease_end;
@@ -582,6 +597,7 @@ DueStep State::due_step(Stamp now, const Heard& heard) const {
   return step_beside_workers<Command>(due_, RunDue{.through = now}, kService, heard, lease_of);
 }
 
+// Returns the state files that the job's checkpoint and savepoints refer to.
 std::vector<std::string_view> State::needed_places(const Address& job) const {
   std::vector<std::string_view> places;
   const auto add = [&places](std::string_view record) {
@@ -600,8 +616,8 @@ std::vector<std::string_view> State::needed_places(const Address& job) const {
   return places;
 }
 
-// A job that was submitted with the state of another one needs the file of that until it has a
-// checkpoint of its own, and as long as it has a savepoint from before.
+// A job that was submitted with the state of another job needs that job's file until it has its own
+// checkpoint, and for as long as it keeps a savepoint from before then.
 Status State::check_unused(const Address& owner, std::string_view place) const {
   for (const Kind kind : {Kind::kCheckpoint, Kind::kSavepoint}) {
     const std::string prefix = key_of(kind, {owner.pool, {}});
@@ -625,7 +641,7 @@ Status State::check_unused(const Address& owner, std::string_view place) const {
   return Status::success();
 }
 
-// The queries of the stream machine, its image and its invariants.
+// ---- queries ------------------------------------------------------------------------------------
 
 Answer State::query(const Query& query, Stamp) const {
   return std::visit([this](const auto& fields) { return answer(fields); }, query);
@@ -762,7 +778,7 @@ void State::subjects(const Query& query, std::vector<std::string>& out) const {
 
 bool State::has_subject(std::string_view subject) const { return table_.find(subject).has_value(); }
 
-// ---- the image, which is that of the table ------------------------------------------------------
+// ---- snapshots and invariants -------------------------------------------------------------------
 
 void State::restore_begin() {
   table_.restore_begin();
@@ -845,7 +861,7 @@ void State::check_invariants() const {
                held_.at(worker).contains(std::string(parts.address.name)));
       } else if (course.state == JobState::kWaiting) {
         const bool rests = course.resume_at != Stamp();
-        rests ? ++pauses : ++waiting;
+        ++(rests ? pauses : waiting);
         ASSERT(!rests || due_.contains(course.resume_at, at.key()));
       }
       const auto checkpoint = table_.find(key_of(Kind::kCheckpoint, parts.address));

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// State: the machine of the jobs of one group.
+// State: the replicated state machine for the stream jobs of one group.
 //
-// All of it stands in a Table (record.h). Beside that stands what follows from the records: which
-// jobs wait in which order, which worker has which jobs, and when what is due.
+// All persistent state is in a Table (record.h). The queue of waiting jobs, the jobs of each worker
+// and the timers are derived from it. Invariants:
 //
-//   1. A job has one attempt at a time; what another token says about it is refused.
-//   2. Checkpoints of a job are numbered without a gap, and an attempt begins with the newest one.
-//   3. A running job has a worker that is registered.
-//   4. due_ holds exactly the ends of the leases of workers, and of the pauses after failures.
+//   1. A job has one attempt at a time. Commands with the token of another attempt are rejected.
+//   2. Checkpoints of a job are numbered without gaps, and an attempt starts from the newest one.
+//   3. The worker of a running job is registered.
+//   4. due_ contains exactly the ends of worker leases and of backoffs after failures.
 #pragma once
 
 #include <cstdint>
@@ -38,12 +38,12 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   static constexpr ServiceName kName = {"stream", "jobs", "Streams",
                                         "run SQL over events as they arrive", "streams"};
   using Stats = stream::Stats;
-  // All of a pool is in one group.
+  // All jobs and workers of a pool are in one group.
   [[nodiscard]] static std::string_view home_of(const auto& verb) { return verb.pool; }
 
   struct Options {
     uint64_t hash_seed = 0;                        // of the table; see Table
-    uint64_t bytes_max = limits::kStreamBytesMax;  // the same at all replicas
+    uint64_t bytes_max = limits::kStreamBytesMax;  // must be equal on all replicas
   };
   State() : State(Options{}) {}
   explicit State(const Options& options)
@@ -53,9 +53,10 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
   // REQUIRES: the query passed check(). The answer's views are valid until the next apply().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
-  // How many jobs of the pool wait for a worker.
+  // Returns the number of jobs of the pool that wait for a worker.
   [[nodiscard]] uint64_t ready(std::string_view pool) const;
-  // Grows when a job begins to wait for a worker. Of this process alone; not state.
+  // A counter that increases when a job starts to wait for a worker. It is local to this process
+  // and not replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
 
   [[nodiscard]] Stamp next_due() const { return due_.next(); }
@@ -94,32 +95,32 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Answer answer(const Stats& query) const;
   Answer answer(const GetState& query) const;
 
-  // The record of this kind; its views are valid until the next change.
+  // Reads a record; returns false if there is none. Its views are valid until the table changes.
   template <class Record>
   [[nodiscard]] bool find(Kind kind, const Address& address, Record& record) const;
-  // The job whose running attempt this is; lease_lost if there is none. Commands of one entry have
-  // one index, so the token alone may not tell two attempts apart.
+  // Reads the job if the command belongs to its running attempt; otherwise returns lease_lost. The
+  // worker is compared as well, because commands in the same log entry get the same token.
   template <class V>
   [[nodiscard]] Status find_running(const V& command, JobRecord& job) const;
-  // Replaces the record, and what follows from it. The views of `job` may be of the old one.
+  // Writes the record and updates the derived indexes. `job` may contain views into the old record.
   void save(const Address& address, const JobRecord& job);
   void save(const Address& address, const WorkerRecord& worker);
   void index(std::string_view key, const JobRecord& job, bool add);
 
-  // Fails if the machine would hold too much with so many bytes more, and without these records.
+  // Fails if adding `bytes` and removing the records `replaced` would exceed the size limit.
   [[nodiscard]] Status check_room(uint64_t bytes,
                                   std::initializer_list<std::string> replaced = {}) const;
   [[nodiscard]] Status begin_with(const Submit& command, const Address& job, JobRecord& record);
   [[nodiscard]] std::vector<std::string_view> needed_places(const Address& job) const;
   void save_report(const Address& job, const Complete& command, Stamp at);
-  // Fails if another job of the pool may begin with the file of `owner` at this place.
+  // Fails if another job of the pool still depends on the state file that `owner` wrote at `place`.
   [[nodiscard]] Status check_unused(const Address& owner, std::string_view place) const;
-  // The job waits for a worker again, after a pause.
+  // Puts the job at the back of the queue once `pause` has passed.
   static void wait_again(JobRecord& job, const ApplyContext& context, Duration pause);
-  // The job is the next of its pool that gets a worker.
+  // Puts the job at the front of its pool's queue.
   void wait_in_front(std::string_view pool, JobRecord& job, const ApplyContext& context) const;
   void interrupt(std::string_view pool, JobRecord& job, const ApplyContext& context) const;
-  // How long a job waits that has failed so often in a row.
+  // Returns the backoff after this number of consecutive failures.
   [[nodiscard]] static Duration pause_after(uint64_t failures);
   uint64_t remove_worker(const Address& address, const ApplyContext& context, bool is_lost);
   template <class Change>
@@ -129,12 +130,12 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
   Table table_;
   uint64_t bytes_max_;
-  Due due_;  // derived, as all below; items are keys of table_
+  Due due_;  // derived, like all below; its items are keys of table_
   size_t jobs_ = 0;
   size_t workers_ = 0;
-  // For each pool: turn and name.
+  // The waiting jobs of each pool, as pairs of JobRecord::turn and name.
   std::map<std::string, std::set<std::pair<uint64_t, std::string>>, std::less<>> waiting_;
-  // For each worker's key: names of jobs.
+  // The names of the running jobs, by the table key of their worker.
   std::map<std::string, std::set<std::string>, std::less<>> held_;
   uint64_t wake_count_ = 0;
 };

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs of the stream service. The position of a verb is in its bytes: alternatives are only
-// ever added at the end.
+// The verbs of the stream service. The encoding of a verb contains its index in the variant, so new
+// alternatives must be appended.
 #pragma once
 
 #include <variant>

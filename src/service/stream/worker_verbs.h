@@ -2,9 +2,9 @@
 // The verbs of workers, which are processes that run jobs. A worker does three things in parallel:
 //
 //   take      waits for a job while it has a free slot
-//   beat      several times in each lease: the answer names what it should be running
-//   complete  says that a checkpoint is complete. This entry in the log is the commit: from then on
-//             a restart begins there, and the worker puts out the rows that the checkpoint holds
+//   beat      a heartbeat, several times per lease; the response lists the jobs it should run
+//   complete  commits a checkpoint. Once this entry is in the log, a restart begins from that
+//             checkpoint, and the worker emits the output rows that the checkpoint contains
 //
 // A worker that sends no heartbeat for its lease is lost, and others continue its jobs. Its later
 // requests about them are refused, because the new attempts have new tokens.
@@ -66,7 +66,8 @@ struct Take {
   bool operator==(const Take&) const = default;
 };
 
-// Safe to repeat. lease_lost if the job was given to another worker, or has ended.
+// Commits a checkpoint. It is idempotent, and fails with lease_lost if the job was reassigned or
+// has ended.
 struct Complete {
   using Answer = Completed;
   static constexpr Verb kVerb = {
@@ -145,8 +146,8 @@ struct Complete {
     io("partitions", self.partitions, kPartitions);
     io("changes", self.changes, kChanges);
   }
-  // The size of the names and numbers that the machine keeps beside the state. A percentage takes
-  // one byte there, the place of a step up to two, and any other number up to ten.
+  // The size of the metrics that the machine stores in addition to the state. A percentage takes
+  // one byte, a step index up to two, and any other number up to ten.
   [[nodiscard]] size_t report_bytes() const {
     size_t size = load.slowest.size();
     for (const SourceRows& source : load.sources) {
@@ -213,7 +214,7 @@ inline End Take::undo(const Taken& answer) const {
           .outcome = Outcome::kReturned};
 }
 
-// Other workers continue its jobs at once.
+// Unregisters a worker. Other workers take over its jobs at once.
 struct Leave {
   using Answer = Left;
   static constexpr Verb kVerb = {.name = "leave",
@@ -230,8 +231,8 @@ struct Leave {
   bool operator==(const Leave&) const = default;
 };
 
-// A query that is in no log and that only the leader answers: it remembers in memory that the
-// worker is alive. not_found: the worker was lost, and has no jobs any more.
+// A heartbeat. It is not logged; the leader records in memory that the worker is alive. not_found
+// means that the worker has expired and lost its jobs.
 struct Beat {
   using Answer = Beaten;
   static constexpr bool kIsHeartbeat = true;
@@ -249,7 +250,7 @@ struct Beat {
   bool operator==(const Beat&) const = default;
 };
 
-// Does the work that is due by `through`. The leader proposes it.
+// Processes the leases and backoffs that are due at or before `through`. The leader proposes it.
 struct RunDue {
   using Answer = Ran;
   Stamp through = {};
