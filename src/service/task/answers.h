@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// The answers of the task service. Their encoding and their JSON are derived from fields()
-// (verb/rules.h).
+// The results of the task service's commands and queries. Their encoding and their JSON form are
+// derived from fields() (verb/rules.h).
 //
-// Inside the machine, the views of an answer point into it; after decoding, into the given bytes.
+// The string views of a result point into the state machine or, after decoding, into the encoded
+// bytes.
 #pragma once
 
 #include <cstdint>
@@ -21,12 +22,12 @@
 
 namespace quorate::service::task {
 
-// The answers to workers, and the results that they report.
+// ---- responses to workers, and the results that workers report
 
 inline constexpr Rule kShownIfSet = {.omit_default = true};
 inline constexpr Rule kNeedName = {.min = 1, .max = limits::kNameBytesMax};
 
-// {"name": "gpu", "count": 2}
+// A number of units of a named resource, such as {"name": "gpu", "count": 2}.
 struct Slots {
   static constexpr Rule kCount = {.min = 1, .max = 1'000'000'000, .example = "1"};
   std::string_view name = {};
@@ -39,7 +40,7 @@ struct Slots {
 };
 
 struct Registered {
-  Sequence instance = {};  // to be named in take and beat
+  Sequence instance = {};  // the worker passes this to take and beat
   static void fields(auto& self, auto& io) { io("instance", self.instance); }
   bool operator==(const Registered&) const = default;
 };
@@ -64,7 +65,7 @@ struct Lease {
 // the other in one process.
 struct Taken {
   struct Run {
-    RunNumber run = {};  // the first number of an attempt's word
+    RunNumber run = {};  // matches Attempt::run
     std::string_view name = {};
     std::string_view shared = {};
     static void fields(auto& self, auto& io) {
@@ -75,7 +76,7 @@ struct Taken {
     bool operator==(const Run&) const = default;
   };
   std::vector<Lease> tasks = {};
-  std::vector<Run> runs = {};  // of these tasks, each once
+  std::vector<Run> runs = {};  // the distinct runs of these tasks
   Sequence last = {};          // number of the worker's newest lease, if it has Take::push
   static void fields(auto& self, auto& io) {
     io("tasks", self.tasks);
@@ -91,7 +92,7 @@ struct Returned {
   bool operator==(const Returned&) const = default;
 };
 
-// How an attempt ended: in Report, and in what is shown of a task.
+// The outcome of an attempt, as a worker reports it and as queries show it.
 struct TaskResult {
   static constexpr Rule kAttempt = {.text = "The attempt, as take returned it.",
                                     .example = R"("3-17-4711")",
@@ -170,7 +171,7 @@ struct Drained {
 };
 
 struct Left {
-  uint64_t running = 0;  // tasks that it had
+  uint64_t running = 0;  // number of tasks that the worker still had
   static void fields(auto& self, auto& io) { io("running", self.running); }
   bool operator==(const Left&) const = default;
 };
@@ -185,7 +186,7 @@ struct Beaten {
   bool operator==(const Beaten&) const = default;
 };
 
-// The data of runs and their tasks in answers.
+// ---- results about runs and their tasks
 
 // The number of tasks by state and verdict, of a run or of a whole group.
 struct Counts {
@@ -216,13 +217,13 @@ struct Counts {
   uint64_t blocked = 0;
   uint64_t waiting = 0;
   uint64_t running = 0;
-  uint64_t passed = 0;  // with expected failures and unexpected passes
+  uint64_t passed = 0;  // includes expected failures and unexpected passes
   uint64_t skipped = 0;
   uint64_t failed = 0;
   uint64_t lost = 0;
   uint64_t cancelled = 0;
   uint64_t not_run = 0;
-  uint64_t flaky = 0;  // of those that passed
+  uint64_t flaky = 0;  // the part of `passed` that needed a retry
   uint64_t attempts = 0;
   uint64_t attempts_lost = 0;
   uint64_t superseded = 0;
@@ -248,7 +249,7 @@ struct Counts {
   bool operator==(const Counts&) const = default;
 };
 
-// Text that a query composes. All other texts of answers are views of the machine.
+// A string that a query composes and therefore owns. All other strings in results are views.
 struct Sentence {
   std::string text = {};
   [[nodiscard]] static Result<Sentence> parse(std::string_view text) {
@@ -259,7 +260,7 @@ struct Sentence {
 };
 [[nodiscard]] inline std::string text_of(const Sentence& sentence) { return sentence.text; }
 
-// Tasks of a run that wait for the same reason.
+// The tasks of a run that are waiting for the same reason.
 struct Holdup {
   static constexpr Rule kStuck = {
       .text = "No worker of the pool could run them, however long they wait."};
@@ -275,7 +276,7 @@ struct Holdup {
 };
 
 inline constexpr Rule kCreated = {.age = "age"};
-inline constexpr Rule kWhenEnded = {.omit_default = true};  // of a stamp that is not set yet
+inline constexpr Rule kWhenEnded = {.omit_default = true};  // omits a time that is not set yet
 struct RunView {
   std::string_view name = {};
   std::string_view pool = {};
@@ -287,11 +288,11 @@ struct RunView {
   uint64_t weight = 0;
   uint64_t tasks = 0;
   Counts counts = {};
-  Duration expected_left = {};  // the work that is left, as far as durations are known
+  Duration expected_left = {};  // sum of the known durations of the unfinished tasks
   Stamp created_at = {};
   Stamp ended_at = {};
   std::vector<std::string_view> unfit = {};  // workers that cannot run it: "build-4: no /src"
-  std::vector<Holdup> waits = {};            // those that are stuck come first
+  std::vector<Holdup> waits = {};            // stuck tasks first
   static void fields(auto& self, auto& io) {
     io("name", self.name);
     io("pool", self.pool);
@@ -326,7 +327,7 @@ struct Ended {
 
 struct RunPage {
   std::vector<RunView> runs = {};
-  bool more = false;  // go on after the last of them
+  bool more = false;  // true if more runs follow the last one in this page
   static void fields(auto& self, auto& io) {
     io("runs", self.runs);
     io("more", self.more);
@@ -334,7 +335,7 @@ struct RunPage {
   bool operator==(const RunPage&) const = default;
 };
 
-// An attempt that does not count: it failed and was repeated, or its result came too late.
+// An attempt that does not count, because it was retried or its result came too late.
 struct AttemptView {
   TaskResult result = {};
   bool superseded = false;
@@ -360,17 +361,17 @@ struct TaskView {
   bool flaky = false;
   uint64_t tries = 0;
   Sequence sequence = {};
-  std::string_view worker = {};   // of the newest attempt
-  std::string_view address = {};  // of that worker, while it is there: for the whole output
+  std::string_view worker = {};   // the worker of the newest attempt
+  std::string_view address = {};  // where that worker serves the full output, if it is registered
   Stamp started_at = {};          // when the newest attempt was leased
   // The result of the newest attempt; for a finished task, the one that counts. Output and value
   // are only included on request.
   TaskResult result = {};
-  std::vector<AttemptView> others = {};  // only if asked for
+  std::vector<AttemptView> others = {};  // earlier attempts; only on request
   std::string_view arguments = {};
-  std::string_view payload = {};  // only if asked for
+  std::string_view payload = {};  // only on request
   Sentence why = {};
-  Stamp retry_at = {};  // the end of the pause before its next attempt
+  Stamp retry_at = {};  // the end of the backoff before the next attempt
   static void fields(auto& self, auto& io) {
     io("task", self.task);
     io("name", self.name);
@@ -409,7 +410,7 @@ struct TaskPage {
 // Tasks in the order in which they last changed.
 struct EventPage {
   std::vector<TaskView> tasks = {};
-  bool ended = false;  // the run has, and these are the last events
+  bool ended = false;  // the run has ended, and these are its last events
   static void fields(auto& self, auto& io) {
     io("tasks", self.tasks);
     io("ended", self.ended);
@@ -421,7 +422,7 @@ struct Submitted {
   static constexpr Rule kFirst = {.text = "The place of the first of these tasks in the run."};
   uint64_t first = 0;
   uint64_t added = 0;
-  uint64_t known = 0;  // their places were taken: they had been added before
+  uint64_t known = 0;  // tasks that were skipped because their positions were already taken
   static void fields(auto& self, auto& io) {
     io("first", self.first, kFirst);
     io("added", self.added);
@@ -468,8 +469,8 @@ struct WorkerView {
   std::string_view address = {};
   bool draining = false;
   uint64_t running = 0;
-  uint64_t done = 0;    // results that it reported ...
-  uint64_t failed = 0;  // ... and of these, failures: many more than others have hint at a fault
+  uint64_t done = 0;    // number of results reported
+  uint64_t failed = 0;  // failures among them; an unusually high rate suggests a bad machine
   Stamp registered_at = {};
   static void fields(auto& self, auto& io) {
     io("name", self.name);
@@ -501,12 +502,12 @@ struct WorkerPage {
   bool operator==(const WorkerPage&) const = default;
 };
 
-// The proof that a verdict counts: the attempt was the newest one when the log entry `counted`
-// contained its result, and no later entry has changed it.
+// The evidence for the verdict of a task: the attempt was the newest one when the log entry
+// `counted` recorded its result, and no later entry has changed it.
 struct Proof {
   TaskNumber task = {};
   Verdict verdict = Verdict::kNone;
-  Sequence token = {};    // the log entry that leased the attempt; none: it ended without one
+  Sequence token = {};    // the log entry that leased the attempt; none if there was no attempt
   Sequence counted = {};  // the log entry with the verdict
   uint64_t tries = 0;
   uint64_t superseded = 0;  // late results, which do not count
@@ -524,7 +525,7 @@ struct Proof {
 struct ProofPage {
   RunState state = RunState::kOpen;
   uint64_t submitted = 0;  // tasks of the run
-  uint64_t ended = 0;      // of them, by the counters of the run
+  uint64_t ended = 0;      // ended tasks, according to the run's counters
   std::vector<Proof> tasks = {};
   bool more = false;
   static void fields(auto& self, auto& io) {
@@ -590,7 +591,8 @@ struct Usage {
   bool operator==(const Usage&) const = default;
 };
 
-// The bytes of an answer contain its position here, so alternatives may only be added at the end.
+// The encoding of a result contains its index in this variant, so new alternatives must be
+// appended.
 using Answer =
     std::variant<Status, Submitted, Configured, Cancelled, Dropped, Registered, Taken, Returned,
                  Reported, Drained, Left, Ran, Beaten, RunView, Ended, RunPage, TaskPage, EventPage,

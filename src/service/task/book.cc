@@ -108,7 +108,8 @@ void Run::stand_down() {
   }
 }
 
-// A lease charges the expected duration, so that the next lease sees it. The result corrects that.
+// A lease charges the expected duration in advance, so that the next scheduling decision already
+// reflects it. The result replaces that with the actual duration.
 void Run::charge(const Submit::Task& task, Duration worked, Duration before) {
   const uint64_t share = std::max<uint64_t>(task.cpu, 1);
   const auto units = [&](Duration time) {
@@ -120,7 +121,8 @@ void Run::charge(const Submit::Task& task, Duration worked, Duration before) {
   stand();
 }
 
-// The tasks of a batch share a process: the first one takes the room, and the last one frees it.
+// The tasks of a batch share a process: the first one reserves the resources, and the last one
+// releases them.
 void Run::occupy(TaskNumber task, const Try& attempt, const Shape& shape) {
   Worker& worker = pool->workers.find(attempt.worker)->second;
   Batch& batch = worker.batches[{number, attempt.token}];
@@ -151,7 +153,7 @@ void Run::vacate(TaskNumber task, const Try& attempt) {
   worker.batches.erase(batch);
 }
 
-// The record is replaced as a whole, because it owns its texts.
+// The record is replaced as a whole, because OwnedVerb must copy the new string.
 void Run::stop(RunOutcome outcome, std::string_view reason) {
   if (record->outcome != RunOutcome::kNone) {
     return;
@@ -163,7 +165,7 @@ void Run::stop(RunOutcome outcome, std::string_view reason) {
   record = OwnedVerb<RunRecord>(next);
 }
 
-// It is the index of the entry, unless the entry has made several.
+// The result is the index of the log entry, unless the run has already used that number.
 Sequence Run::next_sequence(const ApplyContext& context) {
   Sequence& last = record->last;
   last = std::max(last.next(), Sequence(context.index.value()));
@@ -361,7 +363,7 @@ void Book::clear() {
 
 void Book::restore(const Totals& totals) {
   totals_ = totals;
-  totals_.hand = {};  // a view of the image
+  totals_.hand = {};  // it points into the snapshot
 }
 
 bool Book::restore(const KeyParts& parts, std::string_view record) {

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// Book: the pools, runs and workers of the task machine in memory, with the waiting tasks of each
-// run and the tasks of each worker. All of it follows from the records in the table, and is rebuilt
-// from them when a snapshot is restored.
+// Book: the in-memory pools, runs and workers of the task machine, including the waiting tasks of
+// each run and the running tasks of each worker. All of it is derived from the records in the
+// table, and is rebuilt when a snapshot is restored.
 //
-// The record of a run or a worker changes in the book. Its owner calls touch(), and save() writes
-// it to the table once, at the end of the command.
+// Commands modify the records of runs and workers in the book and call touch(). At the end of the
+// command, save() writes each touched record to the table once.
 //
-// Containers that influence a decision are ordered by contents, never by addresses.
+// For determinism, containers that influence a decision are ordered by value, never by address.
 #pragma once
 
 #include <algorithm>
@@ -27,9 +27,9 @@
 
 namespace quorate::service::task {
 
-// The requirements of a task for its worker, and for the tasks with which it may share a process.
-// Most tasks of a run need the same, so that only few different requirements must be checked to
-// find work for a worker.
+// Needs: what a task requires of its worker, and the family of tasks with which it may share a
+// process. Most tasks of a run have the same needs, so the scheduler checks only a few distinct
+// ones to find work for a worker.
 struct Needs {
   std::string_view family = {};
   uint64_t cpu = 1;
@@ -54,26 +54,26 @@ struct Needs {
       Needs{task.family, task.cpu, task.memory, task.slots, task.locks, task.labels, task.alone});
 }
 
-// A task as the table has it: views are valid until the table changes.
+// A task as read from the table. Its views are valid until the table changes.
 struct Task {
   TaskNumber number = {};
   Submit::Task spec = {};
   Course course = {};
 };
 
-// The tasks of a pool with the same needs. It exists while one of them has not ended.
+// Shape: the tasks of a pool that have the same needs. It exists while any of them is unfinished.
 struct Shape {
-  std::string_view key = {};  // the encoded needs, which `needs` views
+  std::string_view key = {};  // the encoded needs; `needs` points into it
   Needs needs = {};
-  uint64_t tasks = 0;
+  uint64_t tasks = 0;  // reference count: unfinished tasks and stopping attempts
   uint64_t waiting = 0;
 };
 
-// The order in which the waiting tasks of a run begin: the longest first, so that no long one is
-// left at the end. Tasks of unknown duration come before them, since they may be long.
+// Turn: the order in which the waiting tasks of a run start. The longest go first, so that no long
+// task is left for the end. Tasks of unknown duration precede all others, since they may be long.
 struct Turn {
   bool is_known = false;
-  uint64_t haste = 0;  // the shorter, the larger
+  uint64_t haste = 0;  // the inverted duration, so that longer tasks sort first
   TaskNumber task = {};
   [[nodiscard]] static Turn of(TaskNumber task, Duration expected) {
     return {expected > Duration(), ~static_cast<uint64_t>(expected.micros()), task};
@@ -81,12 +81,12 @@ struct Turn {
   auto operator<=>(const Turn&) const = default;
 };
 
-// The waiting tasks of one run and shape, by the worker on which they failed last, because another
-// one should try them. Tasks that have not failed are under "".
+// The waiting tasks of one run and shape, grouped by the worker of their last attempt, which a
+// retry should avoid. Tasks without an attempt are under "".
 using Line = std::map<std::string, std::set<Turn>, std::less<>>;
 
-// A task that waits for another one. It has all that the end of the other one needs to know,
-// because to decode a task with a thousand predecessors for each of them would take minutes.
+// Follower: a task that depends on another task. It carries all that is needed when that task ends,
+// because decoding a task with a thousand dependencies once per dependency would take minutes.
 struct Follower {
   TaskNumber task = {};
   bool needs_success = false;
@@ -98,49 +98,50 @@ struct Run {
   RunNumber number = {};
   Pool* pool = nullptr;
   OwnedVerb<RunRecord> record{RunRecord()};
-  std::map<std::string_view, Line> lines = {};  // by the key of the shape
+  std::map<std::string_view, Line> lines = {};  // by Shape::key
   uint64_t waiting = 0;                         // tasks in `lines`
   std::set<TaskNumber> running = {};
   std::set<TaskNumber> delayed = {};
-  std::map<TaskNumber, uint64_t> blocked = {};                 // how many others must end first
-  std::map<TaskNumber, std::vector<Follower>> followers = {};  // maybe also some that have ended
-  std::set<TaskNumber> doomed = {};                            // one that they need has failed
-  std::map<Sequence, TaskNumber> ended = {};                   // tasks by their last changes
-  std::map<Sequence, TaskNumber> changed = {};  // likewise, of those that have not ended
-  // Attempts that do not count any more, but whose processes may still run. They keep their room
-  // and their locks.
+  std::map<TaskNumber, uint64_t> blocked = {};                 // number of unfinished dependencies
+  std::map<TaskNumber, std::vector<Follower>> followers = {};  // by dependency; may have ended
+  std::set<TaskNumber> doomed = {};                            // a required dependency has failed
+  std::map<Sequence, TaskNumber> ended = {};                   // ended tasks, by their last event
+  std::map<Sequence, TaskNumber> changed = {};                 // the same for unfinished tasks
+  // Attempts that no longer count, but whose processes may still be running. They keep their
+  // resources and locks.
   std::set<std::pair<TaskNumber, Sequence>> stopping = {};
-  std::map<std::string, Sequence, std::less<>> unfit = {};  // instances of workers
-  Stamp deadline = Stamp::never();                          // in Due, as is `has_work`
+  std::map<std::string, Sequence, std::less<>> unfit = {};  // worker instances that cannot run it
+  Stamp deadline = Stamp::never();                          // mirrored in Due, like `has_work`
   bool has_work = false;
-  bool stands = false;  // in Pool::order
+  bool stands = false;  // true while the run is in Pool::order
   bool is_touched = false;
 
-  // None of these changes the table, so views of it stay valid.
+  // These add a task to `lines` and remove it. None of the methods below changes the table, so
+  // views into it stay valid.
   void stand_in_line(const Task& task, Shape& shape);
   void leave_line(const Task& task, Shape& shape);
-  // The run takes or leaves its place in Pool::order. It must not stand while its priority or its
-  // served work changes.
+  // These add the run to Pool::order and remove it. The run must be removed while its priority or
+  // its `served` value changes, because they are its sort key.
   void stand();
   void stand_down();
-  // A worker has worked so long for the run, instead of as long as was charged before.
+  // Charges the run for `worked` time of a worker, replacing an earlier charge of `before`.
   void charge(const Submit::Task& task, Duration worked, Duration before);
-  // The attempt takes or frees the room of its worker, and its locks.
+  // These reserve and release the worker resources and the locks of an attempt.
   void occupy(TaskNumber task, const Try& attempt, const Shape& shape);
   void vacate(TaskNumber task, const Try& attempt);
-  // Sets the outcome, unless there is one; Runs::work() then cancels the rest of the tasks.
-  // `reason`: as a client gave it.
+  // Sets the outcome unless it is already set. Runs::work() then cancels the remaining tasks.
+  // `reason` is the client's text.
   void stop(RunOutcome outcome, std::string_view reason = {});
-  // Returns a new token or number of an event.
+  // Returns a new number for a token or an event.
   [[nodiscard]] Sequence next_sequence(const ApplyContext& context);
-  // A task that ends without having run, if there is one.
+  // Returns a task that must be ended without a result: a doomed task, or any unfinished task of a
+  // stopped run.
   [[nodiscard]] std::optional<TaskNumber> next_to_end() const;
-  // The larger the priority, the smaller the rank.
+  // The sort key for the priority: a higher priority has a smaller rank.
   [[nodiscard]] uint64_t rank() const { return Plan::kPriority.max - record->settings.priority; }
 };
 
-// The duration of one task counts for at most two hours in the remaining time and in the work done
-// for a run, so that the sums over all tasks do not overflow.
+// Caps a task's duration at two hours, so that the sums over all tasks of a run cannot overflow.
 [[nodiscard]] inline Duration counted(Duration time) {
   return std::min(time, Duration::seconds(7'200));
 }
@@ -149,16 +150,18 @@ struct Run {
   return !run.record->dropped && !task.none() && task.value() <= run.record->tasks;
 }
 
-// Tasks that a worker got with one token; together they need the room of one.
+// Batch: tasks that were leased with one token. They share a process, so together they use the
+// resources of one task.
 struct Batch {
   const Shape* shape = nullptr;
   uint64_t lease = 0;  // Try::lease
   std::set<TaskNumber> tasks = {};
 };
 
-// The order in which workers get tasks without asking: the one with the most free processors first.
+// Room: the order in which tasks are pushed to workers. The worker with the most free processors
+// comes first.
 struct Room {
-  uint64_t busy = 0;  // the more processors are free, the smaller
+  uint64_t busy = 0;  // the inverted number of free processors
   std::string_view worker = {};
   auto operator<=>(const Room&) const = default;
 };
@@ -170,11 +173,12 @@ struct Worker {
   std::map<std::pair<RunNumber, Sequence>, Batch> batches = {};
   uint64_t cpu_used = 0;
   uint64_t memory_used = 0;
-  std::map<std::string, uint64_t, std::less<>> slots_used = {};  // has no zeros
+  // has no entries with the value zero
+  std::map<std::string, uint64_t, std::less<>> slots_used = {};
   bool is_touched = false;
-  mutable uint64_t idle_at = 0;  // Pool::changes when there was nothing for it to run
+  mutable uint64_t idle_at = 0;  // Pool::changes when has_work() last found nothing
 
-  // Both count memory and slots. Pool::use() counts the processors.
+  // These account for memory and slots. Pool::use() accounts for processors.
   void reserve(const Needs& needs) {
     memory_used += needs.memory;
     for (const Slots& slots : needs.slots) {
@@ -195,7 +199,7 @@ struct Worker {
 
   [[nodiscard]] uint64_t cpu_free() const { return record->cpu - std::min(record->cpu, cpu_used); }
   [[nodiscard]] Room room() const { return {~cpu_free(), name}; }
-  // These include the attempts that are to stop.
+  // Both functions include stopping attempts.
   [[nodiscard]] std::vector<Attempt> attempts() const;
   [[nodiscard]] uint64_t running() const {
     uint64_t count = 0;
@@ -206,9 +210,10 @@ struct Worker {
   }
 };
 
-// The order of the runs of a pool: by priority, then by the work that was done for them so far.
+// The scheduling order of the runs of a pool: by priority, then by the least weighted work
+// received.
 struct RunTurn {
-  uint64_t rank = 0;  // the smaller the priority, the larger
+  uint64_t rank = 0;  // Run::rank()
   uint64_t served = 0;
   RunNumber run = {};
   auto operator<=>(const RunTurn&) const = default;
@@ -217,16 +222,17 @@ struct RunTurn {
 struct Pool {
   std::string_view name = {};
   std::map<std::string, Worker, std::less<>> workers = {};
-  std::map<std::string, RunNumber, std::less<>> names = {};  // of runs that were not dropped
+  std::map<std::string, RunNumber, std::less<>> names = {};  // the runs that are not dropped
   std::map<std::string, Shape, std::less<>> shapes = {};
-  std::set<std::string, std::less<>> locks = {};  // that running tasks hold
+  std::set<std::string, std::less<>> locks = {};  // the locks that running tasks hold
   std::set<RunTurn> order = {};                   // runs with waiting tasks
-  std::set<Room> rooms = {};                      // of the workers that have asked for Take::push
-  uint64_t changes = 1;  // grows whenever there may be a task for a worker that had none
-  uint64_t runs = 0;     // with those that were dropped
-  uint64_t cpu = 0;      // of all workers
+  std::set<Room> rooms = {};                      // the workers in push mode (Take::push)
+  uint64_t changes = 1;  // incremented whenever an idle worker may have become able to get a task
+  uint64_t runs = 0;     // includes dropped runs that are not yet purged
+  uint64_t cpu = 0;      // total over all workers
 
-  // Finds or adds the shape of a task. release() takes one from Shape::tasks.
+  // Finds or adds the shape of a task. release() decrements Shape::tasks and removes an unused
+  // shape.
   [[nodiscard]] Shape& shape_of(const Submit::Task& task);
   void release(Shape& shape);
   // Sets how many processors the tasks of a worker use.
@@ -241,22 +247,23 @@ struct Pool {
 
 [[nodiscard]] Status no_such_run();
 [[nodiscard]] Status no_such_worker();
-// The refusal for a limit of the group.
+// Returns the error for a limit of the group.
 [[nodiscard]] Status full_of(std::string_view what);
 
-// Pointers are null if there is no such thing.
+// The find functions return null if the object does not exist.
 class Book {
  public:
   using Pools = std::map<std::string, Pool, std::less<>>;
 
-  // `bytes_max` limits the table; it must be the same at all replicas.
+  // `bytes_max` limits the size of the table. It must be equal on all replicas.
   Book(Table& table, uint64_t bytes_max) : table_(table), bytes_max_(bytes_max) {}
 
   [[nodiscard]] Result<Run*> find_or_make(std::string_view pool, std::string_view name,
                                           const ApplyContext& context);
   // A new worker has an empty record.
   [[nodiscard]] Worker& find_or_make_worker(std::string_view pool, std::string_view name);
-  // Both erase the record, and the pool if nothing else is in it. REQUIRES: it has no tasks.
+  // Both erase the record, and the pool if it becomes empty. REQUIRES: the run or worker has no
+  // tasks.
   void forget(Run& run);
   void forget(Worker& worker);
   void touch(Run& run);
@@ -265,24 +272,26 @@ class Book {
     totals_touched_ = true;
     return totals_;
   }
-  // Writes the records that were touched. `hand` is that of Suites, which is kept with the totals.
+  // Writes the touched records to the table. `hand` is Suites::hand(), which is stored with the
+  // totals.
   void save(std::string_view hand);
   void bump_wake_count() { ++wake_count_; }
 
   void clear();
   void restore(const Totals& totals);
-  // Takes a kRun, kShared or kUnfit record of an image; returns false if it is damaged.
+  // Restores a kRun, kShared or kUnfit record from a snapshot. Returns false if it is malformed.
   [[nodiscard]] bool restore(const KeyParts& parts, std::string_view record);
 
   [[nodiscard]] Run* find_run(RunNumber number);
   [[nodiscard]] Run* find_run(std::string_view pool, std::string_view name);
   [[nodiscard]] const Run* find_run(std::string_view pool, std::string_view name) const;
-  // Workers name attempts by the number of their run, which may belong to another pool: one whose
-  // workers have the same names, and that the client has no right to.
+  // Returns true if the run belongs to this pool. Workers identify attempts by run number only, so
+  // without this check a client could affect a run in a pool to which it has no rights.
   [[nodiscard]] bool has_run(std::string_view pool, RunNumber number) const;
   [[nodiscard]] Worker* find_worker(std::string_view pool, std::string_view name);
   [[nodiscard]] const Worker* find_worker(std::string_view pool, std::string_view name) const;
-  // Refuses an instance that another process has replaced; none stands for any.
+  // Fails if another process has since registered under this name. An `instance` of none matches
+  // any process.
   [[nodiscard]] Result<const Worker*> find_instance(std::string_view pool, std::string_view name,
                                                     Sequence instance) const;
   [[nodiscard]] const Pool* find_pool(std::string_view name) const;
@@ -293,7 +302,7 @@ class Book {
   [[nodiscard]] bool is_stopping(const Attempt& attempt) const {
     return runs_.at(attempt.run).stopping.contains({attempt.task, attempt.token});
   }
-  // True if the table may grow by so many bytes.
+  // Returns true if the table may grow by `bytes`.
   [[nodiscard]] bool has_room(uint64_t bytes) const { return table_.bytes() + bytes <= bytes_max_; }
 
   [[nodiscard]] const Table& table() const { return table_; }
@@ -302,7 +311,7 @@ class Book {
   [[nodiscard]] const Totals& totals() const { return totals_; }
   [[nodiscard]] size_t workers() const { return workers_; }
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
-  // All that follows from the table, as text, to compare two books.
+  // Returns all derived state as text, so that two books can be compared.
   [[nodiscard]] std::string describe() const;
   void check_invariants() const;
   [[nodiscard]] size_t memory_bytes() const;
@@ -317,10 +326,10 @@ class Book {
   const uint64_t bytes_max_;
   Pools pools_;
   std::map<RunNumber, Run> runs_;
-  Totals totals_;  // without the hand
+  Totals totals_;  // `hand` is not set here
   size_t workers_ = 0;
   uint64_t wake_count_ = 0;
-  bool totals_touched_ = false;  // by the current command, as the following
+  bool totals_touched_ = false;  // this and the following: changed by the current command
   std::vector<Run*> touched_runs_;
   std::vector<Worker*> touched_workers_;
 };

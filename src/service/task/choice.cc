@@ -12,12 +12,11 @@
 namespace quorate::service::task {
 namespace {
 
-// The longest duration of a batch, so that the end of a run does not have to wait long for one
-// worker.
+// The maximum duration of a batch, so that the end of a run does not wait long for one worker.
 constexpr Duration kBatchDurationMax = Duration::seconds(1);
-// A shorter batch would take less time than the start of its process.
+// The duration limit of a batch is never below this, so that it outweighs the start of its process.
 constexpr Duration kBatchLeast = Duration::millis(20);
-// The rest of a run is divided into so many batches per processor.
+// The remaining work of a run is divided into this many batches per processor.
 constexpr uint64_t kShares = 4;
 // Tasks without a recorded duration may be slow, so few of them share a batch.
 constexpr uint64_t kUnknownMax = 64;
@@ -25,8 +24,8 @@ constexpr uint64_t kUnknownMax = 64;
 constexpr uint64_t kRandomPickThreshold = UINT64_MAX / 16;
 // The largest distance in the run between the first task of a batch and the others.
 constexpr uint64_t kNeighboursMax = 256;
-// The most data of the tasks of a batch. An answer ends with the batch that exceeds kScanBytesMax,
-// and must fit into a frame between two nodes.
+// The maximum size of the tasks of one batch. A response ends with the batch that exceeds
+// kScanBytesMax, and must still fit into a frame between two nodes.
 constexpr size_t kBatchBytesMax = limits::kScanBytesMax / 2;
 
 bool others_could_run(const Pool& pool, const Run& run, const Worker& worker, const Needs& needs) {
@@ -49,6 +48,7 @@ std::optional<Choice> choose(const Book& book, const Worker& worker) {
   if (worker.record->draining || pool.order.empty()) {
     return std::nullopt;
   }
+  // Check each shape against the worker once, instead of once per run.
   std::vector<const Shape*> fitting;
   for (const auto& [key, shape] : pool.shapes) {
     if (shape.waiting > 0 && could_fit(worker, shape.needs) &&
@@ -76,7 +76,7 @@ std::optional<Choice> choose(const Book& book, const Worker& worker) {
     }
     return first.has_value() ? std::optional(choice) : std::nullopt;
   };
-  // The hashed number of leases is as good as a random number, and the same on each replica.
+  // A hash of the attempt counter serves as a random number that is the same on all replicas.
   const uint64_t random = mix64(book.totals().attempts);
   const uint64_t skipped = random < kRandomPickThreshold ? random % pool.order.size() : 0;
   auto turn = std::next(pool.order.begin(), static_cast<ptrdiff_t>(skipped));
@@ -89,7 +89,8 @@ std::optional<Choice> choose(const Book& book, const Worker& worker) {
   return std::nullopt;
 }
 
-// Thousands of idle workers may ask after each entry of the log.
+// Thousands of idle workers may be checked after each log entry, so a negative result is cached
+// until the pool changes.
 bool has_work(const Book& book, const Worker& worker) {
   if (worker.idle_at == worker.pool->changes) {
     return false;
@@ -99,7 +100,7 @@ bool has_work(const Book& book, const Worker& worker) {
   return has_any;
 }
 
-// A batch has neighbours in the run, because these share expensive preparations.
+// A batch consists of neighbouring tasks, because these tend to share expensive setup.
 std::vector<TaskNumber> batch_of(const Book& book, const Choice& choice, size_t max) {
   std::vector<TaskNumber> batch = {choice.task};
   if (choice.shape->needs.family.empty() || !choice.is_fresh) {

@@ -9,8 +9,8 @@
 
 namespace quorate::service::task {
 
-// A process that registers under a known name keeps the attempts of that name, until its first take
-// shows which of them it has.
+// A process that registers under a known name inherits the attempts of that name, until its first
+// take shows which of them it really has.
 Answer Dispatcher::run(const Register& command, const ApplyContext& context) {
   const Worker* const before = book_.find_worker(command.pool, command.worker);
   if (before == nullptr && book_.workers() >= limits::kTaskWorkersMax) {
@@ -58,7 +58,7 @@ Result<NewLeases> Dispatcher::lease_tasks(const Take& command, const ApplyContex
   Pool& pool = *worker->pool;
   extend(*worker, context.at + worker->record->lease);
   if (command.number < worker->record->last_take) {
-    return NewLeases{};  // a later take has been answered: nobody listens to this one
+    return NewLeases{};  // a stale request: the worker has already sent a later take
   }
   worker->record->last_take = command.number;
   pool.rooms.erase(worker->room());
@@ -102,14 +102,15 @@ std::vector<Attempt> Dispatcher::lease_batch(const Choice& choice, Worker& worke
   return given;
 }
 
-// The workers with the most free processors come first. One that gets nothing now gets nothing
-// later in the same entry either, because each lease only leaves less.
+// Serves the workers with the most free processors first. One pass is enough: leases only use up
+// tasks and resources, so a worker that gets nothing now would get nothing later in this entry.
 void Dispatcher::push(std::string_view pool_name, const ApplyContext& context) {
   const Pool* const found = book_.find_pool(pool_name);
   if (found == nullptr || found->order.empty() || found->rooms.empty()) {
     return;
   }
   const Pool& pool = *found;
+  // A task that needs no processor can still go to a worker whose processors are all busy.
   const bool has_light = std::any_of(pool.shapes.begin(), pool.shapes.end(), [](const auto& each) {
     return each.second.waiting > 0 && each.second.needs.cpu == 0;
   });
@@ -121,7 +122,7 @@ void Dispatcher::push(std::string_view pool_name, const ApplyContext& context) {
     const Room room = *at;
     Worker& worker = *book_.find_worker(pool_name, room.worker);
     if (worker.cpu_free() == 0 && !has_light) {
-      return;  // nor have those behind it
+      return;  // the remaining workers have none free either
     }
     const std::optional<Choice> choice =
         worker.batches.size() < limits::kTaskHeldMax ? choose(book_, worker) : std::nullopt;
@@ -135,7 +136,9 @@ void Dispatcher::push(std::string_view pool_name, const ApplyContext& context) {
   }
 }
 
-// `held` has all attempts that the worker knows. The response with any other one was lost.
+// Reconciles the attempts that the machine has leased to the worker with those that the worker
+// holds. An attempt that the worker does not know is requeued; one that was given up as lost is
+// resumed.
 void Dispatcher::compare_held(const Take& command, Worker& worker, const ApplyContext& context) {
   const std::set<Attempt> held(command.held.begin(), command.held.end());
   for (const Attempt& attempt : worker.attempts()) {
@@ -197,6 +200,7 @@ Fate Dispatcher::report(std::string_view pool, const TaskResult& result,
     return Fate::kUnknown;
   }
   end_stopping(result.attempt, context);
+  // end_stopping() may have deleted a dropped run.
   Run* const run = book_.find_run(result.attempt.run);
   if (run == nullptr || !has_task(*run, result.attempt.task)) {
     return Fate::kUnknown;
@@ -248,8 +252,8 @@ void Dispatcher::run_due(Worker& worker, const RenewedLeases& renewed,
   remove(worker, context);
 }
 
-// Other workers run its tasks; returns the number of these tasks. One loss may stop a run, which
-// turns the next attempts into ones that are to stop.
+// Requeues the worker's tasks and returns their number. One lost attempt may stop its run, which
+// turns the run's other attempts into stopping ones, so each attempt is checked for that first.
 uint64_t Dispatcher::remove(Worker& worker, const ApplyContext& context) {
   const std::vector<Attempt> lost = worker.attempts();
   for (const Attempt& attempt : lost) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Dispatcher: the commands of workers. It registers them, leases tasks to them, accepts their
-// results, and takes the tasks from a worker that is lost.
+// Dispatcher: handles the commands of workers. It registers workers, leases tasks to them, accepts
+// their results, and requeues the tasks of a lost worker.
 //
-//   1. Due has the end of each worker's lease.
+// Invariant: Due contains the end of each worker's lease.
 #pragma once
 
 #include <cstdint>
@@ -20,7 +20,7 @@
 
 namespace quorate::service::task {
 
-// Workers whose leases have expired since this process began. They are not part of the state.
+// The workers whose leases have expired since this process started. This is not replicated.
 struct LostWorkers {
   uint64_t count = 0;
   std::string last_name;
@@ -37,19 +37,20 @@ class Dispatcher {
   Answer run(const Report& command, const ApplyContext& context);
   Answer run(const Drain& command, const ApplyContext& context);
   Answer run(const Leave& command, const ApplyContext& context);
-  // Returns the attempts for taken_of(). It pushes, too.
+  // Executes a take, including the push that follows it. Returns the attempts for taken_of().
   [[nodiscard]] Result<NewLeases> lease_tasks(const Take& command, const ApplyContext& context);
-  // Leases waiting tasks to the workers that want them without asking.
+  // Leases waiting tasks to the workers in push mode.
   void push(std::string_view pool_name, const ApplyContext& context);
-  // The lease of a worker has run out: it is lost, unless the leader has heard of it.
+  // Handles the end of a worker's lease. The worker is removed unless `renewed` has a heartbeat of
+  // it.
   void run_due(Worker& worker, const RenewedLeases& renewed, const ApplyContext& context);
-  // Takes a kWorker record of an image; returns false if it is damaged.
+  // Restores a kWorker record from a snapshot. Returns false if it is malformed.
   [[nodiscard]] bool restore(const KeyParts& parts, std::string_view record);
 
   [[nodiscard]] const LostWorkers& lost_workers() const { return lost_workers_; }
 
  private:
-  // The worker is there at least until then.
+  // Moves the end of the worker's lease.
   void extend(Worker& worker, Stamp lease_end);
   // Leases at most `max` tasks that share a process, and returns their attempts.
   std::vector<Attempt> lease_batch(const Choice& choice, Worker& worker, size_t max,
@@ -57,7 +58,8 @@ class Dispatcher {
   void compare_held(const Take& command, Worker& worker, const ApplyContext& context);
   [[nodiscard]] Fate report(std::string_view pool, const TaskResult& result,
                             const ApplyContext& context);
-  // The process of the attempt is gone, if it had one. After: a dropped run may be gone.
+  // Releases the resources of a stopping attempt whose process has exited. May delete a dropped
+  // run.
   void end_stopping(const Attempt& attempt, const ApplyContext& context);
   uint64_t remove(Worker& worker, const ApplyContext& context);
 

@@ -9,11 +9,11 @@
 namespace quorate::service::task {
 namespace {
 
-// A worker that has such labels runs functions of its own program, and cannot run commands.
+// A worker with such labels runs only functions of its own program, and cannot run commands.
 constexpr std::string_view kFunctionLabel = "task:";
 constexpr std::string_view kPickleLabel = "pickle:";
 
-// The first condition that a worker fails. A later one is closer to running the task.
+// The first check that a worker fails. A larger value means that it is closer to running the task.
 enum class Obstacle : uint8_t { kNoWorker, kLabels, kSize, kUnfit, kDraining, kRoom, kNone };
 
 bool has_functions(const std::vector<std::string_view>& labels) {
@@ -106,7 +106,8 @@ std::string room_text(const Pool& pool, const Needs& needs) {
                                    : "no worker has enough free slots (" + size_text(needs) + ")";
 }
 
-// A task may have 64 labels and slots with long names, and a page thousands of tasks.
+// Truncates the text, because a task may have 64 labels and slots with long names, and a page may
+// have thousands of tasks.
 Holdup holdup_of(std::string why, bool is_stuck) {
   constexpr size_t kBytesMax = 300;
   if (why.size() > kBytesMax) {
@@ -149,7 +150,7 @@ std::string readable(std::string_view name) {
 }
 
 std::vector<Holdup> Holdups::of(const Run& run) {
-  // The reasons that are stuck come first in this order.
+  // The key is (not stuck, text), so that the stuck reasons sort first.
   std::map<std::pair<bool, std::string>, uint64_t> counts;
   for (auto at = run.lines.begin(); at != run.lines.end() && seen_ < limits::kTaskWhySeenMax;
        ++at) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Fit: whether a worker can run a task, and why a task has found no worker.
+// Checks whether a worker can run a task, and explains why a task has not found a worker.
 #pragma once
 
 #include <cstdint>
@@ -13,24 +13,24 @@
 
 namespace quorate::service::task {
 
-// True if the worker could run it when idle.
+// Returns true if the worker could run a task with these needs when idle.
 [[nodiscard]] bool could_fit(const Worker& worker, const Needs& needs);
-// True if the worker has room for it now, and its locks are free.
+// Returns true if the worker has enough free resources now, and the task's locks are free.
 [[nodiscard]] bool fits_now(const Pool& pool, const Worker& worker, const Needs& needs);
-// True if the worker has said that it cannot run any task of the run.
+// Returns true if the worker has reported that it cannot run any task of the run.
 [[nodiscard]] bool is_unfit(const Run& run, const Worker& worker);
 
-// A name, which may be any bytes, for use in a sentence.
+// Makes a name, which may contain any bytes, printable for use in a message.
 [[nodiscard]] std::string readable(std::string_view name);
 
 inline constexpr std::string_view kWhyDelayed = "the pause before a retry is not over";
 
-// Holdups: the reasons why tasks wait, for one query. A reason is that of the worker which comes
-// closest to running the task.
+// Holdups: computes and caches, for one query, the reasons why tasks are waiting. The reason is the
+// obstacle at the worker that comes closest to running the task.
 class Holdups {
  public:
   [[nodiscard]] std::vector<Holdup> of(const Run& run);
-  // The reason is empty once the query has looked at kTaskWhySeenMax workers and labels.
+  // The reason is empty once the query has examined kTaskWhySeenMax workers and labels.
   [[nodiscard]] const Holdup& of(const Run& run, const Shape& shape);
 
  private:

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The numbers, states and verdicts of runs and tasks in the interface for clients and workers.
+// The identifiers, states and verdicts of runs and tasks, as clients and workers see them.
 #pragma once
 
 #include <array>
@@ -15,9 +15,10 @@ namespace quorate::service::task {
 
 // Identifies one run; the next run with the same name has another number.
 using RunNumber = Strong<struct RunNumberTag>;
-// The position of a task in its run, from 1 on.
+// The position of a task in its run, starting at 1.
 using TaskNumber = Strong<struct TaskNumberTag, uint32_t>;
-// The index of a log entry, or the next free number if one entry needs several. They only grow.
+// An increasing number: the index of a log entry, or the next unused number if one entry needs
+// several.
 using Sequence = Strong<struct SequenceTag>;
 
 // One attempt to run a task: a lease that was granted to a worker by the log entry `token`. A
@@ -40,27 +41,27 @@ struct Attempt {
 
 enum class RunState : uint8_t {
   kOpen = 0,    // more tasks may come
-  kSealed = 1,  // all tasks are there
+  kSealed = 1,  // no more tasks may be added
   kEnded = 2,
 };
 
 enum class RunOutcome : uint8_t {
   kNone = 0,    // it has not ended
-  kPassed = 1,  // every task has passed or was skipped, at the latest when it was repeated
+  kPassed = 1,  // every task passed or was skipped, possibly after retries
   kFailed = 2,
   kCancelled = 3,
-  kTimedOut = 4,  // its own time limit was over
+  kTimedOut = 4,  // the run exceeded its time limit
 };
 
 enum class TaskState : uint8_t {
-  kBlocked = 0,  // others must end first
-  kDelayed = 1,  // it will be repeated after a pause
+  kBlocked = 0,  // its dependencies have not all ended
+  kDelayed = 1,  // waiting for the backoff before a retry
   kWaiting = 2,  // for a worker
   kRunning = 3,
   kEnded = 4,
 };
 
-// How an attempt ended, and how a task did.
+// The outcome of an attempt or of a task.
 enum class Verdict : uint8_t {
   kNone = 0,  // it has not ended
   kPassed = 1,
@@ -70,9 +71,9 @@ enum class Verdict : uint8_t {
   kFailed = 5,
   kCrashed = 6,  // the process ended before the test did
   kTimedOut = 7,
-  kLost = 8,       // the worker was lost; of a task: as often as may be
+  kLost = 8,       // the worker was lost; for a task, kTaskLossesMax times
   kCancelled = 9,  // the task or its run was cancelled
-  kNotRun = 10,    // a task that it needs has failed
+  kNotRun = 10,    // a required dependency did not succeed
 };
 inline constexpr size_t kVerdicts = 11;
 
@@ -86,19 +87,19 @@ inline constexpr size_t kVerdicts = 11;
 
 // The effect of a reported result.
 enum class Fate : uint8_t {
-  kCounted = 0,     // it is the verdict of the task
-  kRepeated = 1,    // it is kept, and the task runs once more
+  kCounted = 0,     // it became the verdict of the task
+  kRepeated = 1,    // it was stored, and the task is retried
   kKnown = 2,       // the same result was reported before
-  kSuperseded = 3,  // it came too late: another attempt has begun or has counted. It is kept
-  kUnknown = 4,     // there is no such run any more
+  kSuperseded = 3,  // it came too late to count, but was stored
+  kUnknown = 4,     // the run or the attempt no longer exists
 };
 
-// The subjects that a client can wait for, in the form that Waiters uses.
+// The kinds of subjects that a client can wait for (see Waiters).
 inline constexpr char kTakes = 't';        // tasks that a worker may take
-inline constexpr char kLeases = 'l';       // tasks that a worker has behind its lease `after`
+inline constexpr char kLeases = 'l';       // tasks pushed to a worker after lease number `after`
 inline constexpr char kWaitsForEnd = 'w';  // the end of a run
-inline constexpr char kFollows = 'e';      // changes of its tasks behind `after` ...
-inline constexpr char kFollowsEnds = 'f';  // ... or only their ends
+inline constexpr char kFollows = 'e';      // events of a run after the sequence `after`
+inline constexpr char kFollowsEnds = 'f';  // the same, but only tasks that have ended
 [[nodiscard]] std::string subject_of(char kind, std::string_view pool, std::string_view name,
                                      Sequence after = {});
 

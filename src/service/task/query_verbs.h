@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The queries about runs, their tasks, workers, and what earlier runs have taught.
+// The queries about runs, their tasks, workers, and the history of test suites.
 #pragma once
 
 #include <algorithm>
@@ -64,7 +64,7 @@ struct Wait {
   bool operator==(const Wait&) const = default;
 };
 
-// Names are in order within a pool; pools are merged by name of pool, then of run.
+// Lists runs, newest first. The pages of all groups are merged by creation time.
 struct List {
   using Answer = RunPage;
   enum class Which : uint8_t { kAll, kRunning, kFailed, kPassed, kCancelled };
@@ -138,7 +138,7 @@ struct Results {
   bool operator==(const Results&) const = default;
 };
 
-// Each task is listed once, with its newest state, at the place of its last change. So a client
+// Each task is listed once, with its newest state, at the position of its last change. So a client
 // that continues after the last sequence that it has seen, at any node, sees the end of each task
 // exactly once.
 struct Events {
@@ -210,8 +210,9 @@ struct Workers {
   bool operator==(const Workers&) const = default;
 };
 
-// The machine goes by its records of the tasks, not by its counters. A run is in order if it has
-// ended, every task has a verdict, and both `submitted` and `ended` are the number of proofs.
+// The proofs come from the task records, not from the run's counters, so the two can be compared. A
+// run is consistent if it has ended, every task has a verdict, and both `submitted` and `ended`
+// equal the number of proofs.
 struct Audit {
   using Answer = ProofPage;
   static constexpr Verb kVerb = {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The bytes of the records in the machine's table. Numbers in keys are big-endian.
+// The encoding of the records in the task machine's table. Numbers in keys are big-endian.
 //
 //   totals        0                                   -> Totals
 //   worker        1, pool bytes, name                 -> WorkerRecord
@@ -7,12 +7,12 @@
 //   shared text   3, run u64                          -> the text that all tasks of the run share
 //   unfit worker  4, run u64, name                    -> UnfitRecord
 //   task          5, run u64, task u32, 0             -> Submit::Task, as it was submitted
-//   its course    5, run u64, task u32, 1             -> Course; absent until the first lease
-//   older try     5, run u64, task u32, 2, token u64  -> Try
+//   task state    5, run u64, task u32, 1             -> Course; absent until the state changes
+//   older attempt 5, run u64, task u32, 2, token u64  -> Try
 //   test          6, pool bytes, suite bytes, name    -> TestRecord
 //
-// All records of a task are adjacent, so that a page of results is one scan. The payload of a task
-// can be long and never changes, so its course has a record of its own.
+// All records of a task are adjacent, so a page of results takes one scan. The payload of a task
+// can be long and never changes, so the mutable state is a separate record.
 #pragma once
 
 #include <cstdint>
@@ -42,13 +42,13 @@ struct KeyParts {
   Kind kind = Kind::kTotals;
   std::string_view pool = {};
   std::string_view suite = {};
-  std::string_view name = {};  // of a worker or a test
+  std::string_view name = {};  // the name of a worker or a test
   RunNumber run = {};
   TaskNumber task = {};
   Part part = Part::kSpec;
   Sequence token = {};
 };
-// Returns false if no State wrote the key.
+// Returns false if the key is malformed.
 [[nodiscard]] bool parse_key(std::string_view key, KeyParts& parts);
 
 [[nodiscard]] std::string totals_key();
@@ -70,7 +70,7 @@ struct Totals {
   uint64_t attempts = 0;
   uint64_t attempts_lost = 0;
   uint64_t superseded = 0;
-  std::string_view hand = {};  // the test behind which the next one to forget is looked for
+  std::string_view hand = {};  // Suites::hand()
   static void fields(auto& self, auto& io) {
     io("last_run", self.last_run);
     io("attempts", self.attempts);
@@ -89,7 +89,7 @@ struct WorkerRecord {
   std::vector<std::string_view> labels = {};
   std::string_view address = {};
   Duration lease = {};
-  Stamp lease_end = {};  // unless the leader hears of it
+  Stamp lease_end = {};  // heartbeats extend the lease beyond this
   bool draining = false;
   uint64_t last_take = 0;
   bool push = false;    // Take::push
@@ -146,17 +146,18 @@ struct RunRecord {
   std::string_view name = {};
   Settings settings = {};
   RunState state = RunState::kOpen;
-  RunOutcome outcome = RunOutcome::kNone;  // before the end: the rest of its tasks is cancelled
-  std::string_view reason = {};            // of a client that cancelled it
-  bool dropped = false;                    // its name is free, and its tasks go little by little
+  // if set before the end, the remaining tasks are being cancelled
+  RunOutcome outcome = RunOutcome::kNone;
+  std::string_view reason = {};  // the client's reason for cancelling
+  bool dropped = false;          // the name is free, and the tasks are being erased in steps
   uint64_t tasks = 0;
   Counts counts = {};
   Duration expected_left = {};
-  uint64_t served = 0;  // what workers did for it, divided by its weight: the smallest is next
-  Sequence last = {};   // of its tokens and events
+  uint64_t served = 0;  // work received, divided by the weight; the smallest goes next
+  Sequence last = {};   // the last token or event number issued
   Stamp created_at = {};
   Stamp ended_at = {};
-  Stamp changed_at = {};  // of any of its tasks, for Settings::seal_after
+  Stamp changed_at = {};  // time of the last change, for Settings::seal_after
   static void fields(auto& self, auto& io) {
     io("pool", self.pool);
     io("name", self.name);
@@ -178,7 +179,7 @@ struct RunRecord {
 };
 
 struct UnfitRecord {
-  Sequence instance = {};  // of the worker: another process of that name may fit
+  Sequence instance = {};  // a new process with the same worker name may fit again
   std::string_view text = {};
   static void fields(auto& self, auto& io) {
     io("instance", self.instance);
@@ -187,12 +188,13 @@ struct UnfitRecord {
   bool operator==(const UnfitRecord&) const = default;
 };
 
-// One attempt. The newest one of a task is in its course; the others have records of their own.
+// Try: the record of one attempt. The newest attempt of a task is in its Course; older ones have
+// their own records.
 struct Try {
   Sequence token = {};
   std::string_view worker = {};
-  uint64_t lease = 0;     // its number among those of the worker
-  bool stopping = false;  // it does not count any more, but its process may still run
+  uint64_t lease = 0;     // sequence number among the worker's leases
+  bool stopping = false;  // it no longer counts, but its process may still be running
   Stamp started_at = {};
   Verdict verdict = Verdict::kNone;
   bool superseded = false;
@@ -220,14 +222,15 @@ struct Try {
   bool operator==(const Try&) const = default;
 };
 
+// Course: the mutable state of a task.
 struct Course {
-  TaskState state = TaskState::kWaiting;  // kBlocked is never stored: it follows from the others
+  TaskState state = TaskState::kWaiting;  // kBlocked is derived, and never stored
   bool flaky = false;
   uint64_t tries = 0;
   uint64_t failures = 0;
   uint64_t losses = 0;
   Sequence changed = {};
-  Stamp until = {};  // the end of a pause, or of the patience with a running attempt; zero: none
+  Stamp until = {};  // end of the backoff, or deadline for the result; zero if neither
   Try last = {};
   static void fields(auto& self, auto& io) {
     io("state", self.state);

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs for clients that want tasks done: submit them, change or cancel a run, and query it.
+// The verbs with which clients submit tasks, and change, cancel, retry or drop a run.
 //
-// The client chooses the name of a run. A run lives in a pool: the workers that share its tasks.
-// All data of a pool (runs, workers, locks, recorded durations) is in one group, the one that a key
-// with the pool's name would have. So a single machine assigns the tasks.
+// A run is a set of tasks with a name that the client chooses. It belongs to a pool, which is the
+// set of workers that share its tasks. All data of a pool (runs, workers, locks, recorded
+// durations) is in the group that the pool's name maps to, so a single state machine schedules its
+// tasks.
 #pragma once
 
 #include <algorithm>
@@ -27,8 +28,8 @@ inline constexpr Rule kRunName = {.min = 1,
                                   .text = "Name of the run, which the client chooses.",
                                   .example = R"("nightly-17")",
                                   .resource = Resource::kName};
-// A client needs its right over the pool as well as over the run. Users share prefixes of runs such
-// as "exec-", and the settings of a run decide what the workers of its pool execute.
+// A client needs rights on the pool as well as on the run. Users share run prefixes such as
+// "exec-", and the settings of a run decide what the workers of its pool execute.
 inline constexpr Rule kPool = {.min = 1,
                                .max = limits::kNameBytesMax,
                                .text = "The workers that share the tasks (default).",
@@ -36,8 +37,8 @@ inline constexpr Rule kPool = {.min = 1,
                                .resource = Resource::kName};
 inline constexpr Rule kPosition = {.min = 1, .max = limits::kTasksOfRunMax};
 
-// A field with a value changes the run. Without a value the present setting stays, or a new run has
-// the default in parentheses.
+// Plan: changes to the settings of a run. A field without a value keeps the current setting, which
+// for a new run is the default shown in parentheses.
 struct Plan {
   static constexpr Rule kPriority = {
       .max = 9, .text = "0 to 9; runs with a larger one go first (5).", .example = "5"};
@@ -255,7 +256,8 @@ struct Configure {
   bool operator==(const Configure&) const = default;
 };
 
-// The cluster ends running attempts at once; workers learn of it by their next heartbeat.
+// Running attempts stop counting at once. Their workers are told to stop them at the next
+// heartbeat.
 struct Cancel {
   using Answer = Cancelled;
   static constexpr Verb kVerb = {.name = "cancel",
@@ -293,9 +295,9 @@ struct Cancel {
   bool operator==(const Cancel&) const = default;
 };
 
-// The tasks are copied, because a verdict never changes: clients have acted on it, and so have the
-// tasks that waited for it. The name of the new run begins with that of the old one, so the same
-// rights cover it.
+// The tasks are copied to a new run, because a verdict is final: clients and dependent tasks may
+// have acted on it. The name of the new run begins with that of the old one, so the same rights
+// cover it.
 struct Rerun {
   using Answer = Retried;
   static constexpr bool kMayGrow = true;

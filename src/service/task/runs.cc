@@ -20,18 +20,19 @@ bool has_same_needs(const Submit::Task& a, const Submit::Task& b) {
          a.locks == b.locks && a.labels == b.labels && a.alone == b.alone;
 }
 
-// The tasks that wait for this one, with those that were cancelled meanwhile.
+// Returns the number of tasks that depend on this task, including cancelled ones.
 size_t followers_of(const Run& run, TaskNumber number) {
   const auto found = run.followers.find(number);
   return found == run.followers.end() ? 0 : found->second.size();
 }
 
 size_t size_of_task(const Submit::Task& task) {
-  constexpr size_t kRest = 64;  // the key, and fields that are short
+  constexpr size_t kRest = 64;  // the key and the short fields
   return kRest + task.name.size() + task.payload.size() + task.arguments.size();
 }
 
-// The item of Due under which the work of a run is due at once. No other item is like it.
+// The item in Due that marks a run as having pending work. It reuses the key of the shared data,
+// which has no timer of its own.
 std::string work_item(RunNumber run) { return run_key(Kind::kShared, run); }
 
 Stamp end_of_time(const RunRecord& run) {
@@ -77,7 +78,8 @@ void finish_if_done(Run& run, const ApplyContext& context) {
 
 // ---- submitting ---------------------------------------------------------------------------------
 
-// A client may repeat a submission: the tasks whose places are taken are `known`, and are skipped.
+// A client may repeat a submission. Tasks whose positions are already taken are skipped and counted
+// as `known`.
 Answer Runs::run(const Submit& command, const ApplyContext& context) {
   const Run* const before = book_.find_run(command.pool, command.run);
   const uint64_t there = before == nullptr ? 0 : before->record->tasks;
@@ -95,8 +97,8 @@ Answer Runs::run(const Submit& command, const ApplyContext& context) {
   Run& run = **made;
   configure(run, command.plan);
   if (!run.stands) {
-    // The run had no waiting tasks until now, so it has no claim to be preferred: it begins level
-    // with the others.
+    // A run does not build up credit while it has no waiting tasks. It starts level with the least
+    // served run of its priority; otherwise it would starve the others until it caught up.
     const uint64_t rank = run.rank();
     const auto turn = run.pool->order.lower_bound({.rank = rank});
     if (turn != run.pool->order.end() && turn->rank == rank) {
@@ -164,7 +166,7 @@ Status Runs::check_tasks(const Run* run, const Submit& command, uint64_t first,
   return book_.has_room(bytes) ? Status::success() : full_of("bytes of tasks");
 }
 
-// Checks that there is room for what the tasks of the run share. The same text again takes none.
+// Checks that there is room for the shared data of the run. Only growth needs room.
 Status Runs::check_shared(const Run* run, const Plan& plan) const {
   const size_t size = plan.shared.value_or("").size();
   const auto before =
@@ -250,13 +252,14 @@ Answer Runs::run(const Rerun& command, const ApplyContext& context) {
     if (others > limits::kTaskAfterOfBatchMax) {
       return Status(Code::kTooLarge, "these tasks wait for too many others: retry fewer at a time");
     }
+    // The dependencies have ended, and their positions mean nothing in the new run.
     task->after = task->after_success = {};
     submit.tasks.push_back(std::move(*task));
   }
   if (const FieldError error = submit.error(); error.code != Code::kOk) {
     return Status(error.code, std::string(error.text));
   }
-  // The tasks view the table, which is about to change.
+  // The tasks are copied, because they point into the table, which is about to change.
   const Answer answer = run(*OwnedVerb<Submit>(submit), context);
   return std::holds_alternative<Status>(answer)
              ? answer
@@ -336,9 +339,10 @@ void Runs::drop(Run& run, const ApplyContext& context) {
   work(run, context);
 }
 
-// ---- work in steps -----------------------------------------------------------------------------
+// ---- incremental work --------------------------------------------------------------------------
 
-// A dropped run stays while a worker may still run one of its tasks, because that holds locks.
+// A dropped run is kept while a worker may still be running one of its tasks, because that attempt
+// holds resources and locks.
 void Runs::work(Run& run, const ApplyContext& context) {
   book_.bump_wake_count();
   ++run.pool->changes;
@@ -389,7 +393,7 @@ bool Runs::purge(Run& run) {
   return true;
 }
 
-// Tells Due when to come back to a run.
+// Updates the run's two timers in Due: its deadline, and the marker for pending work.
 void Runs::schedule(Run& run) {
   const std::string key = run_key(Kind::kRun, run.number);
   const Stamp deadline = deadline_of(*run.record);
@@ -404,8 +408,11 @@ void Runs::schedule(Run& run) {
   }
   const bool has_work = run.record->dropped ? run.stopping.empty() : run.next_to_end().has_value();
   if (has_work != run.has_work) {
-    has_work ? due_.add(Stamp(), work_item(run.number))
-             : due_.remove(Stamp(), work_item(run.number));
+    if (has_work) {
+      due_.add(Stamp(), work_item(run.number));
+    } else {
+      due_.remove(Stamp(), work_item(run.number));
+    }
     run.has_work = has_work;
   }
 }

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Runs: the commands that create, change, retry, cancel and drop a run, and the work that follows
-// from each change of it. It owns the steps that one command may spend on that work.
+// Runs: handles the commands that create, change, retry, cancel and drop a run, and the follow-up
+// work after each change.
 //
-//   1. Long work (cancelling a run, forgetting it) is done in steps of kTaskStepMax. Due has the
-//      runs with work left; nothing of such a run is leased meanwhile.
+// Long operations, such as cancelling or erasing a run, are incremental: each command has a budget
+// of kTaskStepMax steps. A run with work left is in Due, and none of its affected tasks is leased
+// in the meantime.
 #pragma once
 
 #include <algorithm>
@@ -22,7 +23,7 @@ class Runs {
   Runs(Table& table, Due& due, Book& book, Tasks& tasks)
       : table_(table), due_(due), book_(book), tasks_(tasks) {}
 
-  // Begins a command, with so many steps.
+  // Resets the budget of steps at the start of a command.
   void begin(uint64_t steps = limits::kTaskStepMax) { steps_left_ = steps; }
   void spend(uint64_t steps) { steps_left_ -= std::min(steps_left_, steps); }
   Answer run(const Submit& command, const ApplyContext& context);
@@ -30,11 +31,12 @@ class Runs {
   Answer run(const Cancel& command, const ApplyContext& context);
   Answer run(const Rerun& command, const ApplyContext& context);
   Answer run(const Drop& command, const ApplyContext& context);
-  // Does the remaining work of a run, after each change of it. After: a dropped run may be gone.
+  // Does the pending work of a run, and must be called after each change of it. May delete a
+  // dropped run.
   void work(Run& run, const ApplyContext& context);
-  // The deadline of a run has come: it is sealed, stopped or dropped. After: as work().
+  // Handles the deadline of a run by sealing, stopping or dropping it. May delete the run.
   void pass_deadline(Run& run, const ApplyContext& context);
-  // Tells Due about all runs, when they have been restored.
+  // Adds the timers of all runs to Due after a restore.
   void schedule_all();
 
   [[nodiscard]] bool has_steps() const { return steps_left_ > 0; }
@@ -44,10 +46,10 @@ class Runs {
   [[nodiscard]] Status check_tasks(const Run* run, const Submit& command, uint64_t first,
                                    size_t known) const;
   [[nodiscard]] Status check_shared(const Run* run, const Plan& plan) const;
-  // Refuses a task that has not ended, or that could not begin now because of its predecessors.
+  // Fails if the task has not ended, or if its dependencies would not allow it to start now.
   [[nodiscard]] Result<Submit::Task> task_to_retry(const Run& run, TaskNumber number) const;
   void drop(Run& run, const ApplyContext& context);
-  // Returns true if nothing is left of it.
+  // Erases a dropped run as far as the budget allows. Returns true if the run has been deleted.
   [[nodiscard]] bool purge(Run& run);
   void schedule(Run& run);
 

@@ -21,7 +21,7 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
   return answer;
 }
 
-// Any command may bring a task or make room for one, so it ends with a push.
+// Any command may add a task or free resources, so each ends with a push.
 template <class V>
 Answer State::run(const V& command, const ApplyContext& context) {
   Answer answer;
@@ -39,11 +39,11 @@ Answer State::run(const V& command, const ApplyContext& context) {
 Answer State::run(const Take& command, const ApplyContext& context) {
   const Result<NewLeases> leases = dispatcher_.lease_tasks(command, context);
   RETURN_IF_ERROR(leases);
-  book_.save(suites_.hand());  // before the answer, which views the table
+  book_.save(suites_.hand());  // first, because the result points into the table
   return taken_of(book_, *leases);
 }
 
-// ---- time ---------------------------------------------------------------------------------------
+// ---- timers -------------------------------------------------------------------------------------
 
 Answer State::run(const RunDue& command, const ApplyContext& context) {
   const Stamp through = std::min(command.through, context.at);
@@ -65,7 +65,7 @@ std::string State::run_first_due(const RenewedLeases& renewed, const ApplyContex
     return std::string(parts.pool);
   }
   Run& run = *book_.find_run(parts.run);
-  std::string pool(run.pool->name);  // a copy: the pool may go with its last run
+  std::string pool(run.pool->name);  // the pool may be deleted with its last run
   if (parts.kind == Kind::kRun) {
     runs_.pass_deadline(run, context);
     return pool;
@@ -122,8 +122,8 @@ Status State::restore_end() {
   return Status::success();
 }
 
-// Entries come in the order of their keys: workers before runs, runs before tasks, and the course
-// of a task after its definition.
+// Records arrive in key order: workers before runs, runs before tasks, and the definition of a task
+// before its state.
 bool State::on_restored(std::string_view key, std::string_view record) {
   KeyParts parts;
   if (!parse_key(key, parts)) {
@@ -147,8 +147,8 @@ bool State::on_restored(std::string_view key, std::string_view record) {
   return false;
 }
 
-// The derived data must be the same as that computed from the table: a replica that begins with a
-// snapshot must make the same decisions as the others.
+// Rebuilds the derived state from the table and compares it with the current one. They must be
+// equal, or a replica that starts from a snapshot would make different decisions.
 void State::check_invariants() const {
   table_.check_invariants();
   due_.check_invariants();
@@ -169,10 +169,11 @@ size_t State::memory_bytes() const {
   return table_.memory_bytes() + due_.memory_bytes() + book_.memory_bytes();
 }
 
-// The queries of the task machine. They only read the book and the table, and have no state.
+// ---- queries ------------------------------------------------------------------------------------
 namespace {
 
-// The records hold no sentences of ours: what they say follows from their numbers.
+// Messages from the cluster itself are derived here, not stored, so their wording is not part of
+// the replicated state.
 std::string_view reason_of(const RunRecord& run) {
   if (run.outcome == RunOutcome::kTimedOut) {
     return "its time limit was over";
@@ -183,7 +184,7 @@ std::string_view reason_of(const RunRecord& run) {
   return failed_too_often ? "too many failures" : run.reason;
 }
 
-// A worker says why it ended a task. If it says nothing, the cluster did so.
+// A worker always gives a reason when it times a task out. Without one, the cluster's deadline did.
 std::string_view message_of(const Try& last) {
   return last.verdict == Verdict::kTimedOut && last.message.empty()
              ? "its worker did not end it in time"
@@ -269,8 +270,8 @@ Answer answer(const Book& book, const Wait& query) {
   return record.state == RunState::kEnded ? Ended{true, record.outcome, record.counts} : Ended();
 }
 
-// A page does not end between runs of the same millisecond, because the next page begins before
-// that time.
+// A page does not end between runs of the same millisecond, because the next page continues
+// strictly before that time.
 Answer answer(const Book& book, const List& query) {
   RunPage page;
   Holdups holdups;
@@ -328,7 +329,7 @@ TaskView view_of(const Book& book, const Run& run, const Task& task, bool detail
 
 // The reason is empty if the task does not wait.
 Sentence why_of(const Book& book, const Run& run, const Task& task, Holdups& holdups) {
-  constexpr size_t kNamedMax = 8;  // each of them is looked up
+  constexpr size_t kNamedMax = 8;  // each named task costs a lookup
   if (task.course.state == TaskState::kDelayed) {
     return {std::string(kWhyDelayed)};
   }
@@ -355,7 +356,7 @@ Sentence why_of(const Book& book, const Run& run, const Task& task, Holdups& hol
   return {(is_one ? "task " : "tasks ") + numbers + " must end first"};
 }
 
-// The size of the texts of a task, which can be long.
+// The total size of the variable-length fields of a task.
 size_t size_of(const TaskView& task) {
   size_t bytes = task.name.size() + task.arguments.size() + task.payload.size() +
                  task.why.text.size() + task.result.message.size() + task.result.output.size() +
@@ -375,6 +376,7 @@ Answer answer(const Book& book, const Results& query) {
   Holdups holdups;
   size_t bytes = 0;
   uint64_t scanned = 0;
+  // `at > query.after` guards against an overflow of the client's cursor.
   for (uint64_t at = query.after + 1; at > query.after && at <= run->record->tasks; ++at) {
     if (page.tasks.size() == page_of(query.limit) || bytes > limits::kScanBytesMax ||
         scanned++ == limits::kTaskScannedMax) {
@@ -401,6 +403,7 @@ Answer answer(const Book& book, const Events& query) {
   }
   EventPage page;
   size_t bytes = 0;
+  // Merges the two event lists by sequence.
   auto ended = run->ended.upper_bound(query.after);
   auto changed = query.only_ends ? run->changed.end() : run->changed.upper_bound(query.after);
   while (page.tasks.size() < page_of(query.limit) && bytes <= limits::kScanBytesMax &&
@@ -417,7 +420,7 @@ Answer answer(const Book& book, const Events& query) {
   return page;
 }
 
-// This only uses the records of the tasks, not the counters of the run.
+// The proofs use only the task records, so that clients can check the run's counters against them.
 Answer answer(const Book& book, const Audit& query) {
   const Run* const run = book.find_run(query.pool, query.run);
   if (run == nullptr) {
@@ -491,8 +494,8 @@ Answer answer(const Book& book, const Workers& query) {
   return page;
 }
 
-// The worker must also stop what it has not received yet: until it reports such an attempt, this
-// keeps its room and its locks.
+// The list also includes stopping attempts that the worker has not received yet. They keep their
+// resources and locks until the worker reports them.
 Answer answer(const Book& book, const Beat& query) {
   const Result<const Worker*> found = book.find_instance(query.pool, query.worker, query.instance);
   RETURN_IF_ERROR(found);
@@ -545,8 +548,8 @@ Answer State::query(const Query& query, Stamp) const {
   return std::visit(answer_one, query);
 }
 
-// If a client waits for something that does not exist any more, it is ready, too, so that it is
-// notified.
+// A client that waits for a run or worker that no longer exists is ready, too, so that it gets the
+// error.
 uint64_t State::ready(std::string_view subject) const {
   Reader reader(subject);
   const auto kind = static_cast<char>(reader.u8());

@@ -1,17 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// State: the task machine of one group, which holds whole pools.
+// State: the replicated state machine for the task pools of one group.
 //
-// All that there is to keep stands in a Table (record.h). State owns the parts below, and hands
-// each command, due item and restored record to its part. A part knows only parts in lower rows:
+// All persistent state is in a Table (record.h). State owns the components below, and passes each
+// command, timer and restored record to the right one. A component uses only those in lower rows:
 //
-//   Dispatcher       the commands of workers, with the choice of their tasks (choice.h)
-//   Runs             the commands on runs, and their work in steps
-//   Tasks            the course of one task
+//   Dispatcher       the commands of workers, and scheduling (choice.h)
+//   Runs             the commands on runs, and their incremental work
+//   Tasks            the life cycle of one task
 //   Book    Suites   pools, runs and workers in memory; the durations of tests
-//   Table   Due      the records, and when which of them is due
+//   Table   Due      the records, and their timers
 //
-//   1. A refusal changes nothing.
-//   2. The book, the suites and the due times follow from the table.
+// Invariants:
+//   1. A rejected command changes nothing.
+//   2. The book, the suites and the timers can be derived from the table.
 #pragma once
 
 #include <cstdint>
@@ -41,12 +42,12 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   static constexpr ServiceName kName = {"task", "runs", "Runs and workers",
                                         "run tasks on the workers of the cluster"};
   using Stats = task::Stats;
-  // All of a pool is in one group.
+  // All runs and workers of a pool are in one group.
   [[nodiscard]] static std::string_view home_of(const auto& verb) { return verb.pool; }
 
   struct Options {
     uint64_t hash_seed = 0;                      // of the table; see Table
-    uint64_t bytes_max = limits::kTaskBytesMax;  // of the table; the same at all replicas
+    uint64_t bytes_max = limits::kTaskBytesMax;  // table size limit; equal on all replicas
   };
   State() : State(Options{}) {}
   explicit State(const Options& options)
@@ -58,8 +59,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
   // Returns 1 if a client that waits for the subject (subject_of()) may continue.
   [[nodiscard]] uint64_t ready(std::string_view subject) const;
-  // Grows with each change that a client may wait for. It belongs to this process and is not part
-  // of the state.
+  // A counter that increases with each change that a client may be waiting for. It is local to this
+  // process and not replicated.
   [[nodiscard]] uint64_t wake_count() const { return book_.wake_count(); }
   [[nodiscard]] const LostWorkers& lost_workers() const { return dispatcher_.lost_workers(); }
 
@@ -85,7 +86,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Answer run(const V& command, const ApplyContext& context);
   Answer run(const Take& command, const ApplyContext& context);
   Answer run(const RunDue& command, const ApplyContext& context);
-  // Returns the name of the pool.
+  // Processes the earliest timer, and returns the name of the affected pool.
   std::string run_first_due(const RenewedLeases& renewed, const ApplyContext& context);
   bool on_restored(std::string_view key, std::string_view record) override;
 

@@ -6,9 +6,9 @@
 namespace quorate::service::task {
 namespace {
 
-// The weight of the old mean when a test's duration is updated.
+// The weight of the old mean relative to a new sample.
 constexpr int64_t kOldShare = 3;
-// The number of tests that are compared to find one to drop.
+// The number of tests that are sampled for one eviction.
 constexpr int kForgetAmong = 16;
 
 }  // namespace
@@ -20,7 +20,7 @@ void Suites::remember(const std::string& key, const Outcome& outcome, Stamp at) 
   if (test.runs == 0) {
     test.expected = outcome.duration;
   } else if (!outcome.has_failed) {
-    // No sum of whole durations: the longest ones would overflow.
+    // Computed from the difference, because a weighted sum of long durations could overflow.
     test.expected = test.expected + (outcome.duration - test.expected) / (kOldShare + 1);
   }
   ++test.runs;
@@ -38,8 +38,8 @@ void Suites::remember(const std::string& key, const Outcome& outcome, Stamp at) 
   table_.put(key, bytes);
 }
 
-// If there are too many tests, compares a few after the last one that was dropped, and drops the
-// one that ran longest ago.
+// Approximate LRU: if there are too many tests, samples a few at the hand and evicts the one that
+// ran longest ago.
 void Suites::forget_a_test() {
   if (tests_ <= tests_max_) {
     return;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Suites: how long the tests of a suite take, and how they ended lately. The durations decide which
-// task begins first, and how many share a batch.
+// Suites: the durations and recent results of the tests of each suite. The durations decide which
+// task starts first, and how many tasks share a batch.
 //
-//   1. The table has at most kTaskHistoryMax tests.
+// Invariant: the table has at most kTaskHistoryMax tests.
 #pragma once
 
 #include <cstddef>
@@ -27,18 +27,19 @@ class Suites {
   explicit Suites(Table& table, size_t tests_max = limits::kTaskHistoryMax)
       : table_(table), tests_max_(tests_max) {}
 
-  // `key` is a test_key(). This may move the hand.
+  // Records a result of the test with this test_key(). May evict another test and move the hand.
   void remember(const std::string& key, const Outcome& outcome, Stamp at);
   void clear();
   void restore_hand(std::string_view hand) { hand_ = hand; }
-  // Takes a record of an image; returns false if it is damaged.
+  // Restores a record from a snapshot. Returns false if it is malformed.
   [[nodiscard]] bool restore(std::string_view record);
 
   // Zero if the test is unknown.
   [[nodiscard]] Duration expected(std::string_view key) const;
   [[nodiscard]] HistoryPage page(const History& query) const;
   [[nodiscard]] size_t size() const { return tests_; }
-  // The key at which the search for a test to forget goes on. It is state: see Totals.
+  // The clock hand: the key at which the next eviction scan starts. It is replicated as part of
+  // Totals.
   [[nodiscard]] const std::string& hand() const { return hand_; }
 
  private:

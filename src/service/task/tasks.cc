@@ -14,9 +14,9 @@ namespace {
 
 // The assumed duration of a task if it is unknown.
 constexpr Duration kUnknownTime = Duration::millis(100);
-// The pause before a repetition is never longer than this.
+// The backoff stops doubling once it has reached this.
 constexpr Duration kPauseMax = Duration::seconds(3'600);
-// A task that waits for so many others takes twice as long to end as one that waits for none.
+// Ending a task costs one extra step for this many dependencies.
 constexpr size_t kOthersPerStep = 50;
 
 Duration time_of(const Submit::Task& task) {
@@ -45,8 +45,9 @@ uint64_t& place_of(Counts& counts, Verdict verdict) {
   }
 }
 
-// When the cluster ends an attempt that began then, or zero. A worker ends a task at its time
-// limit. If there is no result so long after that, the worker may be alive but unable to do it.
+// Returns the time at which the cluster times the attempt out, or zero if the task has no time
+// limit. Normally the worker enforces the limit; this covers a worker that is alive but fails to do
+// so.
 Stamp result_deadline(const Submit::Task& task, Stamp started_at) {
   constexpr Duration kResultGrace = Duration::seconds(60);
   return task.time_limit == Duration() ? Stamp() : started_at + task.time_limit + kResultGrace;
@@ -61,9 +62,10 @@ void enter_stopping(Run& run, const Task& task, const Try& attempt) {
 
 }  // namespace
 
-// ---- places ------------------------------------------------------------------------------------
+// ---- indexes -----------------------------------------------------------------------------------
 
-// Puts a task into the place of the book that its course names. leave() is the exact opposite.
+// Adds a task to the counters and indexes of the book that match its state. leave() is the exact
+// inverse.
 void Tasks::enter(Run& run, const Task& task) {
   const Course& course = task.course;
   RunRecord& record = *run.record;
@@ -125,7 +127,8 @@ void Tasks::leave(Run& run, const Task& task) {
   run.pool->release(shape);
 }
 
-// A task that has had an attempt has waited for its predecessors already.
+// Queues the task, or blocks it on its dependencies. A task that has had an attempt has already
+// waited for them.
 void Tasks::wait_or_block(Run& run, const Task& task, Shape& shape) {
   std::map<TaskNumber, bool> others;  // true: it must succeed
   if (task.course.tries == 0 && !MUTANT(task_forgets_the_order)) {
@@ -148,8 +151,8 @@ void Tasks::wait_or_block(Run& run, const Task& task, Shape& shape) {
     return;
   }
   ++run.record->counts.blocked;
-  // Also if it is doomed: the number of followers has a limit, and must not depend on whether the
-  // task that it needs had failed when it was submitted, or when a snapshot was restored.
+  // A doomed task is registered as a follower, too. The number of followers is limited, so it must
+  // be the same whether the task was doomed before or after a snapshot was restored.
   for (const auto& [other, needs_success] : others) {
     run.followers[other].push_back({task.number, needs_success});
   }
@@ -185,10 +188,10 @@ void Tasks::release_followers(Run& run, TaskNumber ended, bool is_success) {
   }
 }
 
-// After: the views of `task` and `next` are invalid.
+// Moves the task to the state `next`. Invalidates the views in `task` and `next`.
 void Tasks::change(Run& run, const Task& task, const Course& next) {
   Shape& shape = run.pool->shape_of(task.spec);
-  ++shape.tasks;  // it stays while the task is in no place
+  ++shape.tasks;  // keeps the shape alive between leave() and enter()
   leave(run, task);
   enter(run, {task.number, task.spec, next});
   run.pool->release(shape);
@@ -211,13 +214,14 @@ void Tasks::add(Run& run, TaskNumber number, const Submit::Task& given) {
 void Tasks::erase(Run& run, TaskNumber number) {
   leave(run, book_.task_of(run, number));
   std::string prefix = task_key(run.number, number, Part::kSpec);
+  // Without its last byte, the key is the prefix of all records of the task.
   prefix.pop_back();
   erase_all(table_, prefix);
 }
 
 // ---- attempts ----------------------------------------------------------------------------------
 
-// The attempt before gets a record of its own, so that its late result can be kept.
+// Moves the previous attempt to its own record, so that a late result for it can be stored.
 void Tasks::keep_last_try(const Run& run, TaskNumber number, const Course& course) {
   if (!course.last.token.none()) {
     table_.put(try_key({run.number, number, course.last.token}), encoded(course.last));
@@ -244,7 +248,7 @@ void Tasks::lease(Run& run, TaskNumber number, const Worker& worker, Sequence to
   change(run, task, next);
 }
 
-// The newest attempt of a task has ended. So has the task, unless it is repeated.
+// Ends the newest attempt of a task. The task is then retried, or ends with this verdict.
 Fate Tasks::record_result(Run& run, const Task& task, const Try& result,
                           const ApplyContext& context, bool is_final) {
   const Settings& settings = run.record->settings;
@@ -261,6 +265,7 @@ Fate Tasks::record_result(Run& run, const Task& task, const Try& result,
   book_.touch_totals().attempts_lost += is_lost ? 1 : 0;  // also saves the hand of the suites
   const TaskNumber number = task.number;
   const uint64_t retries = task.spec.retries.value_or(settings.retries);
+  // A lost worker does not use up the task's retries; losses have their own limit.
   const bool runs_again = is_lost ? next.losses < limits::kTaskLossesMax
                                   : has_failed && !is_final && next.failures <= retries;
   if (runs_again && run.record->outcome == RunOutcome::kNone) {
@@ -347,7 +352,7 @@ uint64_t Tasks::end_unrun(Run& run, TaskNumber number, Verdict verdict,
   return others / kOthersPerStep;
 }
 
-// The attempt before, if there is one, becomes the newest again.
+// The previous attempt, if there is one, becomes the newest again.
 bool Tasks::give_back(const Attempt& attempt, const ApplyContext& context) {
   Run* const run = book_.find_run(attempt.run);
   if (run == nullptr || !run->running.contains(attempt.task)) {
@@ -397,15 +402,15 @@ bool Tasks::resume(Run& run, const Attempt& attempt, const Worker& worker,
   next.changed = run.next_sequence(context);
   next.until = result_deadline(task.spec, next.last.started_at);
   next.last.verdict = Verdict::kNone;
-  // The leases of a worker that was lost are counted from 1 again. Its next ones could have smaller
-  // numbers than this one, and the verb next would leave them out.
+  // The lease numbers of a lost worker restart when it registers again. With the old, larger
+  // number, the worker's cursor could skip its later leases in the query `next`.
   next.last.lease = worker.record->leases;
   change(run, task, next);
   return true;
 }
 
-// The result of a lost attempt still counts while no other attempt has begun. Any other late result
-// is kept beside the task.
+// The result of a lost attempt still counts if no other attempt has begun. Any other late result is
+// stored as superseded.
 Fate Tasks::report(Run& run, const TaskResult& result, const ApplyContext& context) {
   const Attempt& attempt = result.attempt;
   const Task task = book_.task_of(run, attempt.task);
@@ -425,7 +430,7 @@ Fate Tasks::report(Run& run, const TaskResult& result, const ApplyContext& conte
     return Fate::kKnown;
   }
   if (is_loss && !counts) {
-    return Fate::kSuperseded;  // a late result is kept; this is none
+    return Fate::kSuperseded;  // a late loss carries no result worth storing
   }
   now.verdict = result.verdict;
   now.duration = result.duration;
@@ -450,19 +455,19 @@ Fate Tasks::report(Run& run, const TaskResult& result, const ApplyContext& conte
   return Fate::kSuperseded;
 }
 
-// Returns nothing if there is no room for the text.
+// Returns the text, or an empty one if the table has no room for it.
 std::string_view Tasks::fitting(std::string_view text) const {
   return book_.has_room(text.size()) ? text : std::string_view();
 }
 
-// ---- processes that are to stop ----------------------------------------------------------------
+// ---- stopping attempts -------------------------------------------------------------------------
 
 void Tasks::begin_stopping(Run& run, TaskNumber number) {
   const Task task = book_.task_of(run, number);
   enter_stopping(run, task, task.course.last);
 }
 
-// The record of the attempt is in the course of the task, or beside it if another one has begun.
+// The attempt is in the task's Course, or in its own record if a newer attempt has begun.
 bool Tasks::end_stopping(Run& run, const Attempt& attempt) {
   if (run.stopping.erase({attempt.task, attempt.token}) == 0) {
     return false;
@@ -488,7 +493,7 @@ bool Tasks::end_stopping(Run& run, const Attempt& attempt) {
 
 // ---- restoring ---------------------------------------------------------------------------------
 
-// A task first enters as a waiting one, and moves when its course follows.
+// A task is first restored in the initial state, and moved when its Course record follows.
 bool Tasks::restore(const KeyParts& parts, std::string_view record) {
   Run* const run = book_.find_run(parts.run);
   if (run == nullptr || parts.task.value() > run->record->tasks) {

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tasks: the course of one task, from its place in a line over its attempts to its end. It is the
-// only part that writes the records of tasks, and it keeps the book and the due times in step with
-// them. After a change the caller must call Runs::work(), or at least touch the run.
+// Tasks: the life cycle of a single task, from submission through its attempts to its verdict. Only
+// this class writes task records, and it keeps the book and the timers consistent with them. After
+// a change, the caller must call Runs::work(), or at least touch the run. Invariants:
 //
-//   1. A task has one newest attempt, and its result counts once. An attempt is named by its token,
-//      which no other attempt of the run has.
-//   2. A running task has a worker, which has the room for it and the locks that it needs.
-//   3. A task begins after all that it waits for have ended. It ends without having run if one that
-//      it needs has failed.
+//   1. Only the result of a task's newest attempt counts, and only once. The attempts of a task
+//      have distinct tokens.
+//   2. A running task has a worker, on which its resources and locks are reserved.
+//   3. A task starts only after all its dependencies have ended. It ends without running if a
+//      dependency in `after_success` has not succeeded.
 #pragma once
 
 #include <cstdint>
@@ -26,45 +26,46 @@ class Tasks {
   Tasks(Table& table, Due& due, Book& book, Suites& suites)
       : table_(table), due_(due), book_(book), suites_(suites) {}
 
-  // REQUIRES: it is the next task of the run.
+  // REQUIRES: `number` is the next position in the run.
   void add(Run& run, TaskNumber number, const Submit::Task& given);
   // Erases all records of a task that has ended.
   void erase(Run& run, TaskNumber number);
-  // REQUIRES: the task waits, and the worker has room for it.
+  // REQUIRES: the task is waiting, and the worker has the resources for it.
   void lease(Run& run, TaskNumber number, const Worker& worker, Sequence token,
              const ApplyContext& context);
   // REQUIRES: the run has the task.
   [[nodiscard]] Fate report(Run& run, const TaskResult& result, const ApplyContext& context);
   // Puts the task back as if it had not been leased. Returns false if the attempt is not running.
   [[nodiscard]] bool give_back(const Attempt& attempt, const ApplyContext& context);
-  // The worker of a running task is gone.
+  // Ends the attempt of a running task whose worker is lost.
   void lose(Run& run, TaskNumber number, const ApplyContext& context);
-  // The worker was considered lost, and is back. Returns true if the attempt runs again, because no
-  // other one has begun.
+  // Resumes an attempt whose worker was considered lost but has come back. Returns false if that is
+  // no longer possible, for example because another attempt has begun.
   [[nodiscard]] bool resume(Run& run, const Attempt& attempt, const Worker& worker,
                             const ApplyContext& context);
-  // Ends a task without a result. Returns the steps that this has cost beyond one.
+  // Ends a task without a result. Returns the number of steps that this costs beyond the first.
   [[nodiscard]] uint64_t end_unrun(Run& run, TaskNumber number, Verdict verdict,
                                    const ApplyContext& context);
-  // The process of an attempt is gone. Returns true if it had kept its room and its locks.
+  // Releases the resources and locks of a stopping attempt whose process has exited. Returns false
+  // if the attempt was not stopping.
   [[nodiscard]] bool end_stopping(Run& run, const Attempt& attempt);
-  // The pause of a task is over, or the patience with its attempt.
+  // Handles the end of a task's backoff, or the deadline for the result of its attempt.
   void run_due(Run& run, TaskNumber number, const ApplyContext& context);
-  // Takes a kTask record of an image; returns false if it is damaged.
+  // Restores a kTask record from a snapshot. Returns false if it is malformed.
   [[nodiscard]] bool restore(const KeyParts& parts, std::string_view record);
 
  private:
-  // These do not change the table, so views of it stay valid.
+  // These do not change the table, so views into it stay valid.
   void enter(Run& run, const Task& task);
   void leave(Run& run, const Task& task);
   void wait_or_block(Run& run, const Task& task, Shape& shape);
   void release_followers(Run& run, TaskNumber ended, bool is_success);
 
   void change(Run& run, const Task& task, const Course& next);
-  // The newest attempt does not count any more, but its process may still run: until
-  // end_stopping(), it keeps its room and its locks.
+  // The newest attempt no longer counts, but its process may still be running. It keeps its
+  // resources and locks until end_stopping().
   void begin_stopping(Run& run, TaskNumber number);
-  // `is_final`: a failure is not repeated.
+  // If `is_final` is set, a failure is not retried.
   Fate record_result(Run& run, const Task& task, const Try& result, const ApplyContext& context,
                      bool is_final = false);
   void keep_last_try(const Run& run, TaskNumber number, const Course& course);

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs of the task service. Bytes, limits, rights, HTTP routes, Redis commands and flags of
-// the command line follow from their declarations (verb/rules.h says how).
+// The verbs of the task service. Their encoding, limits, required rights, HTTP routes, Redis
+// commands and command-line flags are derived from the declarations (see verb/rules.h).
 //
 //   client                 task machine of the pool's group                 worker
 //     submit(run, tasks) ---->                                        <---- register
 //                                                                     <---- take, which waits
 //                             lease: log entry 4711 --- "3-17-4711" ------>
-//                                                                     <---- next, in no log
-//                                                                     <---- beat, in no log
+//                                                                     <---- next, not logged
+//                                                                     <---- beat, not logged
 //                                                                     <---- report("3-17-4711")
 //     wait, events <--------- the result counts, once
 #pragma once
@@ -20,7 +20,7 @@
 
 namespace quorate::service::task {
 
-// The position of a verb is in its bytes: alternatives are only ever added at the end.
+// The encoding of a verb contains its index in this variant, so new alternatives must be appended.
 using Command = std::variant<Submit, Configure, Cancel, Drop, Register, Take, Return, Report, Drain,
                              Leave, RunDue, Rerun>;
 

@@ -1,21 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
 // The verbs of workers. A worker registers, then does three things in parallel:
 //
-//   take    waits for tasks that fit into its free room; one call at a time
-//   beat    at least every third of its lease, and better every half second while tasks run: the
-//           answer names the tasks that it must stop
-//   report  sends results, in batches, until each is answered
+//   take    waits for tasks that fit its free resources; one call at a time
+//   beat    a heartbeat, at least three times per lease and preferably every half second while
+//           tasks run; the response lists the attempts that the worker must stop
+//   report  sends results in batches, and retries until each is acknowledged
 //
-// A worker that takes with `push` gets more tasks without asking: they are leased to it by the log
-// entry that submits them, or that makes room for them. It receives them by next, which is a query.
-// So a short task costs two log entries, its submission and its result.
+// After a take with `push`, the worker gets tasks without asking: the log entry that submits a
+// task, or frees resources for it, also leases it. The worker receives these leases through the
+// query `next`. So a short task costs two log entries, its submission and its result.
 //
-// A task that is cancelled keeps its room and its locks until its process is gone. The worker says
-// so by reporting any result of the attempt, or by a take that does not name it as held.
+// A cancelled task keeps its resources and locks until its process has exited. The worker confirms
+// this by reporting any result for the attempt, or by a take that does not list it as held.
 //
-// A worker that sends no heartbeat for its lease is lost: its tasks run elsewhere. If it comes
-// back, it registers again; its old results are accepted as long as no other attempt has begun. A
-// result only needs the id of its attempt and no registered worker. So a worker that was killed can
+// A worker that sends no heartbeat for its lease is lost, and its tasks run elsewhere. If it comes
+// back, it registers again; its old results are accepted as long as no other attempt has begun.
+// Reporting needs only the id of the attempt, not a registration, so a worker that was killed can
 // report finished tasks after its restart.
 #pragma once
 
@@ -46,8 +46,8 @@ inline constexpr Rule kHeld = {
     .example = R"(["3-17-4711"])",
     .each = &kAttempt};
 
-// Registers a process as this worker; an earlier process with that name is refused from now on. The
-// first take returns the tasks of that process, unless it lists them as held.
+// Registers a process as this worker, and fences off any earlier process with the same name. The
+// first take requeues the attempts of that process, unless it lists them as held.
 struct Register {
   using Answer = Registered;
   static constexpr Verb kVerb = {.name = "register",
@@ -100,10 +100,10 @@ struct Register {
 
 struct Return;
 
-// Leases tasks that fit now, at most `limit`; the Api waits if none fits. Attempts of this worker
-// that `held` does not name are returned as if they had never been leased, because the response
-// with them was lost. So a worker must have only one take in progress, number them upwards, and
-// list an attempt as held from the response on until its result is answered.
+// Leases at most `limit` tasks that fit now; if none fits, the Api does the waiting. Attempts of
+// this worker that are missing from `held` are assumed to have been lost with a response, and are
+// requeued as if they had never been leased. So a worker must have only one take in progress, must
+// use increasing numbers, and must list an attempt as held until its result is acknowledged.
 struct Take {
   using Answer = Taken;
   static constexpr Verb kVerb = {
@@ -141,7 +141,7 @@ struct Take {
     io("held", self.held, kHeld);
     io("push", self.push, kPush);
   }
-  // Clients wait for the worker's tasks, not for the pool's: a task that fits one worker need not
+  // The subject is the worker rather than the pool, because a task that fits one worker need not
   // fit another.
   [[nodiscard]] std::string subject() const { return subject_of(kTakes, pool, worker); }
   [[nodiscard]] uint64_t demand() const { return limit; }
@@ -195,7 +195,7 @@ inline Return Take::undo(const Taken& answer) const {
   return back;
 }
 
-// Safe to repeat: a result that was reported before gets the same answer, and counts once.
+// Idempotent: a result that was already reported is acknowledged again, but counts only once.
 struct Report {
   using Answer = Reported;
   static constexpr Verb kVerb = {
@@ -250,7 +250,7 @@ struct Drain {
   bool operator==(const Drain&) const = default;
 };
 
-// The tasks of the worker run elsewhere, at once.
+// Unregisters a worker. Its tasks are requeued at once.
 struct Leave {
   using Answer = Left;
   static constexpr Verb kVerb = {.name = "leave",
@@ -269,7 +269,7 @@ struct Leave {
   bool operator==(const Leave&) const = default;
 };
 
-// Does the work that is due by `through`, at most `limit` steps. The leader proposes it.
+// Processes at most `limit` timers that are due at or before `through`. The leader proposes it.
 struct RunDue {
   using Answer = Ran;
   Stamp through = {};
@@ -283,10 +283,9 @@ struct RunDue {
   bool operator==(const RunDue&) const = default;
 };
 
-// The queries of workers, which are in no log: the heartbeat, and the leases that were pushed.
+// ---- queries of workers
 
-// A query that is in no log and that only the leader answers: it remembers in memory that the
-// worker is alive.
+// A heartbeat. It is not logged; the leader records in memory that the worker is alive.
 struct Beat {
   using Answer = Beaten;
   static constexpr bool kIsHeartbeat = true;
@@ -312,8 +311,8 @@ struct Beat {
   bool operator==(const Beat&) const = default;
 };
 
-// The leases of a worker are numbered, so a lost response is no loss: the worker asks for the same
-// ones again.
+// Fetches the leases that were pushed to a worker. They are numbered, so after a lost response the
+// worker simply asks again.
 struct Next {
   using Answer = Taken;
   static constexpr Verb kVerb = {
