@@ -17,11 +17,13 @@ void Watch::State::deliver(Change change) {
     waiter = std::exchange(waiter_, nullptr);
     given_ = change.cursor;
   }
+  // Outside the lock, because this may resume a coroutine that calls next().
   waiter->fill(std::move(change));
 }
 
 void Watch::State::move_to(const std::string& cursor) {
   const std::lock_guard lock(mutex_);
+  // With changes still queued, advancing the cursor would let a resumed watch skip them.
   given_ = changes_.empty() ? cursor : given_;
 }
 

@@ -1,9 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Watch::State: a queue of changes between their source and the program. A Client receives them
-// from a stream of its core, a Database from its own node.
-//
-// `given` is the cursor after the last change that the program took. A program that continues
-// elsewhere starts there.
+// Watch::State: a bounded queue of changes between their source and the application. For a Client
+// the source is a stream of its Core; for a Database it is the local node.
 #pragma once
 
 #include <cstddef>
@@ -26,17 +23,17 @@ class Watch::State {
 
   // ---- for the source of changes, on one thread ----------------------------------------------
   void deliver(Change change);
-  // There were no further changes up to this cursor.
+  // Advances the cursor past a stretch without changes.
   void move_to(const std::string& cursor);
-  // False while too many changes wait for the program; on_room() is called when that is over.
+  // Returns false while the queue is full. on_room() is called once it has drained to half.
   [[nodiscard]] bool takes_more();
-  // No more changes follow. Only the first end counts.
+  // Ends the watch. If it is called again, the first status is kept.
   void end_with(const Status& status);
 
-  // ---- for the program, on any thread -----------------------------------------------------------
+  // ---- for the application, on any thread -------------------------------------------------------
   void next(const Slot& slot);
   [[nodiscard]] std::string cursor();
-  // The program wants no more changes.
+  // Cancels the watch.
   virtual void leave() = 0;
 
  private:
@@ -44,13 +41,13 @@ class Watch::State {
   static constexpr size_t kChangesMax = 1024;
   static constexpr size_t kBytesMax = 8u << 20;
 
-  virtual void on_room() {}  // on the program's thread
+  virtual void on_room() {}  // called on the application's thread
   static size_t bytes_of(const Change& change);
 
-  std::mutex mutex_;  // of all below
+  std::mutex mutex_;  // guards all members below
   std::deque<Change> changes_;
   size_t bytes_ = 0;
-  std::string given_;
+  std::string given_;  // the cursor after the last change that the application took
   Slot waiter_;
   Status over_;
   bool is_held_up_ = false;

@@ -44,7 +44,11 @@ void Command::add(const Txn& txn) {
   for (const Txn::Compare& compare : txn.compares) {
     add("IF", compare.key);
     add(name_of(compare.what), name_of(compare.relation));
-    compare.what == Txn::Compare::What::kValue ? add(compare.value) : add_number(compare.number);
+    if (compare.what == Txn::Compare::What::kValue) {
+      add(compare.value);
+    } else {
+      add_number(compare.number);
+    }
   }
   add_all("THEN", txn.then);
   add_all("ELSE", txn.otherwise);

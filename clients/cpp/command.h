@@ -13,7 +13,8 @@
 
 namespace quorate::wire {
 
-// Words that are generated; a deque, so that views of them stay valid.
+// The arguments of a command. It keeps views of the strings given to it, and owns the numbers that
+// it formats.
 class Command {
  public:
   Command(std::initializer_list<std::string_view> words) : words_(words) {}
@@ -63,10 +64,10 @@ class Command {
   void add_all(std::string_view branch, const std::vector<Txn::Command>& commands);
 
   std::vector<std::string_view> words_;
-  std::deque<std::string> made_;
+  std::deque<std::string> made_;  // a deque, so that views into it stay valid
 };
 
-// Converts the answer of KV.TXN.
+// Converts the reply to KV.TXN.
 [[nodiscard]] Result<TxnDone> as_txn_done(Reply reply);
 
 }  // namespace quorate::wire

@@ -16,11 +16,12 @@ namespace asio = boost::asio;
 constexpr auto kSweep = std::chrono::milliseconds(10);
 constexpr auto kIdleSweep = std::chrono::seconds(1);
 constexpr auto kSlotsEvery = std::chrono::seconds(5);
-// A core that stays needs the map only for its addresses. Most sessions end before they first ask.
+// A sticky core needs the slot map only to discover addresses. The first request is delayed,
+// because most sessions end sooner.
 constexpr auto kNodesFirst = std::chrono::seconds(1);
 constexpr auto kNodesEvery = std::chrono::minutes(1);
-// A suspended node leaves its connections open. So the node of a longer wait than this is probed,
-// and is left if it answers no probe for so long.
+// A suspended node keeps its connections open. So during a blocking call that is longer than this,
+// the node is pinged, and it is abandoned if it answers no ping for this long.
 constexpr std::chrono::milliseconds kWaitSilenceMax(7'000);
 constexpr auto kBetweenProbes = std::chrono::seconds(2);
 constexpr auto kPauseMin = std::chrono::milliseconds(10);
@@ -38,10 +39,10 @@ std::string draw_prefix() {
   return text;
 }
 
-// A full queue has room again soon; a full quota does not, but returns the same code.
+// resource_exhausted may be brief (a full queue) or lasting (a quota), so its retries are limited.
 constexpr int kBusyTriesMax = 6;
 
-// True if a later attempt may have another result.
+// Returns true if the error is worth a retry.
 bool passes(const Request& request, const Status& error) {
   if (request.passes != nullptr) {
     return request.passes(error);
@@ -52,13 +53,13 @@ bool passes(const Request& request, const Status& error) {
          (code == Code::kResourceExhausted && request.tries < kBusyTriesMax);
 }
 
-// True for the errors of an address that may lead to another cluster, or to another program.
+// Returns true for errors that suggest that the address belongs to another cluster or program.
 bool may_be_stranger(const Status& error) {
   return error.code() == Code::kUnauthenticated ||
          error.message().starts_with("ERR unknown command");
 }
 
-// The greeting logs in and chooses the keyspace.
+// The greeting authenticates and selects the keyspace.
 Link::Settings settings_of(const ClientOptions& options) {
   Link::Settings settings;
   settings.silence_max = client::nanos(options.silence_max);
@@ -150,10 +151,15 @@ void Core::submit(RequestRef request) {
     first = new_.empty();
     new_.push_back(std::move(request));
   }
+  // Only the first request of a batch wakes the thread. An idle core also restarts its fast sweeps.
   if (first) {
     asio::post(loop_, [this] {
       take_new();
-      is_idle_ ? sweep() : flush();
+      if (is_idle_) {
+        sweep();
+      } else {
+        flush();
+      }
     });
   }
 }
@@ -191,7 +197,11 @@ std::shared_ptr<Link> Core::link_to(size_t node, const Link::Settings& how) {
 void Core::send(const RequestRef& request) {
   request->node = node_for(*request);
   const bool is_alone = request->stream != nullptr || request->waits.count() != 0;
-  is_alone ? send_alone(request) : send_shared(request);
+  if (is_alone) {
+    send_alone(request);
+  } else {
+    send_shared(request);
+  }
 }
 
 void Core::send_shared(const RequestRef& request) {
@@ -202,7 +212,7 @@ void Core::send_shared(const RequestRef& request) {
   link->add(request);
 }
 
-// ---- connections of their own -----------------------------------------------------------------
+// ---- dedicated connections --------------------------------------------------------------------
 
 void Core::send_alone(const RequestRef& request) {
   end_alone(*request);
@@ -232,7 +242,7 @@ void Core::probe(Request& wait) {
   append_command({"PING"}, ping->bytes);
   ping->node = wait.node;
   ping->deadline = now() + kWaitSilenceMax;
-  // A later attempt may have gone to another node.
+  // Only the first attempt of the ping proves anything, because a retry may go to another node.
   ping->done = [&tries = ping->tries, link = wait.link](const Parsed& reply) {
     if (reply.ok() && tries == 0) {
       link->note_alive();
@@ -260,6 +270,7 @@ void Core::drop(const RequestRef& request) {
 
 void Core::flush() {
   for (auto* const links : {&links_, &own_links_}) {
+    // By index and with a copy of the pointer, because a callback may modify the list.
     for (size_t i = 0; i < links->size(); ++i) {
       if (const std::shared_ptr<Link> link = (*links)[i]; link != nullptr) {
         link->flush();
@@ -270,15 +281,16 @@ void Core::flush() {
 
 void Core::on_reply(const RequestRef& request, Parsed reply) {
   if (!request->done) {
-    return;  // its time was over
+    return;  // it has already timed out
   }
   if (reply.ok() && request->stream != nullptr) {
+    // A stream that delivers events is healthy, so its backoff and deadline are reset.
     request->tries = 0;
     request->deadline = Time::max();
     return request->stream->on_event(std::move(*reply));
   }
-  // An advertised address may lead to another program from here. Only a certificate proves that it
-  // does not, before a password or token is sent there.
+  // An advertised address may belong to another program when seen from here. So a sticky core
+  // discovers nodes only if TLS verifies them, or if it has no credentials to leak.
   if (reply.ok() && slots_due_ == Time::max() && (options_.tls || settings_.greetings == 0)) {
     slots_due_ = now() + kNodesFirst;
   }
@@ -291,7 +303,7 @@ void Core::on_reply(const RequestRef& request, Parsed reply) {
     return end(request, std::move(reply));
   }
   request->doubtful = request->doubtful || !was_not_done;
-  request->reached = request->doubtful;  // of this try it is known that nothing was done
+  request->reached = request->doubtful;  // this attempt is known to have had no effect
   router_.leave(request->node);
   retry(request, reply.status());
 }
@@ -311,6 +323,7 @@ void Core::on_lost(Link&, std::vector<RequestRef> requests, const Status& why, b
       retry(request, why);
     }
   }
+  // A lost connection suggests a failover, so the slot map is refreshed at the next sweep.
   slots_due_ = router_.stays() ? slots_due_ : Time();
 }
 
@@ -319,7 +332,8 @@ void Core::retry(const RequestRef& request, const Status& why) {
   ++request->tries;
   request->next_try = now() + pause;
   const bool unknown = request->writes && request->reached;
-  // A write with too little time would turn a definite refusal into an unknown outcome.
+  // Retrying a write just before its deadline could turn a definite failure into an unknown
+  // outcome.
   const Time latest = request->deadline - (request->writes && !unknown ? pause / 2 : pause.zero());
   if (request->next_try >= latest) {
     return end(request,
@@ -330,6 +344,7 @@ void Core::retry(const RequestRef& request, const Status& why) {
 }
 
 void Core::end(const RequestRef& request, Parsed result) {
+  // `request` may refer to the list element that is erased next.
   const RequestRef held = request;
   under_way_.erase(held->place);
   end_alone(*held);
@@ -344,7 +359,7 @@ void Core::sweep() {
     const RequestRef request = *next++;
     if (request->deadline <= time) {
       const bool unknown = request->writes && request->reached;
-      // The same code that retry() would have returned, had the last attempt failed a moment
+      // Use the same code that retry() would have returned if the last attempt had failed slightly
       // earlier.
       const Code otherwise = request->tries > 0 ? Code::kUnavailable : Code::kTimeout;
       end(request,

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Core: the thread of a client, its connections, and the attempts of each call.
+// Core: the I/O thread of a client, with its connections and the retry logic for all calls.
 //
-// Calls are queued under a lock, which is only held for a push. The thread takes all queued calls,
-// passes each to the connection of its node, and lets each connection write once. A call whose
-// attempt failed goes to another node, after pauses that double; a sweep ends the calls that have
-// timed out.
+// Calls are queued under a lock, which is held only for the push. The thread takes all queued
+// calls, passes each to the connection of its node, and then flushes each connection once. A failed
+// attempt is retried at another node with exponential backoff. A periodic sweep ends the calls that
+// have timed out.
 #pragma once
 
 #include <boost/asio/executor_work_guard.hpp>
@@ -31,7 +31,7 @@ namespace quorate::wire {
 
 class Core final : public Link::Owner {
  public:
-  // `stays` is that of the Router. Fails only for invalid options.
+  // See Router for `stays`. Fails only for invalid options.
   [[nodiscard]] static Result<std::unique_ptr<Core>> open(const ClientOptions& options, bool stays);
   Core(const ClientOptions& options, Router router, const Link::Settings& settings);
   ~Core() override;
@@ -40,15 +40,16 @@ class Core final : public Link::Owner {
 
   // May be called on any thread.
   void submit(RequestRef request);
-  // Call resume() when the reader of a stream has room again, and drop() to give a call up.
+  // Call resume() when the reader of a stream has room again, and drop() to cancel a call.
   void resume(const RequestRef& request);
   void drop(const RequestRef& request);
   // A unique id for a call.
   [[nodiscard]] std::string next_id();
   [[nodiscard]] Duration timeout() const { return options_.timeout; }
   [[nodiscard]] std::vector<Address> nodes();
-  // For calls about all keys with a prefix. A keyspace may have a single leader, which any slot
-  // finds; in the default one, each node leads a part.
+  // Returns the slot by which to route a call on all keys with this prefix, or -1 for any node. A
+  // named keyspace may have a single leader, which any slot finds; the default keyspace is spread
+  // over all nodes.
   [[nodiscard]] int slot_of_all(std::string_view prefix) const;
 
  private:
@@ -65,7 +66,7 @@ class Core final : public Link::Owner {
   [[nodiscard]] size_t node_for(const Request& request);
   [[nodiscard]] std::shared_ptr<Link> link_to(size_t node, const Link::Settings& how);
   void send_shared(const RequestRef& request);
-  // Sends the request over a connection of its own: for a stream, or a call that waits at the node.
+  // Sends the request over a dedicated connection. This is for streams and blocking calls.
   void send_alone(const RequestRef& request);
   void end_alone(Request& request);
   void flush();
@@ -78,23 +79,23 @@ class Core final : public Link::Owner {
   boost::asio::io_context loop_{1};
   boost::asio::executor_work_guard<boost::asio::io_context::executor_type> work_;
   boost::asio::steady_timer timer_;
-  Router router_;                                 // its nodes change under mutex_
-  std::vector<std::shared_ptr<Link>> links_;      // by the numbers of router_
-  std::vector<std::shared_ptr<Link>> own_links_;  // of single requests
+  Router router_;                                 // its list of nodes is modified under mutex_
+  std::vector<std::shared_ptr<Link>> links_;      // shared connections, by the router's node number
+  std::vector<std::shared_ptr<Link>> own_links_;  // dedicated connections of single requests
   std::list<RequestRef> under_way_;
-  std::vector<RequestRef> resting_;  // until their next try
-  bool is_idle_ = true;              // no call was under way at the last sweep
+  std::vector<RequestRef> resting_;  // requests that wait for their backoff
+  bool is_idle_ = true;              // no call was in progress at the last sweep
   Time slots_due_;
   bool asking_for_slots_ = false;
 
   std::mutex mutex_;
-  std::vector<RequestRef> new_;  // under mutex_
+  std::vector<RequestRef> new_;  // guarded by mutex_
   std::string id_prefix_;
   std::atomic<uint64_t> last_id_ = 0;
   std::thread thread_;
 };
 
-// The common parts of a client's calls: a request, and a place for its answer.
+// ---- building calls
 
 using Words = std::vector<std::string_view>;
 
@@ -113,7 +114,7 @@ template <class T>
 
 [[nodiscard]] inline Time after(Duration timeout) { return now() + client::nanos(timeout); }
 
-// Writes the command, behind its fence and its id if it has them.
+// Encodes the command into the request, prefixed with FENCE and ONCE if it has a fence or an id.
 inline void set_command(const Words& words, const Fence* fence, std::string_view id,
                         Request& request) {
   std::string token;
@@ -135,7 +136,7 @@ inline void set_command(const Words& words, const Fence* fence, std::string_view
   append_words(words, request.bytes);
 }
 
-// A request, and a slot for the answer, to which `read` converts the reply.
+// A request, and the slot for its result. `read` converts the reply to that result.
 template <class T>
 struct Call {
   RequestRef request = std::make_shared<Request>();
@@ -150,7 +151,8 @@ struct Call {
   Pending<T> pending() const { return Pending<T>(slot); }
 };
 
-// Sends a read that any replica may answer to the next node in turn.
+// Sends a read. A linearizable read goes to the leader of the slot; weaker reads go round-robin to
+// any node.
 template <class T>
 Pending<T> read_at(Core& core, const Words& words, int slot, const GetOptions& how,
                    Result<T> (*read)(Reply)) {
@@ -176,9 +178,9 @@ Pending<T> read_of(Core& core, const Words& words, std::string_view key, const G
   return read_at(core, words, slot_of(key), how, read);
 }
 
-// The key and the fence of a write, besides its words.
+// The key by which a write is routed, and its fence.
 struct Target {
-  std::string_view key;  // empty: none, any node will do
+  std::string_view key;  // empty: any node
   const Fence* fence;
 };
 
@@ -192,7 +194,7 @@ Pending<T> write_of(Core& core, const Words& words, const Target& target,
   return call.pending();
 }
 
-// Returns an error for a call that can never succeed: nothing is sent.
+// Returns invalid_argument without sending anything.
 template <class T>
 Pending<T> refused(std::string why) {
   auto slot = std::make_shared<typename Pending<T>::Slot>();

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The calls that are KV commands (docs/guide/redis.md): with versions and conditions, of many keys,
-// in pages, by indexes.
+// The calls of a Client that use KV.* commands (docs/guide/redis.md): versions and conditions,
+// batches, scans and indexes.
 #include "clients/cpp/command.h"
 #include "clients/cpp/core.h"
 
@@ -16,9 +16,9 @@ using wire::refused;
 using wire::Words;
 using wire::write_of;
 
-// ---- answers ------------------------------------------------------------------------------------
+// ---- replies ------------------------------------------------------------------------------------
 
-// A map is an array of names and values.
+// RESP2 encodes a map as an array of alternating names and values.
 const Reply* reply_field(const Reply& map, std::string_view name) {
   for (size_t at = 0; at + 1 < map.items.size(); at += 2) {
     if (map.items[at].text == name) {
@@ -87,7 +87,7 @@ Result<bool> as_removed(Reply reply) {
   return expected(is_map(reply), number_of(reply, "count") > 0, reply);
 }
 
-// PTTL: -2 for no key, -1 for no end.
+// PTTL returns -2 for a missing key and -1 for a key without a TTL.
 Result<std::optional<Duration>> as_ttl(Reply reply) {
   if (reply.kind != Reply::Kind::kInteger) {
     return not_expected(reply);
@@ -141,7 +141,7 @@ Result<std::vector<IndexInfo>> as_indexes(Reply reply) {
   return indexes;
 }
 
-// ---- questions ----------------------------------------------------------------------------------
+// ---- requests -----------------------------------------------------------------------------------
 
 // Returns any key of the transaction, to find its node: all keys are in one group.
 std::string_view key_of(const Txn& txn) {

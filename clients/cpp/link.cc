@@ -15,11 +15,11 @@ namespace asio = boost::asio;
 using asio::ip::tcp;
 
 constexpr size_t kReadBytes = 64u << 10;
-constexpr size_t kWriteBytesMax = 1u << 20;  // at once; larger commands go alone
+constexpr size_t kWriteBytesMax = 1u << 20;  // a write stops taking more commands at this size
 constexpr auto kRest = std::chrono::milliseconds(100);
 
-// Appends the command for the next attempt. A cluster may have forgotten the id of a write, so a
-// repetition says how old it is: then it is refused rather than done twice.
+// Appends the command for the next attempt. The cluster may have forgotten the id of an old write,
+// so a retry states its age. The cluster then rejects it instead of applying it twice.
 void append_attempt(Request& request, std::string& out) {
   const client::LeaseClock::time_point time = client::LeaseClock::now();
   const bool is_first = request.begun == client::LeaseClock::time_point();
@@ -102,10 +102,14 @@ void Link::connect() {
         if (error) {
           return fail("no such host: " + error.message());
         }
-        asio::async_connect(
-            wire_->socket, found, guarded([this](const Error& problem, const tcp::endpoint&) {
-              problem ? fail("cannot connect: " + problem.message()) : on_connected();
-            }));
+        asio::async_connect(wire_->socket, found,
+                            guarded([this](const Error& problem, const tcp::endpoint&) {
+                              if (problem) {
+                                fail("cannot connect: " + problem.message());
+                              } else {
+                                on_connected();
+                              }
+                            }));
       }));
 }
 
@@ -121,16 +125,19 @@ void Link::on_connected() {
   }
   wire_->tls->async_handshake(
       asio::ssl::stream_base::client, guarded([this](const Error& error) {
-        // A refused certificate is not retried.
+        // A TLS error, such as a rejected certificate, is not retried.
         const bool refused = error.category() == asio::error::get_ssl_category();
         const Code code = refused ? Code::kUnauthenticated : Code::kUnavailable;
-        error ? fail("TLS: " + error.message() + client::verdict_on(wire_->tls->native_handle()),
-                     code)
-              : greet();
+        if (error) {
+          fail("TLS: " + error.message() + client::verdict_on(wire_->tls->native_handle()), code);
+        } else {
+          greet();
+        }
       }));
 }
 
-// Logs in before any request is sent, so that a refusal affects none.
+// Requests are held back until the greeting has succeeded, so none is executed with the wrong
+// identity or keyspace.
 void Link::greet() {
   read();
   state_ = settings_.greetings == 0 ? State::kOpen : State::kGreeting;
@@ -147,7 +154,7 @@ void Link::write() {
     RequestRef request = std::move(waiting_.front());
     waiting_.pop_front();
     if (!request->done) {
-      continue;  // its time is over
+      continue;  // it has already timed out
     }
     append_attempt(*request, wire_->out);
     request->reached = true;
@@ -161,7 +168,11 @@ void Link::write() {
     asio::async_write(stream, asio::buffer(wire_->out), guarded([this](const Error& error, size_t) {
                         writing_ = false;
                         wire_->out.clear();
-                        error ? fail("the connection broke: " + error.message()) : flush();
+                        if (error) {
+                          fail("the connection broke: " + error.message());
+                        } else {
+                          flush();
+                        }
                       }));
   });
 }
@@ -198,7 +209,7 @@ void Link::take_replies() {
     }
     const RequestRef request = owed_.front();
     if (request == nullptr || request->stream == nullptr || !reply.ok()) {
-      owed_.pop_front();  // a stream is owed more
+      owed_.pop_front();  // a stream stays at the front until it fails
     }
     if (request != nullptr) {
       owner_->on_reply(request, std::move(reply));
@@ -208,6 +219,7 @@ void Link::take_replies() {
       state_ = State::kOpen;
       flush();
     }
+    // The callback may have closed this link.
     if (wire_ != wire) {
       return;
     }

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Link: the connection to one node. Requests leave in their order, as many in one packet as were
-// given before flush(), and are answered in that order.
+// Link: a pipelined connection to one node. All requests that were added before flush() are written
+// together, and the replies arrive in the same order.
 //
-// It connects when it has something to send. When the connection breaks, or the node owes an answer
-// for too long, all that was given to it goes back to its owner; it may be used again at once, and
-// the owner sees by `rests_until` when that is wise.
+// A link connects when it has something to send. If the connection breaks, or a reply is
+// outstanding for too long, the link returns all its requests to its owner. It can be used again at
+// once, but the owner should prefer other nodes until rests_until().
 #pragma once
 
 #include <boost/asio/io_context.hpp>
@@ -27,14 +27,12 @@
 
 namespace quorate::wire {
 
-// Request: one call of a client, through all its attempts.
-
 using Time = std::chrono::steady_clock::time_point;
 [[nodiscard]] inline Time now() { return std::chrono::steady_clock::now(); }
 
 class Link;
 
-// A request with many answers: a watch. It has a connection of its own.
+// The receiver for a request with many replies, such as a watch. It has a dedicated connection.
 class Stream {
  public:
   virtual ~Stream() = default;
@@ -45,72 +43,73 @@ class Stream {
   [[nodiscard]] virtual std::string command() = 0;
 };
 
+// Request: one call of a client, including the state of its retries.
 struct Request {
   enum class Again : uint8_t {
-    kFreely,     // it reads, or carries the id by which a cluster knows it again
-    kIfNotDone,  // it might be done twice
+    kFreely,     // safe to retry: a read, or a write with an idempotency key
+    kIfNotDone,  // retry only if the last attempt is known to have had no effect
   };
 
   std::string bytes;
-  size_t behind_id = 0;  // the place in `bytes` where a repetition says its age; 0: it does not
-  size_t words = 0;      // in `bytes`, if it does
-  int slot = -1;         // of its key; none: any node
+  size_t behind_id = 0;  // offset in `bytes` where a retry inserts AGE; 0 if it has no id
+  size_t words = 0;      // number of arguments in `bytes`, if it has an id
+  int slot = -1;         // hash slot of its key; -1: any node
   Again again = Again::kFreely;
   bool writes = false;
   Time deadline;
   UniqueFunction<void(Parsed)> done;  // empty once it was called
-  std::shared_ptr<Stream> stream;     // of a watch; then `done` tells only how it ended
-  // How long it may wait at the node, which answers nothing else on its connection meanwhile.
+  std::shared_ptr<Stream> stream;     // set for a watch; `done` then reports only its end
+  // How long the command may block at the node. Its connection serves nothing else meanwhile.
   std::chrono::milliseconds waits{};
-  // Applies to its connection if it is shorter than that of the client.
+  // Overrides the silence limit of the connection if it is shorter.
   std::chrono::nanoseconds silence_max = std::chrono::nanoseconds::max();
-  // If set, it decides instead of the core whether an error is worth another attempt.
+  // If set, this replaces the core's rule for whether an error is retried.
   bool (*passes)(const Status& error) = nullptr;
 
-  // ---- the state of its tries
+  // ---- the state of its attempts
   int tries = 0;
-  size_t node = 0;  // of the last one
-  // When its id was sent first; else zero. The age of an id grows while the machine sleeps.
+  size_t node = 0;  // the node of the last attempt
+  // When its id was first sent, or zero. This clock keeps running while the machine sleeps.
   client::LeaseClock::time_point begun;
-  bool reached = false;   // some node may have had it
-  bool doubtful = false;  // ... and nobody said what came of an earlier try
+  bool reached = false;   // a node may have executed it
+  bool doubtful = false;  // an earlier attempt has an unknown outcome
   Time next_try;
-  Time next_probe;                                      // of a long wait
-  std::list<std::shared_ptr<Request>>::iterator place;  // among all that are under way
-  std::shared_ptr<Link> link;                           // of its own
+  Time next_probe;                                      // for a long blocking call
+  std::list<std::shared_ptr<Request>>::iterator place;  // its position in Core::under_way_
+  std::shared_ptr<Link> link;                           // its dedicated connection, if any
 };
 using RequestRef = std::shared_ptr<Request>;
 
 class Link : public std::enable_shared_from_this<Link> {
  public:
   struct Settings {
-    std::shared_ptr<boost::asio::ssl::context> tls;  // null: in the clear
-    std::string greeting;  // commands that tell who we are and which keys we mean
-    size_t greetings = 0;  // how many they are
+    std::shared_ptr<boost::asio::ssl::context> tls;  // null: no TLS
+    std::string greeting;  // the commands that authenticate and select the keyspace
+    size_t greetings = 0;  // the number of those commands
     std::chrono::nanoseconds silence_max{};
   };
   class Owner {
    public:
     virtual ~Owner() = default;
     virtual void on_reply(const RequestRef& request, Parsed reply) = 0;
-    // `refused`: the node does not let us in, and will not next time.
+    // `refused` is true for a permanent failure, such as wrong credentials.
     virtual void on_lost(Link& link, std::vector<RequestRef> requests, const Status& why,
                          bool refused) = 0;
   };
 
-  // The owner outlives what it has not closed.
+  // The owner must call close() before it is destroyed.
   Link(boost::asio::io_context& loop, std::string host, std::string port, const Settings& settings,
        Owner& owner);
 
   void add(RequestRef request);
   void flush();
-  // Lets go of everything without a word to the owner, who may end now.
+  // Closes the connection and drops all requests without notifying the owner.
   void close();
-  // Reads on, if a stream had no room.
+  // Resumes reading after a stream had no room.
   void resume();
-  // Looks whether the node has been silent for too long.
+  // Fails the connection if the node has been silent for too long.
   void check(Time time);
-  // The node has responded on another connection, so its silence begins again.
+  // Restarts the silence timer, because the node has responded on another connection.
   void note_alive();
   [[nodiscard]] Time rests_until() const { return rests_until_; }
 
@@ -119,7 +118,7 @@ class Link : public std::enable_shared_from_this<Link> {
   using Stream = boost::asio::ssl::stream<boost::asio::ip::tcp::socket&>;
   using Error = boost::system::error_code;
 
-  // A connection and its buffers; what it has begun keeps it alive, also after it was given up.
+  // A connection and its buffers. Pending operations keep it alive after the link has abandoned it.
   struct Wire {
     explicit Wire(boost::asio::io_context& loop) : resolver(loop), socket(loop) {}
     boost::asio::ip::tcp::resolver resolver;
@@ -132,9 +131,13 @@ class Link : public std::enable_shared_from_this<Link> {
 
   template <class Action>
   void with_stream(Action action) {
-    wire_->tls.has_value() ? action(*wire_->tls) : action(wire_->socket);
+    if (wire_->tls.has_value()) {
+      action(*wire_->tls);
+    } else {
+      action(wire_->socket);
+    }
   }
-  // `then` runs only while this very connection lasts.
+  // Wraps a completion handler so that it runs only if the connection has not been replaced.
   template <class Then>
   [[nodiscard]] auto guarded(Then then);
 
@@ -145,7 +148,8 @@ class Link : public std::enable_shared_from_this<Link> {
   void read();
   void take_replies();
   [[nodiscard]] bool is_full() const;
-  // With a code that no other try would change, the node will refuse us next time too.
+  // Drops the connection and returns all requests. A code that is not retryable marks the failure
+  // as permanent.
   void fail(const std::string& problem, Code code = Code::kUnavailable);
   void forget_connection();
 
@@ -157,12 +161,12 @@ class Link : public std::enable_shared_from_this<Link> {
   State state_ = State::kIdle;
   std::shared_ptr<Wire> wire_;      // null: idle
   std::deque<RequestRef> waiting_;  // not written yet
-  std::deque<RequestRef> owed_;     // written; null: a greeting, among its like
+  std::deque<RequestRef> owed_;     // written and awaiting replies; null for a greeting
   bool writing_ = false;
-  bool is_resting_ = false;  // a stream has no room
+  bool is_resting_ = false;  // reading is paused because a stream has no room
   ReplyParser parser_;
-  Time heard_;                              // or, if nothing was owed, when that began
-  std::chrono::nanoseconds silence_max_{};  // the least of its requests, since it was idle
+  Time heard_;                              // the start of the current silence
+  std::chrono::nanoseconds silence_max_{};  // the smallest limit of all requests since it was idle
   Time rests_until_;
 };
 

@@ -13,7 +13,7 @@ std::string new_key() { return client::new_idempotency_key(); }
 
 bool is_forgotten(const Status& status) { return status.reason() == Reason::kForgotten; }
 
-// The session had `item.held` of a lock before the claim, so whatever is more comes from it.
+// The session held `item.held` of a lock before the claim, so any excess comes from the claim.
 Result<Backend::Fate> Backend::fate_of(const Claim& claim, Asker asker) {
   std::map<std::string, Owner::Hold> held;
   for (bool more = true; more;) {
@@ -44,6 +44,7 @@ Status Backend::give_back(const Return& what) {
   if (!is_forgotten(status)) {
     return status;
   }
+  // The cluster has forgotten the key. Compare what the owner holds with what it should hold.
   uint64_t left = 0;
   std::string after;
   for (bool more = true; more;) {
@@ -148,7 +149,7 @@ Owner owner_of(const lock::OwnerDetails& details) {
   return now;
 }
 
-// The verb has no lease, because the session has opened its owner.
+// The verb has no lease, because the session has already opened its owner.
 lock::Acquire acquire_of(const Claim& claim, const lock::OwnerRef& who) {
   lock::Acquire acquire{.who = who, .wait = claim.wait, .ticket = lock::Ticket(claim.ticket)};
   for (const Item& item : claim.items) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Door: the lock verbs of one owner, wherever the cluster is: in this process, or in others.
-// lock_session.cc uses it for both cases.
+// Backend: the lock operations of one owner, for an embedded node or a remote cluster. LockSession
+// is built on this interface.
 #pragma once
 
 #include <cstdint>
@@ -23,29 +23,30 @@ struct Item {
 
   std::string name;
   Mode mode = Mode::kExclusive;
-  uint64_t permits = 0;  // of a semaphore
+  uint64_t permits = 0;  // `permits` and `limit` are set only for a semaphore
   uint64_t limit = 0;
-  uint64_t held = 0;  // levels or permits that the session had before
+  uint64_t held = 0;  // levels or permits that the session held before the claim
 };
 
-// A new unique key for a claim or a return.
+// Returns a new idempotency key.
 [[nodiscard]] std::string new_key();
-// True if the cluster may have done the command and has forgotten its key.
+// Returns true if the outcome is unknown because the cluster no longer remembers the idempotency
+// key.
 [[nodiscard]] bool is_forgotten(const Status& status);
 
-// The key under which a command counts once.
+// The idempotency key of a command.
 struct Once {
   std::string key = new_key();
-  client::LeaseClock::time_point sent = {};  // first with this key; zero: this is the first time
+  client::LeaseClock::time_point sent = {};  // when the key was first sent; zero if never
 };
 
-// An acquire or an upgrade in a form that can be repeated: with one key it counts once.
+// Claim: an acquire or an upgrade that is safe to retry under its idempotency key.
 struct Claim {
   std::vector<Item> items;
   Duration wait = {};
-  bool is_upgrade = false;  // of the one item
-  Once once = {.key = {}};  // of the newest try
-  uint64_t ticket = 0;      // of the wait that it continues; 0: of none
+  bool is_upgrade = false;  // an upgrade has exactly one item
+  Once once = {.key = {}};  // the key of the newest attempt
+  uint64_t ticket = 0;      // the wait that it continues; 0 if none
 
   void begin(Duration the_wait, uint64_t the_ticket = 0) {
     wait = the_wait;
@@ -54,54 +55,55 @@ struct Claim {
   }
 };
 
-// A release that counts once, however often it is sent.
+// Return: a release that is applied once, however often it is sent.
 struct Return {
   std::string name;
   uint64_t count = 1;
-  uint64_t kept =
-      0;  // how often the owner has the lock afterwards, if that is known; else UINT64_MAX
+  // How often the owner holds the lock after the release; UINT64_MAX if that is unknown.
+  uint64_t kept = 0;
   Once once = {.sent = client::LeaseClock::now()};
 };
 
-// The locks that an owner holds at the moment, and its wait.
+// The locks that an owner currently holds, and its wait.
 struct Owner {
   struct Hold {
     uint64_t token = 0;
     uint64_t count = 0;
     bool is_exclusive = false;
   };
-  std::map<std::string, Hold> held = {};  // a page of them, in the order of names
-  uint64_t ticket = 0;                    // of its wait; 0: it does not wait
+  std::map<std::string, Hold> held = {};  // one page, sorted by name
+  uint64_t ticket = 0;                    // the pending wait; 0 if none
 };
 
-// The keeper thread calls renew(), and read_owner() as kKeeper, while another call may be in
-// progress on the session's thread. give_back() and resolve_claim(), which looks as kSettler, may
-// also be called by both threads, but one at a time.
+// Asker: the role in which a call is made. The keeper thread calls renew(), and read_owner() as
+// kKeeper, while the application's thread may be in a call as kSession. give_back() and
+// resolve_claim() run as kSettler on either thread, but never on both at once.
 enum class Asker : uint8_t { kSession, kKeeper, kSettler };
 
 class Backend {
  public:
   virtual ~Backend() = default;
-  // The lease of an owner who already uses this name; kNotFound if there is none.
+  // Returns the lease of an existing owner with this name; kNotFound if there is none.
   [[nodiscard]] virtual Result<Duration> lease() = 0;
   // Returns false if the owner already existed; its lease is changed to this one.
   [[nodiscard]] virtual Result<bool> open(Duration lease) = 0;
-  // Returns how many of the owner's locks were taken from it by a break so far.
+  // Renews the lease. Returns the total number of locks that the owner has lost to breaks.
   [[nodiscard]] virtual Result<uint64_t> renew() = 0;
-  // The page of locks begins after the name `after`; it is empty after the last one.
+  // Returns the page of held locks after the name `after`. The page is empty at the end.
   [[nodiscard]] virtual Result<Owner> read_owner(const std::string& after, Asker asker) = 0;
   virtual void close() = 0;
-  // Returns the token. kTimeout if the lock does not become free in time, kPreconditionFailed if
-  // `wait` was zero. kUnavailable or kUnknownOutcome if no node answered for long, or once
-  // `is_over`, which is called now and then, returns true: then only resolve_claim() finds out the
-  // outcome.
+  // Returns the token. Fails with kTimeout if the lock does not become free in time, or with
+  // kPreconditionFailed if `wait` was zero. Fails with kUnavailable or kUnknownOutcome if no node
+  // responds for long, or once `is_over`, which is polled, returns true. The caller must then find
+  // out the outcome with resolve_claim().
   using IsOver = std::function<bool()>;
   [[nodiscard]] virtual Result<uint64_t> acquire(Claim& claim, const IsOver& is_over) = 0;
-  // Ends the wait of a claim. Returns the token if the lock was granted before, otherwise 0.
+  // Cancels the wait of a claim. Returns the token if the lock had already been granted, otherwise
+  // 0.
   [[nodiscard]] virtual Result<uint64_t> resolve_claim(const Claim& claim) = 0;
   [[nodiscard]] virtual Result<uint64_t> downgrade(const std::string& name) = 0;
-  // May be repeated for as long as the lease lives: if the cluster has forgotten the key, the owner
-  // shows whether it was done.
+  // Releases a lock. Safe to retry for the whole lease: if the cluster has forgotten the
+  // idempotency key, the owner's holds show whether the release was applied.
   [[nodiscard]] Status give_back(const Return& what);
 
   // These are the same as in LockSession.
@@ -113,35 +115,36 @@ class Backend {
 
  protected:
   [[nodiscard]] virtual Status send_back(const Return& what) = 0;
-  // The cluster forgets the key of a claim after a while, but the owner shows what became of it.
+  // The outcome of a claim. fate_of() derives it from the owner's state, for use when the cluster
+  // has forgotten the claim's idempotency key.
   struct Fate {
     uint64_t token = 0;   // 0: it was not granted
-    uint64_t ticket = 0;  // of its wait; 0: it does not wait
+    uint64_t ticket = 0;  // the pending wait; 0 if none
   };
   [[nodiscard]] Result<Fate> fate_of(const Claim& claim, Asker asker);
-  // Returns the token if such a claim was granted. Otherwise returns 0, and the claim has a new
-  // key, the time that is left, and the ticket of its wait: if it is sent again, it continues that
-  // wait, gets the token if the wait was granted since, or begins a new one.
-  // kTimeout after `end`; kUnknownOutcome if no node answers until then.
+  // Recovers a claim whose key the cluster has forgotten. Returns the token if it was granted.
+  // Otherwise returns 0 and gives the claim a new key, the remaining time and the ticket of its
+  // wait. Sending it again then continues that wait, returns a grant that has happened since, or
+  // begins a new wait. Fails with kTimeout after `end`, or with kUnknownOutcome if no node responds
+  // until then.
   [[nodiscard]] Result<uint64_t> resume(Claim& claim, client::LeaseClock::time_point end,
                                         const IsOver& is_over);
 };
 
-// VerbBackend: the part of a Door that is the same wherever the cluster is: which declared verb a
-// call becomes, and what its answer means. `Self` carries the verbs, and decides on waits and
-// retries:
+// VerbBackend: the code that both backends share. It maps each operation to a verb of the lock
+// service and interprets the result. `Self` provides the transport, waits and retries:
 //
 //   Result<T> call<T>(verb, asker, once, take)
 //
-// sends a query, or a command under the key `once`. `take` converts the answer to T while its views
-// are valid.
+// sends a query, or a command with the idempotency key `once`. `take` converts the result to T
+// while its views are valid.
 
 namespace lock = service::lock;
 
 [[nodiscard]] LockInfo lock_info_of(const lock::LockDetails& details);
 [[nodiscard]] std::vector<LockState> states_of(const lock::LockPage& page);
 [[nodiscard]] Owner owner_of(const lock::OwnerDetails& details);
-// The views in these verbs are valid for as long as the claim and the owner are.
+// The returned verbs contain views into `claim` and `who`.
 [[nodiscard]] lock::Acquire acquire_of(const Claim& claim, const lock::OwnerRef& who);
 [[nodiscard]] lock::Upgrade upgrade_of(const Claim& claim, const lock::OwnerRef& who);
 
@@ -180,6 +183,7 @@ class VerbBackend : public Backend {
     if (*is_cancelled) {
       return 0;
     }
+    // The cancel came too late, so the wait may have been granted in the meantime.
     const auto token = [ticket](const lock::WaitStatus& wait) -> uint64_t {
       const bool is_granted = wait.ticket == ticket && wait.state == lock::WaitState::kGranted;
       return is_granted ? wait.token.value() : 0;
@@ -209,7 +213,7 @@ class VerbBackend : public Backend {
         .status();
   }
   [[nodiscard]] lock::OwnerRef who() const { return {domain_, owner_}; }
-  // Returns what `use` returns for the verb of the claim.
+  // Calls `use` with the Acquire or Upgrade for the claim, and returns its result.
   template <class Use>
   auto with_verb(const Claim& claim, Use use) const {
     return claim.is_upgrade ? use(upgrade_of(claim, who())) : use(acquire_of(claim, who()));
@@ -222,8 +226,8 @@ class VerbBackend : public Backend {
     using T = std::invoke_result_t<Take, const typename V::Answer&>;
     return static_cast<Self&>(*this).template call<T>(verb, asker, once, take);
   }
-  // If a claim is repeated under its key in the background, it returns at once: granted, or with
-  // the ticket of its wait.
+  // Repeats the claim with its key and `background` set, so that it returns at once: granted, or
+  // with the ticket of its wait.
   Result<Fate> ask_again(const Claim& claim) {
     const auto fate_in = [](const lock::Acquired& said) {
       return said.granted ? Fate{.token = said.token.value()} : Fate{.ticket = said.ticket.value()};
@@ -239,8 +243,7 @@ class VerbBackend : public Backend {
   const std::string owner_;
 };
 
-// The key in which a barrier counts who has come, in whichever language it was made.
-
+// The key in which a barrier counts arrivals. The clients of all languages use the same key.
 [[nodiscard]] inline std::string barrier_key(const std::string& name) { return name + "/arrived"; }
 
 }  // namespace quorate::locks

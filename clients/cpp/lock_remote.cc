@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The lock interface to a cluster in other processes. Each verb is one LOCK.CALL
-// (service/lock/api/resp.cc), which a core of the session's own sends and repeats.
+// LockSession and Barrier for a remote cluster. Each verb is sent as one LOCK.CALL
+// (service/lock/api/resp.cc), through a Core that belongs to the session.
 #include <unistd.h>
 
 #include <algorithm>
@@ -23,9 +23,9 @@ using Clock = client::LeaseClock;
 using client::left_until;
 using client::nanos;
 
-// The pause before a new wait, after a node ended one together with its connection.
+// The pause before a new wait, after a node has cancelled one because its connection closed.
 constexpr std::chrono::milliseconds kPause(50);
-// How often a waiting call checks whether it may continue.
+// How often a waiting call checks whether it should give up.
 constexpr std::chrono::milliseconds kBetweenChecks(100);
 
 std::string new_owner() {
@@ -38,7 +38,7 @@ bool passes_for_call(const Status& error) {
   return row_of(error.code()).retry != Retry::kNo && !locks::is_forgotten(error);
 }
 
-// A timeout or a deadlock is the result of a claim, and no error of the environment.
+// For a claim, a timeout or a deadlock is a final result and is not retried.
 bool passes_for_claim(const Status& error) {
   return passes_for_call(error) && error.code() != Code::kTimeout &&
          error.code() != Code::kDeadlock;
@@ -52,9 +52,9 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
         lease_(session.lease),
         core_(std::move(core)) {}
 
-  // If an answer is lost, the request is repeated under its key, so that it counts once and its
-  // wait continues. If a node ended the wait with the connection, a new wait begins with the
-  // remaining time. A wait may last longer than the cluster remembers its key.
+  // If a response is lost, the request is retried with its idempotency key, so its wait continues.
+  // If the node cancelled the wait when the connection closed, a new wait begins with the remaining
+  // time. If the wait outlasts the cluster's memory of the key, resume() recovers it.
   Result<uint64_t> acquire(locks::Claim& claim, const IsOver& is_over) override {
     const Clock::time_point end = Clock::now() + nanos(claim.wait);
     for (;;) {
@@ -66,7 +66,7 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
       const Response response = exchange(request, is_over);
       const auto said = client::received<lock::Acquired>(response.body);
       if (said.ok()) {
-        // Missing fields read as zero, which must not pass for a grant.
+        // A missing token decodes as zero, which must not be mistaken for a grant.
         return said->token.none() ? Result<uint64_t>(wire::not_expected({})) : said->token.value();
       }
       if (locks::is_forgotten(said.status())) {
@@ -89,7 +89,7 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
 
   struct Response {
     Result<std::shared_ptr<client::Body>> body;
-    bool was_cut = false;  // an earlier attempt reached a node, and got no result
+    bool was_cut = false;  // an earlier attempt has an unknown outcome
   };
 
   template <class T, class V, class Take>
@@ -106,7 +106,8 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
     return take(*answer);
   }
 
-  // A route without fields in its path has all of them in the body, except for the domain.
+  // The fields are encoded as for a route without path parameters, so all but the domain go into
+  // the body.
   template <class V>
   wire::RequestRef request_of(const V& verb, std::string_view key) {
     static constexpr verb::Verb kBareRoute = {.name = {}, .text = {}, .http = "POST /"};
@@ -137,13 +138,13 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
     return response.get();
   }
 
-  // The reply has the identity of the cluster, and the fields of the answer.
+  // The reply contains the id of the cluster and the fields of the result.
   Result<std::shared_ptr<client::Body>> read(wire::Parsed reply, const wire::Request& attempted) {
     if (!reply.ok()) {
       const Code code = reply.status().code();
       const std::string word = std::string(row_of(code).resp) + " ";
       const std::string& text = reply.status().message();
-      // To the caller of a claim, kTimeout would say that the lock is taken.
+      // The caller of a claim would take kTimeout to mean that the lock is held by another owner.
       return Status(code == Code::kTimeout && !attempted.reached ? Code::kUnavailable : code,
                     text.substr(text.starts_with(word) ? word.size() : 0), reply.status().reason());
     }
@@ -161,9 +162,10 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
   const std::string domain_word_;
   const Duration lease_;
   std::mutex mutex_;
-  // The cluster that responded first; guarded by mutex_. Nodes of any other one refuse the session.
+  // The id of the first cluster that responded; guarded by mutex_. Nodes of any other cluster
+  // reject the session.
   std::string cluster_{kAnyCluster};
-  const std::unique_ptr<wire::Core> core_;  // its thread uses the members above
+  const std::unique_ptr<wire::Core> core_;  // declared last: its thread uses the other members
 };
 
 }  // namespace
@@ -181,8 +183,6 @@ Result<std::unique_ptr<LockSession>> LockSession::connect(const ClientOptions& c
   auto backend = std::make_unique<RemoteBackend>(std::move(*core), options);
   return State::open(std::make_unique<State>(std::move(backend), std::move(options), is_named));
 }
-
-// The barrier in the keys of a cluster in other processes.
 
 Barrier::Barrier(Client& client, std::string name, uint32_t parties)
     : come_([&client, key = locks::barrier_key(name)] { return client.increment(key).wait(); }),

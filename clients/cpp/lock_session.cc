@@ -17,6 +17,7 @@ Grants::Grant Grants::add(const std::vector<std::string>& names, uint64_t count,
     grant->locks.push_back({name, found == own.end() ? token : found->second});
   }
   const std::lock_guard guard(mutex_);
+  // A token shared by several locks is only their maximum, so it proves nothing about older grants.
   if (names.size() == 1 || !own.empty()) {
     for (const Held::Grant::Lock& lock : grant->locks) {
       mark_older(lock);
@@ -26,8 +27,8 @@ Grants::Grant Grants::add(const std::vector<std::string>& names, uint64_t count,
   return grant;
 }
 
-// An owner that enters a lock again gets its present token, so a smaller token belongs to a lost
-// hold.
+// Re-entering a lock returns its current token, so a grant with a smaller token belongs to a hold
+// that was lost.
 void Grants::mark_older(const Held::Grant::Lock& newest) {
   for (const Grant& grant : grants_) {
     for (Held::Grant::Lock& lock : grant->locks) {
@@ -99,7 +100,7 @@ std::set<Grants::Grant> Grants::all() const {
   return grants_;
 }
 
-// A larger token than the known one belongs to a later hold: this one was lost in between.
+// A larger token than the known one belongs to a later hold, so this one was lost in between.
 bool Grants::mark_broken(const std::set<Grant>& asked,
                          const std::map<std::string, uint64_t>& held) {
   const std::lock_guard guard(mutex_);
@@ -121,7 +122,7 @@ bool Grants::mark_broken(const std::set<Grant>& asked,
 
 namespace {
 
-// A refusal is an answer, too: then there is nothing left to release.
+// An error from the cluster counts as a response: there is nothing left to release.
 bool is_answered(const Status& status) {
   return status.code() != Code::kUnavailable && status.code() != Code::kUnknownOutcome &&
          status.code() != Code::kTimeout;
@@ -163,7 +164,8 @@ bool PendingReleases::pay(const locks::Return& lock) {
   return is_answered(backend_.give_back(lock));
 }
 
-// An upgrade that was granted unheard stays (docs/decisions/locks.md).
+// If the claim was granted after all, its locks are released. An upgrade is kept instead
+// (docs/decisions/locks.md).
 bool PendingReleases::pay(const locks::Claim& claim) {
   const Result<uint64_t> token = backend_.resolve_claim(claim);
   const bool is_granted = token.ok() && *token != 0;
@@ -182,15 +184,14 @@ namespace {
 using Clock = client::LeaseClock;
 using client::nanos;
 
-// The longest pause between two checks of a party at a barrier, or of a session with locks to
-// release.
+// The longest polling interval, at a barrier or while an acquire waits for pending releases.
 constexpr std::chrono::milliseconds kPauseMax(50);
 // After a failure the next attempt follows within this time, however long the lease is.
 constexpr std::chrono::nanoseconds kRetryMax = std::chrono::seconds(1);
 
 }  // namespace
 
-// ---- its life -----------------------------------------------------------------------------------
+// ---- the session and its lease ------------------------------------------------------------------
 
 Result<std::unique_ptr<LockSession>> LockSession::State::open(std::unique_ptr<State> state) {
   RETURN_IF_ERROR(state->begin());
@@ -219,6 +220,7 @@ Status LockSession::State::begin() {
   RETURN_IF_ERROR(opened);
   good_until = sent + nanos(options.lease);
   is_joined = is_named && !*opened;
+  // Another process may have created the owner between the lookup and the open.
   return is_joined && !options.join ? taken : Status::success();
 }
 
@@ -302,7 +304,7 @@ bool LockSession::State::pay() {
   return false;
 }
 
-// Locks of an earlier hold that are not released yet could conflict with this claim.
+// Pending releases are completed first, because they could conflict with this claim.
 Result<uint64_t> LockSession::State::acquire_claim(locks::Claim claim) {
   const Clock::time_point end = Clock::now() + nanos(claim.wait);
   bool is_settled = pay();
@@ -325,6 +327,7 @@ Result<uint64_t> LockSession::State::acquire_claim(locks::Claim claim) {
   if (is_lost()) {
     return Status(Code::kLeaseLost, "the lease was over before anybody answered");
   }
+  // The claim may still be granted, so it must be cancelled or released later.
   if (is_settled) {
     pending_releases.add(std::move(claim));
     (void)pay();
@@ -397,9 +400,9 @@ Result<uint64_t> LockSession::downgrade(const std::string& name) {
   return state_->backend->downgrade(name);
 }
 
-// For several locks, the cluster returns the largest token. A lock that was held before still has a
-// smaller one, and writes must use that: a larger one would exclude the outer holder. If no node
-// answers, the largest token has to be used.
+// For several locks, the cluster returns only the largest token. A lock that was already held keeps
+// a smaller one, and writes must use that, or they would fence off the outer critical section. If
+// no node responds to the lookup, the largest token is the fallback.
 Held LockSession::hold(const std::vector<std::string>& names, uint64_t count, uint64_t token) {
   Held held;
   held.session_ = this;
@@ -410,8 +413,8 @@ Held LockSession::hold(const std::vector<std::string>& names, uint64_t count, ui
   return held;
 }
 
-// A lost session has nothing to release. A lock that was broken may have been acquired again since,
-// and that hold must not be released here. Of several locks, the rest is still held.
+// A broken lock is not released, because it may have been acquired again since. The other locks of
+// the same grant are still held and are released.
 void LockSession::release(const std::shared_ptr<Held::Grant>& grant) {
   state_->grants.remove(grant);
   for (const Held::Grant::Lock& lock : grant->locks) {
@@ -470,6 +473,7 @@ Result<uint32_t> Barrier::wait(Duration timeout) {
     RETURN_IF_ERROR(came);
     arrival_ = *came;
   }
+  // The counter is never reset. `full` is the value that it reaches when this round is complete.
   const int64_t number = (arrival_ - 1) % parties_;
   const int64_t full = arrival_ - number - 1 + parties_;
   for (auto pause = std::chrono::milliseconds(1);; pause = std::min(pause * 2, kPauseMax)) {
@@ -486,11 +490,9 @@ Result<uint32_t> Barrier::wait(Duration timeout) {
   }
 }
 
-// The calls of a session that examine or break the locks of others.
+// ---- inspecting and breaking locks --------------------------------------------------------------
+//
 namespace {
-
-using Clock = client::LeaseClock;
-using client::nanos;
 
 constexpr std::chrono::nanoseconds kLockPollInterval = std::chrono::milliseconds(250);
 
@@ -510,7 +512,8 @@ Result<States> all_of(locks::Backend& backend, const std::string& prefix) {
   return states;
 }
 
-// False once it is enough.
+// Reports the locks that became free, then those that are new or changed. Returns false if `see`
+// asks to stop.
 bool show_changes(const States& before, const States& now, const LockSession::See& see) {
   const bool wants_more = std::all_of(before.begin(), before.end(), [&](const auto& lock) {
     return now.contains(lock.first) || see({.name = lock.first});

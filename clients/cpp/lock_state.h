@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The state of a LockSession: its connection to the cluster, and the thread that keeps its owner
-// alive.
+// The state of a LockSession: its backend, the locks that it holds or must still release, and the
+// keeper thread that renews its lease.
 #pragma once
 
 #include <atomic>
@@ -23,32 +23,30 @@
 
 namespace quorate {
 
-// Grants: the locks that a session was granted and has not released. Its own thread adds and
-// removes them; its keeper thread learns from the cluster which were taken away (Break), and marks
-// them.
-
-// Guarded by the mutex of the Grants that created it.
+// The result of one acquire. It is guarded by the mutex of the Grants that created it.
 struct Held::Grant {
   struct Lock {
     std::string name;
     uint64_t token = 0;
-    bool is_broken = false;  // it was taken away
-    bool is_old = false;     // ... as a later grant of it shows; the keeper has yet to tell it
+    bool is_broken = false;  // the keeper has found that it was taken away
+    bool is_old = false;     // a later grant proves that it was taken; not yet reported
   };
-  std::vector<Lock> locks;  // of one acquire; never none
+  std::vector<Lock> locks;  // never empty
   uint64_t count = 1;       // permits
 };
 
+// Grants: the locks that a session has acquired and not released. The application's thread adds and
+// removes them. The keeper thread marks those that were taken away by a break.
 class Grants {
  public:
   using Grant = std::shared_ptr<Held::Grant>;
 
-  // `token` is for the locks that have none in `own`.
+  // Records a grant. A lock gets its token from `own` if it is listed there, and `token` otherwise.
   Grant add(const std::vector<std::string>& names, uint64_t count, uint64_t token,
             const std::map<std::string, uint64_t>& own = {});
-  // True if one of them was granted before and is still in this list.
+  // Returns true if the session already has a grant of any of these locks.
   [[nodiscard]] bool has_any(const std::vector<std::string>& names) const;
-  // How often the lock was granted, or how many permits of it, and not released.
+  // Returns the number of levels or permits of the lock that the session holds.
   [[nodiscard]] uint64_t count_of(const std::string& name) const;
   void remove(const Grant& grant);
   [[nodiscard]] uint64_t token_of(const Grant& grant) const;
@@ -61,14 +59,15 @@ class Grants {
   // Sets the new token in all grants of the lock.
   void set_token(const std::string& name, uint64_t token);
 
-  // Call this before the request to the cluster, whose answer does not cover later grants.
+  // Returns a snapshot for mark_broken(). Take it before querying the cluster, whose response does
+  // not cover later grants.
   [[nodiscard]] std::set<Grant> all() const;
-  // Marks the grants of `asked` that are still here and have lost a lock. `held` has the names and
-  // tokens that the owner holds. Returns true if there are any.
+  // Marks the locks in `asked` that are still unreleased but that the owner no longer holds. `held`
+  // has the owner's locks and tokens. Returns true if it marked any.
   bool mark_broken(const std::set<Grant>& asked, const std::map<std::string, uint64_t>& held);
 
  private:
-  // Grants of the lock with a smaller token were taken away in between.
+  // Marks the grants of this lock that have a smaller token.
   void mark_older(const Held::Grant::Lock& newest);
 
   mutable std::mutex mutex_;
@@ -76,34 +75,33 @@ class Grants {
   std::string upgrading_;
 };
 
-// Debts: locks that a session must still release because no node answered when it tried, and waits
-// that ended without a known outcome.
+// PendingReleases: locks that a session must still release because no node responded, and claims
+// whose outcome is unknown.
 //
-// A release adds its lock here and tries to release it at once. The keeper thread releases the rest
-// after its next renewal, and so does the next acquire, which could otherwise conflict with it.
-
+// A release adds its lock here and tries to release it at once. The keeper thread retries after
+// each renewal. So does the next acquire, which could otherwise conflict with a pending release.
 class PendingReleases {
  public:
   PendingReleases(locks::Backend& backend, Grants& grants) : backend_(backend), grants_(grants) {}
 
   using PendingRelease = std::variant<locks::Return, locks::Claim>;
   void add(PendingRelease release);
-  // Releases locks until no node answers. Returns true if none are left.
+  // Works through the list until it is empty or no node responds. Returns true if it is empty.
   [[nodiscard]] bool pay();
-  // The same, but returns false at once while the other thread is doing it.
+  // Like pay(), but returns false at once if the other thread is already doing it.
   [[nodiscard]] bool try_to_pay();
 
  private:
   [[nodiscard]] bool pay_all();
-  // These return false if no node answers.
+  // These return false if no node responds.
   [[nodiscard]] bool pay(const locks::Return& lock);
   [[nodiscard]] bool pay(const locks::Claim& claim);
 
   locks::Backend& backend_;
   Grants& grants_;
-  std::mutex paying_;
+  std::mutex paying_;  // held while the list is processed
   std::mutex mutex_;
-  std::deque<PendingRelease> owed_;  // guarded by mutex_; who pays takes from its front
+  std::deque<PendingRelease> owed_;  // guarded by mutex_; processed from the front
 };
 
 struct LockSession::State {
@@ -118,16 +116,17 @@ struct LockSession::State {
 
   [[nodiscard]] static Result<std::unique_ptr<LockSession>> open(std::unique_ptr<State> state);
   [[nodiscard]] Status begin();
-  // No callback follows for anything that ends from now on.
+  // Stops the keeper thread. on_lost is not called afterwards.
   void stop();
   void keep();
-  // True if a lock that was granted here was taken away since the last call.
+  // Returns true if a lock of this session was broken since the last call. `broken` is the count
+  // from the last renewal.
   [[nodiscard]] bool detect_broken(uint64_t broken);
   // The tokens of all locks that the owner holds.
   using Tokens = std::map<std::string, uint64_t>;  // by name
   [[nodiscard]] Result<Tokens> tokens(locks::Asker asker);
-  // Tries to release all locks that are due. The keeper thread releases the rest as soon as a node
-  // answers.
+  // Tries the pending releases. If some remain, wakes the keeper thread to retry them, and returns
+  // false.
   [[nodiscard]] bool pay();
   // Returns the token of the granted lock.
   [[nodiscard]] Result<uint64_t> acquire_claim(locks::Claim claim);
@@ -135,16 +134,16 @@ struct LockSession::State {
 
   std::unique_ptr<locks::Backend> backend;
   LockSessionOptions options;
-  const bool is_named;  // by the caller, so somebody else may go by that name
+  const bool is_named;  // the caller chose the name, so it may be in use
   std::atomic<Clock::time_point> good_until = Clock::time_point();
   std::atomic<bool> lost = false;
-  bool is_joined = false;  // the owner is another's
+  bool is_joined = false;  // another session created the owner
   Grants grants;
   PendingReleases pending_releases{*backend, grants};
-  uint64_t broken_seen = 0;  // the keeper's alone
+  uint64_t broken_seen = 0;  // used only by the keeper thread
   std::mutex mutex;
   std::condition_variable wake;
-  bool ends = false;  // guarded by mutex, as the next
+  bool ends = false;  // this and `owes` are guarded by `mutex`
   bool owes = false;
   std::thread keeper;
 };

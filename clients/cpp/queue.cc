@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// A Queue sends the declared verbs of queues, and copies their answers into the public structs.
+// Queue sends the verbs of the queue service, and copies their results into the public structs.
 #include "quorate/queue.h"
 
 #include <algorithm>
@@ -14,7 +14,7 @@ namespace {
 namespace queue = service::queue;
 using Messages = Queue::Messages;
 
-// A node that falls silent is noticed after so long, however long the client waits.
+// A long wait is split into slices of this length, so that an unresponsive node is noticed.
 constexpr std::chrono::seconds kWaitSliceMax(5);
 
 Result<Messages> as_messages(Reply reply) {
@@ -89,7 +89,8 @@ Pending<uint64_t> send_receipts(wire::Core& core, V verb, std::span<const QueueM
                         wire::as_number<uint64_t>);
 }
 
-// Asks once like any other call; then, if there was nothing, by requests that wait at the node.
+// One call of receive(). It first polls over the shared connection. If the queue is empty, it
+// continues with blocking requests on dedicated connections.
 class Receiving : public std::enable_shared_from_this<Receiving> {
  public:
   Receiving(wire::Core& core, std::string_view name, const ReceiveOptions& options)
@@ -136,7 +137,7 @@ class Receiving : public std::enable_shared_from_this<Receiving> {
 
 }  // namespace
 
-// QUEUE.PRODUCE has one message: its body, and then its other fields as options.
+// QUEUE.PRODUCE takes one message: its body, followed by its other fields as options.
 Pending<uint64_t> Queue::send(std::string_view body, const SendOptions& options) {
   queue::Produce::Message message{.key = options.key,
                                   .priority = options.priority,
@@ -150,7 +151,7 @@ Pending<uint64_t> Queue::send(std::string_view body, const SendOptions& options)
   }
   wire::Words words = {"QUEUE.PRODUCE", name_, body};
   std::vector<std::string> own;
-  if (message != queue::Produce::Message()) {  // most have no options, and save this work
+  if (message != queue::Produce::Message()) {  // skip the encoding if there are no options
     own = client::words_of("queue", queue::Produce::kVerb, client::Fields(message));
     words.insert(words.end(), own.begin() + 1, own.end());
   }

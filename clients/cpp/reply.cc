@@ -38,7 +38,7 @@ Status status_of_error(std::string_view text) {
   if (word == "WRONGTYPE") {
     return Status(Code::kPreconditionFailed, std::string(text), Reason::kWrongType);
   }
-  // A reason ends the text: "PRECONDITION it is not free [lock_not_free]".
+  // The text may end with a reason: "PRECONDITION it is not free [lock_not_free]".
   const size_t open = text.ends_with(']') ? text.rfind(" [") : text.npos;
   const Reason reason = open == text.npos || code == Code::kInvalidArgument
                             ? Reason::kNone
@@ -57,6 +57,7 @@ ReplyParser::Step ReplyParser::parse(std::string_view& bytes, Parsed& out) {
     if (open_.size() > depth) {
       continue;  // an array has begun, its items follow
     }
+    // Append the value to the innermost open array, and close each array that this completes.
     while (true) {
       if (open_.empty()) {
         out = std::move(one);

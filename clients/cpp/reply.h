@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// ReplyParser: bytes of a node to replies, of the second version of the Redis protocol; and words
-// to the bytes of a command. Keeps its place in a reply that has come in part.
+// The client side of RESP2: an incremental parser for replies, and the encoding of commands.
 #pragma once
 
 #include <cstdint>
@@ -13,8 +12,8 @@
 
 namespace quorate::wire {
 
-// An error reply is a Status: its first word stands in the table of codes, or it is
-// invalid_argument, as all of Redis's own complaints.
+// An error reply becomes a Status. Its first word selects the code; unknown words, including those
+// of Redis's own errors, map to invalid_argument.
 using Parsed = Result<Reply>;
 
 class ReplyParser {
@@ -26,9 +25,9 @@ class ReplyParser {
   static constexpr size_t kLineBytesMax = 64u << 10;
   static constexpr size_t kDepthMax = 16;
 
-  // Takes a reply from the front of `bytes`. kReply: `out` has it; call again. kMore: the rest of
-  // `bytes` must be passed again, with more data after it. kBroken: the data is no reply, and
-  // reading must end.
+  // Consumes one reply from the front of `bytes`. On kReply, `out` has it. On kMore, the rest of
+  // `bytes` must be passed again with more data appended. On kBroken, the data is malformed and the
+  // connection must be closed.
   [[nodiscard]] Step parse(std::string_view& bytes, Parsed& out);
 
  private:
@@ -42,12 +41,12 @@ class ReplyParser {
                           Parsed& out);
   [[nodiscard]] Step array(std::string_view number, Parsed& out);
 
-  std::vector<Open> open_;  // arrays that have come in part, the innermost last
+  std::vector<Open> open_;  // incomplete arrays, the innermost last
 };
 
 [[nodiscard]] Status status_of_error(std::string_view text);
 void append_command(const std::vector<std::string_view>& words, std::string& out);
-// The two parts of a command.
+// The two parts of append_command(): the array header and the arguments.
 void append_head(size_t words, std::string& out);
 void append_words(const std::vector<std::string_view>& words, std::string& out);
 

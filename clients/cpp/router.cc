@@ -19,7 +19,7 @@ bool is_node(const Reply& node) {
          node.items[1].integer < 65536;
 }
 
-// One line of the map: first slot, last slot, the node that leads them, other nodes.
+// One entry of CLUSTER SLOTS: the first slot, the last slot, the leader, and the other replicas.
 bool is_range(const Reply& range) {
   return range.items.size() >= 3 && is_slot(range.items[0]) && is_slot(range.items[1]) &&
          is_node(range.items[2]);
@@ -67,11 +67,11 @@ bool Router::learn(const Reply& slots) {
   // A slot without a leader keeps the last known one, which is as good as any other.
   leaders_.resize(kSlots, static_cast<uint16_t>(kNodesMax));
   for (const Reply& range : slots.items) {
-    // A router that stays may need any node, also one that leads nothing.
+    // A sticky router may need any node, even one that leads nothing.
     for (size_t at = 2; at < (stays_ ? range.items.size() : 3); ++at) {
       const Reply& node = range.items[at];
       if (!is_node(node) || node.items[0].text.empty() || nodes_.size() >= kNodesMax) {
-        continue;  // a node that does not say where it is found
+        continue;  // no usable address, or too many nodes
       }
       const size_t number = number_of({node.items[0].text, std::to_string(node.items[1].integer)});
       for (int64_t slot = range.items[0].integer; at == 2 && slot <= range.items[1].integer;

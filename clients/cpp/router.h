@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Router: which node leads which slot, as the nodes tell it (CLUSTER SLOTS), and where a call goes.
-// Pure: no socket and no clock.
+// Router: chooses the node for each attempt of a call, from the leaders that CLUSTER SLOTS reports.
+// It uses no socket and no clock.
 #pragma once
 
 #include <cstdint>
@@ -15,7 +15,7 @@ namespace quorate::wire {
 
 using Address = std::pair<std::string, std::string>;  // host and port
 
-// "host:port", with a host in brackets if it has colons; nothing if it is not that.
+// Parses "host:port" or "[host]:port". Returns nothing if the text has another form.
 [[nodiscard]] std::optional<Address> parse_address(std::string_view text);
 [[nodiscard]] std::string to_text(const Address& address);
 
@@ -23,31 +23,32 @@ class Router {
  public:
   static constexpr size_t kNodesMax = 1024;
 
-  // With `stays`, all calls go to one node until it fails. A session of locks needs that: its
-  // renewals must not visit nodes that are down.
+  // With `stays`, the router is sticky: all calls go to one node until it fails. A lock session
+  // needs this, so that its renewals do not keep trying nodes that are down.
   explicit Router(std::vector<Address> seeds, bool stays = false)
       : nodes_(std::move(seeds)), seeds_(nodes_.size()), stays_(stays) {}
 
-  // Nodes are numbered; new ones are added behind, and none is ever forgotten.
+  // A node's number is its index here. Nodes are only appended, never removed.
   [[nodiscard]] const std::vector<Address>& nodes() const { return nodes_; }
-  // False if the reply is no map of slots; then nothing changes.
+  // Updates the map from a reply to CLUSTER SLOTS. Returns false and changes nothing if it is
+  // malformed.
   bool learn(const Reply& slots);
-  // The node for this try: at first the one that leads the slot, then one after the other.
+  // Returns the leader of the slot for the first attempt, and the nodes in turn for retries.
   [[nodiscard]] size_t pick(int slot, int tries);
-  // An attempt at this node has failed. A router that stays tries all seeds, then one of the other
-  // nodes, and so on, because the addresses that nodes advertise may be unreachable from here.
+  // Reports a failed attempt at this node. A sticky router then tries all seeds before each
+  // discovered node, because advertised addresses may be unreachable from here.
   void leave(size_t node);
   [[nodiscard]] bool stays() const { return stays_; }
-  // True for a node that is only used in the place of seeds that have failed.
+  // Returns true for a discovered node that a sticky router uses only when the seeds have failed.
   [[nodiscard]] bool is_spare(size_t node) const { return stays_ && node >= seeds_; }
 
  private:
   [[nodiscard]] size_t number_of(const Address& node);
 
   std::vector<Address> nodes_;
-  const size_t seeds_;  // the first of them
+  const size_t seeds_;  // the number of configured nodes, which come first
   const bool stays_;
-  size_t current_ = 0;             // if it stays
+  size_t current_ = 0;             // the node that a sticky router uses
   std::vector<uint16_t> leaders_;  // by slot; empty: not known
   size_t next_ = 0;
 };

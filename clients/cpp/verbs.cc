@@ -6,7 +6,7 @@
 namespace quorate::wire {
 namespace {
 
-// The strings of this tree hold any bytes; it is never written as JSON.
+// The strings of this tree may contain any bytes; it is never serialized as JSON.
 void fill_tree(const Reply& reply, boost::json::value& tree) {
   if (reply.kind == Reply::Kind::kArray) {
     boost::json::array& items = tree.emplace_array();

@@ -12,7 +12,7 @@
 
 namespace quorate::wire {
 
-// Returns the error of the call. The null with which a query says not_found is that error, too.
+// Converts a reply to the body of a result. A null reply becomes not_found.
 [[nodiscard]] Result<std::shared_ptr<client::Body>> body_of(const verb::Verb& verb,
                                                             const Result<Reply>& reply);
 
@@ -21,12 +21,12 @@ template <verb::Declared V>
   return client::received<client::AnswerOf<V>>(body_of(V::kVerb, reply));
 }
 
-// Asked: a verb that was sent. Like Client::command(), it is retried only if it cannot have been
-// carried out.
+// Asked: a verb in flight. Like Client::command(), it is retried only if it is known not to have
+// been executed.
 template <verb::Declared V>
 class Asked {
  public:
-  // `wait`: how long the node may wait if it has nothing.
+  // `wait` is how long the node may block if it has nothing to return.
   Asked(Client& client, std::string_view service, const V& verb, Duration wait = {})
       : reply_(
             client.command(with(client::words_of(service, V::kVerb, client::Fields(verb)), wait))) {

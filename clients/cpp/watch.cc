@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// A watch as a stream of the core: events are taken on the client's thread, and given out on any.
+// A watch of a Client. Events arrive on the client's thread, and can be read on any thread.
 #include "quorate/watch.h"
 
 #include <mutex>
@@ -15,7 +15,8 @@ namespace {
 
 constexpr size_t kChangeFields = 7;
 
-// kind, cursor, key, value, version, revision, previous; for a collection also type, count
+// The fields of an event are kind, cursor, key, value, version, revision and previous. For a
+// collection, type and count follow.
 Change change_of(Reply& event) {
   const std::string& kind = event.items[0].text;
   Change change;
@@ -37,7 +38,7 @@ Change change_of(Reply& event) {
   return change;
 }
 
-// Lives as long as the request or the watch.
+// The request and the Watch share ownership of this object.
 class RemoteWatch final : public Watch::State, public wire::Stream {
  public:
   RemoteWatch(std::string_view prefix, std::string_view after, Begun begun)
@@ -52,6 +53,7 @@ class RemoteWatch final : public Watch::State, public wire::Stream {
     if (event.items.size() >= kChangeFields) {
       return deliver(change_of(event));
     }
+    // A short event carries only a cursor. The first one confirms that the watch has started.
     move_to(cursor_);
     if (const Begun begun = std::exchange(begun_, nullptr)) {
       begun->fill(std::make_unique<Watch>(self_.lock()));
@@ -101,12 +103,12 @@ class RemoteWatch final : public Watch::State, public wire::Stream {
   }
 
   const std::string prefix_;
-  std::string cursor_;  // behind all that was taken; of the client's thread
+  std::string cursor_;  // after the last event received; client's thread only
   std::weak_ptr<RemoteWatch> self_;
-  Begun begun_;  // until the watch is there
+  Begun begun_;  // null once the watch has started
 
-  std::mutex mutex_;            // of what follows
-  wire::Core* core_ = nullptr;  // null: it is over
+  std::mutex mutex_;            // guards the members below
+  wire::Core* core_ = nullptr;  // null once the watch has ended
   wire::RequestRef request_;
 };
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Waits until all have come, whatever language they are written in, and says who was which. Without
-// an address it runs a node of its own and comes alone.
+// Waits at a barrier until all parties have arrived, and prints this party's number. Without an
+// address, it starts its own node and is the only party.
 //   barrier DIRECTORY [RESP-HOST:PORT NAME PARTIES]
 #include <quorate/client.h>
 #include <quorate/locks.h>

@@ -11,11 +11,11 @@ using quorate::Watch;
 
 namespace {
 
-// Returns false if the seat is already sold. The till is updated in the same step. The key
-// identifies this sale of this show: a repeated request gets the same answer.
+// Returns false if the seat is already sold. The sales counter is updated in the same transaction.
+// The idempotency key identifies this sale, so a retry gets the same result.
 bool sell(Database& shows, const std::string& show, const std::string& seat,
           const std::string& buyer) {
-  const quorate::Txn sale = {.compares = {{.key = "seat:" + seat}},  // version 0: there is none
+  const quorate::Txn sale = {.compares = {{.key = "seat:" + seat}},  // must not exist
                              .then = {{"SET", "seat:" + seat, buyer}, {"INCR", "sold"}}};
   return example::must(shows.txn(sale, {.idempotency_key = show + "/" + seat + "/" + buyer}),
                        "sell")
@@ -26,7 +26,7 @@ bool sell(Database& shows, const std::string& show, const std::string& seat,
 
 int main(int count, char** arguments) {
   const example::Cluster cluster = example::open_cluster(count, arguments);
-  // A keyspace of one partition: transactions and one order of changes over all its keys.
+  // With a single partition, transactions and the order of changes span all keys of the keyspace.
   const std::string show = example::fresh("hamlet");
   example::must(cluster.front()->create_keyspace(show), "create a keyspace");
   const auto here = example::must(cluster.front()->keyspace(show), "its keys, here");
@@ -44,7 +44,7 @@ int main(int count, char** arguments) {
   display = example::must(there->watch("seat:", first.cursor), "watch elsewhere");
   example::check(example::must(display->next().wait(), "a sale").value == "eve", "then the second");
 
-  // Back in the house: only what is still hers, decided by its value.
+  // A refund: the seat is released only if it still belongs to this buyer.
   example::check(!there->remove_if("seat:12A", {.if_value = "eve"}).ok(), "not hers");
   example::check(example::must(there->remove_if("seat:12B", {.if_value = "eve"}), "give back"),
                  "the seat is free again");

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// A store inside a program: three replicas in one process, a write, a read, one that expires.
+// An embedded store with three replicas in one process: writes, a key with a TTL, and a read.
 //   embedded [DIRECTORY]
 #include <quorate/database.h>
 
@@ -27,7 +27,7 @@ int main(int count, char** arguments) {
     std::cerr << written.status().to_string() << "\n";
     return 1;
   }
-  // Read from another replica; linearizable all the same.
+  // A read at another replica is linearizable, too.
   const auto entry = cluster->back()->get("greeting");
   std::cout << "greeting = " << (entry.ok() ? entry->value : entry.status().to_string()) << "\n";
   return entry.ok() && entry->value == "hello" ? 0 : 1;

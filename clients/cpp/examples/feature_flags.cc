@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Feature flags: read by every request, from the copy that this process has anyway, without a word
-// to another node; changed by people, none of whom may undo what another has just done.
+// Feature flags. Requests read them from the local replica, without any network traffic. Operators
+// change them with compare-and-swap, so that none overwrites another's change.
 //   feature_flags [DIRECTORY]
 #include <thread>
 
@@ -15,7 +15,7 @@ class Flags {
  public:
   explicit Flags(Database& database) : database_(database) {}
 
-  // For requests: this node's copy, at most a moment old.
+  // For requests: reads the local replica, which may be slightly stale.
   bool is_on(const std::string& name) {
     const auto entry = database_.get("flag:" + name, {.level = quorate::ReadLevel::kEventual});
     return entry.ok() && entry->value == "on";
@@ -24,7 +24,7 @@ class Flags {
     bool on = false;
     uint64_t version = 0;
   };
-  // For people: the newest, and its version.
+  // For operators: reads the latest value and its version.
   Seen get_latest(const std::string& name) {
     const auto entry = database_.get("flag:" + name);
     return entry.ok() ? Seen{entry->value == "on", entry->version} : Seen{};

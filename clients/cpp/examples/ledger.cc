@@ -23,7 +23,7 @@ constexpr int kAccounts = 8;
 constexpr int64_t kEach = 1'000;
 constexpr int kClerks = 16;
 
-// Keys with one {tag} live together, so one transaction may speak of several.
+// Keys with the same {tag} are in one group, so one transaction can change several of them.
 struct Ledger {
   Client& client;
   std::string tag = "{" + example::fresh("ledger") + "}";
@@ -35,7 +35,7 @@ struct Ledger {
   [[nodiscard]] std::string moves() const { return tag + "moves"; }
 };
 
-// Moves one coin after the other; how many.
+// Transfers one coin at a time until the ledger closes. Returns the number of transfers.
 Task<int64_t> clerk(Ledger& ledger, int number) {
   int64_t done = 0;
   for (int turn = number; !ledger.is_closing; ++turn) {
@@ -49,8 +49,8 @@ Task<int64_t> clerk(Ledger& ledger, int number) {
   co_return done;
 }
 
-// Receives all moves, which are numbered, until their number is deleted; returns how many there
-// were.
+// Watches the transfer counter until it is deleted, and checks that no value is skipped. Returns
+// the number of transfers.
 Task<int64_t> listener(quorate::Watch& watch) {
   for (int64_t number = 1;; ++number) {
     const Result<quorate::Change> change = co_await watch.next();

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Locks over a fleet: one writer at a time, a leader and its successor, a barrier, and a late write
-// that is refused because it shows an old token.
+// Locks with embedded nodes: mutual exclusion, leader election, a barrier, and a late write that is
+// rejected because of its old fencing token.
 //   locks [DIRECTORY]
 #include <quorate/locks.h>
 
@@ -21,7 +21,7 @@ std::unique_ptr<LockSession> session_at(Database& database) {
   return example::must(LockSession::open(database, {.lease = Duration::seconds(10)}), "session");
 }
 
-// Twelve threads at three nodes add to a number that they read and write back.
+// Twelve threads at three nodes increment a number by read-modify-write.
 void one_writer_at_a_time(const example::Cluster& cluster) {
   const std::string name = example::fresh("stock");
   std::atomic<uint64_t> number = 0;  // read and written in two steps, as a file would be
@@ -62,7 +62,7 @@ void a_leader_and_its_successor(const example::Cluster& cluster) {
     example::check(two.leads(), "the successor leads");
   });
   seen.get_future().wait();
-  std::this_thread::sleep_for(std::chrono::milliseconds(50));  // it waits for its turn by now
+  std::this_thread::sleep_for(std::chrono::milliseconds(50));  // let the successor queue up
   one.resign();
   successor.join();
 }
@@ -84,7 +84,7 @@ void a_barrier(const example::Cluster& cluster) {
   }
 }
 
-// The store that a lock guards takes no token that is smaller than one it has seen.
+// The resource that a lock guards. It rejects a token that is smaller than one it has seen.
 class Store {
  public:
   bool write(uint64_t token) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Rate limits over a fleet: every server asks before it serves, and together they never let one
-// request too many through, however they race.
+// A rate limit that several servers share. Each server checks it before serving a request, and
+// together they never exceed it.
 //   rate_limits [DIRECTORY]
 #include <atomic>
 #include <thread>
@@ -12,7 +12,7 @@ using quorate::Duration;
 
 int main(int count, char** arguments) {
   const example::Cluster cluster = example::open_cluster(count, arguments);
-  // Twenty at once, and then one an hour.
+  // A burst of twenty requests, then one per hour.
   const quorate::RateLimit limit = {.burst = 20, .tokens = 1, .period = Duration::seconds(3600)};
 
   const std::string user = example::fresh("user:7");

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A program that talks to a cluster in other processes: one call after the other, many at once, and
-// from a coroutine. Without an address it runs a node of its own to talk to.
+// A client of a remote cluster: sequential calls, pipelined calls, and a coroutine. Without an
+// address, it starts its own node.
 //   remote DIRECTORY [HOST:PORT]
 #include <quorate/client.h>
 #include <quorate/database.h>
@@ -14,7 +14,7 @@ using quorate::Task;
 
 namespace {
 
-// Moves from one counter to another: two calls, and no thread that waits.
+// Moves one unit from one counter to another, with two calls that block no thread.
 Task<int64_t> move_one(Client& client, std::string from, std::string to) {
   const auto left = co_await client.increment(from, -1);
   const auto right = co_await client.increment(to, 1);

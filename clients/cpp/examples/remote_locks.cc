@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A fleet of programs that take turns, with a cluster in other processes: one at a time under a
-// lock, some at a time under a semaphore, and one that leads. Without an address it runs a node of
-// its own.
+// Locks with a remote cluster: mutual exclusion, a semaphore, and leader election. Without an
+// address, it starts its own node.
 //   remote_locks DIRECTORY [HOST:PORT]
 #include <quorate/client.h>
 #include <quorate/locks.h>
@@ -22,7 +21,7 @@ std::unique_ptr<LockSession> session_at(const std::string& address) {
                        "session");
 }
 
-// Each worker writes under the token of its turn, so a late one is refused.
+// Each worker passes its fencing token with the write, so a late write is rejected.
 void take_turns(const std::string& address, Client& client) {
   const std::string name = example::fresh("report");
   std::vector<std::thread> workers;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sessions of a web service: made at login, kept alive by each request, gone half an hour after the
-// last one, and ended everywhere at once by a logout, whichever of the servers is asked.
+// Sessions of a web service. A session is created at login, extended by each request, and expires
+// when it is idle. A logout takes effect on all servers at once.
 //   sessions [DIRECTORY]
 #include <thread>
 
@@ -15,12 +15,12 @@ class Sessions {
  public:
   Sessions(Database& database, Duration lifetime) : database_(database), lifetime_(lifetime) {}
 
-  // False if there is a session of that id already: ids are drawn by chance, so draw another.
+  // Returns false if a session with this id exists. Ids are random, so the caller picks another.
   bool create(const std::string& id, const std::string& user) {
     const auto made = database_.put(key(id), user, {.ttl = lifetime_, .if_absent = true});
     return made.ok();
   }
-  // The user, or nothing; a session that is used lives on.
+  // Returns the user, or an empty string if there is no such session. Extends the TTL.
   std::string user_of(const std::string& id) {
     const auto entry = database_.get(key(id));
     if (!entry.ok()) {
@@ -42,7 +42,7 @@ class Sessions {
 
 int main(int count, char** arguments) {
   const example::Cluster cluster = example::open_cluster(count, arguments);
-  const Duration lifetime = Duration::seconds(3);  // half an hour, for who has the time
+  const Duration lifetime = Duration::seconds(3);  // a real service would use half an hour
   Sessions here(*cluster.front(), lifetime);
   Sessions there(*cluster.back(), lifetime);
 

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A worker that may be killed at any time: it takes jobs in batches and acknowledges what is
-// done. Without an address it runs a node of its own and sends
-// itself something to do.
+// A queue consumer that may be killed at any time. It receives jobs in batches and acknowledges
+// them when they are done. Without an address, it starts its own node and sends itself some jobs.
 //   worker DIRECTORY [RESP-HOST:PORT QUEUE]
 #include <quorate/queue.h>
 
