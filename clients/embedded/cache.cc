@@ -24,8 +24,8 @@ struct Cache::State {
   cached::Region region;
   coherence::Front& memory;
 
-  // Calls the verb on the node's thread; `take(answer)` makes the result there, while the views of
-  // the answer are valid.
+  // Calls the verb on the node's thread and waits. `take(answer)` converts the result there, while
+  // its views are still valid.
   template <class T, class V, class Take>
   [[nodiscard]] Result<T> ask(const V& verb, const verb::CallOptions& options, Take take) const {
     std::promise<Result<T>> promise;
@@ -62,6 +62,7 @@ Result<std::unique_ptr<Cache>> Database::cache(std::string region) {
 Result<Cache::Value> Cache::get(std::string_view key) {
   thread_local std::string scratch;
   std::string value;
+  // The fast path: a hit in the local cache needs no hop to the node's thread.
   switch (cached::peek(state_->memory, state_->region, key, scratch, value)) {
     case cached::Peeked::kFound: return Value(std::move(value));
     case cached::Peeked::kAbsent: return Value();
@@ -167,6 +168,7 @@ Result<std::string> Cache::get_or_load(std::string_view key,
       return known.ok() ? Result<std::string>(std::move(**known))
                         : Result<std::string>(known.status());
     }
+    // Ask for the right to load the key. If another client has it, this waits for its value.
     const Result<Loaded> right = state_->ask<Loaded>(
         cached::Load{state_->name, key, options.lease}, {.until = deadline},
         [](const cached::Loaded& answer) {
@@ -178,7 +180,7 @@ Result<std::string> Cache::get_or_load(std::string_view key,
       return *right->value;
     }
     if (right->number == 0) {
-      break;  // somebody else has loaded it for all this time
+      break;  // another client held the right to load until the deadline
     }
     Result<std::string> value = load();
     RETURN_IF_ERROR(value);

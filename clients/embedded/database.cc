@@ -17,7 +17,7 @@
 namespace quorate {
 namespace {
 
-// Finds a port of the loopback interface that is free now.
+// Finds a loopback port that is currently free. Another process may take it before it is used.
 Result<uint16_t> free_port() {
   const int probe = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
   sockaddr_in address{};
@@ -40,10 +40,10 @@ Result<server::Config> config_of(const DatabaseOptions& options) {
     sources.arguments.push_back(server::flag_of(key));
     sources.arguments.push_back(value);
   };
-  // A node alone needs no fixed port for others to find it.
+  // A single node needs no fixed ports, because no peer has to find it.
   set("raft.listen", "127.0.0.1:0");
   set("http.listen", "127.0.0.1:0");
-  set("resp.listen", "");  // served only where a port is given
+  set("resp.listen", "");  // off unless the settings give an address
   set("node", std::to_string(options.node));
   set("data", options.directory);
   for (const auto& [key, value] : options.settings) {

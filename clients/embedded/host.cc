@@ -19,7 +19,7 @@ Change::Kind kind_of(kv::Change::Kind kind) {
                                              : Change::Kind::kExpire;
 }
 
-// The program owns it until it leaves, so it may outlive the node.
+// A watch on the local node. The application shares ownership, so it may outlive the node.
 class LocalWatch final : public Watch::State {
  public:
   LocalWatch(std::string_view after, os::Loop& loop) : State(after), loop_(loop) {}
@@ -49,7 +49,7 @@ class Sink final : public kv::Watches::Sink {
  public:
   Sink(std::shared_ptr<LocalWatch> watch, LocalWatches::Done done)
       : watch_(std::move(watch)), done_(std::move(done)) {}
-  // Only the first end of a watch counts.
+  // If the watch has already ended, end_with() keeps the earlier status.
   ~Sink() override {
     watch_->set_wake(nullptr);
     if (!watch_->has_left()) {
@@ -58,7 +58,8 @@ class Sink final : public kv::Watches::Sink {
   }
 
   [[nodiscard]] bool has_left() const override { return watch_->has_left(); }
-  // The queue does not announce room that takes_more() has seen first, so that is done here.
+  // takes_more() clears the queue's backpressure flag, after which the queue would not call
+  // on_room(). So it is called here.
   [[nodiscard]] bool has_room() const override {
     const bool has_room = watch_->takes_more();
     if (has_room) {
@@ -68,7 +69,7 @@ class Sink final : public kv::Watches::Sink {
   }
   [[nodiscard]] bool notify_on_room(UniqueFunction<void()> wake) override {
     watch_->set_wake(std::move(wake));
-    (void)has_room();  // the program may have made room before `wake` was set
+    (void)has_room();  // the reader may have caught up before `wake` was set
     return true;
   }
 
@@ -101,7 +102,7 @@ class Sink final : public kv::Watches::Sink {
 
  private:
   const std::shared_ptr<LocalWatch> watch_;
-  LocalWatches::Done done_;  // until it has begun
+  LocalWatches::Done done_;  // null once the watch has started
 };
 
 }  // namespace
@@ -133,7 +134,7 @@ Result<std::shared_ptr<Host>> Host::start(server::Config config, Sink sink, bool
   return host;
 }
 
-// Everything of the node is made, used and destroyed on the one thread.
+// All objects of the node are created, used and destroyed on this thread.
 void Host::run(bool http, std::promise<Status> opened) {
   os::ignore_broken_pipes();
   server::Assembly::Options options;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Host: a node on a thread of its own, shared by all Databases that use it.
+// Host: runs an embedded node on its own thread. All Databases of that node share it.
 //
-// Every function here posts to that thread. The objects that an action receives belong to that
-// thread.
+// Other threads reach the node through post(). The objects that an action receives must be used
+// only on the node's thread.
 #pragma once
 
 #include <functional>
@@ -26,9 +26,8 @@
 
 namespace quorate {
 
-// LocalWatches: what the program that has this node in it watches, and the timer that drives it.
-// All on the node's thread.
-
+// LocalWatches: the watches of the embedding application, and the timer that drives them. It must
+// be used only on the node's thread.
 class LocalWatches {
  public:
   using Done = UniqueFunction<void(Result<std::unique_ptr<Watch>>)>;
@@ -39,7 +38,7 @@ class LocalWatches {
         watches_(api),
         timer_(watches_.loop(), loop.clock(), loop, listener::WaitTimer::Pace::kYielding) {}
 
-  // Nothing to begin after: from now on.
+  // Starts a watch after the cursor `after`, or from now on if that is empty.
   void start(kv::KeyspaceId keyspace, const std::string& prefix, const std::string& after,
              Done done);
 
@@ -73,7 +72,7 @@ class Host {
   Host(server::Config config, Sink sink);
   void run(bool http, std::promise<Status> opened);
 
-  // Protects the node's cached lines; no call holds it for longer than a look-up.
+  // Protects the node's cache lines against readers on other threads. It is held only for a lookup.
   class LineLock final : public coherence::Exclusion {
    public:
     void begin() override { mutex_.lock(); }
@@ -87,17 +86,17 @@ class Host {
   const os::Clock clock_;
   const server::Log log_;
   LineLock line_lock_;
-  server::Assembly* assembly_ = nullptr;  // of the thread, as the next; good until it is joined
+  server::Assembly* assembly_ = nullptr;  // this and watches_ are owned by the thread
   LocalWatches* watches_ = nullptr;
   std::thread thread_;
 };
 
 struct Database::State {
   std::shared_ptr<Host> host;
-  std::string keyspace = {};  // whose keys are meant; empty: the default one
+  std::string keyspace = {};  // empty for the default keyspace
 
-  // Runs `action(api, keyspace, done)` on the node's thread. If there is no keyspace, `done` gets
-  // the reason.
+  // Runs `action(api, keyspace, done)` on the node's thread. If the keyspace cannot be resolved,
+  // `done` gets the error instead.
   template <class T, class Action>
   void run(Done<T> done, Action action) const {
     host->post([host = host.get(), name = keyspace, done = std::move(done),
@@ -110,11 +109,15 @@ struct Database::State {
       host->assembly().keyspaces().resolve(
           name, [&api, done = std::move(done), action = std::move(action)](
                     const Status& status, const kv::KeyspaceId& found) mutable {
-            status.ok() ? action(api, found, std::move(done)) : done(status);
+            if (status.ok()) {
+              action(api, found, std::move(done));
+            } else {
+              done(status);
+            }
           });
     });
   }
-  // The same for a caller that blocks.
+  // The blocking form of run().
   template <class T, class Action>
   [[nodiscard]] Result<T> ask(Action action) const {
     std::promise<Result<T>> promise;
@@ -124,7 +127,8 @@ struct Database::State {
   }
 };
 
-// Converts an answer of the store by `make(answer, origin)` and passes it on.
+// Returns a callback that converts a result of the store with `make(answer, origin)` and passes it
+// to `done`.
 template <class T, class Make>
 auto told(Database::Done<T> done, Make make) {
   return [done = std::move(done), make](const auto& answer, const state::Origin& origin) mutable {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The calls of a Database on keys that are named: each posts a typed call of the store to the
-// node's thread, and the blocking form waits for its callback.
+// The calls of a Database on keys and keyspaces. Each posts a typed call of the store to the node's
+// thread, and the blocking form waits for its callback.
 #include <string>
 
 #include "clients/cpp/command.h"
@@ -12,26 +12,12 @@
 
 namespace quorate {
 
-// Converts the options of a Database's calls to those of the store, and the store's answers to
-// those of a Database.
-
-// The results have views of the options.
-[[nodiscard]] kv::WriteOptions write_options(const WriteOptions& options);
-[[nodiscard]] kv::WriteOptions write_options(const PutOptions& options);
-[[nodiscard]] kv::ReadOptions read_options(const GetOptions& options);
-
-[[nodiscard]] kv::Lifetime lifetime_of(const PutOptions& options);
-// For a new expiry time. A TTL that is not positive means that the key expires at once.
-[[nodiscard]] kv::Lifetime lifetime_of(Duration ttl);
-// Returns invalid_argument if there are several conditions.
-[[nodiscard]] Result<kv::Condition> condition_of(const PutOptions& options);
-
-[[nodiscard]] Entry entry_of(const kv::Item& item, const state::Origin& origin);
-
 static_assert(static_cast<int>(ReadLevel::kEventual) ==
               static_cast<int>(state::Consistency::kEventual));
 
 namespace {
+
+// ---- conversions between the public types and those of the store -------------------------------
 
 // Converts the fields that both kinds of options have.
 template <class Options>
@@ -46,8 +32,7 @@ kv::WriteOptions common_options(const Options& options) {
   return write;
 }
 
-}  // namespace
-
+// The results of write_options() contain views into `options`.
 kv::WriteOptions write_options(const WriteOptions& options) { return common_options(options); }
 kv::WriteOptions write_options(const PutOptions& options) { return common_options(options); }
 
@@ -68,11 +53,13 @@ kv::Lifetime lifetime_of(const PutOptions& options) {
   return options.ttl == Duration() ? kv::Lifetime() : kv::Lifetime::lasting(options.ttl);
 }
 
+// Converts a new TTL. A TTL of zero or less expires the key at once.
 kv::Lifetime lifetime_of(Duration ttl) {
   return ttl <= Duration() ? kv::Lifetime::until(Stamp::from_micros(0))
                            : kv::Lifetime::lasting(ttl);
 }
 
+// Returns invalid_argument if more than one condition is set.
 Result<kv::Condition> condition_of(const PutOptions& options) {
   using Kind = kv::Condition::Kind;
   kv::Condition condition;
@@ -104,8 +91,6 @@ Entry entry_of(const kv::Item& item, const state::Origin& origin) {
           item.count};
 }
 
-namespace {
-
 using Entries = std::vector<std::optional<Entry>>;
 
 // A callback that fulfils a promise, for the blocking calls and the futures.
@@ -120,7 +105,7 @@ std::pair<Database::Done<T>, std::future<Result<T>>> promised() {
 constexpr auto kAny = [](const auto& answer, const state::Origin&) { return answer.count > 0; };
 constexpr auto kCount = [](const auto& answer, const state::Origin&) { return answer.count; };
 
-// A key that is not there is an answer here.
+// Converts the result of a touch: a missing key is `false`, not an error.
 auto told_touched(Database::Done<bool> done) {
   return
       [done = std::move(done)](const Result<kv::Touched>& touched, const state::Origin&) mutable {
@@ -274,7 +259,7 @@ Result<uint64_t> Database::touch_many(Keys keys, Duration ttl, WriteOptions opti
   });
 }
 
-// ---- waiting callers ----------------------------------------------------------------------------
+// ---- futures and blocking calls -----------------------------------------------------------------
 
 std::future<Result<Written>> Database::put_future(std::string key, std::string value,
                                                   PutOptions options) {
@@ -339,7 +324,7 @@ Result<TxnDone> Database::txn(Txn txn, WriteOptions options) {
   return future.get();
 }
 
-// The calls of a Database on keys that are not named: pages, indexes, watches; and its keyspaces.
+// ---- helpers for keyspaces and indexes ----------------------------------------------------------
 
 namespace {
 
@@ -355,7 +340,7 @@ kv::Keyspaces::Wishes wishes_of(const KeyspaceOptions& options) {
   return {options.keys_max, options.bytes_max, options.compress_above};
 }
 
-// `action(keyspaces, done)` on the node's thread; waits.
+// Runs `action(keyspaces, done)` on the node's thread and waits for its result.
 template <class T, class Action>
 Result<T> ask_keyspaces(Host& host, Action action) {
   std::promise<Result<T>> promise;
@@ -511,8 +496,10 @@ Result<std::vector<KeyspaceInfo>> Database::keyspaces() {
   return all;
 }
 
-// A transaction of a Database, by the words and the answers of KV.TXN, so that it may do whatever
-// one of a Client may (docs/decisions/redis.md).
+// ---- transactions -------------------------------------------------------------------------------
+//
+// A transaction goes through the parser and the reply writer of KV.TXN, so that it supports the
+// same commands as with a Client (docs/decisions/redis.md).
 
 using resp::TxnWords;
 
@@ -530,7 +517,7 @@ Result<TxnDone> done_of(const kv::Ran& ran) {
   return parsed.ok() ? wire::as_txn_done(std::move(*parsed)) : Result<TxnDone>(parsed.status());
 }
 
-// Returns the slot of a key, if all keys are in one group.
+// Returns the slot of the first key, or an error if the keys are in different groups.
 Result<uint16_t> slot_of_keys(const kv::Api& api, kv::KeyspaceId keyspace, const TxnWords& words) {
   redis::KeyUses uses;
   for (const TxnWords::Step& step : words.steps()) {

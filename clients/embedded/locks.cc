@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The lock interface to a cluster that this process is part of, and the barrier in its keys.
+// LockSession and Barrier for an embedded node.
 #include <unistd.h>
 
 #include <algorithm>
@@ -26,7 +26,7 @@ using client::nanos;
 
 constexpr Duration kTimeout = Duration::seconds(10);
 constexpr std::chrono::milliseconds kPause(50);
-// How often a waiting call checks whether it may continue.
+// How often a waiting call checks whether it should give up.
 constexpr std::chrono::milliseconds kCancelCheckInterval(500);
 
 std::string new_owner() {
@@ -41,8 +41,8 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
         database_(database),
         timeout_(std::min(Duration::nanos(options.lease.nanos() / 3), kTimeout)) {}
 
-  // If there is no leader for long, the request is repeated under its key, for as long as it may
-  // wait.
+  // While the group has no leader, the request is retried with the same idempotency key until the
+  // wait time is over.
   Result<uint64_t> acquire(locks::Claim& claim, const IsOver& is_over) override {
     const Clock::time_point end = Clock::now() + nanos(claim.wait);
     bool is_repeated = false;
@@ -57,8 +57,8 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
         continue;
       }
       const Code code = token.status().code();
-      const bool is_weather = code == Code::kUnavailable || code == Code::kUnknownOutcome;
-      if (!is_weather || is_over() || Clock::now() >= end) {
+      const bool is_transient = code == Code::kUnavailable || code == Code::kUnknownOutcome;
+      if (!is_transient || is_over() || Clock::now() >= end) {
         return token;
       }
       is_repeated = true;
@@ -69,8 +69,9 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
  private:
   friend VerbBackend;
 
-  // Calls on the node's thread and waits for the answer. The keeper thread settles too, so such a
-  // call must not cost the lease if it hangs.
+  // Makes the call on the node's thread and waits for the result. The keeper thread also makes
+  // cleanup calls (kSettler); their timeout is short, so that one that hangs does not cost the
+  // lease.
   template <class T, class V, class Take>
   Result<T> call(const V& verb, locks::Asker asker, const locks::Once& once, Take take) {
     verb::CallOptions options;
@@ -89,7 +90,7 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
     return promise.get_future().get();
   }
 
-  // A repeated command may wait for as long as its time-out before it is applied.
+  // The age of a retry includes the timeout, because the command may take that long to be applied.
   static state::CommandKey key_of(const locks::Once& once, bool is_repeated) {
     const auto key = state::CommandKey::of(once.key);
     const Duration age = Duration::nanos((Clock::now() - once.sent).count());
