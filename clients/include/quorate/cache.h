@@ -6,9 +6,9 @@
 //   (*cache)->put("user-7", "ada", {.ttl = Duration::seconds(600)});
 //   auto user = (*cache)->get("user-7");      // user->has_value()
 //
-// A value in this memory is looked up on the calling thread, which takes less than a microsecond.
-// Any other call goes to the node's thread and blocks until it returns. You can call from any
-// thread except the node's. A Database must outlive its caches. Regions: docs/guide/cache.md.
+// A cache hit is served on the calling thread, in less than a microsecond. Any other call goes to
+// the node's thread and blocks until it returns. You can call from any thread except the node's. A
+// Database must outlive its caches. docs/guide/cache.md explains regions.
 #pragma once
 
 #include <cstdint>
@@ -26,8 +26,8 @@
 namespace quorate {
 
 struct CacheOptions {
-  Duration ttl = {};                       // zero: that of the region
-  Duration lease = Duration::seconds(10);  // of get_or_load: how long the function may take
+  Duration ttl = {};                       // zero: the default of the region
+  Duration lease = Duration::seconds(10);  // get_or_load: time limit for the function
   Duration timeout = Duration::seconds(10);
 };
 
@@ -36,7 +36,7 @@ struct CacheEntry {
   uint64_t version = 0;  // grows with each write of the key
 };
 
-// The work of one node for a region. docs/guide/cache.md explains the fields.
+// The statistics of one node for a region. docs/guide/cache.md explains the fields.
 struct CacheUsage {
   uint64_t node = 0;
   uint64_t entries = 0;
@@ -46,7 +46,7 @@ struct CacheUsage {
   uint64_t evictions = 0;
   uint64_t invalidations = 0;
   uint64_t messages = 0;
-  // The states of the entries.
+  // The number of entries in each coherence state.
   uint64_t modified = 0;
   uint64_t exclusive = 0;
   uint64_t shared = 0;
@@ -71,14 +71,14 @@ class Cache {
   Result<bool> remove(std::string_view key);
   // The value with its version, for cas().
   [[nodiscard]] Result<std::optional<CacheEntry>> get_entry(std::string_view key);
-  // Compare and swap: stores the value if the key still has this version, or no value if the
-  // version is 0. Returns whether it did.
+  // Compare and swap: stores the value if the key still has this version. Version 0 means that the
+  // key must not exist. Returns true if the value was stored.
   [[nodiscard]] Result<bool> cas(std::string_view key, std::string_view value, uint64_t version,
                                  const CacheOptions& options = {});
 
   // The values in the order of the keys.
   [[nodiscard]] Result<std::vector<Value>> get_many(const Keys& keys);
-  // These return how many values were stored, or existed.
+  // put_many() returns the number of values stored, remove_many() the number of keys that existed.
   using Pairs = std::vector<std::pair<std::string, std::string>>;
   Result<uint64_t> put_many(const Pairs& pairs, const CacheOptions& options = {});
   Result<uint64_t> remove_many(const Keys& keys);

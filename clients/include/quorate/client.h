@@ -10,10 +10,10 @@
 // share packets and rounds of consensus: for high throughput, start many calls and then wait for
 // them. Calls of one thread on one key take effect in order, unless one of them had to be retried.
 //
-// A call goes to the node that leads its key. If a node fails or refuses, the call is retried at
-// another one until its timeout. A write carries an id by which the cluster recognises it, so it is
-// applied once, however often it is sent. If it times out and its outcome is not known, the error
-// is unknown_outcome, never "failed".
+// A call goes to the leader for its key. If that node fails or is unavailable, the call is retried
+// at another node until its timeout. A write carries an idempotency key, so it is applied at most
+// once, however often it is sent. If a write times out and may have been applied, the error is
+// unknown_outcome.
 //
 // A Client has one thread for all its network traffic. You can call it from any thread. The
 // destructor ends calls in progress with `unavailable`; no thread may be inside a call then.
@@ -42,45 +42,48 @@ class Core;
 
 // The options of a Client, and of a LockSession (locks.h).
 struct ClientOptions {
-  std::vector<std::string> nodes = {"127.0.0.1:7001"};  // host:port of RESP; the rest are learned
-  Duration timeout = Duration::seconds(10);             // of a call with all its tries
-  Duration silence_max = Duration::seconds(2);  // of a node that owes answers; then it is left
-  std::string keyspace = {};                    // whose keys are meant; empty: the default one
-  std::string token = {};                       // if the cluster controls access; or else:
+  // The host:port of the Redis port of some nodes. The client discovers the others.
+  std::vector<std::string> nodes = {"127.0.0.1:7001"};
+  // The timeout of a call, including all retries.
+  Duration timeout = Duration::seconds(10);
+  // A connection is dropped if a response is outstanding and the node is silent for this long.
+  Duration silence_max = Duration::seconds(2);
+  std::string keyspace = {};  // empty for the default keyspace
+  std::string token = {};     // for access control, set either this, or user and password
   std::string user = {};
   std::string password = {};
   bool tls = false;
-  std::string tls_authority = {};    // PEM file; empty: those that the system trusts
-  std::string tls_certificate = {};  // PEM files, if the servers ask for them
+  std::string tls_authority = {};    // PEM file; empty: the system's trust store
+  std::string tls_certificate = {};  // PEM files, if the servers require client certificates
   std::string tls_key = {};
 };
 
 // These options own no memory, because some compilers destroy the temporaries of an awaited call
 // twice.
 struct SetOptions {
-  Duration ttl = {};      // zero: for ever
+  Duration ttl = {};      // zero: no expiry
   bool keep_ttl = false;  // leave the expiry as it is
   bool if_absent = false;
   bool if_present = false;
-  const Fence* fence = nullptr;  // read before the call returns
+  const Fence* fence = nullptr;  // need only be valid during the call
 };
 
 // You can set at most one condition.
 struct ChangeOptions {
-  Duration ttl = {};  // as of SetOptions
+  Duration ttl = {};  // see SetOptions
   bool keep_ttl = false;
   bool if_absent = false;
   bool if_present = false;
-  uint64_t if_version = 0;   // not zero: only if the key has it
-  uint64_t if_revision = 0;  // of its last change
+  uint64_t if_version = 0;   // if not zero, the key must have this version
+  uint64_t if_revision = 0;  // if not zero, the revision of the key's last change
   std::optional<std::string_view> if_value = {};
   const Fence* fence = nullptr;
 };
 
 struct ManyOptions {
-  Duration ttl = {};             // zero: for ever
-  bool if_absent = false;        // only if none of the keys is there; all must live in one group
-  const Fence* fence = nullptr;  // likewise
+  Duration ttl = {};             // zero: no expiry
+  bool if_absent = false;        // only if none of the keys exists; they must be in one group
+  const Fence* fence = nullptr;  // also requires keys of one group
 };
 
 class Client {
@@ -143,8 +146,8 @@ class Client {
   [[nodiscard]] Pending<uint64_t> touch_many(const Keys& keys, Duration ttl);
   [[nodiscard]] Pending<Page> scan(const ScanOptions& options, const GetOptions& how = {});
 
-  // ---- indexes over a field of values that are JSON -------------------------------------------
-  // Returns true if that changed anything.
+  // ---- indexes on a field of JSON values -------------------------------------------------------
+  // create_index() and drop_index() return true if they changed anything.
   [[nodiscard]] Pending<bool> create_index(std::string_view index, std::string_view field,
                                            bool unique = false);
   [[nodiscard]] Pending<bool> drop_index(std::string_view index);
@@ -153,17 +156,17 @@ class Client {
                                    const GetOptions& how = {});
 
   // ---- changes --------------------------------------------------------------------------------
-  // Watches the keys that begin with the prefix: from now on, or from a cursor on.
+  // Watches the keys that begin with the prefix, from now on or from the cursor `after`.
   [[nodiscard]] Pending<std::unique_ptr<Watch>> watch(std::string_view prefix,
                                                       std::string_view after = {});
 
   // ---- any command ----------------------------------------------------------------------------
-  // Sends any command on one key, which is the word at `key_at` (docs/guide/redis.md lists them
-  // all).
+  // Sends any command on one key, which is the word at index `key_at`. docs/guide/redis.md lists
+  // the commands.
   [[nodiscard]] Pending<Reply> read(const std::vector<std::string>& words, size_t key_at = 1);
   [[nodiscard]] Pending<Reply> write(const std::vector<std::string>& words, size_t key_at = 1,
                                      const Fence* fence = nullptr);
-  // Sends a command without a key. It is retried only if it cannot have been carried out.
+  // Sends a command without a key. It is retried only if it is known not to have been executed.
   [[nodiscard]] Pending<Reply> command(const std::vector<std::string>& words);
 
  private:

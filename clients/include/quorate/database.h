@@ -57,20 +57,20 @@ struct DatabaseOptions {
 
 // You can set at most one condition. The names mean the same in the options of a Client.
 struct PutOptions {
-  Duration ttl = {};         // zero: for ever
+  Duration ttl = {};         // zero: no expiry
   bool keep_ttl = false;     // leave the expiry as it is
-  bool if_absent = false;    // else already_exists
-  bool if_present = false;   // else not_found
-  uint64_t if_version = 0;   // not zero: else precondition_failed, as the rest
-  uint64_t if_revision = 0;  // of its last change
+  bool if_absent = false;    // fails with already_exists
+  bool if_present = false;   // fails with not_found
+  uint64_t if_version = 0;   // if not zero; this and the next two fail with precondition_failed
+  uint64_t if_revision = 0;  // if not zero, the revision of the key's last change
   std::optional<std::string> if_value = {};
   Fence fence = {};
-  std::string idempotency_key = {};  // repeated with the same key, it is done once
+  std::string idempotency_key = {};  // retries with the same key are applied once
   Duration timeout = Duration::seconds(10);
 };
 
 struct WriteOptions {
-  Fence fence = {};  // as of PutOptions; a rate limit takes none
+  Fence fence = {};  // not supported by rate_limit()
   std::string idempotency_key = {};
   Duration timeout = Duration::seconds(10);
 };
@@ -121,7 +121,7 @@ class Database {
 
   // ---- many keys ----------------------------------------------------------------------------
   // These need one round of consensus per group. They are atomic within a group, not across groups.
-  // A fence, and if_absent, the only condition that a batch accepts, need keys of one group.
+  // A fence and if_absent require all keys to be in one group. A batch supports no other condition.
   Result<uint64_t> put_many(Pairs pairs, PutOptions options = {});
   [[nodiscard]] Result<std::vector<std::optional<Entry>>> get_many(Keys keys,
                                                                    GetOptions options = {});
@@ -131,16 +131,16 @@ class Database {
   Result<TxnDone> txn(Txn txn, WriteOptions options = {});
   [[nodiscard]] Result<Page> scan(ScanOptions options, GetOptions how = {});
 
-  // ---- indexes over a field of values that are JSON -----------------------------------------
-  // Returns true if that changed anything.
+  // ---- indexes on a field of JSON values -----------------------------------------------------
+  // create_index() and drop_index() return true if they changed anything.
   Result<bool> create_index(std::string index, std::string field, bool unique = false);
   Result<bool> drop_index(std::string index);
   [[nodiscard]] Result<std::vector<IndexInfo>> indexes();
   [[nodiscard]] Result<Page> find(std::string index, FindOptions options, GetOptions how = {});
 
   // ---- changes ------------------------------------------------------------------------------
-  // Watches the keys that begin with the prefix: from now on, or from a cursor on, or from a
-  // revision on if they are in one group.
+  // Watches the keys that begin with the prefix, from now on or from `after`. `after` is a cursor,
+  // or a revision if all the keys are in one group.
   [[nodiscard]] Result<std::unique_ptr<Watch>> watch(std::string prefix, std::string after = {});
 
   // ---- keyspaces ----------------------------------------------------------------------------

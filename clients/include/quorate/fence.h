@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Fence: a condition for a write under a lock: it fails if a holder with a larger token has already
-// written there. docs/guide/locks.md explains what this guarantees and what it does not.
+// Fence: a fencing token for a write under a lock. The write fails if a holder with a larger token
+// has already written to the same group. docs/guide/locks.md explains the guarantees.
 #pragma once
 
 #include <cstdint>

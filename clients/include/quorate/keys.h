@@ -22,28 +22,28 @@ struct Written {
 struct Entry {
   std::string value;
   uint64_t version = 0;
-  uint64_t revision = 0;  // of its last change
+  uint64_t revision = 0;  // revision of the key's last change
   Stamp expires = Stamp::never();
-  Duration staleness;  // zero if the read was linearizable; beyond all bounds: unknown
+  Duration staleness;  // zero for a linearizable read; the maximum value if unknown
   // The result of Redis's TYPE. A list, set, zset, hash or stream has a count of elements instead
-  // of a value. get() refuses such a key; the calls on many keys show it.
+  // of a value. get() fails for such a key, but the calls on many keys return it.
   std::string type = "string";
   uint64_t count = 0;
   [[nodiscard]] bool is_collection() const { return type != "string"; }
 };
 
-// The replicas that may answer a read, and how old the answer may be.
+// The replicas that may serve a read, and how stale the result may be.
 enum class ReadLevel : uint8_t {
-  kLinearizable,  // the leader: never older than any earlier answer
-  kFollower,      // as new as that, by a replica that asks the leader how far it has to be
-  kBounded,       // a replica that is provably no staler than the bound, else the leader
-  kEventual,      // a replica, as it is
+  kLinearizable,  // the leader; sees every write that has completed
+  kFollower,      // equally fresh, from a replica that gets a read index from the leader
+  kBounded,       // a replica whose staleness is within the bound, or else the leader
+  kEventual,      // any replica, however stale
 };
 
 struct GetOptions {
   ReadLevel level = ReadLevel::kLinearizable;
-  Duration bound = {};    // of kBounded
-  Duration timeout = {};  // zero: 10 s, or that of the Client
+  Duration bound = {};    // the maximum staleness for kBounded
+  Duration timeout = {};  // zero: 10 s, or the timeout of the Client
 };
 
 // A bucket that holds up to `burst` tokens and gains `tokens` per `period`.
@@ -69,7 +69,7 @@ struct Item {
 
 struct Page {
   std::vector<Item> items;
-  std::string resume;  // for `after` of the next page; empty: that was all
+  std::string resume;  // pass this as `after` to get the next page; empty after the last page
 };
 
 // Select keys by a prefix, or from one key up to another, which is excluded.
@@ -83,8 +83,8 @@ struct ScanOptions {
   bool keys_only = false;
 };
 
-// Values are JSON: 40, "\"ann\"", true. Set `equals`, or one bound, or both; with none, all entries
-// match.
+// Values are JSON: 40, "\"ann\"", true. Set either `equals` or up to two bounds. If none is set,
+// all entries match.
 struct FindOptions {
   std::optional<std::string_view> equals = {};
   std::optional<std::string_view> from = {};
@@ -109,10 +109,10 @@ struct IndexInfo {
 
 // A field that is not set has its default, or keeps its value in a change.
 struct KeyspaceOptions {
-  uint32_t partitions = 1;                      // for good
+  uint32_t partitions = 1;                      // cannot be changed later
   std::optional<uint64_t> keys_max = {};        // 0: no quota
-  std::optional<uint64_t> bytes_max = {};       // of keys and values; 0: no quota
-  std::optional<uint64_t> compress_above = {};  // values of so many bytes; 0: never
+  std::optional<uint64_t> bytes_max = {};       // total size of keys and values; 0: no quota
+  std::optional<uint64_t> compress_above = {};  // value size in bytes; 0: never compress
 };
 
 struct KeyspaceInfo {
@@ -129,12 +129,12 @@ struct Change {
   enum class Kind : uint8_t { kPut, kDelete, kExpire };
   Kind kind = Kind::kPut;
   std::string key;
-  std::string value;                    // of a put of a string
-  std::optional<std::string> previous;  // the string that was there before
+  std::string value;                    // the new value, for a put of a string
+  std::optional<std::string> previous;  // the previous value, if it was a string
   uint64_t version = 0;
   uint64_t revision = 0;
-  std::string cursor;           // a watch that begins after it gives all that follows
-  std::string type = "string";  // of a put, as in Entry
+  std::string cursor;           // resume a watch here to get all later changes
+  std::string type = "string";  // for a put; see Entry
   uint64_t count = 0;
 };
 

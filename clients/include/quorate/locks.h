@@ -12,8 +12,8 @@
 // For a Database, use LockSession::open(database, {}).
 //
 // A lock cannot stop a process that wrongly believes that it still holds it: see
-// docs/guide/locks.md. So every write under a lock should carry the lock's token, and be refused if
-// a larger token was seen before. Keys support this by fences.
+// docs/guide/locks.md. So every write under a lock should carry the lock's fencing token, and the
+// resource should reject it if it has seen a larger one. Keys and queues do this with a Fence.
 //
 // Calls block, and you can make them from any thread except the node's. A session waits for one
 // lock at a time, so use one session per thread; threads that exclude each other need a session
@@ -39,19 +39,19 @@ class LockSession;
 
 struct LockSessionOptions {
   // The name of the owner. If it is empty, a unique one is generated. A name that is already in use
-  // is refused (kAlreadyExists), because both would share all locks. The name of a process that
-  // died stays in use until its lease expires.
+  // is rejected (kAlreadyExists), because both sessions would share all locks. The name of a
+  // process that died stays in use until its lease expires.
   std::string owner = {};
   Duration lease = Duration::seconds(10);  // how long others wait if this process dies
   uint32_t domain = 0;
-  // Joins the present owner of that name: enters the locks that it holds, and releases those that
-  // you acquired. This is for one logical task that runs in several places. When one of them ends
-  // the owner, it ends for all.
+  // Joins an existing owner with this name instead of failing. The session can re-enter the locks
+  // of that owner, and releases only those that it acquired. Use this for one logical task that
+  // runs in several processes. When the owner ends, it ends for all its sessions.
   bool join = false;
-  // Called on the session's thread when a lock is lost. This happens whenever a lock was taken from
-  // it by break_lock(), which it notices within a third of the lease; and once, as the last call,
-  // when the lease has expired, by this machine's clock, which runs while the machine sleeps, or
-  // according to the cluster. Use lost() of the session and of its locks to see what is lost.
+  // Called on the session's thread when a lock is lost. This happens when break_lock() has taken a
+  // lock, which the session notices within a third of the lease. It also happens one last time when
+  // the lease expires, according to the cluster or to the local clock, which keeps running while
+  // the machine sleeps. Call lost() on the session and on its locks to see what is lost.
   std::function<void()> on_lost = {};
 };
 
@@ -60,13 +60,13 @@ enum class LockMode : uint8_t { kExclusive, kShared, kPermits };
 // The state of a lock in use, as other clients see it.
 struct LockState {
   std::string name = {};
-  LockMode mode = LockMode::kExclusive;  // of the first who waits, if nobody holds it
-  uint64_t limit = 0;                    // of a semaphore, as the next
+  LockMode mode = LockMode::kExclusive;  // the first waiter's mode if there is no holder
+  uint64_t limit = 0;                    // total permits of a semaphore; `used` are taken
   uint64_t used = 0;
   uint64_t holders = 0;
   uint64_t waiters = 0;
-  std::string owner = {};  // the first of the holders
-  uint64_t token = 0;      // the greatest of theirs
+  std::string owner = {};  // the first holder
+  uint64_t token = 0;      // the largest token of the holders
   [[nodiscard]] bool is_free() const { return holders == 0 && waiters == 0; }
   bool operator==(const LockState&) const = default;
 };
@@ -77,8 +77,8 @@ struct LockInfo {
   struct Party {
     std::string owner = {};
     LockMode mode = LockMode::kExclusive;
-    uint64_t count = 0;  // permits; of another lock, how often the holder has entered it
-    uint64_t token = 0;  // of a holder
+    uint64_t count = 0;  // permits, or how often the holder has entered the lock
+    uint64_t token = 0;  // set only for a holder
   };
   uint64_t holder_count = 0;
   uint64_t waiter_count = 0;
@@ -88,7 +88,7 @@ struct LockInfo {
 
 struct LockOptions {
   bool shared = false;
-  Duration wait = Duration::seconds(86'400);  // zero: not at all
+  Duration wait = Duration::seconds(86'400);  // zero: do not wait
 };
 
 // One or more locks that are held. The destructor releases them.
@@ -113,24 +113,24 @@ class Held {
   friend class Grants;
   struct Grant;
   LockSession* session_ = nullptr;
-  std::shared_ptr<Grant> grant_;  // there as long as the session is
+  std::shared_ptr<Grant> grant_;  // set whenever session_ is set
 };
 
 class LockSession {
  public:
   [[nodiscard]] static Result<std::unique_ptr<LockSession>> open(Database& database,
                                                                  LockSessionOptions options);
-  // Takes the addresses and options of a Client; locks have no keyspace. The session has its own
-  // connections, so that no other call delays its renewals. A wait for a lock is added to
-  // `timeout`.
+  // Takes the same addresses and options as a Client, but ignores the keyspace. The session has its
+  // own connections, so that no other call delays its renewals. The time spent waiting for a lock
+  // does not count towards `timeout`.
   [[nodiscard]] static Result<std::unique_ptr<LockSession>> connect(const ClientOptions& cluster,
                                                                     LockSessionOptions options);
-  ~LockSession();  // gives back all that it holds
+  ~LockSession();  // releases all its locks
   LockSession(const LockSession&) = delete;
   LockSession& operator=(const LockSession&) = delete;
 
   // Returns kTimeout if the lock does not become free in time (kPreconditionFailed if `wait` is
-  // zero), kDeadlock if it never would, and kLeaseLost.
+  // zero), kDeadlock if waiting would deadlock, and kLeaseLost if the session's lease has expired.
   [[nodiscard]] Result<Held> acquire(std::string name, LockOptions options = {});
   // Acquires all or none, in one mode. Clients that acquire several locks in this way cannot
   // deadlock.
@@ -143,13 +143,13 @@ class LockSession {
   [[nodiscard]] Result<Held> acquire_many(const Names& names, Duration wait = LockOptions().wait);
   struct Permits {
     uint64_t count = 1;
-    uint64_t limit = 1;  // of the semaphore; all who use it say the same
+    uint64_t limit = 1;  // total permits; all users of the semaphore must agree on it
   };
   [[nodiscard]] Result<Held> acquire_permits(std::string name, Permits permits,
                                              LockOptions options = {});
-  // upgrade() changes a shared lock to an exclusive one, before all waiters. It returns the new
-  // token, which later writes must use, and which Held also has. downgrade() changes it back and
-  // keeps the token.
+  // upgrade() converts a shared lock to an exclusive one, ahead of all waiters. It returns the new
+  // token, which later writes must use; Held::token() changes, too. downgrade() converts it back
+  // and keeps the token.
   [[nodiscard]] Result<uint64_t> upgrade(const std::string& name, Duration wait);
   [[nodiscard]] Result<uint64_t> downgrade(const std::string& name);
   // The first holder and its token; kNotFound if the lock is free.
@@ -158,16 +158,16 @@ class LockSession {
   // These work on the locks of all owners. info() returns kNotFound if the lock has neither holders
   // nor waiters.
   [[nodiscard]] Result<LockInfo> info(const std::string& name);
-  // Lists the locks in use that begin with the prefix, in the order of their names, one page at a
-  // time. A page begins after `after`; it is empty after the last one.
+  // Lists one page of the locks in use that begin with the prefix, sorted by name. The page starts
+  // after the name `after`, and is empty at the end.
   [[nodiscard]] Result<std::vector<LockState>> list(const std::string& prefix,
                                                     const std::string& after = {});
   // Takes the lock from all of its holders, or from one of them, without their consent. Use it only
   // if you know that they are gone. Returns the number of holders that lost it.
   [[nodiscard]] Result<uint64_t> break_lock(const std::string& name, const std::string& owner = {});
-  // Calls `see` for each lock in use, and again whenever it has changed, the last time when it is
-  // free. It polls four times a second, so short changes may be missed. It ends when `see` returns
-  // false or the period is over.
+  // Calls `see` for each lock in use, again whenever the lock has changed, and once more when it
+  // becomes free. It polls four times per second, so it may miss short-lived states. It returns
+  // when `see` returns false or the period is over.
   using See = std::function<bool(const LockState&)>;
   [[nodiscard]] Status watch(const std::string& prefix, const See& see,
                              Duration period = LockOptions().wait);
@@ -237,9 +237,9 @@ class Election {
   Held held_;
 };
 
-// Blocks until `parties` processes, in any language, have arrived; then it starts again. It counts
-// in the key NAME/arrived. A party that dies after its arrival still counts. Each party has a
-// Barrier of its own.
+// Blocks until `parties` processes have arrived, and then resets for the next round. It counts
+// arrivals in the key NAME/arrived, so clients in other languages can take part. A party that dies
+// after its arrival still counts. Each party needs its own Barrier object.
 class Barrier {
  public:
   Barrier(Database& database, std::string name, uint32_t parties);

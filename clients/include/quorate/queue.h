@@ -32,13 +32,13 @@ namespace quorate {
 using QueueHeaders = std::vector<std::pair<std::string, std::string>>;
 
 struct QueueMessage {
-  std::string receipt = {};  // good until the message is delivered again
+  std::string receipt = {};  // valid until the message is delivered again
   uint64_t id = 0;           // grows within the queue
   std::string body = {};
   std::string key = {};
   QueueHeaders headers = {};
   uint64_t priority = 0;
-  uint64_t deliveries = 0;  // this one included
+  uint64_t deliveries = 0;  // including this delivery
   int64_t produced_at_ms = 0;
 };
 
@@ -46,7 +46,7 @@ struct QueueMessage {
 // twice.
 struct SendOptions {
   std::string_view key = {};  // messages of one key are delivered in order, one at a time
-  std::string_view id = {};   // a message whose id came before is not taken again
+  std::string_view id = {};   // deduplication id; later messages with the same id are ignored
   uint64_t priority = 0;      // 0 to 9; larger ones are delivered first
   Duration delay = {};
   Duration ttl = {};  // zero: the default of the queue
@@ -57,13 +57,13 @@ struct SendOptions {
 struct ReceiveOptions {
   uint64_t limit = 1;
   Duration lease = {};  // zero: the default of the queue
-  Duration wait = {};   // for the first message; zero: not at all
+  Duration wait = {};   // how long to wait for the first message; zero: do not wait
   const Fence* fence = nullptr;
 };
 
 // Settings without a value stay unchanged.
 struct QueueSettings {
-  std::optional<uint64_t> partitions = {};  // each in a group of its own; while the queue is empty
+  std::optional<uint64_t> partitions = {};  // can be set only while the queue is empty
   std::optional<Duration> lease = {};
   std::optional<uint64_t> deliveries_max = {};
   std::optional<Duration> ttl = {};
@@ -74,7 +74,7 @@ struct QueueSettings {
 struct QueuePartition {
   uint64_t partition = 0;
   uint64_t group = 0;
-  uint64_t node = 0;  // that leads the group
+  uint64_t node = 0;  // the leader of the group
   uint64_t waiting = 0;
   uint64_t in_flight = 0;
 };

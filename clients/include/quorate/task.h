@@ -27,7 +27,7 @@ namespace quorate {
 template <class T>
 class [[nodiscard]] Pending {
  public:
-  // The place for the result; the call fills it once.
+  // The shared state that receives the result. The call fills it exactly once.
   class Slot {
    public:
     void fill(Result<T> result) {
@@ -38,6 +38,7 @@ class [[nodiscard]] Pending {
         waiter = std::exchange(waiter_, nullptr);
         filled_.notify_all();
       }
+      // Resumed outside the lock, because await_resume() takes it again.
       if (waiter) {
         waiter.resume();
       }
@@ -125,8 +126,8 @@ class [[nodiscard]] Task {
   }
   T await_resume() { return std::move(*handle_.promise().value_); }
 
-  // Runs as far as it can at once, and then on the threads of the calls that it awaits. Returns the
-  // result of the task.
+  // Starts the task. It runs on this thread until its first suspension, and then on the threads of
+  // the calls that it awaits. Returns its pending result.
   [[nodiscard]] Pending<T> start() && {
     auto slot = std::make_shared<typename Pending<T>::Slot>();
     run(std::move(*this), slot);
@@ -136,7 +137,7 @@ class [[nodiscard]] Task {
 
  private:
   using Handle = std::coroutine_handle<promise_type>;
-  // Owns itself: its frame is destroyed when it ends.
+  // A fire-and-forget coroutine: its frame is destroyed when it ends.
   struct Detached {
     struct promise_type {
       Detached get_return_object() { return {}; }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Txn: several keys compared and changed with nothing in between, by a Database or a Client.
+// Txn: an atomic transaction that compares and changes several keys, for a Database or a Client.
 //
-//   quorate::Txn book = {.compares = {{.key = "{u7}seat"}},      // version 0: there is none
+//   quorate::Txn book = {.compares = {{.key = "{u7}seat"}},      // version 0: does not exist
 //                        .then = {{"SET", "{u7}seat", "12A"}, {"INCR", "{u7}sold"}},
 //                        .otherwise = {{"GET", "{u7}seat"}}};
 #pragma once
@@ -12,9 +12,9 @@
 
 namespace quorate {
 
-// An answer as it came.
+// A raw reply of the Redis protocol.
 struct Reply {
-  // An error stands only inside of an array; one that is the whole answer is a Status.
+  // kError occurs only inside an array. A top-level error is returned as a Status.
   enum class Kind : uint8_t { kNull, kInteger, kText, kArray, kError };
 
   Kind kind = Kind::kNull;
@@ -23,20 +23,20 @@ struct Reply {
   std::vector<Reply> items;
 };
 
-// If all compares hold, `then` is done, else `otherwise`: in order, with nothing in between. All
-// keys must live in one group, as those with the same {tag} do. An operation that is refused
-// changes nothing, and the others stand.
+// If all comparisons hold, the commands in `then` are executed, otherwise those in `otherwise`, in
+// order and atomically. All keys must be in one group, for example by sharing a {tag}. A command
+// that fails has no effect, but the others are not rolled back.
 struct Txn {
   struct Compare {
     enum class What : uint8_t { kVersion, kCreated, kRevision, kValue };
     enum class Relation : uint8_t { kEqual, kNotEqual, kLess, kGreater };
     std::string key;
-    What what = What::kVersion;  // of a key that is not there all numbers are 0
+    What what = What::kVersion;  // all numbers are 0 for a missing key
     Relation relation = Relation::kEqual;
     uint64_t number = 0;
     std::string value = {};
   };
-  // {"INCRBY", "k", "5"}: any command on keys of docs/guide/redis.md, words as there.
+  // Any command on keys from docs/guide/redis.md, such as {"INCRBY", "k", "5"}.
   using Command = std::vector<std::string>;
 
   std::vector<Compare> compares = {};
@@ -45,9 +45,9 @@ struct Txn {
 };
 
 struct TxnDone {
-  bool held = false;  // `then` was done
+  bool held = false;  // true if `then` was executed
   uint64_t revision = 0;
-  std::vector<Reply> answers;  // one for each command that was done
+  std::vector<Reply> answers;  // one for each executed command
 };
 
 }  // namespace quorate

@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// Watch: a stream of the changes of keys, each once, and those of one group in order.
+// Watch: a stream of changes to keys. Each change is delivered once, in order within each group.
 //
 //   auto watch = client.watch("user:").wait();
 //   while (true) {
 //     auto change = (*watch)->next().wait();        // or co_await it, in a Task
-//     if (!change.ok()) { ... }                     // it is over: see the status
+//     if (!change.ok()) { ... }                     // the watch has ended; see the status
 //     use(change->key, change->value);
 //   }
 //
 // The watch sees every change that is made after it was created. If its node or a leader fails, it
-// continues at another node after the last change that it received. To continue in another process,
-// keep the cursor of a change. A slow reader blocks the watch. A reader that comes back after more
-// changes than a group keeps (4 MiB) gets precondition_failed: read the keys and create a new
-// watch.
+// resumes at another node after the last change that it received. To resume in another process,
+// store the cursor of a change. A slow reader pauses the watch. A reader that falls further behind
+// than the history of a group (4 MiB) gets precondition_failed; it must then read the keys again
+// and create a new watch.
 #pragma once
 
 #include <memory>
