@@ -304,7 +304,7 @@ struct Extend {
 // a larger token of the same lock.
 struct Fenced {
   using Op = std::variant<Produce, Consume, Ack, Nack, Extend>;
-  verb::Fence fence = {};
+  Fence fence = {};
   Op op = {};
   static void fields(auto& self, auto& io) {
     io("", self.fence);
