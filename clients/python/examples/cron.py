@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A job that runs every few seconds on exactly one of the machines that run this program. If the
-leader dies, another one goes on when its lease is over.
+leader dies, another machine takes over when the lease expires.
 
     pip install quorate-client
     QUORATE_NODES=127.0.0.1:8001,127.0.0.1:8002 python cron.py 10
@@ -13,7 +13,8 @@ import quorate
 
 
 def report(db: quorate.Client, election: quorate.Election) -> None:
-    """The work. Under the fence a leader that was paused, and is no longer one, changes nothing."""
+    """Does the work. The fence rejects the writes of a leader that was paused and has been
+    replaced."""
     number = db.increment("report/number", fence=election)
     db.put("report/text", f"report {number} by leader {election.term}", fence=election)
     print(f"report {number}", flush=True)

@@ -32,7 +32,7 @@ async def lifespan(_: FastAPI) -> AsyncIterator[None]:
 
 
 async def limited(request: Request) -> None:
-    """At most 10 requests at once from an address, and 5 a second after that."""
+    """Allows each address a burst of 10 requests, and then 5 per second."""
     address = request.client.host if request.client else "unknown"
     rated = await db.rate_limit(f"requests:{address}", burst=10, tokens=5, period=1)
     if not rated.allowed:
@@ -44,7 +44,7 @@ async def session_of(session: Annotated[str, Cookie()] = "") -> Dict[str, Any]:
     item = await db.get(f"session:{session}")
     if item is None:
         raise HTTPException(401, "please log in")
-    await db.expire(item.key, SESSION_SECONDS)  # a session in use stays
+    await db.expire(item.key, SESSION_SECONDS)  # each request extends the session
     found: Dict[str, Any] = json.loads(item.value)
     return found
 

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Work for a fleet: start a worker on each machine, and give all of them pictures from anywhere.
-If a worker dies, the others do its part.
+"""Distributed tasks: start a worker on each machine, and submit pictures from anywhere. If a worker
+dies, the others take over its tasks.
 
     pip install quorate-client
     export QUORATE_NODES=127.0.0.1:8001,127.0.0.1:8002
@@ -29,7 +29,7 @@ def shrink(path: str, width: int) -> str:
 def work() -> None:
     worker = quorate.TaskWorker([shrink], NODES, cpu=4)
     for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: worker.stop())  # it finishes what it has
+        signal.signal(number, lambda *_: worker.stop())  # running tasks finish first
     print(f"{worker.name} waits for tasks", flush=True)
     worker.run()
 

@@ -25,8 +25,8 @@ def stop(_number: int, _frame: Optional[FrameType]) -> None:
 def send_mail(address: str, number: int) -> None:
     if "@" not in address:
         raise ValueError(f"{address!r} is not an address")
-    # A message may come twice: after a crash between the work and ack(). Give the mail server, or
-    # whatever does the work, the message's number, so that it can recognise the second time.
+    # A message is delivered again after a crash between the work and ack(). Pass its number to the
+    # mail server, or whatever does the work, so that it can detect the duplicate.
     print(f"mail {number} to {address}", flush=True)
 
 
@@ -39,7 +39,7 @@ def main() -> None:
                 try:
                     send_mail(message.text, message.id)
                 except ValueError as error:
-                    # It comes again, and is dead after as many deliveries as the queue allows.
+                    # The message is retried until it reaches the queue's delivery limit.
                     print(f"mail {message.id} failed: {error}", flush=True)
                     message.nack(delay=5)
                 else:

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Client of Quorate over HTTP: Client for keys, LockSession for locks, Queue, Cache, and Tasks.
-The same for asyncio: quorate.aio."""
+"""The HTTP client of Quorate: Client for keys, LockSession for locks, Queue, Cache and Tasks.
+quorate.aio has the same classes for asyncio."""
 from .caches import Cache
 from .client import Client
 from .errors import (AlreadyExists, Corrupted, Deadlock, Error, InvalidArgument, LeaseLost,

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Caches: values that every node returns from its own memory, never stale. The twin is
-aio/caches.py."""
+"""Caches: values that every node serves from its own memory, and that are never stale. The asyncio
+version is aio/caches.py."""
 from __future__ import annotations
 
 import time
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class Cache(Connected):
-    """A region of the cache by its name. Connects as `Client` does, and threads may share it.
+    """A named region of the cache. It takes the options of `Client`, and threads may share it.
 
         with quorate.Cache("users", nodes) as users:
             user = users.get_or_load("7", lambda: read_from_database(7), ttl=600)
@@ -38,25 +38,27 @@ class Cache(Connected):
         return self._transport.ask(self._region.get_item(key))
 
     def put(self, key: Text, value: Text, *, ttl: Optional[float] = None) -> int:
-        """Returns the version of the value. `ttl` in seconds; by default that of the region."""
+        """Returns the version of the value. `ttl` is in seconds, and defaults to the TTL of the
+        region."""
         return self._transport.ask(self._region.put(key, value, ttl))
 
     def delete(self, *keys: Text) -> int:
-        """Returns how many there were."""
+        """Returns the number of keys that existed."""
         return self._transport.ask(self._region.delete(keys)) if keys else 0
 
     def cas(self, key: Text, value: Text, version: int, *, ttl: Optional[float] = None) -> bool:
-        """Stores the value if the key still has this version; 0: if it has no value."""
+        """Stores the value if the key still has this version. Version 0 means that the key must not
+        exist."""
         return self._transport.ask(self._region.cas(key, value, version, ttl))
 
     def cas_many(self, items: Mapping[Any, Tuple[Text, int]], *,
                  ttl: Optional[float] = None) -> List[bool]:
-        """Takes {key: (value, version)}, and does for each what cas() does; says which were
+        """Calls cas() for each item of {key: (value, version)}, and returns which of them were
         stored."""
         return self._transport.ask(self._region.cas_many(items, ttl)) if items else []
 
     def get_many(self, keys: Iterable[Text]) -> Dict[bytes, bytes]:
-        """The values of those keys that have one."""
+        """Returns the values of the keys that exist."""
         keys = many(keys, "keys")
         return self._transport.ask(self._region.get_many(keys)) if keys else {}
 
@@ -69,15 +71,15 @@ class Cache(Connected):
 
     def get_or_load(self, key: Text, loader: Callable[[], Text], *, ttl: Optional[float] = None,
                     lease: float = 10.0) -> bytes:
-        """The value; or else what `loader` returns, which is stored. In the whole cluster only one
-        client at a time loads a key; the others wait for its value, or for the end of its `lease`
-        in seconds. TimedOut after the timeout of this cache and a lease."""
-        expiry(ttl)  # refuses a wrong one before other clients wait for this load
+        """Returns the cached value, or calls `loader` and stores its result. Only one client in the
+        cluster loads a key at a time; the others wait for its value, or until its `lease` (in
+        seconds) expires. Raises TimedOut after the timeout of this cache plus `lease`."""
+        expiry(ttl)  # validates the TTL before other clients start to wait for this load
         end = time.monotonic() + self._settings.timeout + seconds(lease)
         while time.monotonic() < end:
             try:
                 found = self._transport.ask(self._region.load(key, lease, lease), lease + 5)
-            except (Unavailable, UnknownOutcome):  # the right to load is that of the next try
+            except (Unavailable, UnknownOutcome):  # the next attempt asks for the right again
                 time.sleep(0.05)
                 continue
             if found.value is not None:
@@ -88,15 +90,15 @@ class Cache(Connected):
                     self._transport.ask(self._region.store(key, value, found.number, ttl))
                     return to_bytes(value)
                 except PreconditionFailed:
-                    pass  # somebody has written or deleted the key since: what was loaded is old
+                    pass  # the key was written or deleted meanwhile, so the value is stale
         raise TimedOut(f"{key!r} could not be loaded in time")
 
     def stats(self) -> Dict[str, Any]:
-        """Settings of the region, and what each node keeps and did for it."""
+        """Returns the settings of the region, and the statistics of each node."""
         return self._transport.ask(self._region.info())
 
     def drop(self, *, force: bool = False) -> None:
-        """Forgets the settings of the region; values that were saved stay. `force` gives up values
+        """Removes the settings of the region, but not its saved values. `force` discards values
         that write_back cannot save."""
         self._transport.ask(self._region.drop(force))
 

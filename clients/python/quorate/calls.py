@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A call, and what is decided about it between its tries. No I/O here: both twins use it."""
+"""Calls and their retry policy. This module does no I/O, so both clients share it."""
 from __future__ import annotations
 
 import base64
@@ -18,20 +18,20 @@ from .types import seconds
 
 T = TypeVar("T")
 
-# A node refuses a larger request and closes the connection while the client still sends. That would
-# look like a lost connection, so the client refuses such a request itself.
+# A node rejects a larger request and closes the connection while the client is still sending. That
+# would look like a lost connection, so the client rejects such a request itself.
 BODY_BYTES_MAX = 16 << 20
 PATH_BYTES_MAX = 16 << 10
 
 _PAUSE_FIRST = 0.01
 _PAUSE_MOST = 0.5
-# A try with less time than this could go without a response although the node works, and would turn
-# a clear refusal into an unknown outcome. A call with a short timeout uses a quarter of that.
+# The minimum time for an attempt. A shorter one could time out on a healthy node, and turn a
+# definite error into an unknown outcome. It is capped at a quarter of the call's timeout.
 _TRY_LEAST = 0.5  # seconds
-# A stream is silent for less than this, since the server sends a sign of life in between.
+# The read timeout of a stream, in seconds. The server sends keep-alives more often than this.
 WATCH_SILENCE = 45.0
-# A call that waits long asks whether the node is still alive: how often it asks, how long the node
-# may take to respond, and how many times in a row it may fail to.
+# Health probes during a blocking call: their interval, their timeout, and the number of consecutive
+# failures after which the node is abandoned.
 BETWEEN_LOOKS = 2.0
 PROBE_PATIENCE = 1.0
 SILENCES_MOST = 3
@@ -39,15 +39,15 @@ SILENCES_MOST = 3
 
 class Connecting(TypedDict, total=False):
     """How a client connects. Times are in seconds."""
-    timeout: float                 # of a call with all its tries (10)
-    try_timeout: float             # of one try (5)
+    timeout: float                 # for a call, including all retries (10)
+    try_timeout: float             # for one attempt (5)
     token: str
     user: str
     password: str
-    authority: str                 # file with the certificates that sign those of the nodes
-    certificate: str               # file with this client's certificate, and that of its key
+    authority: str                 # file with the CA certificates for the nodes
+    certificate: str               # file with the client certificate; `key` is its key file
     key: str
-    tls: bool                      # without any of the three above: trust what the system trusts
+    tls: bool                      # use TLS even without the files above, with the system's CAs
 
 
 class Call(Generic[T]):
@@ -66,9 +66,9 @@ class Call(Generic[T]):
                            f"bytes, and must have at most {PATH_BYTES_MAX}")
         self.method, self.path, self.body, self.parse = method, path, body, parse
         self.headers = {} if headers is None else headers
-        self.once = False          # the result of the first try is the result; it may wait long
+        self.once = False          # never retried by the transport; it may block for long
         self.reads = method == "GET"
-        self.may_miss = False      # "no such key" is a response like others
+        self.may_miss = False      # "no such key" is a normal response, not an error
         self.stop: Optional[threading.Event] = None  # see Transport.interrupt()
         self.age = 0.0             # seconds since an earlier call with the same key was sent
 
@@ -83,7 +83,7 @@ class Lost(Exception):
 
 
 class Settings:
-    """What the options of a client come to."""
+    """The validated options of a client."""
 
     def __init__(self, nodes: Nodes, options: Connecting) -> None:
         unknown = set(options) - Connecting.__optional_keys__
@@ -119,10 +119,10 @@ def _authorization(options: Connecting) -> str:
 
 
 class Effort:
-    """One call with all its tries: what is tried again, where, and for how long.
+    """The retry state of one call: whether to retry, at which node, and for how long.
 
-    The transport tries; after each failure, failed() says how long to pause before the next try, or
-    raises what the call ends with."""
+    The transport makes the attempts. After each failure, failed() returns the backoff before the
+    next attempt, or raises the final error."""
     __slots__ = ("_call", "_route", "_begun", "_deadline", "_try_timeout", "_pause", "_maybe_done",
                  "_told", "_least")
 
@@ -133,16 +133,16 @@ class Effort:
         timeout = settings.timeout if timeout is None else timeout
         self._deadline, self._least = self._begun + timeout, min(_TRY_LEAST, timeout / 4)
         self._pause = _PAUSE_FIRST
-        self._maybe_done = False   # an earlier try may have done it
+        self._maybe_done = False   # an earlier attempt may have taken effect
         self._told: Optional[Error] = None
         if call.age:
             call.headers["Idempotency-Age"] = str(int(call.age * 1000))
 
     def patience(self) -> float:
-        """Seconds for the next try, which the node is told: then it says why it cannot do it in
-        time, while somebody still listens."""
+        """Returns the timeout of the next attempt in seconds. The node is sent a slightly shorter
+        one, so that its error arrives before the client gives up."""
         self._call.headers["Quorate-Cluster"] = self._route.cluster
-        left = max(self._deadline - time.monotonic(), self._least)  # a pause may have been longer
+        left = max(self._deadline - time.monotonic(), self._least)  # a pause may have overrun
         timeout = max(left if self._call.once else min(left, self._try_timeout), 0.001)
         if not self._call.once and "timeout=" not in self._call.path:
             patience = timeout - min(timeout / 5, 0.5)
@@ -158,13 +158,14 @@ class Effort:
             raise UnknownOutcome(str(last)) if self._maybe_done else last
         pause = min(self._pause * random.uniform(0.5, 1), spare)
         self._pause = min(self._pause * 2, _PAUSE_MOST)
-        # With its age a repetition is never done twice, even if the cluster has forgotten its key.
+        # The age lets the cluster reject a retry whose key it has forgotten, instead of applying it
+        # twice.
         age = int((self._call.age + time.monotonic() + pause - self._begun) * 1000)
         self._call.headers["Idempotency-Age"] = str(age)
         return pause
 
     def _after_loss(self, node: Node, lost: Lost) -> Error:
-        # That a node is gone says less than why another one could not do it.
+        # An earlier error from a node is more informative than a lost connection.
         last = self._told or Unavailable(f"{node}: {lost}",
                                          reason=None if lost.sent else "cannot_connect")
         self._maybe_done = self._maybe_done or (lost.sent and not self._call.reads)
@@ -179,13 +180,14 @@ class Effort:
         if self._call.once and type(last) in (Unavailable, UnknownOutcome):
             self._route.leave(node)
         if retry == "no" or self._call.once or is_forgotten(last):
-            raise last  # the cluster has decided, also about the tries before
+            raise last  # this is final, and covers the earlier attempts too
         self._told = last
         return last
 
 
 def is_forgotten(error: Error) -> bool:
-    """The cluster may have done the request and forgotten its key: no repetition can tell."""
+    """Returns True if the cluster has forgotten the idempotency key, so that no retry can determine
+    the outcome."""
     return error.reason == "forgotten"
 
 
@@ -196,7 +198,7 @@ def is_good(call: Call[Any], answer: Answer) -> bool:
 
 
 def refusal(answer: Answer) -> Tuple[Error, str]:
-    """The error of a response, and whether the request may be sent again."""
+    """Returns the error of a response, and the server's advice on retrying it."""
     try:
         error = json.loads(answer.body)["error"]
         made = error_of(error["code"], error["message"], error.get("details"))
@@ -208,14 +210,14 @@ def refusal(answer: Answer) -> Tuple[Error, str]:
 
 
 class Lines:
-    """The events of a stream, one JSON object a line."""
+    """Parses the events of a stream, one JSON object per line."""
 
     def __init__(self) -> None:
         self._reader, self._rest = Reader(), b""
         self.complete = False
 
     def feed(self, data: bytes) -> List[Any]:
-        """Those that are complete now; raises the refusal if the response is one."""
+        """Returns the events that `data` completes. Raises the error of an error response."""
         self.complete = self._reader.feed(data)
         answer = self._reader.answer
         if answer is None:
@@ -233,7 +235,7 @@ class Lines:
 
 
 class Patience:
-    """Of a watch, which goes on with another node when its connection is lost."""
+    """Limits how long a watch keeps reconnecting without hearing from any node."""
 
     def __init__(self, timeout: float) -> None:
         self._timeout, self._heard = timeout, time.monotonic()
@@ -242,6 +244,6 @@ class Patience:
         self._heard = time.monotonic()
 
     def failed(self, error: Exception) -> None:
-        """Raises Unavailable if no node has been heard for too long."""
+        """Raises Unavailable if no node has responded within the timeout."""
         if time.monotonic() - self._heard > self._timeout:
             raise Unavailable(str(error)) from error

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Claims: requests for locks, which may have to be repeated while they wait."""
+"""Claims: requests for locks, which may have to be retried while they wait."""
 from __future__ import annotations
 
 import json
@@ -10,7 +10,7 @@ from .calls import Call
 from .keys import json_of, once_only
 from .types import duration
 
-# A lease is reckoned by a clock that goes on while the machine sleeps, as the cluster does.
+# Leases are measured with a clock that keeps running while the machine sleeps.
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 
 
@@ -18,12 +18,13 @@ def now() -> float:
     return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
 
 
-Holds = Dict[bytes, Dict[str, Any]]  # by the name of the lock, as the owner's route has them
+Holds = Dict[bytes, Dict[str, Any]]  # by lock name, in the format of the owner's route
 
 
 class Claim:
-    """An acquire or upgrade, as it is repeated: under one key it counts once. `token_in`: its token
-    if these holds show that it was granted, else 0. `is_upgrade`: done twice, it is done once."""
+    """An acquire or upgrade that is safe to retry under its idempotency key. `token_in` returns its
+    token if the owner's holds show that it was granted, and otherwise 0. `is_upgrade` marks an
+    upgrade, which is idempotent by itself."""
 
     def __init__(self, path: str, body: Mapping[str, Any], wait: float,
                  token_in: Callable[[Holds], int], is_upgrade: bool = False) -> None:
@@ -32,7 +33,7 @@ class Claim:
         self.begin(wait)
 
     def begin(self, wait: float, ticket: int = 0) -> None:
-        """`ticket`: of the wait that the claim continues; 0: of none."""
+        """Starts over with a new key. `ticket` is the wait that the claim continues, or 0."""
         self.wait, self._headers, self._sent = wait, once_only(), 0.0
         self._continued = {"ticket": ticket} if ticket and not self._is_upgrade else {}
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Client: keys and values of a cluster. Its twin for asyncio is aio/client.py."""
+"""Client: the keys and values of a cluster. The asyncio version is aio/client.py."""
 from __future__ import annotations
 
 import time
@@ -23,14 +23,14 @@ D = TypeVar("D")
 
 
 class Client(Connected):
-    """A cluster, whichever of its nodes is up. Threads may share it: it keeps a pool of
-    connections.
+    """A client that fails over between the nodes of a cluster. It keeps a pool of connections, and
+    threads may share it.
 
-    `nodes`: "host:port,host:port" or a list of these; https://host:port for TLS. `consistency` of
-    reads: linearizable, follower, eventual, or bounded with `bound` in seconds.
+    `nodes` is "host:port,host:port" or a list of addresses; use https://host:port for TLS. The
+    `consistency` of reads is linearizable, follower, eventual, or bounded with `bound` in seconds.
 
-    The client repeats a write until it knows its outcome, and the write counts once. A write that
-    ends with UnknownOutcome may have been done; all other errors say that it was not.
+    The client retries a write until it knows the outcome, and the write is applied at most once.
+    After UnknownOutcome the write may have been applied; after any other error it was not.
     """
 
     def __init__(self, nodes: Nodes = "127.0.0.1:8001", **options: Unpack[Options]) -> None:
@@ -51,12 +51,13 @@ class Client(Connected):
 
     def put(self, key: Text, value: Text, *, ttl: Optional[float] = None, keep_ttl: bool = False,
             **condition: Unpack[Condition]) -> int:
-        """Returns the new version. One condition at most: if_absent=True, if_present=True,
-        if_version=N, if_modified=REVISION, if_value=...; AlreadyExists, NotFound or
-        PreconditionFailed if it does not hold.
+        """Returns the new version. You can give one condition: if_absent=True, if_present=True,
+        if_version=N, if_modified=REVISION or if_value=... If it does not hold, the call raises
+        AlreadyExists, NotFound or PreconditionFailed.
 
-        fence=: a held lock, an Election, or a pair (lock, token). LeaseLost if this process knows
-        that it has lost the lock, PreconditionFailed if a later holder has written there."""
+        `fence` is a held lock, an Election, or a pair (lock, token). The call raises LeaseLost if
+        this process knows that it has lost the lock, and PreconditionFailed if a later holder has
+        written to the key's group."""
         return self._ask(self._keys.put(key, value, expiry(ttl, keep_ttl), condition))
 
     def delete(self, key: Text, **condition: Unpack[Condition]) -> bool:
@@ -67,7 +68,7 @@ class Client(Connected):
         return self.get(key) is not None
 
     def expire(self, key: Text, ttl: float) -> bool:
-        """Lets the key expire in `ttl` seconds; True if it exists."""
+        """Sets the TTL of the key in seconds. Returns True if the key exists."""
         return self._ask(self._keys.touch(key, expiry(ttl)))
 
     def persist(self, key: Text) -> bool:
@@ -98,8 +99,8 @@ class Client(Connected):
 
     def put_many(self, items: Mapping[Any, Text], *, ttl: Optional[float] = None,
                  fence: Optional[Fence] = None) -> int:
-        """Writes a mapping of keys to values and returns how many there are. With a fence, here and
-        in the other writes of many keys, all keys must live in one group (use a {tag})."""
+        """Writes a mapping of keys to values, and returns the number written. With a fence, all
+        keys of a batch must be in one group (use a {tag})."""
         return self._ask(self._keys.put_many(items, ttl, fence)) if items else 0
 
     def get_many(self, keys: Iterable[Text]) -> List[Optional[Item]]:
@@ -113,19 +114,21 @@ class Client(Connected):
         return self._ask(self._keys.delete_many(keys, fence)) if keys else 0
 
     def touch_many(self, keys: Iterable[Text], ttl: Optional[float] = None) -> int:
-        """Lets them expire in `ttl` seconds, or never; returns how many exist."""
+        """Sets the TTL of the keys in seconds, or removes it if `ttl` is None. Returns the number
+        of keys that exist."""
         keys = many(keys, "keys")
         return self._ask(self._keys.touch_many(keys, ttl)) if keys else 0
 
     def scan(self, prefix: Text = b"", *, start: Optional[Text] = None,
              end: Optional[Text] = None, **how: Unpack[Scanning]) -> Iterator[Item]:
-        """Items in the order of their keys: those with the prefix, or from `start` to before `end`.
-        Options: `reverse`, `keys_only`, and `page`, how many are fetched at once (1000)."""
+        """Yields the items with the prefix, or from `start` up to but excluding `end`, in key
+        order. The options are `reverse`, `keys_only` and `page`, the number of items per request
+        (1000)."""
         return self._pages(self._keys.scan(prefix, start, end, how))
 
     def delete_prefix(self, prefix: Text, *, fence: Optional[Fence] = None) -> int:
-        """Returns how many existed. It works in steps, so a key that is written meanwhile may stay
-        or go."""
+        """Deletes all keys with the prefix, and returns their number. This is not atomic: a key
+        that is written meanwhile may or may not be deleted."""
         total, has_more = 0, True
         while has_more:
             count, has_more = self._ask(self._keys.delete_range(prefix, fence))
@@ -148,8 +151,9 @@ class Client(Connected):
         return self._ask(self._keys.indexes())
 
     def find(self, index: str, **how: Unpack[Finding]) -> Iterator[Item]:
-        """Items in the order of an indexed field: `equals`; or `from_` or `above`, and `to` or
-        `below`; or all. `reverse`, `keys_only` and `page` as for scan()."""
+        """Yields items in the order of an indexed field. Select them by `equals`, or by a lower
+        bound (`from_` or `above`) and an upper bound (`to` or `below`). `reverse`, `keys_only` and
+        `page` work as for scan()."""
         return self._pages(self._keys.find(index, how))
 
     # ---- transactions, limits, watches ----------------------------------------------------------
@@ -157,8 +161,8 @@ class Client(Connected):
     def txn(self, compare: Iterable[Mapping[str, Any]] = (),
             then: Iterable[Mapping[str, Any]] = (), otherwise: Iterable[Mapping[str, Any]] = (),
             *, fence: Optional[Fence] = None) -> TxnResult:
-        """Compares keys, then does one list of operations or the other, with nothing in between.
-        Dictionaries as the HTTP route takes them. All keys must live in one group (use a {tag})."""
+        """Atomically compares keys and then runs one of two lists of operations. The dictionaries
+        have the format of the HTTP route. All keys must be in one group (use a {tag})."""
         return self._ask(self._keys.txn(compare, then, otherwise, fence))
 
     def rate_limit(self, name: Text, *, burst: int, tokens: int, period: float,
@@ -172,10 +176,10 @@ class Client(Connected):
 
     def watch(self, prefix: Text = b"", *,
               after: Optional[str] = None) -> Generator[Change, None, None]:
-        """Changes of keys with the prefix, each once and in order, without an end; the first is
-        "ready". The watch survives failovers: it ends with Unavailable only after `timeout` seconds
-        without any node. `after`: the cursor of a Change to go on from; PreconditionFailed if the
-        cluster has forgotten what came next."""
+        """Yields the changes of keys with the prefix, each once and in order, indefinitely. The
+        first event is "ready". The watch survives failovers, and raises Unavailable only after
+        `timeout` seconds without any node. `after` is the cursor of a Change from which to resume;
+        the watch raises PreconditionFailed if the cluster no longer has the history since then."""
         changes, patience = Changes(after), Patience(self._settings.timeout)
         while True:
             try:
@@ -189,12 +193,13 @@ class Client(Connected):
                 patience.failed(error)
             time.sleep(0.05)
 
-    # ---- keyspaces, and what else the cluster has -----------------------------------------------
+    # ---- keyspaces and listings ------------------------------------------------------------------
 
     def create_keyspace(self, name: str, *, partitions: int = 1,
                         **quota: Unpack[Quota]) -> Dict[str, Any]:
-        """Returns its settings; AlreadyExists if the name is taken. Client(keyspace=name) works in
-        it. Options: `keys_max`, `bytes_max` and `compress_above`."""
+        """Creates a keyspace and returns its settings; raises AlreadyExists if the name is taken.
+        Use it with Client(keyspace=name). The options are `keys_max`, `bytes_max` and
+        `compress_above`."""
         return self._ask(listings.create_keyspace(name, partitions, quota))
 
     def configure_keyspace(self, name: str, **quota: Unpack[Quota]) -> Dict[str, Any]:
@@ -202,11 +207,11 @@ class Client(Connected):
         return self._ask(listings.configure_keyspace(name, quota))
 
     def drop_keyspace(self, name: str) -> None:
-        """Removes it with all its keys."""
+        """Removes the keyspace with all its keys."""
         self._ask(listings.drop_keyspace(name))
 
     def keyspace(self, name: str) -> Dict[str, Any]:
-        """Its settings, and how many "keys" and "bytes" it holds."""
+        """Returns the settings of the keyspace, and its numbers of "keys" and "bytes"."""
         return self._ask(listings.keyspace(name))
 
     def keyspaces(self) -> Iterator[Dict[str, Any]]:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the clients of all services have in common. Its twin is aio/connected.py."""
+"""The base class of the blocking clients. The asyncio version is aio/connected.py."""
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Iterator, TypeVar
@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 
 class Connected:
-    """A client with connections of its own, until close() or the end of a `with`."""
+    """A client that owns its connections until close() or the end of a `with` block."""
 
     def __init__(self, nodes: Nodes, options: Options) -> None:
         reading, connecting = split(options)

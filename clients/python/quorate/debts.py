@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Debts: what a session must still release, because no node responded when it tried."""
+"""The pending releases of a session: locks that it could not release because no node responded."""
 from __future__ import annotations
 
 import threading
@@ -13,8 +13,8 @@ Debt = Callable[[Transport], Any]
 
 
 class Debts:
-    """Each is a function of a Transport, and is called until it no longer raises Unavailable or
-    UnknownOutcome; so it must ask under the same idempotency keys each time."""
+    """A queue of pending releases. Each is a function of a Transport that is retried until it no
+    longer raises Unavailable or UnknownOutcome, so it must reuse its idempotency keys."""
 
     def __init__(self) -> None:
         self._owed: Deque[Debt] = deque()
@@ -27,7 +27,8 @@ class Debts:
         return bool(self._owed)
 
     def pay(self, transport: Transport, *, wait: bool = True) -> bool:
-        """Whether nothing is owed any more. `wait`: also for another thread that is paying."""
+        """Works through the queue, and returns True if it is empty. If another thread is already
+        doing so, `wait` decides between waiting for it and returning False."""
         if not self._paying.acquire(blocking=wait):
             return False
         try:
@@ -37,7 +38,7 @@ class Debts:
                 except (Unavailable, UnknownOutcome):
                     return False
                 except Error:
-                    pass  # the cluster has refused it, so there is nothing to release
+                    pass  # the cluster has rejected it, so there is nothing to release
                 self._owed.popleft()
             return True
         finally:

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One class for each code of the server's table of errors."""
+"""One exception class for each error code of the server."""
 from __future__ import annotations
 
 from typing import Any, Dict, Optional, Type
 
 
 class Error(Exception):
-    """The cluster refused a call, or could not be reached. Some errors have a `reason` that tells
-    them from others of their class, such as "keyspace_dropped"; a node lists them at /docs."""
+    """The cluster rejected a call, or could not be reached. Some errors have a more specific
+    `reason`, such as "keyspace_dropped"; every node lists the reasons at /docs."""
     code = "internal"
 
     def __init__(self, message: str, details: Optional[Dict[str, Any]] = None, *,
@@ -38,7 +38,7 @@ class TooLarge(Error):
 
 
 class ResourceExhausted(Error):
-    """A queue is full. Nothing was done; a later try may succeed."""
+    """A queue is full. The call had no effect, and a later retry may succeed."""
     code = "resource_exhausted"
 
 
@@ -48,7 +48,7 @@ class QuotaExceeded(Error):
 
 
 class Unavailable(Error):
-    """No node responded, or there was no leader, for the whole time. Nothing was done."""
+    """No node responded, or there was no leader, until the timeout. The call had no effect."""
     code = "unavailable"
 
 
@@ -62,7 +62,7 @@ class UnknownOutcome(Error):
 
 
 class Deadlock(Error):
-    """The wait would never have ended; the message names the cycle. Nothing was locked."""
+    """Waiting would have deadlocked; the message describes the cycle. Nothing was locked."""
     code = "deadlock"
 
 

@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Executor: calls on the workers of a cluster, behind the interface of concurrent.futures.
+"""Executor: runs calls on the workers of a cluster, with the interface of concurrent.futures.
 
-The calls are tasks of a run that the executor names. submit() returns when the cluster has the
-task, and a thread follows the run and ends the futures. The cluster seals a run that is idle, so a
-client that is killed leaves none open; the next call then begins another one.
+The calls become tasks of a run with a generated name. submit() returns when the cluster has stored
+the task. A follower thread watches the run and completes the futures. The cluster seals an idle
+run, so a killed client leaves none open; the next call then starts a new run.
 
-A future among the arguments becomes a predecessor in the cluster if it is a task of the same run.
-Otherwise the call is held here until that future has ended, and is sent with its value.
+A future among the arguments becomes a dependency in the cluster if it is a task of the same run.
+Otherwise the call is held back in this process until that future is done, and is then sent with its
+value.
 """
 from __future__ import annotations
 
@@ -42,41 +43,45 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 
-# Seconds without news after which a follower asks why, or ends if no future waits.
+# After this many seconds without a result, the follower checks why tasks wait, or exits if no
+# future is pending.
 _WAIT = 5.0
-# A run frees its memory only when it has ended, so a busy executor must begin another one.
+# A run frees its memory only after it has ended, so a busy executor regularly starts a new one.
 _TASKS_OF_RUN = 100_000
-# Limits of the cluster: predecessors of a task, and bytes and predecessors of a request.
+# Limits of the cluster: dependencies per task, and bytes and dependencies per request.
 _OTHERS_MOST = 1000
 _BATCH_BYTES, _BATCH_OTHERS = 4 << 20, 90_000
 _LOG = logging.getLogger("quorate")
 
 
 class Future(concurrent.futures.Future[R]):
-    """A call on a worker. It can also be awaited, and be an argument of another call."""
+    """The result of a call on a worker. It can also be awaited, or passed as an argument to another
+    call."""
 
     def __init__(self, executor: Executor, work: Work, inputs: List[Future[Any]]) -> None:
         super().__init__()
         self.name = work.name
-        self.run, self.place = "", 0           # its task, once the cluster has it
+        self.run, self.place = "", 0           # identify its task once it is submitted
         self._executor, self._is_pickled = executor, "pickle" in work.payload
-        self._work: Optional[Work] = work      # until it is sent, or will never be
+        self._work: Optional[Work] = work      # None once it is sent or withdrawn
         self._inputs = inputs
         self._needed = [*inputs, *cast(List[Future[Any]], work.needs.get("after_success", []))]
-        self._encoded = b""                    # its value
-        self._definitions: Definitions = {}    # that its value may refer to
+        self._encoded = b""                    # its encoded value
+        self._definitions: Definitions = {}    # keeps alive what its value may refer to
 
     def cancel(self) -> bool:
-        """Asks the cluster. True only if the call has not begun and never will."""
+        """Cancels the task in the cluster. Returns True only if it has not started and never
+        will."""
         self._executor._cancel([self])
         return self.cancelled()
 
     def running(self) -> bool:
-        """Asks the cluster."""
+        """Asks the cluster whether the task is running."""
         return not self.done() and self.place != 0 and self.details().state == "running"
 
     def details(self) -> TaskResult:
-        """The task as the cluster has it now: why it waits, or its output, worker and attempts."""
+        """Returns the current state of the task: why it waits, or its output, worker and
+        attempts."""
         if not self.place:
             raise PreconditionFailed("the call was not sent to the cluster")
         tasks = self._executor._tasks
@@ -89,8 +94,8 @@ class Future(concurrent.futures.Future[R]):
         return self.done() and (self.cancelled() or self.exception() is not None)
 
     def _work_in(self, run: _Run) -> Union[Work, Future[Any]]:
-        """The call as a task of that run, or else a future that it needs and that the cluster
-        cannot follow: one that has not ended, or that has failed."""
+        """Returns the call as a task of `run`. If it depends on a future that the cluster cannot
+        track and that is unfinished or has failed, returns that future instead."""
         assert self._work is not None
         if not self._needed and not self._work.needs.get("after"):
             return self._work
@@ -100,7 +105,8 @@ class Future(concurrent.futures.Future[R]):
         for kind in AFTER:
             places = {other.place for other in lists[kind] if other.run == run.name}
             needs[kind] = followed = sorted(places)[:_OTHERS_MOST]
-            # The last one is likely to end last, so that the call is not looked at again and again.
+            # Wait for the last one first: it probably ends last, so the call is rechecked less
+            # often.
             for other in lists[kind][::-1]:
                 if (other.run != run.name or other.place > followed[-1]) and (
                         not other.done() or (kind == "after_success" and other._has_failed())):
@@ -122,28 +128,29 @@ class Future(concurrent.futures.Future[R]):
 class _Run:
     def __init__(self, name: str) -> None:
         self.name, self.count, self.sequence = name, 0, 0
-        self.pending: Dict[int, Future[Any]] = {}  # the thread that removes a future ends it
+        self.pending: Dict[int, Future[Any]] = {}  # the thread that removes a future completes it
         self.follower: Optional[threading.Thread] = None
         self.warned: Set[str] = set()
 
 
 class ExecutorOptions(Options, total=False):
     """How an executor connects, and how its tasks are treated."""
-    pool: Text                     # whose workers run the calls ("default")
-    prefix: str                    # of the names of its runs ("python-" and the program)
-    needs: Needs                   # of each call, unless its Task says otherwise
-    plan: Plan                     # of its runs; they are kept for an hour
+    pool: Text                     # the pool that runs the calls ("default")
+    prefix: str                    # prefix of run names ("python-" and the program name)
+    needs: Needs                   # defaults for each call; a Task's own needs override them
+    plan: Plan                     # settings of the runs, which are kept for an hour by default
 
 
 class Executor(concurrent.futures.Executor):
-    """Takes the place of a ProcessPoolExecutor. Threads may share it.
+    """A drop-in replacement for ProcessPoolExecutor. Threads may share it.
 
         with quorate.Executor(nodes) as executor:
             print(list(executor.map(pow, [2, 3], [10, 10])))
 
-    A function with @task is called by its name, with JSON. Any other callable is pickled, for
-    workers that accept that; its results are unpickled here, so the pool must be trusted.
-    Without `nodes`, the environment names the cluster, as for the command line.
+    A function with @task is called by name, with JSON arguments. Any other callable is pickled, and
+    runs on workers that accept pickles. Its results are unpickled in this process, so you must
+    trust the pool. Without `nodes`, the cluster comes from the same environment variables as for
+    the command line.
     """
 
     def __init__(self, nodes: Optional[Nodes] = None, **options: Unpack[ExecutorOptions]) -> None:
@@ -166,7 +173,7 @@ class Executor(concurrent.futures.Executor):
     def _reset(self) -> None:
         self._sending = threading.Lock()       # guards the run, and which futures are sent
         self._run: Optional[_Run] = None
-        self._changed = threading.Condition()  # guards the next one
+        self._changed = threading.Condition()  # guards _unfinished
         self._unfinished: Set[Future[Any]] = set()  # until their callbacks have returned
         self._releasing = threading.Lock()
         self._released: Deque[Tuple[Future[Any], Future[Any]]] = collections.deque()
@@ -179,8 +186,8 @@ class Executor(concurrent.futures.Executor):
 
     def map(self, fn: Callable[..., R], *iterables: Iterable[Any], timeout: Optional[float] = None,
             chunksize: int = 1) -> Iterator[R]:
-        """Submits a thousand calls with each request. `chunksize` calls of a function that is
-        pickled are one task."""
+        """Submits up to 1,000 calls per request. For a pickled function, `chunksize` calls form one
+        task."""
         if whole(chunksize, "chunksize") < 1:
             raise ValueError("chunksize must be >= 1.")
         end = deadline_of(timeout)
@@ -224,7 +231,7 @@ class Executor(concurrent.futures.Executor):
             needs: Needs = {**self._needs, **function.needs}
             work = function.using(**needs).work(args, kwargs, inputs)
         else:
-            cloudpickle()  # that it is missing is not the failure of one call
+            cloudpickle()  # a missing module raises here, instead of failing one future
             try:
                 pickled = pickle_call((function, args, kwargs), inputs, definitions)
             except Exception as error:  # pylint: disable=broad-except
@@ -251,7 +258,8 @@ class Executor(concurrent.futures.Executor):
         self._send(futures)
 
     def _send(self, futures: Sequence[Future[Any]]) -> None:
-        """If it raises, so do the futures that were not sent."""
+        """Submits the futures or holds them back. On an error, the unsent futures fail with it,
+        too."""
         held: Dict[Future[Any], Future[Any]] = {}
         try:
             with self._sending:
@@ -285,7 +293,7 @@ class Executor(concurrent.futures.Executor):
         try:
             if batch:
                 self._add(run, batch, rows)
-        except PreconditionFailed:  # the run was idle for long, or somebody has cancelled it
+        except PreconditionFailed:  # the run was sealed or cancelled: retry in a new one
             if run.count == 0:
                 raise
             left.extendleft(reversed(batch))
@@ -300,7 +308,7 @@ class Executor(concurrent.futures.Executor):
             more = {"first": run.count + 1, **shown(self._plan)}
             self._tasks.ask(self._tasks.calls.add(run.name, rows, more))
         except BaseException:
-            self._run = None  # nobody knows how many tasks it has
+            self._run = None  # its number of tasks is unknown now
             for place, future in places.items():
                 if run.pending.pop(place, None) is not None:
                     future.run, future.place = "", 0
@@ -316,12 +324,13 @@ class Executor(concurrent.futures.Executor):
             self._changed.notify_all()
 
     def _release(self, future: Future[Any], other: Future[Any]) -> None:
-        """Goes on with a call that was held until the other one had ended. Its failure may release
-        the next call of a long chain, which must not be a recursion."""
+        """Continues with a call that was held back until `other` was done. A failure can cascade
+        along a long chain of calls, so this uses a queue instead of recursion."""
         self._released.append((future, other))
         while self._released and self._releasing.acquire(blocking=False):
             try:
-                # IndexError: another thread was first. The future has any other exception.
+                # IndexError means that another thread emptied the queue. Any other exception has
+                # already been set on the future.
                 with contextlib.suppress(Exception):
                     future, other = self._released.popleft()
                     if not (other._has_failed() and other in future._needed):
@@ -332,7 +341,8 @@ class Executor(concurrent.futures.Executor):
                 self._releasing.release()
 
     def _withdraw(self, future: Future[Any]) -> bool:
-        """True if the call was not sent. It never will be, and the caller must end its future."""
+        """Returns True if the call was not sent yet. It then never will be, and the caller must
+        complete its future."""
         with self._sending:
             is_here, future._work = future._work is not None and not future.place, None
             return is_here
@@ -351,7 +361,7 @@ class Executor(concurrent.futures.Executor):
     # ---- ending ---------------------------------------------------------------------------------
 
     def _end(self, future: Future[Any], outcome: Union[TaskResult, BaseException, None]) -> None:
-        """Called once for each future, without a lock. None: it is cancelled."""
+        """Completes a future; None cancels it. Called once per future, with no lock held."""
         try:
             if isinstance(outcome, BaseException):
                 future.set_exception(outcome)
@@ -386,7 +396,8 @@ class Executor(concurrent.futures.Executor):
         places = [future.place for future in futures]
         call = self._tasks.calls.cancel(run, places, "", unstarted=True)
         if self._tasks.ask(call) == len(places):
-            # The follower ends them, but the caller must see at once that they are cancelled.
+            # The follower thread completes them later, but the caller must see at once that they
+            # are cancelled.
             for future in futures:
                 concurrent.futures.Future.cancel(future)
 
@@ -394,11 +405,11 @@ class Executor(concurrent.futures.Executor):
         try:
             while futures:
                 futures[0].exception(None if end is None else end - time.monotonic())
-                yield futures.popleft().result()  # no reference to a value stays here
+                yield futures.popleft().result()  # keeps no reference to the value
         finally:
             self._cancel(futures)
 
-    # ---- a thread for each run that has futures -------------------------------------------------
+    # ---- the follower thread of each run ---------------------------------------------------------
 
     def _follow(self, run: _Run) -> None:
         while True:
@@ -407,7 +418,7 @@ class Executor(concurrent.futures.Executor):
                 if self._hear(run):
                     continue
             except (Unavailable, UnknownOutcome, ResourceExhausted):
-                time.sleep(0.1)  # the tasks go on, however long the cluster is away
+                time.sleep(0.1)  # the tasks survive any outage of the cluster
             except Exception as error:  # pylint: disable=broad-except  # the run was dropped, say
                 lost = error
             with self._sending:
@@ -421,7 +432,8 @@ class Executor(concurrent.futures.Executor):
             return
 
     def _hear(self, run: _Run) -> bool:
-        """True if tasks have ended, and more may come."""
+        """Completes the futures of tasks that have ended. Returns True if there were any and the
+        run continues."""
         call = self._tasks.calls.ends(run.name, run.sequence, _WAIT)
         results, has_ended = self._tasks.linger(lambda: call, _WAIT)
         for result in results:
@@ -439,7 +451,8 @@ class Executor(concurrent.futures.Executor):
                 _LOG.warning("tasks of the run %s wait: %s", run.name, holdup.get("why"))
 
     def _at_exit(self) -> None:
-        """A call that is held here would be lost with the program."""
+        """Waits until all calls are submitted, because one that is held back would be lost at
+        exit."""
         with self._changed:
             self._changed.wait_for(lambda: all(future.place for future in self._unfinished))
         self.shutdown(wait=self._waits_at_exit)
@@ -479,8 +492,8 @@ _connected: Optional[Executor] = None
 
 
 def connect(nodes: Optional[Nodes] = None, **options: Unpack[ExecutorOptions]) -> Executor:
-    """Names the cluster of Task.submit(), which otherwise the environment does. These tasks are
-    kept for a day, and the program may end while they run."""
+    """Sets the cluster for Task.submit(), instead of the environment. These tasks are kept for a
+    day, and the program may exit while they run."""
     global _connected  # pylint: disable=global-statement
     options["plan"] = {"keep": 86_400, **options.get("plan", {})}
     executor = Executor(nodes, **options)
@@ -510,7 +523,7 @@ def _end_all() -> None:
 
 
 def _after_fork() -> None:
-    """The run and the futures stay with the parent."""
+    """Resets all executors in a forked child. Their runs and futures belong to the parent."""
     for executor in _EXECUTORS:
         executor._reset()
 

@@ -14,16 +14,16 @@ if TYPE_CHECKING:
 
 
 class Held(Fencing):
-    """A lock that is held. A context manager; `token` goes with everything that is written under
-    it. After an upgrade it is the new one; of several locks it is that of the first."""
+    """A held lock, which is also a context manager. Pass `token` with every write under the lock.
+    An upgrade changes the token. For several locks, it is the token of the first."""
 
     def __init__(self, session: LockSession, names: List[Text], tokens: Dict[bytes, int],
                  count: int = 1) -> None:
         self._session, self._names, self._count = session, names, count
-        # The session's thread changes these: a token after an upgrade, and what others broke.
+        # The session's thread updates these after an upgrade or a break.
         self._tokens = tokens
         self._broken: Set[bytes] = set()
-        self._old: Set[bytes] = set()  # broken, as a later grant shows before the thread sees it
+        self._old: Set[bytes] = set()  # known to be broken from the token of a later grant
         self._released = False
         self.who: object = None  # the thread, or task, that may enter the lock again
 
@@ -37,8 +37,8 @@ class Held(Fencing):
 
     @property
     def lost(self) -> bool:
-        """True once others may hold it: it was released, the lease may be over, or somebody broke
-        the lock."""
+        """True once another owner may hold the lock: it was released or broken, or the lease may
+        have expired."""
         return self._released or self._session.lost or bool(self._broken or self._old)
 
     def check(self) -> None:
@@ -51,12 +51,12 @@ class Held(Fencing):
             raise LeaseLost(f"somebody took the lock from {self._session.owner}")
 
     def release(self) -> None:
-        """Releases it once; a lost lock needs no release."""
+        """Releases the lock. Further calls have no effect."""
         if self._released or self._session.is_inherited:
             return
         was_lost = self.lost
         self._released = True
-        # A lock that was broken may be held by this owner again, by a later Held.
+        # A broken lock is not released, because a later Held of this owner may hold it again.
         gone = self._broken | self._old
         self._session.forget(self, gone, self._count)
         refusal: Optional[Error] = None
@@ -64,12 +64,12 @@ class Held(Fencing):
             if to_bytes(name) not in gone:
                 try:
                     self._session.release(name, self._count, quiet=was_lost)
-                except Error as error:  # of one of them; the others are still held
+                except Error as error:  # the remaining locks must still be released
                     refusal = refusal or error
         if refusal is not None:
             raise refusal
 
-    # What the session's thread, or a later grant, finds out. The caller has the session's guard.
+    # Updates from the session. The caller must hold the session's _guard.
 
     def covers(self, name: bytes) -> bool:
         return name in self._tokens
@@ -79,13 +79,13 @@ class Held(Fencing):
             self._tokens[name] = token
 
     def learn_grant(self, names: Dict[bytes, int], token: int) -> None:
-        """Entering a lock again gives the token that its holder has; a greater one says that the
-        lock was taken away in between."""
+        """Re-entering a lock returns its current token, so a larger token proves that the lock was
+        taken away in between."""
         self._old |= {name for name in names if self._tokens.get(name, token) < token}
 
     def learn_held(self, held: Dict[bytes, int], upgrading: Optional[bytes]) -> bool:
-        """`held`: what the cluster says that the owner holds. Whether something was broken that was
-        not known to be. A greater token is that of a later hold."""
+        """Compares with `held`, the owner's locks according to the cluster, and returns True if it
+        finds a newly broken lock. A larger token belongs to a later hold."""
         lost = {name for name, token in self._tokens.items()
                 if name not in held or (held[name] > token and name != upgrading)}
         is_news = bool(lost - self._broken)

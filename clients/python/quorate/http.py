@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""HTTP/1.1, as much as a client of Quorate needs. Bytes in, bytes out; no connections here."""
+"""The subset of HTTP/1.1 that the client needs. This module does no I/O."""
 from __future__ import annotations
 
 import json
@@ -9,7 +9,7 @@ HEAD_BYTES_MAX = 64 << 10
 
 
 class ProtocolError(OSError):
-    """The other side does not speak HTTP, or has closed the connection in the middle."""
+    """The peer does not speak HTTP, or has closed the connection in the middle of a response."""
 
 
 class Answer:
@@ -21,7 +21,7 @@ class Answer:
         self._head, self._names = head, head.lower()
 
     def header(self, name: str) -> Optional[str]:
-        """Most calls need one header or two of ten, so they are not taken apart first."""
+        """Returns a header. It is searched on demand, because most calls need only one or two."""
         at = self._names.find(b"\r\n%s:" % name.lower().encode())
         if at < 0:
             return None
@@ -34,19 +34,20 @@ class Answer:
 
 
 class Reader:
-    """Reads one response. feed() it what the connection received until it says that all is there.
-    `answer` is known from the end of the head on; a stream takes the body piece by piece."""
+    """An incremental parser for one response. Call feed() until it returns True. `answer` is set
+    once the headers are complete; a stream reads the body in pieces with take()."""
     __slots__ = ("answer", "_buffer", "_pieces", "_left", "_chunked")
 
     def __init__(self) -> None:
         self.answer: Optional[Answer] = None
         self._buffer = bytearray()
         self._pieces: List[bytes] = []
-        self._left = -1  # bytes of the body to come; -1: it ends with the connection
+        self._left = -1  # remaining body bytes; -1: until the connection closes
         self._chunked = False
 
     def feed(self, data: bytes) -> bool:
-        """Whether the response is complete. No data: the other side has closed the connection."""
+        """Returns True if the response is complete. Empty `data` means that the peer has closed the
+        connection."""
         if not data:
             return self._end()
         if self.answer is None:
@@ -67,7 +68,7 @@ class Reader:
         return self._take_chunks(data) if self._chunked else self._take_bytes(data)
 
     def take(self) -> bytes:
-        """The part of the body that came since the last call."""
+        """Returns the part of the body that has arrived since the last call."""
         taken = b"".join(self._pieces)
         self._pieces.clear()
         return taken
@@ -114,7 +115,7 @@ class Reader:
         while (end := buffer.find(b"\r\n", at)) >= 0:
             size = _size_of(bytes(buffer[at:end]))
             if size == 0:
-                complete = buffer.find(b"\r\n\r\n", end) >= 0  # trailers may stand between
+                complete = buffer.find(b"\r\n\r\n", end) >= 0  # trailers may come first
                 break
             if len(buffer) < end + size + 4:
                 break
@@ -127,7 +128,7 @@ class Reader:
 
 
 def _size_of(line: bytes) -> int:
-    """Of a chunk, from its first line."""
+    """Parses the size line of a chunk."""
     digits = line.partition(b";")[0].strip()
     if not digits.isalnum():  # int() would take a sign, too
         raise ProtocolError("a chunk without a length")
@@ -139,7 +140,7 @@ def _size_of(line: bytes) -> int:
 
 def request(method: str, path: str, headers: Mapping[str, str], fixed: str,
             body: Optional[bytes]) -> bytes:
-    """`fixed`: headers that each request of a connection has, as lines."""
+    """Encodes a request. `fixed` has the header lines that are the same for every request."""
     lines = [f"{method} {path} HTTP/1.1\r\n{fixed}"]
     lines += [f"{name}: {value}\r\n" for name, value in headers.items()]
     if body is None:

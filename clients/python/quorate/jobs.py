@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""SubmittedJob: a stream job of a cluster, by its name."""
+"""SubmittedJob: a handle for a named stream job in a cluster."""
 from __future__ import annotations
 
 import json
@@ -20,7 +20,7 @@ _POLL = 0.2
 
 
 class JobFailed(Exception):
-    """Its text is the error of the job, with the traceback if a function has raised one."""
+    """A job has failed. The message is its error, including the traceback of a Python function."""
 
 
 class SubmittedJob(Connected):
@@ -32,18 +32,20 @@ class SubmittedJob(Connected):
 
     def submit(self, script: str, *, parallel: int = 1, state_of: Optional[str] = None,
                savepoint: Optional[int] = None) -> None:
-        """Starts the job with a script of SQL. A mistake in it shows in the status. It begins with
-        the state of the job `state_of`: the newest one, or that of a `savepoint`."""
+        """Starts the job with an SQL script. Errors in the script appear in the status. The job
+        starts from the newest checkpoint or the given `savepoint` of the job `state_of`, if that is
+        set."""
         body = {"script": script, "parallel": parallel, "from": state_of, "savepoint": savepoint}
         self._post("submit", {name: value for name, value in body.items() if value is not None})
 
     def status(self) -> Dict[str, Any]:
-        """All that the cluster knows of the job, for example "state" and "error"."""
+        """Returns the status of the job, including "state" and "error"."""
         return self._transport.ask(
             self._keys.read("GET", self._path, json_of, query={"pool": self._pool}))
 
     def wait(self, timeout: Optional[float] = None) -> Dict[str, Any]:
-        """The status when the job has finished or was cancelled; JobFailed if it has failed."""
+        """Waits until the job has finished or was cancelled, and returns its status. Raises
+        JobFailed if it fails."""
         deadline = deadline_of(timeout)
         while (status := self.status())["state"] not in ("finished", "cancelled"):
             if status["state"] == "failed":
@@ -61,14 +63,14 @@ class SubmittedJob(Connected):
         self._post("rescale", {"parallel": parallel})
 
     def savepoint(self) -> int:
-        """Keeps the state as it is now, and returns a number for submit(savepoint=)."""
+        """Saves the current state, and returns a number for submit(savepoint=)."""
         return int(self._post("savepoint", {})["savepoint"])
 
     def drop_savepoint(self, savepoint: int) -> None:
         self._post("savepoint", {"drop": savepoint})
 
     def drop(self) -> None:
-        """Forgets the job with its state; PreconditionFailed if it has not ended."""
+        """Removes the job and its state. Raises PreconditionFailed if it has not ended."""
         self._transport.ask(self._keys.write("DELETE", self._path, json_of, {"pool": self._pool}))
 
     def _post(self, verb: str, body: Dict[str, Any]) -> Any:

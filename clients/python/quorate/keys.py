@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The calls on keys: what each verb sends, and how its response is read. Both clients use them."""
+"""The requests and response parsers for keys. The blocking and asyncio clients share them."""
 from __future__ import annotations
 
 import json
@@ -130,7 +130,7 @@ class Keys:
         return self.write_json("touch_many", body, _number("count"))
 
     def delete_range(self, prefix: Text, fence: Optional[Fence]) -> Call[Tuple[int, bool]]:
-        """How many there were, and whether there are more."""
+        """The result is the number of deleted keys, and whether more remain."""
         return self.write_json("delete_range", put_bytes({}, "prefix", prefix),
                                lambda answer: (answer.json()["count"], answer.json()["more"]),
                                fence_query(fence))
@@ -208,8 +208,8 @@ class Keys:
 
 
 class Pages(Generic[T]):
-    """Results that come page by page: next_call() until it is None. `read` returns the rows of a
-    page, and what asks for the next page if there is one."""
+    """A paginated result: call next_call() until it returns None. `read` returns the rows of a
+    page, and the query for the next page if there is one."""
 
     def __init__(self, get: Callable[[Query, Callable[[Answer], List[T]]], Call[List[T]]],
                  read: Callable[[Answer], Tuple[List[T], Optional[Query]]]) -> None:
@@ -225,13 +225,13 @@ class Pages(Generic[T]):
 
 
 class Changes:
-    """The changes of a watch over all its connections, each once."""
+    """Tracks the cursor of a watch across reconnects, so that each change is delivered once."""
 
     def __init__(self, after: Optional[str]) -> None:
         self._after, self.cursor = after, after
 
     def take(self, event: Mapping[str, Any]) -> Optional[Change]:
-        """What the caller sees of an event; nothing of one that is there for the cursor alone."""
+        """Returns the Change for an event, or None if the event only advances the cursor."""
         resumed = event["type"] == "ready" and self.cursor not in (None, self._after)
         self.cursor = event["cursor"]
         if resumed or event["type"] == "progress":
@@ -244,7 +244,7 @@ class Changes:
 
 
 def once_only() -> Dict[str, str]:
-    """Headers by which a request counts once, however often it is sent."""
+    """Returns headers with a new idempotency key."""
     return {"Idempotency-Key": os.urandom(16).hex()}
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The calls that list what a cluster has, and those on keyspaces. Both twins use them.
+"""The requests for listings and keyspaces. The blocking and asyncio clients share them.
 
 They concern the whole cluster, so a client's keyspace and consistency do not apply to them."""
 from __future__ import annotations
@@ -17,10 +17,10 @@ Row = Dict[str, Any]
 
 
 class Quota(TypedDict, total=False):
-    """Settings of a keyspace that can change. None removes one."""
+    """The changeable settings of a keyspace. None removes a setting."""
     keys_max: Optional[int]
     bytes_max: Optional[int]
-    compress_above: Optional[int]  # values of so many bytes or more are compressed (1024)
+    compress_above: Optional[int]  # values of at least this size are compressed (1024)
 
 
 def keyspaces() -> Pages[Row]:

@@ -30,12 +30,12 @@ from .types import (Text, many, milliseconds, put_bytes, seconds, segment, take_
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
 
-# What the cluster may take beyond the time that a call waits for a lock.
+# Seconds that a request may take in addition to its wait for the lock.
 _SLACK = 10.0
 
 
 class Caller(NamedTuple):
-    """Who locks, and what ends its wait."""
+    """The thread or task that makes a call, and the event that interrupts its wait."""
     who: object
     stop: Optional[threading.Event] = None
 
@@ -45,7 +45,7 @@ def _this_thread() -> Caller:
 
 
 class Owning(TypedDict, total=False):
-    """What a session is besides its nodes and its lease."""
+    """The options for the owner of a session."""
     owner: Optional[str]
     join: bool
     on_lost: Optional[Callable[[], object]]
@@ -53,22 +53,22 @@ class Owning(TypedDict, total=False):
 
 
 class SessionOptions(Connecting, Owning, total=False):
-    """As of a Client, and those of an owner."""
+    """The connection options of a Client, plus the options for the owner."""
 
 
 class States:
-    """The locks in use as a watch reports them, over all its connections."""
+    """Tracks the locks that a watch has reported, to report only differences after a reconnect."""
 
     def __init__(self) -> None:
         self._told: Dict[bytes, Dict[str, Any]] = {}  # by name, the last event of each
         self._seen: Set[bytes] = set()
 
     def begin(self) -> None:
-        """On a new connection, whose node begins with all locks in use."""
+        """Starts a new connection, on which the node first sends all locks in use."""
         self._seen = set()
 
     def take(self, event: Dict[str, Any]) -> List[Dict[str, Any]]:
-        """What the caller sees of an event."""
+        """Returns the events that the caller sees for an event from the node."""
         kind, name = event["type"], take_bytes(event, "name") or b""
         if kind == "ready":
             gone = [known for known in self._told if known not in self._seen]
@@ -88,19 +88,20 @@ class States:
 class LockSession:
     """An owner of locks, kept alive by a thread until it is closed. A context manager.
 
-    `lease`: the locks stay with this owner for so many seconds after its last renewal, so that is
-    how long others wait if this process dies. `on_lost`: called in the session's thread when a lock
-    is lost: each time that somebody breaks one, which the session learns within a third of the
-    lease; and a last time when the lease is over, by this machine's clock or by the cluster's word.
-    `lost`, of the session and of its locks, says the same.
+    `lease` is the number of seconds for which the owner keeps its locks after its last renewal, and
+    thus how long others wait if this process dies. `on_lost` is called in the session's thread when
+    a lock is lost: after each break, which the session notices within a third of the lease, and a
+    last time when the lease expires by the local clock or according to the cluster. You can also
+    poll `lost` on the session and on its locks.
 
-    A session is for one thread, because an owner waits for one lock at a time and enters again
-    what it holds. Threads that exclude each other need a session each; one that asks for a lock
-    that another thread of the session holds gets a RuntimeError.
+    A session is for one thread, because an owner waits for one lock at a time and may re-enter its
+    locks. Threads that must exclude each other need a session each. A thread that requests a lock
+    held by another thread of the same session gets a RuntimeError.
 
-    `owner`: a name of your own. AlreadyExists while another session has it, since the two would
-    share their locks; a process that died keeps its name until its lease is over. `join=True`:
-    share the name and the locks of that session on purpose. It ends the owner for both.
+    `owner` sets the name of the owner. If another session has that name, the call raises
+    AlreadyExists, because the two would share their locks; a dead process keeps its name until its
+    lease expires. With `join=True`, the session deliberately shares the name and the locks of the
+    other one. When the owner ends, it ends for both.
     """
 
     def __init__(self, nodes: Nodes = "127.0.0.1:8001", *, lease: float = 10.0,
@@ -117,34 +118,34 @@ class LockSession:
             "try_timeout": min(lease / 6, self.settings.try_timeout)}))
         self._process = os.getpid()
         self._lost, self._closing = threading.Event(), threading.Event()
-        self._wake = threading.Event()  # the thread has something to do, or must end
+        self._wake = threading.Event()  # wakes the thread for pending releases, or to exit
         self._good_until = 0.0
-        self._taken: Counter[bytes] = Counter()  # by name; to release what a joined owner holds
-        self._held: Set[Held] = set()  # each that was not released
+        self._taken: Counter[bytes] = Counter()  # hold counts by name, as acquired by this session
+        self._held: Set[Held] = set()  # all unreleased ones
         self._guard, self._debts = threading.Lock(), Debts()
         self.caller: Callable[[], Caller] = _this_thread
-        self._waiter: object = None  # whose calls wait for a lock, if any do
-        self._calls = 0              # how many these are
+        self._waiter: object = None  # the thread or task that is acquiring
+        self._calls = 0              # its number of calls in progress
         self._upgrading: Optional[bytes] = None
         self._broken_seen = 0
         self._joined = self._open(owner is not None, options.get("join", False))
         self._thread = threading.Thread(target=self._keep, daemon=True, name="quorate-lease")
         self._thread.start()
 
-    # ---- its life -------------------------------------------------------------------------------
+    # ---- the session and its lease ---------------------------------------------------------------
 
     @property
     def lost(self) -> bool:
-        """True once the lease may be over, and all locks with it."""
+        """True once the lease may have expired, and with it all locks."""
         return self._lost.is_set() or self.is_inherited or now() >= self._good_until
 
     @property
     def is_inherited(self) -> bool:
-        """True in a forked child: the locks are those of its parent, who goes on renewing them."""
+        """True in a forked child. The locks belong to the parent, which keeps renewing them."""
         return os.getpid() != self._process
 
     def close(self) -> None:
-        """Releases all locks. If no node can be reached, they are free when the lease is over."""
+        """Releases all locks. If no node is reachable, they become free when the lease expires."""
         if self._closing.is_set() or self.is_inherited:
             return
         self._closing.set()
@@ -168,8 +169,8 @@ class LockSession:
         self.close()
 
     def _open(self, named: bool, join: bool) -> bool:
-        """True if another session had opened the owner. The session looks first, since opening an
-        owner again would change its lease."""
+        """Opens the owner, and returns True if another session had already opened it. It is looked
+        up first, because opening it again would change its lease."""
         lease_ms = milliseconds(self.lease)
         taken = AlreadyExists(f"another session goes by the name {self.owner!r}, or did and its "
                               "lease is not over; see join")
@@ -203,7 +204,7 @@ class LockSession:
                 break
             except Error:
                 renewed_until = self._good_until
-            # A lease that has run out stays so: a later response may speak of an owner that this
+            # An expired lease stays expired: a later response may refer to an owner that this
             # session's own acquire has created again.
             if now() >= self._good_until:
                 break
@@ -221,14 +222,14 @@ class LockSession:
         if self._on_lost is not None:
             try:
                 self._on_lost()
-            except BaseException:  # the thread goes on, for the other locks live by it
+            except BaseException:  # the thread must keep renewing the other locks
                 traceback.print_exc()
 
     def _look_for_broken(self, broken: int) -> bool:
-        """Whether a lock that is Held was broken; `broken`: how many locks of this owner ever were.
-        If no node responds, the next renewal reports it again."""
+        """Returns True if a Held lock was broken. `broken` is the owner's total number of breaks.
+        If no node responds, the next renewal triggers this check again."""
         with self._guard:
-            asked = set(self._held)  # before the cluster is asked: it may not know later ones
+            asked = set(self._held)  # taken first: the response may not cover later grants
         try:
             held = self._tokens_of_all(self._heart)
         except Error:
@@ -238,12 +239,13 @@ class LockSession:
             return any([one.learn_held(held, self._upgrading) for one in asked & self._held])
 
     def _tokens_of_all(self, transport: Transport) -> Dict[bytes, int]:
-        """Of all that the owner holds, by name."""
+        """Returns the tokens of all locks that the owner holds, by name."""
         return {name: lock["token"] for name, lock in self._look(transport)[0].items()}
 
     def _look(self, transport: Transport) -> Tuple[Holds, int]:
-        """All that the owner holds, and the ticket of its wait; 0: it does not wait. The wait is
-        read first: if it is granted while the pages are read, they may lack its lock."""
+        """Returns the owner's holds, and the ticket of its wait or 0. The wait is taken from the
+        first page, because a lock that is granted while the pages are read may be missing from
+        them."""
         held: Holds = {}
         ticket: Optional[int] = None
         while True:
@@ -257,8 +259,8 @@ class LockSession:
             held.update({take_bytes(lock, "name") or b"": lock for lock in owner["held"]})
 
     def _pause(self) -> float:
-        """A third of the lease after the last renewal; sooner when renewals fail, or something is
-        owed."""
+        """Returns the time until the next renewal: a third of the lease after the last one, or
+        sooner after a failure or with pending releases."""
         left, soon = self._good_until - now(), min(self.lease / 20, 1.0)
         return soon if self._debts else max(min(left - self.lease * 2 / 3, self.lease / 3), soon)
 
@@ -266,13 +268,13 @@ class LockSession:
         self._debts.add(debt)
         self._wake.set()
 
-    # ---- whose locks these are ------------------------------------------------------------------
+    # ---- one thread per session ------------------------------------------------------------------
 
     @contextmanager
     def _entering(self, keys: List[bytes]) -> Iterator[object]:
-        """RuntimeError if another thread (or task, in the asyncio twin) holds one of the locks, or
-        waits for any. It would be let in where it must wait, since for the cluster both are one
-        owner."""
+        """Raises RuntimeError if another thread or task holds one of the locks, or is waiting for
+        any lock. The cluster sees both as one owner, so it would let this caller in instead of
+        blocking it."""
         if self.is_inherited:
             raise RuntimeError("this LockSession was opened by the parent process: open another")
         who = self.caller().who
@@ -297,19 +299,20 @@ class LockSession:
     # ---- locks ----------------------------------------------------------------------------------
 
     def acquire(self, name: Text, *, shared: bool = False, wait: Optional[float] = None) -> Held:
-        """Returns the lock as Held. `wait`: for so many seconds at most; None: as long as it takes;
-        0: not at all. TimedOut if it does not become free in time, Deadlock if it never would."""
+        """Acquires the lock. `wait` is the maximum wait in seconds; None means a day, and 0 means
+        no waiting. Raises TimedOut if the lock does not become free in time, and Deadlock if
+        waiting would deadlock."""
         mode = {"mode": "shared" if shared else "exclusive"}
         return self._acquire([name], self._lock_path(name, "/acquire"), mode, wait)
 
     def lock(self, name: Text, *, shared: bool = False, wait: Optional[float] = None) -> Held:
-        """The same by another name: with session.lock("x") as held: ..."""
+        """An alias of acquire(): with session.lock("x") as held: ..."""
         return self.acquire(name, shared=shared, wait=wait)
 
     def acquire_many(self, names: Sequence[Text], *, shared: Sequence[Text] = (),
                      wait: Optional[float] = None) -> Held:
-        """All of `names`, and of `shared` in shared mode, or none. Clients that take several locks
-        with one such call do not deadlock."""
+        """Acquires `names` exclusively and `shared` in shared mode, all or none. Clients that take
+        all their locks with one such call do not deadlock."""
         names, shared = many(names, "names"), many(shared, "shared")
         items = [put_bytes({}, "name", name) for name in names]
         items += [put_bytes({"mode": "shared"}, "name", name) for name in shared]
@@ -318,13 +321,13 @@ class LockSession:
 
     def acquire_permits(self, name: Text, *, limit: int, permits: int = 1,
                         wait: Optional[float] = None) -> Held:
-        """`permits` of a semaphore that has `limit` of them."""
+        """Acquires `permits` of a semaphore that has `limit` permits in total."""
         body = {"permits": permits, "limit": limit}
         return self._acquire([name], self._lock_path(name, "/acquire"), body, wait, permits)
 
     def upgrade(self, name: Text, *, wait: Optional[float] = None) -> int:
-        """From shared to exclusive, ahead of all who wait. Returns the new token, for all writes
-        from now on; the Held has it, too."""
+        """Converts a shared lock to an exclusive one, ahead of all waiters. Returns the new token,
+        which later writes must use; Held.token changes, too."""
         key = to_bytes(name)
 
         def token_in(held: Holds) -> int:
@@ -343,12 +346,13 @@ class LockSession:
                 self._upgrading = None
 
     def downgrade(self, name: Text) -> int:
-        """From exclusive to shared; the token stays."""
+        """Converts an exclusive lock to a shared one, and keeps the token."""
         return int(self._call("POST", self._lock_path(name, "/downgrade"), self._who())["token"])
 
     def release(self, name: Text, count: int = 1, *, quiet: bool = False) -> Optional[int]:
-        """Returns how often it is still held; None if no node responds: then the session's thread
-        releases it as soon as one does. `quiet`: no error if it is already gone."""
+        """Releases the lock, and returns how often it is still held. Returns None if no node
+        responds; the session's thread then retries the release. With `quiet`, a lock that is
+        already gone is not an error."""
         self._lower(to_bytes(name), whole(count, "count"))
         debt = self._debt(name, count)
         try:
@@ -361,14 +365,15 @@ class LockSession:
                 raise
             return 0
 
-    # ---- locks of anybody -----------------------------------------------------------------------
+    # ---- the locks of all owners -----------------------------------------------------------------
 
     def info(self, name: Text) -> Dict[str, Any]:
-        """Holders and waiters as the HTTP route has them; NotFound if there are none."""
+        """Returns the holders and waiters in the format of the HTTP route. Raises NotFound if there
+        are none."""
         return cast(Dict[str, Any], self._get(self._lock_path(name, "")))
 
     def locks(self, prefix: Text = b"") -> Iterator[Dict[str, Any]]:
-        """Locks in use, in the order of their names, each as the HTTP route has it."""
+        """Yields the locks in use, sorted by name, in the format of the HTTP route."""
         query, more = {"prefix": to_bytes(prefix)}, True
         while more:
             page = self._get("/v1/locks" + self._query(query))
@@ -377,15 +382,16 @@ class LockSession:
             query["after"] = (take_bytes(page["locks"][-1], "name") or b"") if more else b""
 
     def break_lock(self, name: Text, owner: Optional[str] = None) -> int:
-        """Takes it from its holders, or from one of them, without asking them: for a caller that
-        knows that they are gone. Returns how many they were."""
+        """Takes the lock from all its holders, or from one, without their consent. Use it only if
+        you know that they are dead. Returns the number of holders that lost it."""
         body = {} if owner is None else put_bytes({}, "owner", owner)
         return int(self._call("POST", self._lock_path(name, "/break"), body)["count"])
 
     def watch(self, prefix: Text = b"") -> Generator[Dict[str, Any], None, None]:
-        """Each lock in use ("type": "lock"), and again whenever it has changed; "free" when it is
-        no longer in use; "ready" once all current ones were reported. States, not steps; without an
-        end. The watch survives failovers, for `timeout` seconds at most without any node."""
+        """Yields an event of type "lock" for each lock in use, then "ready". After that it yields
+        "lock" whenever a lock has changed, and "free" when it is no longer in use. Intermediate
+        states may be skipped. The watch survives failovers, and raises Unavailable only after
+        `timeout` seconds without any node."""
         states, patience = States(), Patience(self.settings.timeout)
         while True:
             try:
@@ -398,7 +404,7 @@ class LockSession:
                 patience.failed(error)
             time.sleep(0.05)
 
-    # ---- the way there --------------------------------------------------------------------------
+    # ---- requests and retries --------------------------------------------------------------------
 
     def watch_call(self, prefix: Text) -> Call[Any]:
         query = self._query({"prefix": to_bytes(prefix), "format": "lines"})
@@ -429,9 +435,9 @@ class LockSession:
             return held
 
     def _own_tokens(self, keys: List[bytes], token: int) -> Dict[bytes, int]:
-        """For several locks the cluster returns the greatest token. A lock that was held before
-        keeps its smaller one, under which alone it may be written: a greater one would shut out the
-        caller that holds it around this call."""
+        """For several locks, the cluster returns only the largest token. A lock that was already
+        held keeps its smaller token, and writes must use that, or they would fence off the outer
+        critical section."""
         with self._guard:
             is_entered = any(one.covers(key) for one in self._held for key in keys)
         theirs: Dict[bytes, int] = {}
@@ -439,7 +445,7 @@ class LockSession:
             try:
                 theirs = self._tokens_of_all(self._transport)
             except Error:
-                pass  # the greatest is good for each of them, too
+                pass  # fall back to the largest token, which is valid for all of them
         return {key: theirs.get(key, token) for key in keys}
 
     def _lower(self, key: bytes, count: int) -> None:
@@ -447,7 +453,7 @@ class LockSession:
         self._taken += Counter()  # drops those that are at 0
 
     def forget(self, held: Held, gone: Set[bytes], count: int) -> None:
-        """Of a Held that is released. Others took `gone` from it before."""
+        """Forgets a Held that is being released. `gone` names its locks that were broken."""
         with self._guard:
             self._held.discard(held)
         for key in gone:
@@ -483,7 +489,7 @@ class LockSession:
         return Call(method, path, data, once_only(), parse=json_of)
 
     def _debt(self, name: Text, count: int) -> Debt:
-        """Of a release that the session has counted already. Done several times, it counts once."""
+        """Returns an idempotent function that sends a release. _taken must already reflect it."""
         call = self._change("POST", self._lock_path(name, "/release"),
                             {**self._who(), "count": count})
         key, since, kept = to_bytes(name), now(), self._taken[to_bytes(name)]
@@ -495,7 +501,8 @@ class LockSession:
             except UnknownOutcome as error:
                 if not is_forgotten(error):
                     raise
-            # What another session of this owner holds cannot be told from what this one has.
+            # The key is forgotten, so the holds must show whether the release was applied. For a
+            # joined owner they cannot, because they include those of the other session.
             left = int(self._look(transport)[0].get(key, {"count": 0})["count"])
             return left if self._joined or left <= kept else self._debt(name, count)(transport)
 
@@ -507,21 +514,21 @@ class LockSession:
         return Claim(path, {**self._who(), **body}, most, token_in, is_upgrade)
 
     def _take(self, claim: Claim, on_late_grant: Callable[[int], None]) -> int:
-        """The token. If the outcome is unknown, the session's thread finds it out: it ends the
-        wait, or calls `on_late_grant` with the token."""
+        """Returns the token. If the outcome is unknown, the session's thread resolves it later: it
+        cancels the wait, or calls `on_late_grant` with the token."""
         try:
             return self._insist(claim)
-        except BaseException as error:  # also of a signal, in the middle of the wait
+        except BaseException as error:  # includes a signal that interrupts the wait
             is_unknown = isinstance(error, (Unavailable, UnknownOutcome))
             if not isinstance(error, Error) or (is_unknown and not isinstance(error, TimedOut)):
                 self._owe(lambda transport: self._end(claim, on_late_grant, transport))
             raise
 
     def _insist(self, claim: Claim) -> int:
-        """The token. A try whose response is lost is repeated under its key, so that it counts once
-        and its wait goes on for as long as the lease does. A node that gives up a wait because its
-        connection broke says "not free": then the wait begins again. If the wait lasts longer than
-        the cluster remembers its key, the owner shows what became of it."""
+        """Sends the claim until it has an outcome, and returns the token. After a lost response it
+        is retried with the same key, so its wait continues. If the node has cancelled the wait
+        because its connection broke, a new wait begins. If the cluster has forgotten the key, the
+        outcome is derived from the owner's state."""
         deadline, repeated, stop = time.monotonic() + claim.wait, False, self.caller().stop
         forgotten = False
         while True:
@@ -556,9 +563,9 @@ class LockSession:
                 raise LeaseLost(f"the lease of {self.owner} is over")
 
     def _resume(self, claim: Claim, left: float) -> int:
-        """The token if the claim was granted. Else 0, and it has a new key: sent again, it goes on
-        with its wait, gets the token if that was granted since, or begins one for the time that is
-        left."""
+        """Returns the token if the claim was granted. Otherwise returns 0 and gives the claim a new
+        key. Sending it again then continues its wait, returns a grant that has happened since, or
+        begins a new wait for the remaining time."""
         token, ticket = self._fate(claim, self._transport)
         if token:
             return token

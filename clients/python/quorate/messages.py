@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The calls on queues: what each verb sends, and how its response is read. Both twins use them."""
+"""The requests and response parsers for queues. The blocking and asyncio clients share them."""
 from __future__ import annotations
 
 import json
@@ -24,7 +24,7 @@ class Sending(TypedDict, total=False):
     priority: int                  # 0 to 9
     delay: float                   # seconds
     ttl: float                     # seconds
-    id: Text                       # a message whose id was sent before is not taken again
+    id: Text                       # deduplication id: later messages with it are ignored
 
 
 class Sent(Sending, total=False):
@@ -34,7 +34,7 @@ class Sent(Sending, total=False):
 
 class Configuration(TypedDict, total=False):
     """Settings of a queue; those that are not given stay as they are."""
-    partitions: int                # while it is empty
+    partitions: int                # can be set only while the queue is empty
     lease: float                   # seconds
     deliveries_max: int
     ttl: float                     # seconds
@@ -47,7 +47,7 @@ class Configuration(TypedDict, total=False):
 
 @dataclass(frozen=True)
 class Delivery(Generic[Q]):
-    """What is known about a message that was received."""
+    """The fields of a received message."""
     queue: Q = field(repr=False)
     receipt: str
     id: int
@@ -64,7 +64,7 @@ class Delivery(Generic[Q]):
 
 @dataclass(frozen=True)
 class Peeked:
-    """A message that was looked at, and stays in its queue."""
+    """A message that was read by peek(), and remains in its queue."""
     state: str                     # waiting, delayed, in_flight or dead
     id: int
     body: bytes
@@ -93,8 +93,8 @@ class Messages:
 
     def receive(self, limit: int, wait: float, lease: Optional[float],
                 fence: Optional[Fence]) -> Call[List[Dict[str, Any]]]:
-        """The fields of each Delivery. What is lost with its connection comes again after its
-        lease, so this call has no idempotency key and is sent once."""
+        """The result has the fields of each Delivery. Messages that are lost with a connection are
+        delivered again after their lease, so this call has no idempotency key and is sent once."""
         body: Dict[str, Any] = {"limit": limit, "wait": duration(wait)}
         if lease is not None:
             body["lease"] = duration(lease)
@@ -105,7 +105,7 @@ class Messages:
 
     def settle(self, verb: str, receipts: Sequence[str], fence: Optional[Fence],
                **fields: Any) -> Call[List[str]]:
-        """Those that were stale."""
+        """The result lists the stale receipts."""
         return self._post(verb, {"receipts": list(receipts), **fields}, fence,
                           lambda answer: list(answer.json()["stale"]))
 
@@ -124,7 +124,7 @@ class Messages:
         return self._keys.write("DELETE", self._path, lambda _: None)
 
     def configure(self, settings: Configuration) -> Call[bool]:
-        """Whether the queue is new."""
+        """The result is True if the queue was created."""
         only(settings, Configuration.__optional_keys__)
         times = ("lease", "ttl", "dedup_window")
         row = {name: duration(cast(float, value)) if name in times else value

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Addresses of a cluster's nodes, and which of them is asked."""
+"""The addresses of a cluster's nodes, and the choice among them."""
 from __future__ import annotations
 
 import re
@@ -27,7 +27,8 @@ def _parse(text: object) -> Tuple[Optional[str], Node]:
 
 
 def parse_nodes(given: Nodes, tls: bool) -> Tuple[List[Node], bool]:
-    """The nodes, and whether they speak TLS. `tls`: the options of the client ask for it."""
+    """Returns the nodes, and whether they use TLS. `tls` is True if the client's options require
+    it."""
     texts = [text for text in given.split(",") if text.strip()] if isinstance(given, str) else given
     parsed = [_parse(text) for text in texts]
     if not parsed:
@@ -41,19 +42,19 @@ def parse_nodes(given: Nodes, tls: bool) -> Tuple[List[Node], bool]:
 
 
 class Route:
-    """The node that calls go to. All threads of a client share it: the first that finds the node
-    gone moves on for all of them. Two that do so at once at worst skip a node. It is always one
-    that the program has named: no response can send a password elsewhere."""
+    """The node that calls currently go to. All threads of a client share it, and the first to see a
+    failure moves all of them to the next node; a race at worst skips a node. Only configured nodes
+    are used, so no response can redirect a password elsewhere."""
 
     def __init__(self, nodes: List[Node]) -> None:
         self._nodes, self._position = nodes, 0
         self.node = nodes[0]
-        self.cluster = "any"  # the identity that requests ask for; nodes of others refuse them
+        self.cluster = "any"  # the cluster id sent with requests; other clusters reject them
         self._said: Dict[Node, str] = {}
 
     def learn(self, node: Node, cluster: Optional[str]) -> None:
-        """The first response says which cluster this is. If most nodes belong to one other cluster
-        later, that one has replaced it, as after a restore."""
+        """Pins the cluster id from the first response. If a majority of the nodes later report
+        another id, that cluster has replaced the first one, for example after a restore."""
         if not cluster or self._said.get(node) == cluster:
             return
         self._said[node] = cluster
@@ -61,7 +62,7 @@ class Route:
             self.cluster = cluster
 
     def leave(self, node: Node) -> None:
-        """Goes to the next node, if `node` is still the one."""
+        """Moves to the next node, unless another thread has already left `node`."""
         if self.node != node:
             return
         self._position = (self._position + 1) % len(self._nodes)

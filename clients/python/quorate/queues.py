@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Queues: a message is delivered until a consumer acknowledges it. The twin is aio/queues.py."""
+"""Queues: a message is delivered until a consumer acknowledges it. The asyncio version is
+aio/queues.py."""
 from __future__ import annotations
 
 import time
@@ -17,24 +18,25 @@ if TYPE_CHECKING:
 
 
 class Message(Delivery["Queue"]):
-    """A message that this consumer holds until its lease is over: ack() it, or it comes again."""
+    """A received message. It is delivered again unless you ack() it before its lease expires."""
 
     def ack(self, *, fence: Optional[Fence] = None) -> None:
-        """The work is done. LeaseLost if another consumer has received it since, or if the lock of
-        the fence is lost; PreconditionFailed if a later holder of it has used this queue."""
+        """Acknowledges the message. Raises LeaseLost if another consumer has received it since, or
+        if the lock of the fence is lost. Raises PreconditionFailed if a later holder of that lock
+        has used this queue."""
         self.queue.ack(self.receipt, fence=fence)
 
     def nack(self, *, delay: float = 0, fence: Optional[Fence] = None) -> None:
-        """Gives it back, for another consumer after `delay` seconds."""
+        """Returns the message to the queue, to be delivered again after `delay` seconds."""
         self.queue.settle("nack", self.receipt, fence=fence, delay=duration(delay))
 
     def extend(self, lease: float, *, fence: Optional[Fence] = None) -> None:
-        """Keeps it for `lease` seconds from now on."""
+        """Extends the lease to `lease` seconds from now."""
         self.queue.settle("extend", self.receipt, fence=fence, lease=duration(lease))
 
 
 class Queue(Connected):
-    """A queue by its name; it exists from its first message on. Connects as `Client` does, and
+    """A named queue, which is created by its first message. It takes the options of `Client`, and
     threads may share it.
 
         with quorate.Queue("jobs", nodes) as jobs:
@@ -51,20 +53,23 @@ class Queue(Connected):
 
     def send(self, body: Text, *, fence: Optional[Fence] = None,
              **options: Unpack[Sending]) -> int:
-        """Returns the message's number. `key`: messages of one key are delivered in order, one at a
-        time; `headers`, a mapping of texts; `priority` 0 to 9; `delay` and `ttl` in seconds; `id`:
-        a message whose id was sent before is not taken again."""
+        """Sends a message and returns its number. Messages with the same `key` are delivered in
+        order, one at a time. `headers` is a mapping of strings, `priority` is 0 to 9, and `delay`
+        and `ttl` are in seconds. A message with an `id` that was sent before is ignored as a
+        duplicate."""
         return self.send_many([{"body": body, **options}], fence=fence)[0]
 
     def send_many(self, messages: Iterable[Union[Text, Sent]], *,
                   fence: Optional[Fence] = None) -> List[int]:
-        """All or none: bodies, or dictionaries with "body" and the options of send()."""
+        """Sends all messages or none. Each is a body, or a dictionary with "body" and the options
+        of send()."""
         messages = batch_of(messages)
         return self._transport.ask(self._messages.send(messages, fence)) if messages else []
 
     def receive(self, limit: int = 1, *, wait: float = 0, lease: Optional[float] = None,
                 fence: Optional[Fence] = None) -> List[Message]:
-        """Up to `limit` messages, or none if there is none within `wait` seconds."""
+        """Returns up to `limit` messages, or an empty list if none arrives within `wait`
+        seconds."""
         patience, end = self._settings.timeout, time.monotonic() + seconds(wait)
         while True:
             left = max(end - time.monotonic(), 0)
@@ -72,7 +77,7 @@ class Queue(Connected):
             try:
                 return [Message(self, **fields)
                         for fields in self._transport.ask(call, left + patience)]
-            except (Unavailable, UnknownOutcome):  # what was lost comes again after its lease
+            except (Unavailable, UnknownOutcome):  # lost messages return after their lease
                 if time.monotonic() > end + patience:
                     raise
             time.sleep(0.05)
@@ -82,11 +87,11 @@ class Queue(Connected):
         return self.settle("ack", *receipts, fence=fence)
 
     def peek(self, *, dead: bool = False) -> Iterator[Peeked]:
-        """Looks at the messages without taking them; with `dead`, only at the dead ones."""
+        """Yields the messages without consuming them; with `dead`, the dead ones instead."""
         return self._pages(self._messages.peek(dead))
 
     def redrive(self) -> int:
-        """Sends all dead messages again, behind all others; returns how many."""
+        """Moves all dead messages to the end of the queue, and returns their number."""
         return self._transport.ask(self._messages.redrive())
 
     def purge(self, *, dead: bool = False) -> int:
@@ -98,12 +103,14 @@ class Queue(Connected):
         self._transport.ask(self._messages.drop())
 
     def configure(self, **settings: Unpack[Configuration]) -> bool:
-        """Changes settings, and makes the queue if it is not there; returns whether it did. With
-        `partitions` it is split over several groups, while it is empty."""
+        """Changes settings, and creates the queue if necessary. Returns True if it was created.
+        `partitions` spreads the queue over several groups, and can be set only while it is
+        empty."""
         return self._transport.ask(self._messages.configure(settings))
 
     def partitions(self) -> List[Dict[str, Any]]:
-        """Where each partition is ("group", "node"), and what it holds ("waiting", ...)."""
+        """Returns the location ("group", "node") and the counts ("waiting", ...) of each
+        partition."""
         return self._transport.ask(self._messages.partitions())
 
     def stats(self) -> Dict[str, Any]:
@@ -112,5 +119,5 @@ class Queue(Connected):
 
     def settle(self, verb: str, *receipts: str, fence: Optional[Fence] = None,
                **fields: str) -> List[str]:
-        """What ack(), nack() and extend() of messages have in common."""
+        """Sends an ack, nack or extend for the receipts, and returns the stale ones."""
         return self._transport.ask(self._messages.settle(verb, receipts, fence, **fields))

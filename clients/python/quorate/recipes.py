@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What is built of locks: read-write locks, semaphores, elections, barriers."""
+"""Recipes that build on locks: read-write locks, semaphores, elections and barriers."""
 from __future__ import annotations
 
 import time
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class ReadWriteLock:
-    """Readers together, or one writer; a writer that waits is not starved by readers."""
+    """Allows several readers or one writer. Readers do not starve a waiting writer."""
 
     def __init__(self, session: LockSession, name: Text) -> None:
         self._session, self._name = session, name
@@ -29,7 +29,7 @@ class ReadWriteLock:
 
 
 class Semaphore:
-    """At most `limit` permits are out, over all processes. All users must give the same limit."""
+    """Allows at most `limit` permits across all processes. All users must give the same limit."""
 
     def __init__(self, session: LockSession, name: Text, limit: int) -> None:
         self._session, self._name, self._limit = session, name, limit
@@ -40,8 +40,8 @@ class Semaphore:
 
 
 class Election(Fencing):
-    """One of many candidates leads: the one that holds the lock. Its token is its term. A leader
-    writes with fence=election, so that a deposed one changes nothing."""
+    """Elects one leader among several candidates: the one that holds the lock. Its token is its
+    term. A leader should write with fence=election, so that its writes fail once it is deposed."""
 
     def __init__(self, session: LockSession, name: Text) -> None:
         self._session, self._name = session, name
@@ -51,7 +51,7 @@ class Election(Fencing):
         """Waits to be elected and returns the term. A leader that calls it again keeps its term."""
         before = self._held
         if before is not None:
-            before.who = self._session.caller().who  # an election may go from thread to thread
+            before.who = self._session.caller().who  # an election may move between threads
         self._held = self._session.acquire(self._name, wait=wait)
         if before is not None:
             before.release()
@@ -59,7 +59,7 @@ class Election(Fencing):
 
     @property
     def term(self) -> Optional[int]:
-        """Grows with each leader; None for a candidate that does not lead."""
+        """The term, which increases with each leader; None if this candidate is not the leader."""
         held = self._held
         return None if held is None or held.lost else held.token
 
@@ -68,7 +68,7 @@ class Election(Fencing):
         return self.term is not None
 
     def check(self) -> None:
-        """Raises LeaseLost if this candidate does not lead, or no longer."""
+        """Raises LeaseLost unless this candidate is the leader."""
         self._elected().check()
 
     @property
@@ -106,9 +106,9 @@ class Election(Fencing):
 
 
 class Barrier:
-    """Nobody goes on before `parties` have arrived, from any language; then it begins again.
-    `client`: a Client, in whose key NAME/arrived it counts. A party that arrives and dies has
-    arrived. Each party has a Barrier of its own."""
+    """Blocks until `parties` processes have arrived, and then resets for the next round. It counts
+    arrivals in the key NAME/arrived, so clients in other languages can take part. A party that dies
+    after its arrival still counts. Each party needs its own Barrier object."""
 
     def __init__(self, client: Client, name: Text, parties: int) -> None:
         if whole(parties, "parties") < 1:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The calls on caches: what each verb sends, and how its response is read. Both twins use them."""
+"""The requests and response parsers for caches. The blocking and asyncio clients share them."""
 from __future__ import annotations
 
 import base64
@@ -17,7 +17,8 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Loading:
-    """What load() returned: a value, or the number to store one with, or neither."""
+    """The result of load(): the value, or a number that grants the right to store one, or neither
+    after a timeout."""
     value: Optional[bytes] = None
     number: int = 0
 
@@ -81,7 +82,7 @@ class Region:
     def load(self, key: Text, lease: float, wait: float) -> Call[Loading]:
         body = {"lease": duration(lease), "wait": duration(wait)}
         call = self._post("load", put_bytes(body, "key", key), _loading)
-        # Its outcome differs from try to try: the right to load is that of the last one.
+        # Each attempt must get a new result, because only the last one holds the right to load.
         del call.headers["Idempotency-Key"]
         call.once = True
         return call
@@ -116,7 +117,7 @@ def _field(name: str) -> Callable[[Answer], Any]:
 
 
 def _keys_of(keys: Iterable[Text]) -> Dict[str, List[str]]:
-    """As texts if all of them are, else in base64."""
+    """Encodes the keys as text if all are valid UTF-8, and otherwise as base64."""
     data = [to_bytes(key) for key in keys]
     try:
         return {"keys": [key.decode() for key in data]}

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Turns functions into source text that another Python runs, with all that they refer to.
+"""Converts functions, and everything that they refer to, into source code for another Python.
 
-Source does not depend on the version of Python, as pickled code does, and tracebacks can show it.
+Unlike pickled code, source does not depend on the Python version, and tracebacks can show it.
 """
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def _globals_of(code: types.CodeType) -> List[str]:
 
 
 def _mark_of(code: types.CodeType) -> Tuple[Any, ...]:
-    """What two compilations of a lambda have in common, in whichever scope."""
+    """Returns a fingerprint of a lambda that does not depend on the scope it was compiled in."""
     codes = list(_codes(code))
     return (code.co_varnames[:code.co_argcount],
             {name for each in codes for name in each.co_names + each.co_freevars},
@@ -45,7 +45,8 @@ def _compiled(node: Definition) -> types.CodeType:
 
 
 def _definition_of(function: types.FunctionType) -> Definition:
-    """Its syntax, without annotations and defaults, which were evaluated in another scope."""
+    """Returns the syntax tree of a function, without the annotations and defaults, which were
+    evaluated in another scope."""
     code = function.__code__
     tree = ast.parse("".join(linecache.getlines(code.co_filename, function.__globals__)))
     found: Dict[str, Definition] = {}
@@ -71,8 +72,9 @@ def _definition_of(function: types.FunctionType) -> Definition:
 
 
 class Module:
-    """The source of one module. Functions from the same module as one that was added are copied;
-    those of other modules are imported there. Other values are copied as they are now."""
+    """Builds the source of one module. Functions from the same module as an added function are
+    copied, and those of other modules are imported. Other values are copied with their current
+    contents."""
 
     def __init__(self) -> None:
         self._lines: List[str] = []
@@ -125,7 +127,8 @@ class Module:
                 self._lines.append(f"{name}.{defaults} = {self._expression(name, value)}")
 
     def _import_parts(self, node: Definition, used: Dict[str, Any]) -> None:
-        """`import urllib.parse` binds only urllib, which does not import its parts."""
+        """Imports the submodules that the function uses, because importing a package such as urllib
+        does not import urllib.parse."""
         for part in ast.walk(node):
             if isinstance(part, ast.Attribute):
                 first, _, rest = ast.unparse(part).partition(".")

@@ -3,10 +3,10 @@
 
     worker ---- keeper ---- child ---- whatever the task starts
 
-The child runs the tasks, and stays for the next one. The keeper runs no code of the user and has
-one thread, so it can always watch the time, read the output, and fork the next child safely. When
-the child crashes, takes too long or is stopped, and when the worker is gone, the keeper kills all
-its descendants. On Linux it is their subreaper, so none escapes by a session of its own.
+The child runs the tasks and is reused for the next one. The keeper runs no user code and has one
+thread, so it can always enforce the time limit, read the output, and safely fork a new child. It
+kills all its descendants when the child crashes, times out or is stopped, and when the worker is
+gone. On Linux it is their subreaper, so none escapes by starting its own session.
 """
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from typing import Any, Callable, List, NoReturn, Optional
 _CHUNK = 1 << 20
 # The cluster keeps 64 KiB of the output of a task.
 _HEAD, _TAIL = 16 << 10, 47 << 10
-# Seconds for a child to print its stack at its time limit, and for killed processes to end.
+# Seconds for a child to print its stack after a timeout, and for killed processes to exit.
 _TO_PRINT, _TO_END = 0.5, 5.0
 _PR_SET_PDEATHSIG, _PR_SET_CHILD_SUBREAPER = 1, 36
 
@@ -51,17 +51,18 @@ Perform = Callable[[Any], Outcome]
 
 
 class Slot:
-    """The worker's end. One thread calls run() and close(), and any thread stop()."""
+    """The worker's side of a slot. One thread calls run() and close(); any thread may call
+    stop()."""
 
     def __init__(self, perform: Perform) -> None:
         self._perform, self._sending = perform, threading.Lock()
         self._start()
 
     def run(self, attempt: str, job: Any, limit: float) -> Outcome:
-        """Has the child call perform(job). `limit`: seconds, or 0."""
+        """Runs perform(job) in the child. `limit` is the time limit in seconds, or 0 for none."""
         try:
             self._send((attempt, job, limit))
-        except OSError:  # somebody has killed the idle keeper
+        except OSError:  # the idle keeper was killed
             self._restart()
             self._send((attempt, job, limit))
         try:
@@ -105,7 +106,7 @@ class Slot:
 
 
 class _Line:
-    """Messages between two of these processes, each behind its length."""
+    """A connection between two of these processes that carries length-prefixed pickles."""
 
     def __init__(self, connected: socket.socket, blocks: bool = True) -> None:
         self.socket, self.unsent, self._received = connected, b"", bytearray()
@@ -122,7 +123,7 @@ class _Line:
                 self.unsent = self.unsent[self.socket.send(self.unsent):]
 
     def receive(self) -> List[Any]:
-        """Reads once, and returns the messages that are complete then."""
+        """Reads once, and returns the messages that this completes."""
         try:
             data = self.socket.recv(64 << 10)
         except ConnectionError as error:
@@ -143,7 +144,7 @@ class _Line:
 
 
 class _Output:
-    """The beginning and the end of what a task writes."""
+    """The head and the tail of a task's output."""
 
     def __init__(self) -> None:
         self._kept, self.size = bytearray(), 0
@@ -169,15 +170,15 @@ class _Keeper:
             os.set_blocking(descriptor, False)
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.set_wakeup_fd(self._signals_to, warn_on_full_buffer=False)
-        self._pid = 0                        # of the child, if there is one
-        self._child: Optional[_Line] = None  # none also if it has closed its end
-        self._attempt = ""                   # that runs
+        self._pid = 0                        # the child's process id, or 0
+        self._child: Optional[_Line] = None  # also None once the child has closed its end
+        self._attempt = ""                   # the running attempt
         self._limit, self._deadline = 0.0, math.inf
         self._output = _Output()
 
     def serve(self) -> None:
         try:
-            # Another fork of the worker may keep its end of the line open.
+            # EOF is not enough to detect the worker's death: another fork may keep its socket open.
             while os.getppid() == self._worker_pid:
                 self._turn()
         except (EOFError, ConnectionError):
@@ -217,7 +218,7 @@ class _Keeper:
         assert self._child is not None
         self._attempt, self._limit, self._output = attempt, limit, _Output()
         self._deadline = time.monotonic() + (limit or math.inf)
-        with contextlib.suppress(ConnectionError):  # its end is noticed by SIGCHLD
+        with contextlib.suppress(ConnectionError):  # SIGCHLD reports a dead child
             self._child.send(job)
 
     def _finish(self, outcome: Outcome) -> None:
@@ -256,7 +257,7 @@ class _Keeper:
         self._finish(Outcome("crashed", f"its process {how}", code=shown))
 
     def _end_in_time(self) -> None:
-        os.kill(self._pid, signal.SIGUSR2)  # the child prints where it is, and ends
+        os.kill(self._pid, signal.SIGUSR2)  # the child prints its stack and exits
         until = time.monotonic() + _TO_PRINT
         while self._reap() is None and time.monotonic() < until:
             self._read_output()
@@ -265,8 +266,8 @@ class _Keeper:
         self._finish(Outcome("timed_out", f"it did not end within {self._limit:g} s"))
 
     def _reap(self) -> Optional[int]:
-        """Collects all descendants that have ended. Returns the exit code of the child if that is
-        one of them, which is negative for a signal."""
+        """Reaps all descendants that have exited. If the child is among them, returns its exit
+        code, which is negative for a signal."""
         code = None
         with contextlib.suppress(ChildProcessError):
             while (ended := os.waitpid(-1, os.WNOHANG))[0]:
@@ -274,7 +275,8 @@ class _Keeper:
         return code
 
     def _end_child(self) -> None:
-        """The children of each killed process become those of the keeper, and are killed next."""
+        """Kills the child and all its descendants. Orphans are reparented to the keeper, which
+        kills them in the next round."""
         if self._child is not None:
             self._child.socket.close()
         if self._pid:
@@ -329,7 +331,8 @@ class _Keeper:
 
 
 def _be(life: Callable[[], None]) -> NoReturn:
-    """A forked process must never return into the code of its parent, nor run its clean-up."""
+    """Runs `life` and exits. A forked process must never return into its parent's code, or run its
+    exit handlers."""
     try:
         life()
         os._exit(0)  # pylint: disable=protected-access
@@ -340,7 +343,7 @@ def _be(life: Callable[[], None]) -> NoReturn:
 
 
 def _leave_worker(line: int) -> None:
-    """Makes a fork of the worker independent of it."""
+    """Detaches a forked process from the worker."""
     os.setsid()  # Ctrl-C, or a signal to the group of the worker, must not end the tasks
     gc.freeze()  # the objects of the worker are not finalized here, and their pages stay shared
     for number in signal.valid_signals():
@@ -349,8 +352,9 @@ def _leave_worker(line: int) -> None:
     for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.SIG_IGN)
     _prctl(_PR_SET_CHILD_SUBREAPER, 1)
-    # Processes that share a connection, to a database for example, read each other's responses.
-    # Each one is replaced, not closed, because its owner still knows its number.
+    # Processes that share a connection, for example to a database, would read each other's
+    # responses. Each socket is replaced instead of closed, because the object that owns it still
+    # uses its descriptor.
     with socket.socket() as unconnected:
         for descriptor in map(int, os.listdir("/dev/fd")):
             if descriptor > 2 and descriptor not in (line, unconnected.fileno()) \

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Jobs over streams of events, written in Python (docs/guide/streams-python.md).
 
-A job becomes a script of SQL. Steps in Python that follow each other become one function of it.
+A job is compiled to an SQL script. Consecutive Python steps are fused into one SQL function.
 """
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ __all__ = ["Aggregate", "Job", "JobFailed", "KeyedStream", "Stream", "SubmittedJ
            "apply", "avg", "count", "hop", "max", "min", "session", "sum", "tumble"]
 
 Row = Dict[str, Any]
-Kind = Union[type, str]  # a type of Python, or one of SQL
+Kind = Union[type, str]  # a Python type, or the name of an SQL type
 Columns = Mapping[str, Kind]
 Length = Union[float, datetime.timedelta]  # a number is seconds
 
@@ -42,7 +42,7 @@ _NO_ROW = "if row is None: raise TypeError('map() needs a row, and got None')"
 _STEPS = {"map": ["row = {}(row)", _NO_ROW], "filter": ["if not {}(row): {skip}"],
           "flat_map": ["for row in {}(row):"], "key": ["row = dict(row, key={}(row))"],
           "text_key": ["row = dict(row, key=_step_key({}(row)))"]}
-# Steps call these. A step may change its row, so that must not be one that another step still has.
+# Helpers for the generated code. A step may modify its row, so each step gets its own copy.
 _HELPERS = """\
 def _step_copy(value, _nested=(dict, list, tuple, set, bytearray),
                _plain=frozenset((str, int, float, bool, bytes, None.__class__))):
@@ -121,12 +121,12 @@ def tumble(size: Length) -> Window:
 
 
 def hop(slide: Length, size: Length) -> Window:
-    """Windows of this size, one after each slide."""
+    """Returns hopping windows of this size, which start at intervals of `slide`."""
     return Window("hop", (slide, size))
 
 
 def session(gap: Length) -> Window:
-    """The rows of a key that are at most one gap apart."""
+    """Returns session windows: the rows of a key that are at most `gap` apart."""
     return Window("session", (gap,))
 
 
@@ -135,7 +135,7 @@ class Aggregate:
     """Made by count(), sum(), avg(), min(), max() or apply()."""
     function: Union[str, Callable[[List[Row]], Any]]
     column: Optional[str] = None
-    kind: Optional[str] = None  # None: it follows from the column
+    kind: Optional[str] = None  # None: the type of the column
 
 
 def count() -> Aggregate:
@@ -159,14 +159,15 @@ def max(column: str) -> Aggregate:
 
 
 def apply(function: Callable[[List[Row]], Any], returns: Kind) -> Aggregate:
-    """The function gets all rows of a group, in the order of event time. The job keeps these rows
-    until their window closes, where the other aggregates keep only a number."""
+    """Aggregates with a function that gets all rows of a group, in event-time order. The job keeps
+    these rows until their window closes, whereas the other aggregates keep only a number."""
     return Aggregate(function, kind=_type_of(returns))
 
 
 class Job:
-    """`on_error`: "fail" ends the job when a function raises an exception; "skip" drops the row.
-    `timeout`: the seconds that a step may take for a batch of up to 2,048 rows."""
+    """A stream job. With `on_error="fail"`, an exception in a function ends the job; with "skip",
+    the row is dropped. `timeout` is the number of seconds that a step may take for a batch of up to
+    2,048 rows."""
 
     def __init__(self, name: str, *, on_error: str = "fail", timeout: int = 60) -> None:
         self.name = name
@@ -175,8 +176,9 @@ class Job:
 
     def source(self, name: str, columns: Columns, *, time: Optional[str] = None,
                delay: Length = 0, **options: Any) -> Stream:
-        """`time`: the column with the event time; `delay`: how late an event may be. The options
-        are those of a table in SQL, for example connector="kafka", brokers="db1:9092"."""
+        """Declares a source. `time` is the event-time column, and `delay` is how late an event may
+        arrive. The options are those of an SQL table, for example connector="kafka",
+        brokers="db1:9092"."""
         typed = _typed(columns)
         if time is not None:
             options["watermark"] = f"{_quoted(time)} - {_interval(delay)}"
@@ -193,8 +195,8 @@ class Job:
 
     def run(self, *, checkpoints: Union[str, os.PathLike[str], None] = None, parallel: int = 1,
             cluster: Optional[str] = None, program: str = "quorate") -> None:
-        """Runs the job on this machine until its sources end; JobFailed if it fails. `cluster`:
-        the Redis ports of the cluster that has its keys and queues."""
+        """Runs the job on this machine until its sources end, and raises JobFailed if it fails.
+        `cluster` has the Redis addresses of the cluster with its keys and queues."""
         given = {"checkpoints": checkpoints, "parallel": parallel, "cluster": cluster}
         words = [str(word) for name, value in given.items() if value is not None
                  for word in (f"--{name}", value)]
@@ -203,8 +205,8 @@ class Job:
     def submit(self, nodes: Nodes = "127.0.0.1:8001", *, pool: str = "default", parallel: int = 1,
                state_of: Optional[str] = None, savepoint: Optional[int] = None,
                **options: Unpack[Options]) -> SubmittedJob:
-        """Gives the job to a cluster, whose workers must allow Python. `state_of`: the job whose
-        state this one begins with; `savepoint`: one of that job, instead of its newest state."""
+        """Submits the job to a cluster, whose workers must allow Python. It starts from the newest
+        checkpoint or the given `savepoint` of the job `state_of`, if that is set."""
         job = SubmittedJob(self.name, nodes, pool=pool, **options)
         job.submit(self.sql(), parallel=parallel, state_of=state_of, savepoint=savepoint)
         return job
@@ -252,33 +254,34 @@ class Job:
 
 @dataclass(frozen=True)
 class Stream:
-    """Rows, each a dict of the same columns. Each method returns another stream."""
+    """A stream of rows, each a dict with the same columns. Transformations return a new stream."""
     _job: Job
     _table: str
     _given: Mapping[str, str]  # the columns of the table
-    columns: Mapping[str, str]  # those after the steps, with their types in SQL
+    columns: Mapping[str, str]  # the columns after the steps, with their SQL types
     has_time: bool
     _steps: Tuple[Tuple[str, Callable[[Row], Any]], ...] = ()
 
     def map(self, function: Callable[[Row], Row], columns: Optional[Columns] = None) -> Stream:
-        """One row for each row. Name the `columns` of the result if they are other ones."""
+        """Transforms each row. Pass `columns` if the result has different columns."""
         return self._then("map", function, columns)
 
     def flat_map(self, function: Callable[[Row], Iterable[Row]],
                  columns: Optional[Columns] = None) -> Stream:
-        """Any number of rows for each row."""
+        """Transforms each row into any number of rows."""
         return self._then("flat_map", function, columns)
 
     def filter(self, condition: Union[Callable[[Row], Any], str]) -> Stream:
-        """The rows for which a function is true, or a condition in SQL, which is much faster."""
+        """Keeps the rows for which a function is true. An SQL condition also works, and is much
+        faster."""
         if not isinstance(condition, str):
             return self._then("filter", condition, None)
         return self._of(f"SELECT * FROM {self._view()} WHERE {condition}", self.columns,
                         self.has_time)
 
     def key_by(self, *keys: Union[str, Callable[[Row], Any]], kind: Kind = str) -> KeyedStream:
-        """Groups by columns; or by a function, whose result of this `kind` is the column "key".
-        A tuple has the kind "JSON"."""
+        """Groups by columns, or by a function. The function's result has the type `kind`, and
+        becomes the column "key". For a tuple, use kind="JSON"."""
         if len(keys) == 1 and not isinstance(keys[0], str):
             step = "text_key" if kind is str else "key"
             return KeyedStream(self._then(step, keys[0], {**self.columns, "key": kind}), ("key",))
@@ -290,9 +293,10 @@ class Stream:
 
     def join(self, other: Stream, on: Union[str, Sequence[str]], *,
              within: Optional[Length] = None, suffix: str = "_right") -> Stream:
-        """A row for each pair whose columns `on` are equal, and whose event times are at most
-        `within` apart. Without that, the job keeps all rows. Another column that both streams have
-        gets the suffix on the right. The result has the event time of the left row."""
+        """Yields a row for each pair whose columns `on` are equal, and whose event times are at
+        most `within` apart. Without `within`, the job keeps all rows. If both streams have another
+        column with the same name, the right one gets the suffix. The result has the event time of
+        the left row."""
         keys = [other._column(self._column(key)) for key in ([on] if isinstance(on, str) else on)]
         if other._job is not self._job or not keys:
             raise ValueError("a join needs a stream of the same job, and at least one column")
@@ -328,7 +332,7 @@ class Stream:
         self._job._statements.append(query + ";")
 
     def collect(self, *, program: str = "quorate") -> List[Row]:
-        """Runs only this stream, on this machine, and returns its rows as JSON has them: times,
+        """Runs only this stream, on this machine, and returns its rows as decoded JSON: times,
         dates and bytes are strings."""
         query = self._query()
         script = [one for one in self._job._statements if one.startswith("CREATE")]
@@ -430,7 +434,7 @@ class KeyedStream:
         if aggregate.column is None:
             return f"{aggregate.function}(*)", str(aggregate.kind)
         kind = aggregate.kind or rows.columns[rows._column(aggregate.column)]
-        if aggregate.function == "sum":  # it outgrows a narrow type
+        if aggregate.function == "sum":  # a sum could overflow a narrow type
             kind = re.sub(r"(?i)^(TINYINT|SMALLINT|INTEGER|INT)$", "BIGINT", kind)
             kind = re.sub(r"(?i)^(DECIMAL|NUMERIC)\s*\(\s*\d+", "DECIMAL(38", kind)
         return f"{aggregate.function}({_quoted(rows._column(aggregate.column))})", kind

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tasks: functions and commands that the workers of a cluster run. The twin is aio/tasks.py."""
+"""Tasks: functions and commands that the workers of a cluster run. The asyncio version is
+aio/tasks.py."""
 from __future__ import annotations
 
 import time
@@ -23,14 +24,14 @@ _WAIT = 20.0
 
 
 class Run:
-    """A run by its name: Tasks.run() makes it. It exists from its first task on."""
+    """A named run, as returned by Tasks.run(). The cluster creates it with its first task."""
 
     def __init__(self, tasks: Tasks, name: Text, plan: Plan) -> None:
         self._tasks, self.name, self._plan = tasks, name, plan
 
     def submit(self, *works: Work, last: bool = False) -> List[int]:
-        """Adds tasks; returns their places in the run. `last`: no more come, so the run ends when
-        all of them have."""
+        """Adds tasks, and returns their positions in the run. `last` seals the run, so that it ends
+        when all its tasks have ended."""
         places: List[int] = []
         for begin in range(0, max(len(works), 1), BATCH):
             part = works[begin:begin + BATCH]
@@ -41,7 +42,7 @@ class Run:
         return places
 
     def wait(self, timeout: Optional[float] = None) -> RunEnd:
-        """The end of the run; TimedOut if it does not come within `timeout` seconds."""
+        """Waits for the end of the run. Raises TimedOut after `timeout` seconds."""
         deadline = deadline_of(timeout)
         while True:
             left = _WAIT if deadline is None else min(deadline - time.monotonic(), _WAIT)
@@ -53,15 +54,16 @@ class Run:
                 raise TimedOut("the run has not ended")
 
     def results(self, which: str = "all") -> Iterator[TaskResult]:
-        """Tasks in the order of their places; `which`: failed, flaky, waiting, running, ended or
-        all."""
+        """Yields the tasks in the order of their positions. `which` is failed, flaky, waiting,
+        running, ended or all."""
         after: Optional[int] = 0
         while after is not None:
             page, after = self._tasks.ask(self._tasks.calls.results(self.name, which, after))
             yield from page
 
     def follow(self) -> Iterator[TaskResult]:
-        """Each task when it ends, with its value but not its output, until the run has ended."""
+        """Yields each task when it ends, with its value but not its output, until the run has
+        ended."""
         after, is_over = 0, False
         while not is_over:
             seen = after
@@ -85,11 +87,11 @@ class Run:
         return self._tasks.ask(self._tasks.calls.cancel(self.name, places, reason))
 
     def retry(self, *places: int) -> Run:
-        """Runs copies of tasks that have ended, as a new run, which it returns."""
+        """Runs finished tasks again as a new run, and returns that run."""
         return Run(self._tasks, self._tasks.ask(self._tasks.calls.retry(self.name, places)), {})
 
     def drop(self) -> None:
-        """Forgets a run that has ended, so that its name is free."""
+        """Removes a run that has ended, so that its name is free."""
         self._tasks.ask(self._tasks.calls.drop(self.name))
 
 
@@ -113,7 +115,8 @@ class Tasks(Connected):
         self.calls = Runs(pool, self._keys)
 
     def run(self, name: Text, **plan: Unpack[Plan]) -> Run:
-        """The run of that name, new or not. The plan goes with each submission."""
+        """Returns a handle for the run with this name, which need not exist yet. The plan is sent
+        with each submission."""
         return Run(self, name, plan)
 
     def runs(self, prefix: Text = b"", *, which: str = "all",
@@ -138,12 +141,12 @@ class Tasks(Connected):
         return [result.value for result in run.results()]
 
     def ask(self, call: Call[T]) -> T:
-        """What runs and workers have in common."""
+        """Sends a call. Runs and executors use this."""
         return self._transport.ask(call)
 
     def linger(self, make: Callable[[], Call[T]], wait: float) -> T:
-        """Of a call that waits up to `wait` seconds for something: goes on at another node if the
-        first one is lost meanwhile."""
+        """Sends a call that blocks for up to `wait` seconds, and repeats it at another node if the
+        connection is lost."""
         end = time.monotonic() + wait + self._settings.timeout
         while True:
             call = make()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The way to a cluster for threads: a pool of connections. Its twin is aio/transport.py."""
+"""The connection pool for threads. The asyncio version is aio/transport.py."""
 from __future__ import annotations
 
 import os
@@ -19,7 +19,8 @@ from .nodes import Node, Route
 T = TypeVar("T")
 
 _IDLE_MOST = 64
-# The other side may have closed a connection that was idle for this long: worth a look.
+# A connection that was idle for this many seconds is checked before use, because the peer may have
+# closed it.
 _IDLE_TRUSTED = 1.0
 _RECEIVE_BYTES = 64 << 10
 
@@ -34,23 +35,23 @@ class Link:
     def is_readable(self, seconds: float) -> bool:
         if isinstance(self.socket, ssl.SSLSocket) and self.socket.pending():
             return True
-        with selectors.DefaultSelector() as selector:  # select() knows 1,024 descriptors at most
+        with selectors.DefaultSelector() as selector:  # select() is limited to 1,024 descriptors
             selector.register(self.socket, selectors.EVENT_READ)
             return bool(selector.select(seconds))
 
 
 class Transport:
-    """Any number of threads may call. Each call has a connection of its own while it lasts."""
+    """Any number of threads may share it. Each call has exclusive use of one connection."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings, self._route = settings, Route(settings.nodes)
-        self._idle: List[Link] = []  # all to the node of the route; append() and pop() are atomic
+        self._idle: List[Link] = []  # needs no lock: append() and pop() are atomic
         self._waiting: Set[Link] = set()
         self._closed = False
         _TRANSPORTS.add(self)
 
     def close(self) -> None:
-        """Calls that are under way end, and later ones still work, without keeping connections."""
+        """Closes the idle connections. Calls still work, but connections are no longer reused."""
         self._closed = True
         self.forget()
 
@@ -62,7 +63,7 @@ class Transport:
                 return
 
     def interrupt(self) -> None:
-        """From another thread: ends the long waits whose `stop` was set before this call."""
+        """Interrupts the blocking calls of other threads. Set their `stop` event first."""
         for link in list(self._waiting):
             try:
                 link.socket.shutdown(socket.SHUT_RDWR)
@@ -70,7 +71,7 @@ class Transport:
                 pass  # it is closed already
 
     def ask(self, call: Call[T], timeout: Optional[float] = None) -> T:
-        """The result; raises what the server says, or Unavailable, or UnknownOutcome."""
+        """Returns the result. Raises the server's error, Unavailable or UnknownOutcome."""
         effort = Effort(call, self._settings, self._route, timeout)
         while True:
             node = self._route.node
@@ -85,12 +86,12 @@ class Transport:
             time.sleep(pause)
 
     def lines(self, call: Call[Any]) -> Iterator[Any]:
-        """The events of a stream, on a connection of its own. Lost when that breaks; the next
-        stream goes to another node."""
+        """Yields the events of a stream from a dedicated connection. Raises Lost if that breaks;
+        the next stream then uses another node."""
         node, is_over = self._route.node, True
         try:
             yield from self._stream(node, call)
-        except GeneratorExit:  # the caller has seen enough, and the node is fine
+        except GeneratorExit:  # the caller has stopped reading; the node is fine
             is_over = False
             raise
         finally:
@@ -118,8 +119,8 @@ class Transport:
                 if call.once or lost.silent:
                     raise
                 sent = lost.sent
-        # The server may have closed the connection that was kept. Every call may be repeated, since
-        # it reads or has a key.
+        # The server may have closed the idle connection, so try a new one. This is safe, because
+        # the call is a read or has an idempotency key.
         try:
             return self._exchange(self._connect(node, timeout), call, timeout)
         except Lost as lost:
@@ -157,14 +158,15 @@ class Transport:
         return Link(node, connected)
 
     def _exchange(self, link: Link, call: Call[Any], timeout: float) -> Answer:
-        """Sends the request and reads the response. The connection is kept only if it is clean:
-        whatever interrupts this, a signal included, would leave a response for the next caller."""
+        """Sends the request and reads the response. The connection is reused only after a complete
+        response. After any interruption, such as a signal, the next caller would otherwise read
+        this call's response."""
         is_clean, deadline = False, time.monotonic() + timeout
         try:
             link.socket.settimeout(timeout)
             link.socket.sendall(self._settings.request(call, link.node))
             if call.once:
-                self._waiting.add(link)  # before it looks at `stop`, so that interrupt() finds it
+                self._waiting.add(link)  # before `stop` is checked, so that interrupt() finds it
                 self._wait_in_hope(link, call, deadline)
             reader = Reader()
             while not reader.feed(link.socket.recv(_RECEIVE_BYTES)):
@@ -186,8 +188,8 @@ class Transport:
                 link.socket.close()
 
     def _wait_in_hope(self, link: Link, call: Call[Any], deadline: float) -> None:
-        """Returns when there is a response to read. A node that is stopped, or a machine that lost
-        its power, leaves its connections open: so it is asked for a sign of life meanwhile."""
+        """Waits until there is a response to read. A suspended node or a machine without power
+        leaves its connections open, so the node's health is probed meanwhile."""
         silences = 0
         if call.stop is not None and call.stop.is_set():
             raise OSError("the caller has given up")
@@ -211,7 +213,7 @@ _TRANSPORTS: "weakref.WeakSet[Transport]" = weakref.WeakSet()
 
 
 def _after_fork() -> None:
-    """A child that used its parent's connections would read its responses."""
+    """Drops the inherited connections, on which a child would read its parent's responses."""
     for transport in _TRANSPORTS:
         transport.forget()
 

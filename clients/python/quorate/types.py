@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What calls take and return."""
+"""The argument and result types of calls."""
 from __future__ import annotations
 
 import base64
@@ -13,7 +13,7 @@ from urllib.parse import quote
 T = TypeVar("T")
 Text = Union[str, bytes, bytearray, memoryview]
 
-_SECONDS_MAX = 1 << 32  # more than the hundred years of the server; a socket can still wait so long
+_SECONDS_MAX = 1 << 32  # above the server's 100 years, and still a valid socket timeout
 
 
 def to_bytes(value: Text) -> bytes:
@@ -25,7 +25,8 @@ def to_bytes(value: Text) -> bytes:
 
 
 def segment(name: Text, what: str) -> str:
-    """A name as a part of a path. With an empty one, the path would be that of another route."""
+    """Quotes a name for a URL path. An empty name is rejected, because it would select another
+    route."""
     data = to_bytes(name)
     if not data:
         raise ValueError(f"{what} must not be empty")
@@ -33,7 +34,8 @@ def segment(name: Text, what: str) -> str:
 
 
 def put_bytes(record: Dict[str, Any], name: str, value: Text) -> Dict[str, Any]:
-    """As text where that is possible, else as base64. Escapes could make a long text too long."""
+    """Stores bytes as text if possible, and otherwise as base64. Long values always use base64,
+    because JSON escapes could inflate them."""
     data = to_bytes(value)
     try:
         if len(data) > 1 << 20:
@@ -53,7 +55,8 @@ def take_bytes(record: Mapping[str, Any], name: str) -> Optional[bytes]:
 
 
 def many(values: Iterable[T], name: str) -> List[T]:
-    """The values as a list. Python would take one string for a list of its characters."""
+    """Returns the values as a list. A single string is rejected, because it would be split into
+    characters."""
     if isinstance(values, (str, bytes, bytearray, memoryview)):
         raise TypeError(f"{name} must be a list, not one {type(values).__name__}")
     return list(values)
@@ -66,7 +69,7 @@ def whole(value: object, name: str) -> int:
 
 
 def seconds(value: object) -> float:
-    """Each time that a caller gives passes through here before anything is computed from it."""
+    """Validates a time in seconds. Every time that a caller passes goes through this function."""
     if isinstance(value, bool) or not isinstance(value, numbers.Real):
         raise TypeError(f"a time must be a number of seconds, not {value!r}")
     if not abs(cast(float, value)) < _SECONDS_MAX:  # also true of NaN
@@ -75,7 +78,7 @@ def seconds(value: object) -> float:
 
 
 def milliseconds(value: float) -> int:
-    """Rounds seconds, but never down to 0, which can mean "no limit"."""
+    """Converts seconds to milliseconds, but never rounds down to 0, which can mean "no limit"."""
     if seconds(value) < 0:
         raise ValueError(f"a time must not be negative, but is {value!r}")
     return max(round(float(value) * 1000), 1) if value else 0
@@ -90,7 +93,7 @@ def deadline_of(timeout: Optional[float]) -> Optional[float]:
 
 
 class Fencing:
-    """What can be given as fence=: a lock that is held, or an Election that was won."""
+    """The base class of objects for fence=: a held lock, or an Election that was won."""
 
     @property
     def fence(self) -> Tuple[Text, int, int]:
@@ -102,7 +105,7 @@ class Fencing:
         raise NotImplementedError
 
 
-# Or the name of a lock and its token, with its domain if it is not 0.
+# A fence can also be a tuple of a lock's name, its token and optionally its domain.
 Fence = Union[Fencing, Tuple[Text, int], Tuple[Text, int, int]]
 
 
@@ -121,7 +124,7 @@ def fence_query(given: Optional[Fence]) -> Dict[str, Any]:
 
 
 class Condition(TypedDict, total=False):
-    """When a write is done: one condition at most, and a fence."""
+    """The condition of a write, of which there may be at most one, and its fence."""
     if_absent: bool
     if_present: bool
     if_version: int
@@ -137,7 +140,7 @@ class Scanning(TypedDict, total=False):
 
 
 class Finding(Scanning, total=False):
-    """`equals`; or `from_` or `above`, and `to` or `below`; or all."""
+    """Either `equals`, or optional bounds: `from_` or `above`, and `to` or `below`."""
     equals: Any
     from_: Any
     above: Any
@@ -147,15 +150,15 @@ class Finding(Scanning, total=False):
 
 @dataclass(frozen=True)
 class Item:
-    """A key with its value and what else is known about it."""
+    """A key with its value and metadata."""
     key: bytes
     value: bytes                   # empty where only keys were asked for
     version: int = 0
     created: int = 0
     modified: int = 0
     ttl: Optional[float] = None
-    # As Redis's TYPE names it. A list, set, zset, hash or stream has a count of elements, and its
-    # value is None. get() refuses such a key; the calls on many keys show it.
+    # The result of Redis's TYPE. A list, set, zset, hash or stream has a count of elements, and its
+    # value is None. get() fails for such a key, but the calls on many keys return it.
     type: str = "string"
     count: int = 0
 
@@ -184,7 +187,7 @@ class Rated:
 
 @dataclass(frozen=True)
 class TxnResult:
-    succeeded: bool                # the compares held, and `then` was done
+    succeeded: bool                # the comparisons held, and `then` was executed
     results: List[Dict[str, Any]] = field(default_factory=list)
 
 

@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How the arguments, values and exceptions of tasks travel.
+"""The serialization of the arguments, return values and exceptions of tasks.
 
-A function that workers know by its name gets JSON, in which an object such as {"$date": "..."}
-stands for a type that JSON lacks. To decode JSON runs no code of its sender. Any other callable is
-pickled, and so are its results. To unpickle does run code of the sender, so each function here that
-decodes is told whether it may.
+A function that workers know by name uses JSON, in which an object such as {"$date": "..."} stands
+for a type that JSON lacks. Decoding JSON runs no code from the sender. Any other callable is
+pickled, and so are its results. Unpickling does run code from the sender, so the decoding functions
+take an explicit permission.
 
-A definition is a class or a function that a worker cannot import, such as one of the main program.
-A call carries a copy of each, under a token. The copies serve that call alone, and its result has
-only their tokens, which the client takes for the originals.
+A definition is a class or a function that a worker cannot import, such as one from the main
+program. A call carries a copy of each definition under a token. The copies are used only for that
+call. Its result contains only the tokens, which the client maps back to the originals.
 """
 from __future__ import annotations
 
@@ -42,15 +42,16 @@ BYTES_MOST = 256 << 10
 PICKLE_LABEL = f"pickle:{sys.version_info.major}.{sys.version_info.minor}"
 
 _SUMMARY_MOST = 256
-# Characters of an exception. Each may become twelve in JSON, and both together must still fit.
+# The maximum characters of an exception's text and traceback. Each may take twelve bytes in JSON,
+# and both together must fit into BYTES_MOST.
 _TEXT_MOST = 4_000
 _TRACEBACK_MOST = 16_000
-# Bytes of one attribute of an exception.
+# The maximum size of one attribute of an exception, in bytes.
 _PART_MOST = 32 << 10
 # The first byte of zlib's format. No JSON begins with it.
 _PICKLED = b"x"
 
-# The futures among the arguments of a call, in their order. None: there must not be any.
+# The futures among the arguments of a call, in order. None means that futures are not allowed.
 Inputs = Optional[List[Any]]
 # Classes and functions by their tokens.
 Definitions = Dict[str, Any]
@@ -60,14 +61,15 @@ _GROUP: Any = getattr(builtins, "BaseExceptionGroup", ())  # since Python 3.11
 
 
 def _clock(tag: str, kind: Any) -> Tuple[str, Any, Callable[[Any], Any], Callable[[Any], Any]]:
-    """ISO 8601 cannot say that a local time is the second one of a night that repeats an hour."""
+    """Returns the entry of _TYPES for a time. It appends `fold`, which ISO 8601 cannot express:
+    whether an ambiguous local time is the second occurrence."""
     mark = " fold"
     return (tag, kind, lambda value: kind.isoformat(value) + mark * value.fold,
             lambda text: kind.fromisoformat(text.removesuffix(mark)).replace(
                 fold=int(text.endswith(mark))))
 
 
-# Tag, type, and the ways to JSON and back. A subclass comes before its base.
+# The tag, type, encoder and decoder of each type. A subclass must come before its base.
 _TYPES: Tuple[Tuple[str, Any, Callable[[Any], Any], Callable[[Any], Any]], ...] = (
     ("$tuple", tuple, list, tuple),
     ("$set", set, list, set),
@@ -88,7 +90,7 @@ _READERS = {tag: read for tag, _, _, read in _TYPES}
 # ---- JSON ---------------------------------------------------------------------------------------
 
 def to_json(value: Any, inputs: Inputs = None) -> Any:
-    """The value in the types of JSON. As in the module json, a subclass becomes its base."""
+    """Converts the value to JSON types. As in the json module, a subclass becomes its base."""
     if value is None or isinstance(value, (str, int, float)):
         return value
     if isinstance(value, list):
@@ -135,7 +137,8 @@ def cloudpickle() -> Any:
                           "pip install cloudpickle") from error
 
 
-# In a client, the definitions that it has sent, in both directions. In a worker, their copies.
+# A client maps the definitions that it has sent to tokens and back. A worker maps its copies to
+# tokens.
 _TOKENS: weakref.WeakKeyDictionary[Any, str] = weakref.WeakKeyDictionary()
 _ORIGINALS: weakref.WeakValueDictionary[str, Any] = weakref.WeakValueDictionary()
 _COPIES: weakref.WeakKeyDictionary[Any, str] = weakref.WeakKeyDictionary()
@@ -143,7 +146,8 @@ _COPIES: weakref.WeakKeyDictionary[Any, str] = weakref.WeakKeyDictionary()
 
 def pickle_call(call: Tuple[Any, Sequence[Any], Mapping[str, Any]], inputs: List[Any],
                 definitions: Definitions) -> bytes:
-    """Fills `inputs` and `definitions`. The caller keeps the latter while it needs the result."""
+    """Pickles a call, and fills `inputs` and `definitions`. The caller must keep `definitions`
+    alive until it has decoded the result."""
     try:
         # The definitions come last, when the pickler has met them all.
         return _pickle((call, definitions), inputs, definitions, call[0])
@@ -199,7 +203,7 @@ def _pickler_class() -> Any:
 
         def persistent_id(self, value: Any) -> Any:
             if isinstance(value, concurrent.futures.Future):
-                # Its value will have tokens, so their definitions must travel with this call.
+                # The future's value may contain tokens, so their definitions are sent, too.
                 return _add_input(value, self._inputs), dict(getattr(value, "_definitions", {}))
             if self._definitions is None and issubclass(type(value),
                                                         (type, types.FunctionType, _CACHED)):
@@ -211,10 +215,11 @@ def _pickler_class() -> Any:
                                            or "<" in getattr(value, "__qualname__", "<")):
                 reduced = _cached, (value.__wrapped__, value.cache_parameters())
             elif (reduced := super().reducer_override(value)) is NotImplemented or len(reduced) < 3:
-                return reduced  # by its name
+                return reduced  # pickled by name
             elif isinstance(value, type):
                 reduced = _anew(value, *reduced)
-            # In a chain of calls, the lambda of each would otherwise travel with all later ones.
+            # The called lambda gets no token. Otherwise each call of a chain would carry the
+            # lambdas of all earlier calls.
             is_passing = (value is self._called and isinstance(value, types.FunctionType)
                           and "<" in value.__qualname__)
             if self._definitions is not None and not is_passing:
@@ -226,10 +231,10 @@ def _pickler_class() -> Any:
 
 
 def _anew(kind: type, make: Callable[..., type], args: Sequence[Any], *rest: Any) -> Any:
-    """Takes cloudpickle's identifier out of its recipe for a class. With it, a process that already
-    has the class would keep that one, and overwrite its attributes."""
+    """Removes cloudpickle's tracking id from its recipe for a class. With the id, a process that
+    already has the class would reuse it and overwrite its attributes."""
     first, second, third, members, *more, _, extra = args
-    if vars(kind).get("__slots__") and not more:  # or its instances would not fit the original
+    if vars(kind).get("__slots__") and not more:  # keeps the original's instance layout
         members = {**members, "__slots__": vars(kind)["__slots__"]}
     return make, (first, second, third, members, *more, None, extra), *rest
 
@@ -258,7 +263,7 @@ class _Unpickler(pickle.Unpickler):
         return self._definitions[pid]
 
     def find_class(self, module: str, name: str, /) -> Any:
-        if module == "__main__":  # which is another program here
+        if module == "__main__":  # __main__ is a different program in this process
             raise pickle.UnpicklingError(f"{name} of the main program travels only by its name: "
                                          "move it to a module that client and workers have")
         return super().find_class(module, name)
@@ -285,7 +290,7 @@ def decode_value(data: bytes, may_unpickle: bool,
 
 
 def summary(args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
-    """The arguments for people, in one short line."""
+    """Formats the arguments for display, in one short line."""
     words = [_BRIEF.repr(value) for value in args[:20]]
     words += [f"{name}={_BRIEF.repr(value)}" for name, value in list(kwargs.items())[:20]]
     line = ", ".join(words).replace("\n", " ").encode(errors="backslashreplace")
@@ -336,9 +341,10 @@ def encode_error(error: BaseException, pickled: bool) -> bytes:
 
 
 def _record_of(error: BaseException, pickled: bool, traceback_most: int) -> Dict[str, Any]:
-    """Many exceptions do not survive their own __reduce__(), because their constructors take other
-    arguments than they pass on, or because they hold what cannot travel. So each also travels in
-    parts: its class, and those of its arguments and attributes that can."""
+    """Encodes an exception in several forms. Many exceptions do not survive their own __reduce__(),
+    because their constructors take other arguments than they pass on, or because they hold
+    unserializable values. So one form has only the class and the serializable arguments and
+    attributes."""
     def travels(value: Any) -> bool:
         with contextlib.suppress(Exception):
             return len(encode_value(value, pickled)) <= _PART_MOST
@@ -365,11 +371,11 @@ def _record_of(error: BaseException, pickled: bool, traceback_most: int) -> Dict
 
 def decode_error(data: bytes, may_unpickle: bool, where: str,
                  otherwise: BaseException) -> BaseException:
-    """The exception of a task, with its text, or `otherwise` if its class is not known here."""
+    """Rebuilds the exception of a task, or returns `otherwise` if its class is not known here."""
     try:
         return _error_of(json.loads(data), may_unpickle, where, otherwise)
     except (ValueError, TypeError, KeyError):
-        return otherwise  # a worker in another language has a format of its own
+        return otherwise  # a worker in another language uses its own format
 
 
 def _error_of(record: Mapping[str, Any], may_unpickle: bool, where: str,
@@ -394,7 +400,8 @@ def _error_of(record: Mapping[str, Any], may_unpickle: bool, where: str,
     for build in builds:
         with contextlib.suppress(Exception):
             built = build()
-            getattr(built, "__notes__", None)  # a traceback asks so, which needs all parts of some
+            # printing reads this; it fails on some partial objects
+            getattr(built, "__notes__", None)
             if text_of(built) == text:
                 error = built
                 break
@@ -413,8 +420,8 @@ def _whole(form: Any) -> BaseException:
 
 def _assembled(kind: Any, args: Tuple[Any, ...], state: Dict[str, Any], *,
                text: Optional[str] = None) -> BaseException:
-    """Calls no constructor. `text`: the methods of the class need a part that is missing, so the
-    exception is of a subclass that does not."""
+    """Builds an exception without calling its constructor. If `text` is given, the result is of a
+    subclass that returns it from str(), for classes whose methods need a missing attribute."""
     if not isinstance(kind, type):
         kind = _find_class(*kind)
     if text is not None:
@@ -428,7 +435,8 @@ def _assembled(kind: Any, args: Tuple[Any, ...], state: Dict[str, Any], *,
 
 
 def _find_class(module: str, name: str) -> Any:
-    """A name in JSON imports nothing, and stands for nothing but an ordinary exception."""
+    """Finds an exception class by name. For safety, it imports nothing and accepts only subclasses
+    of Exception."""
     found: Any = sys.modules[module]
     for part in name.split("."):
         found = vars(found)[part]

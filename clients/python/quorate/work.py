@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs of tasks: what is submitted, what comes back, and the calls. Both twins use this."""
+"""The types and requests for runs of tasks. The blocking and asyncio clients share them."""
 from __future__ import annotations
 
 import asyncio
@@ -26,11 +26,11 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 R = TypeVar("R")
 
-# Of one request: more tasks than that go in several.
+# The maximum number of tasks per request.
 BATCH = 1000
 
 Errors = Union[Type[BaseException], Tuple[Type[BaseException], ...]]
-# Other tasks: their places in a named run, or else their futures.
+# Dependencies: positions in a named run, or futures.
 Others = Sequence[Union[int, "Future[Any]"]]
 AFTER: Tuple[Literal["after", "after_success"], ...] = ("after", "after_success")
 
@@ -39,28 +39,28 @@ class Needs(TypedDict, total=False):
     """What a task needs, and how it is treated. Times are in seconds."""
     cpu: int                       # processors (1)
     memory: int                    # bytes (0)
-    slots: Mapping[str, int]       # other things, as workers name them: {"gpu": 1}
+    slots: Mapping[str, int]       # other resources, by the workers' names for them: {"gpu": 1}
     locks: Sequence[str]           # no two tasks with the same lock run at a time
     labels: Sequence[str]          # only a worker that has all of these runs it
     alone: bool                    # its worker runs nothing else meanwhile
     after: Others                  # tasks that must have ended
     after_success: Others          # tasks that must have succeeded
-    expected: float                # how long it takes: the longest starts first
-    time_limit: float              # it is ended after so long
-    retries: int                   # repeat it so many times if it fails
+    expected: float                # expected duration; the longest task starts first
+    time_limit: float              # the task is killed after this time
+    retries: int                   # number of retries after a failure
 
 
 class Plan(TypedDict, total=False):
-    """How a run is treated. Times are in seconds."""
+    """The settings of a run. Times are in seconds."""
     priority: int                  # 0 to 9; runs with a larger one go first (5)
     weight: int                    # share of the workers among runs of one priority (10)
-    failures_max: int              # cancel the rest after so many failed tasks
+    failures_max: int              # cancel the run after this many failed tasks
     time_limit: float              # cancel the run after this time
-    retries: int                   # repeat a failed task so many times (0)
-    backoff: float                 # pause before a repetition, doubled each time
-    keep: float                    # forget the run so long after its end (a day)
-    suite: str                     # remember durations under this name
-    seal_after: float              # end the run when it has had no task to run for so long
+    retries: int                   # number of retries for a failed task (0)
+    backoff: float                 # pause before a retry, doubled each time
+    keep: float                    # remove the run this long after its end (a day)
+    suite: str                     # record durations under this name
+    seal_after: float              # end the run after it has been idle for this long
 
 
 _TIMES = ("expected", "time_limit", "backoff", "keep", "seal_after")
@@ -73,10 +73,10 @@ class Work:
     name: str
     payload: Mapping[str, Any]
     needs: Needs = field(default_factory=Needs)
-    arguments: str = ""            # for people
+    arguments: str = ""            # for display
 
     def row(self) -> Dict[str, Any]:
-        """The task as the API has it."""
+        """Returns the task in the format of the API."""
         payload = json.dumps(self.payload, separators=(",", ":"))
         if len(payload) > BYTES_MOST:
             raise TooLarge(f"the call of {self.name} has {len(payload)} bytes, and must have at "
@@ -86,13 +86,14 @@ class Work:
 
 
 def command(*words: str, name: Optional[str] = None, **needs: Any) -> Work:
-    """A program and its arguments, which a `quorate worker` runs. Needs as for @task."""
+    """Returns a task that runs a program with arguments on a `quorate worker`. `needs` is as for
+    @task."""
     only(needs, Needs.__optional_keys__)
     return Work(name or " ".join(words), {"command": list(words)}, Needs(**needs))  # type: ignore
 
 
 class Task(Generic[R]):
-    """A function that workers can run. To call it runs it here, as before."""
+    """A function that workers can run. Calling it directly runs it locally."""
 
     def __init__(self, function: Callable[..., R], name: str, needs: Needs,
                  retry_on: Errors = BaseException) -> None:
@@ -114,7 +115,7 @@ class Task(Generic[R]):
     def submit(self, /, *args: Any, **kwargs: Any) -> Future[R]: ...
 
     def submit(self, /, *args: Any, **kwargs: Any) -> Future[Any]:
-        """Calls the function on a worker of the cluster that connect() has named."""
+        """Calls the function on a worker of the cluster that was set by connect()."""
         from .executor import connected  # pylint: disable=import-outside-toplevel  # a cycle
         return connected().submit(self, *args, **kwargs)
 
@@ -138,7 +139,7 @@ class Task(Generic[R]):
 
 
 def complete(value: Any) -> Any:
-    """The value of a function, which is awaited if the function is `async def`."""
+    """Returns the result of a function, and awaits it first if the function is `async def`."""
     async def wait(awaitable: Awaitable[Any]) -> Any:
         return await awaitable
 
@@ -160,8 +161,8 @@ def task(function: None = None, *, name: Optional[str] = None, retry_on: Errors 
 
 def task(function: Optional[Callable[..., Any]] = None, *, name: Optional[str] = None,
          retry_on: Errors = BaseException, **needs: Any) -> Any:
-    """Makes a function a Task: @task, or @task(retries=2, cpu=4). Client and worker know it by its
-    name. `retry_on`: other exceptions than these are not worth a retry."""
+    """Turns a function into a Task: @task, or @task(retries=2, cpu=4). Client and worker identify
+    it by its name. Only the exceptions in `retry_on` cause a retry."""
     only(needs, Needs.__optional_keys__)
     for kind in retry_on if isinstance(retry_on, tuple) else (retry_on,):
         if not (isinstance(kind, type) and issubclass(kind, BaseException)):
@@ -187,8 +188,8 @@ class TaskResult:
     tries: int
     flaky: bool
     sequence: int
-    why: str                       # it waits
-    encoded: bytes = field(repr=False)  # what it returned or raised
+    why: str                       # why it is waiting
+    encoded: bytes = field(repr=False)  # its encoded return value or exception
 
     @property
     def passed(self) -> bool:
@@ -196,11 +197,12 @@ class TaskResult:
 
     @property
     def value(self) -> Any:
-        """What the function returned. Raises what it raised, or TaskFailed."""
+        """The return value of the function. Raises its exception, or TaskFailed."""
         return self.decode(may_unpickle=False)
 
     def decode(self, *, may_unpickle: bool) -> Any:
-        """The value, also of a pickled call if its worker is trusted to run code here."""
+        """Like `value`. Set `may_unpickle` only if you trust the worker to run code in this
+        process."""
         title = f"task {self.place} ({self.name})"
         if self.verdict == "passed" and self.encoded:
             return decode_value(self.encoded, may_unpickle)
@@ -238,7 +240,7 @@ class RunEnd:
 
 
 def shown(options: Mapping[str, Any]) -> Dict[str, Any]:
-    """Options as the API has them."""
+    """Converts options to the format of the API."""
     row: Dict[str, Any] = {name: duration(value) if name in _TIMES else value
                            for name, value in options.items()}
     if "slots" in row:
@@ -253,7 +255,7 @@ class Runs:
         self._pool, self._keys = to_bytes(pool), keys
 
     def submit(self, run: Text, works: Sequence[Work], last: bool, plan: Plan) -> Call[int]:
-        """The place of the first of them."""
+        """The result is the position of the first task."""
         return self.add(run, [work.row() for work in works], {"last": last, **shown(plan)})
 
     def add(self, run: Text, rows: Sequence[Mapping[str, Any]],
@@ -283,7 +285,7 @@ class Runs:
 
     def results(self, run: Text, which: str, after: int,
                 limit: int = BATCH) -> Call[Tuple[List[TaskResult], Optional[int]]]:
-        """A page, and behind which place the next one begins."""
+        """The result is a page, and the position after which the next page begins, if any."""
         query = {"which": which, "after": after, "limit": limit, "details": "true"}
         return self.get(_path(run, "tasks"), query, _page)
 
@@ -307,7 +309,7 @@ class Runs:
     def workers(self) -> Call[List[Dict[str, Any]]]:
         return self.get("/v1/workers", {}, lambda answer: list(answer.json()["workers"]))
 
-    # ---- what workers say -----------------------------------------------------------------------
+    # ---- the requests of workers -----------------------------------------------------------------
 
     def worker(self, name: str, verb: str, body: Mapping[str, Any]) -> Call[Dict[str, Any]]:
         return self.post(f"/v1/workers/{quote(name, safe='')}/{verb}", body, json_of)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""TaskWorker: runs the tasks that are functions of this program, or that come pickled."""
+"""TaskWorker: runs tasks that are functions of this program, or pickled calls."""
 from __future__ import annotations
 
 import base64
@@ -37,20 +37,20 @@ _WAIT = 20.0
 _BEAT = 1.0
 _PAUSE = 0.1
 _MESSAGE_MOST = 4 << 10
-# A later call may succeed after these.
+# Transient errors, which are retried.
 _PASSING = (Unavailable, UnknownOutcome, ResourceExhausted)
 _LOG = logging.getLogger("quorate")
 
 
 class WorkerOptions(Options, total=False):
     """How a worker connects, and what it offers."""
-    name: str                      # another one for each process (host and process id)
-    pool: Text                     # whose tasks it runs ("default")
+    name: str                      # must be unique per process (host and process id)
+    pool: Text                     # the pool whose tasks it runs ("default")
     cpu: int                       # how many tasks it runs at a time (processors of the machine)
     memory: int                    # bytes that its tasks may ask for together (no limit)
-    slots: Mapping[str, int]       # other things that tasks may ask for: {"gpu": 2}
-    labels: Sequence[str]          # what tasks may ask for, beside the functions
-    lease: float                   # seconds of silence after which it is lost (10)
+    slots: Mapping[str, int]       # other resources that tasks may request: {"gpu": 2}
+    labels: Sequence[str]          # labels that tasks may require, besides the functions
+    lease: float                   # it expires after this many seconds without a heartbeat (10)
     pickle: bool                   # also run any code that an Executor sends (no)
     initializer: Callable[[], object]  # called in each child process before its first task
 
@@ -76,7 +76,8 @@ _current: Optional[Attempt] = None
 
 
 def current_task() -> Optional[Attempt]:
-    """Inside a task: which one it is. Run and place are the same in all its attempts."""
+    """Returns the attempt that this process is running, or None outside a task. `run` and `place`
+    are the same for all attempts of a task."""
     return _current
 
 
@@ -87,10 +88,10 @@ class TaskWorker:
         signal.signal(signal.SIGTERM, lambda *_: worker.stop())
         worker.run()
 
-    The children are forks of this process as it is when run() begins, without its connections. If
-    this process dies, they end too, and its tasks run elsewhere after `lease` seconds: a function
-    may run twice, but its result counts once. After stop(), results that the cluster does not take
-    for `lease` seconds are given up.
+    The children are forks of this process at the start of run(), without its connections. If this
+    process dies, they are killed, and its tasks run elsewhere after `lease` seconds. So a function
+    may run twice, but only one result counts. After stop(), a result that cannot be reported within
+    `lease` seconds is dropped.
     """
 
     def __init__(self, tasks: Iterable[Task[Any]], nodes: Nodes = "127.0.0.1:8001",
@@ -118,13 +119,13 @@ class TaskWorker:
         self._leases: queue.SimpleQueue[Optional[Tuple[Dict[str, Any], str]]] = queue.SimpleQueue()
         self._lock = threading.Lock()
         self._held: Set[str] = set()           # attempts whose results are not acknowledged
-        self._unwanted: Set[str] = set()       # as the last heartbeat was told
-        self._instance = 0                     # that has told the cluster what it holds
+        self._unwanted: Set[str] = set()       # attempts that the last heartbeat said to stop
+        self._instance = 0                     # set once a take has reported what it holds
         self._takes = 0
 
     def stop(self) -> None:
-        """Takes no more tasks; run() returns when those under way have ended. May be called by a
-        signal handler."""
+        """Stops taking tasks; run() returns when the running ones have ended. A signal handler may
+        call this."""
         self._stopping.set()
         self._transport.interrupt()
 
@@ -132,7 +133,7 @@ class TaskWorker:
         with contextlib.ExitStack() as stack:
             stack.callback(self._transport.close)
             slots = []
-            for _ in range(self._cpu):  # before the first thread, whose locks a fork would inherit
+            for _ in range(self._cpu):  # before any thread starts, since a fork inherits locks
                 slots.append(Slot(self._functions.perform))
                 stack.callback(slots[-1].close)
             instance = self._register()
@@ -160,7 +161,7 @@ class TaskWorker:
         return self._transport.ask(self._calls.register(self.name, self._offer))
 
     def _leave(self) -> None:
-        with contextlib.suppress(Error):  # it is lost by itself after its lease
+        with contextlib.suppress(Error):  # otherwise its lease expires
             self._transport.ask(self._calls.leave(self.name), self._lease)
 
     def _take_all(self, instance: int) -> None:
@@ -169,7 +170,7 @@ class TaskWorker:
                 instance = instance or self._register()
                 last = self._take(instance, push=True)
                 self._instance = instance
-                # A take now and then also returns what the cluster wrongly thinks to be here.
+                # A periodic take also requeues attempts that were leased but never arrived here.
                 until = time.monotonic() + _WAIT
                 while time.monotonic() < until and not self._stopping.is_set():
                     last = self._receive(last)
@@ -179,7 +180,8 @@ class TaskWorker:
                 self._stopping.wait(_PAUSE)
 
     def _take(self, instance: int, push: bool) -> int:
-        """Says what the worker holds, and whether it wants more. Returns its last lease."""
+        """Reports the held attempts, and turns push mode on or off. Returns the number of the last
+        lease."""
         self._takes += 1
         with self._lock:
             held = list(self._held)
@@ -199,18 +201,19 @@ class TaskWorker:
         return max(after, int(taken["last"]))
 
     def _wait_for(self, call: Call[Dict[str, Any]], wait: float) -> Dict[str, Any]:
-        """One try, which stop() interrupts. The next take makes up for a response that is lost."""
+        """Makes one attempt, which stop() interrupts. The next take recovers from a lost
+        response."""
         del call.headers["Idempotency-Key"]
         call.once, call.stop = True, self._stopping
         return self._transport.ask(call, wait + self._settings.timeout)
 
     def _take_no_more(self) -> None:
-        """Other workers get the tasks that have not begun here, also those of a response that
-        stop() has cut off. They need not wait until the last task of this worker has ended."""
+        """Returns the tasks that have not started, including those in a response that stop()
+        interrupted. Other workers can then run them without waiting for this worker to exit."""
         with self._lock, contextlib.suppress(queue.Empty):
             while (waiting := self._leases.get_nowait()) is not None:
                 self._held.discard(waiting[0]["attempt"])
-        with contextlib.suppress(Error):  # they come back when this worker leaves, or is lost
+        with contextlib.suppress(Error):  # otherwise they are requeued when this worker leaves
             self._take(self._instance, push=False)
 
     # ---- a thread for each slot -----------------------------------------------------------------
@@ -220,7 +223,7 @@ class TaskWorker:
             attempt, begun = next_one[0]["attempt"], time.monotonic()
             try:
                 outcome = self._do(slot, *next_one)
-            except (OSError, *_PASSING) as error:  # no process, or no cluster: not the task's fault
+            except (OSError, *_PASSING) as error:  # a failure of the worker, not of the task
                 outcome = Outcome("lost", _message_of(error))
             except Exception as error:  # pylint: disable=broad-except
                 outcome = Outcome("failed", _message_of(error))
@@ -243,7 +246,8 @@ class TaskWorker:
                         lease.get("time_limit_ms", 0) / 1000)
 
     def _inputs_of(self, work: Mapping[str, Any]) -> List[bytes]:
-        """Each input is the place of a task in the run that the call names, or a value itself."""
+        """Fetches the inputs of a call. Each is either a value, or the position of a task in the
+        call's run."""
         inputs = work.get("inputs", ())
         missing, found = {each for each in inputs if isinstance(each, int)}, {}
         while missing:
@@ -273,11 +277,12 @@ class TaskWorker:
                 if self._stopping.wait(_BEAT):
                     return
 
-    # ---- a thread that says that the worker is alive --------------------------------------------
+    # ---- the heartbeat thread --------------------------------------------------------------------
 
     def _beat(self, slots: Sequence[Slot]) -> None:
         while not self._ended.wait(min(_BEAT, self._lease / 4)):
-            # The instance is read first: one that has not taken yet would be told to stop all.
+            # The instance is read first. Before its first take, it would be told to stop all its
+            # attempts.
             instance = self._instance
             with self._lock:
                 held = list(self._held)
@@ -288,7 +293,8 @@ class TaskWorker:
                     self._stop_all(self._transport.ask(beat, self._lease)["stop"], slots)
 
     def _stop_all(self, attempts: Sequence[str], slots: Sequence[Slot]) -> None:
-        """An attempt keeps its room until it is reported, also one that has never arrived."""
+        """Stops the attempts. Those that never arrived are reported, too, because they keep their
+        resources until then."""
         self._unwanted = set(attempts)
         with self._lock:
             here = self._unwanted & self._held
@@ -301,7 +307,7 @@ class TaskWorker:
 
 
 class _Functions:
-    """All that a worker is willing to run. perform() is called in its child processes."""
+    """The functions that a worker may run. perform() is called in its child processes."""
 
     def __init__(self, tasks: Iterable[Task[Any]], may_unpickle: bool,
                  initializer: Optional[Callable[[], object]]) -> None:
@@ -316,7 +322,7 @@ class _Functions:
         elif not self._tasks:
             raise ValueError("a worker must have a task, or accept pickled calls")
         self._may_unpickle, self._initializer = may_unpickle, initializer
-        self.cluster: Dict[str, Any] = {}      # where the tasks of its tasks go
+        self.cluster: Dict[str, Any] = {}      # the cluster for tasks that its tasks submit
         self._is_ready = False
 
     def labels(self) -> List[str]:
@@ -365,6 +371,7 @@ class _Functions:
 
 
 def _message_of(error: BaseException) -> str:
-    """A message may name a file whose name is no UTF-8. The cluster would refuse it."""
+    """Formats an error as valid UTF-8. It may contain a file name that is not, which the cluster
+    would reject."""
     text = f"{type(error).__name__}: {values.text_of(error)}".encode(errors="backslashreplace")
     return text[:_MESSAGE_MOST].decode(errors="ignore")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Caches for asyncio. What the verbs mean is said at their twins in ../caches.py."""
+"""Caches for asyncio. The methods are documented in ../caches.py."""
 from __future__ import annotations
 
 import asyncio
@@ -58,12 +58,12 @@ class Cache(Connected):
 
     async def get_or_load(self, key: Text, loader: Callable[[], Awaitable[Text]], *,
                           ttl: Optional[float] = None, lease: float = 10.0) -> bytes:
-        expiry(ttl)  # refuses a wrong one before other clients wait for this load
+        expiry(ttl)  # validates the TTL before other clients start to wait for this load
         end = time.monotonic() + self._settings.timeout + seconds(lease)
         while time.monotonic() < end:
             try:
                 found = await self._transport.ask(self._region.load(key, lease, lease), lease + 5)
-            except (Unavailable, UnknownOutcome):  # the right to load is that of the next try
+            except (Unavailable, UnknownOutcome):  # the next attempt asks for the right again
                 await asyncio.sleep(0.05)
                 continue
             if found.value is not None:
@@ -74,7 +74,7 @@ class Cache(Connected):
                     await self._transport.ask(self._region.store(key, value, found.number, ttl))
                     return to_bytes(value)
                 except PreconditionFailed:
-                    pass  # somebody has written or deleted the key since: what was loaded is old
+                    pass  # the key was written or deleted meanwhile, so the value is stale
         raise TimedOut(f"{key!r} could not be loaded in time")
 
     async def stats(self) -> Dict[str, Any]:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The Client for asyncio. What the verbs mean is said at their twins in ../client.py."""
+"""The Client for asyncio. The methods are documented in ../client.py."""
 from __future__ import annotations
 
 import asyncio
@@ -23,8 +23,8 @@ D = TypeVar("D")
 
 
 class Client(Connected):
-    """quorate.Client with coroutines for methods: the same verbs, options and errors. The tasks of
-    an event loop may share it."""
+    """The asyncio version of quorate.Client, with the same methods, options and errors. The tasks
+    of one event loop may share it."""
 
     def __init__(self, nodes: Nodes = "127.0.0.1:8001", **options: Unpack[Options]) -> None:
         super().__init__(nodes, options)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Locks for asyncio: a quorate.LockSession whose calls run in a thread of their own.
 
-A thread renews the lease, too, so an event loop that is busy for a moment does not lose it."""
+The lease is renewed by a thread as well, so a briefly blocked event loop does not lose it."""
 from __future__ import annotations
 
 import asyncio
@@ -57,7 +57,7 @@ class Held(Fencing):
 
 
 class Acquiring:
-    """A lock on its way: `async with session.acquire("x") as held`, or `held = await ...`."""
+    """A pending acquire. Use `async with session.acquire("x") as held`, or await it."""
 
     def __init__(self, session: LockSession, acquire: Callable[[], ThreadedHeld]) -> None:
         self._session, self._acquire = session, acquire
@@ -80,14 +80,14 @@ class Acquiring:
 
 
 class LockSession:
-    """quorate.LockSession with coroutines for methods. A session is for one task, as its twin is
-    for one thread. Open it with `async with LockSession(nodes) as session`."""
+    """The asyncio version of quorate.LockSession. Each task needs its own session. Open it with
+    `async with LockSession(nodes) as session`."""
 
     def __init__(self, nodes: Nodes = "127.0.0.1:8001", *, lease: float = 10.0,
                  **options: Unpack[threaded.SessionOptions]) -> None:
         self._open = lambda: threaded.LockSession(nodes, lease=lease, **options)
         self._session: Optional[threaded.LockSession] = None
-        # One waits for a lock, and the others are there for what is called meanwhile.
+        # One thread may block on a lock; the others serve the calls that are made meanwhile.
         self._threads = ThreadPoolExecutor(4, "quorate-locks")
         self._callers = threading.local()
 
@@ -113,8 +113,8 @@ class LockSession:
 
     async def run(self, work: Callable[[], T], *,
                   undo: Optional[Callable[[T], object]] = None) -> T:
-        """Runs `work` in a thread. If the task is cancelled meanwhile, the wait for a lock ends,
-        and `undo` gets the result if there is one nevertheless."""
+        """Runs `work` in a thread. If the task is cancelled, any wait for a lock is interrupted. If
+        `work` succeeds anyway, `undo` is called with its result."""
         caller = threaded.Caller(asyncio.current_task(), stop := threading.Event())
 
         def begin() -> T:
@@ -196,7 +196,7 @@ class LockSession:
 
 
 class ReadWriteLock:
-    """Readers together, or one writer; see quorate.ReadWriteLock."""
+    """Allows several readers or one writer; see quorate.ReadWriteLock."""
 
     def __init__(self, session: LockSession, name: Text) -> None:
         self._session, self._name = session, name
@@ -209,7 +209,7 @@ class ReadWriteLock:
 
 
 class Semaphore:
-    """At most `limit` permits are out, over all processes; see quorate.Semaphore."""
+    """Allows at most `limit` permits across all processes; see quorate.Semaphore."""
 
     def __init__(self, session: LockSession, name: Text, limit: int) -> None:
         self._session, self._name, self._limit = session, name, limit
@@ -220,7 +220,7 @@ class Semaphore:
 
 
 class Election(Fencing):
-    """One of many candidates leads; see quorate.Election."""
+    """Elects one leader among several candidates; see quorate.Election."""
 
     def __init__(self, session: LockSession, name: Text) -> None:
         self._session = session

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Queues for asyncio. What the verbs mean is said at their twins in ../queues.py."""
+"""Queues for asyncio. The methods are documented in ../queues.py."""
 from __future__ import annotations
 
 import asyncio
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class Message(Delivery["Queue"]):
-    """A message that this consumer holds until its lease is over: ack() it, or it comes again."""
+    """A received message. It is delivered again unless you ack() it before its lease expires."""
 
     async def ack(self, *, fence: Optional[Fence] = None) -> None:
         await self.queue.ack(self.receipt, fence=fence)
@@ -56,7 +56,7 @@ class Queue(Connected):
             try:
                 return [Message(self, **fields)
                         for fields in await self._transport.ask(call, left + patience)]
-            except (Unavailable, UnknownOutcome):  # what was lost comes again after its lease
+            except (Unavailable, UnknownOutcome):  # lost messages return after their lease
                 if time.monotonic() > end + patience:
                     raise
             await asyncio.sleep(0.05)

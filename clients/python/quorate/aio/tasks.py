@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tasks for asyncio. What the verbs mean is said at their twins in ../tasks.py."""
+"""Tasks for asyncio. The methods are documented in ../tasks.py."""
 from __future__ import annotations
 
 import asyncio
@@ -24,7 +24,7 @@ _WAIT = 20.0
 
 
 class Run:
-    """A run by its name: Tasks.run() makes it. It exists from its first task on."""
+    """A named run, as returned by Tasks.run(). The cluster creates it with its first task."""
 
     def __init__(self, tasks: Tasks, name: Text, plan: Plan) -> None:
         self._tasks, self.name, self._plan = tasks, name, plan

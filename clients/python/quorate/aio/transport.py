@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The way to a cluster for asyncio: a pool of connections. Its twin is ../transport.py."""
+"""The connection pool for asyncio. The blocking version is ../transport.py."""
 from __future__ import annotations
 
 import asyncio
@@ -16,7 +16,7 @@ from ..nodes import Node, Route
 T = TypeVar("T")
 
 _IDLE_MOST = 64
-# A stream whose reader does not keep up is not read any further beyond this.
+# Backpressure: reading pauses when this many bytes are buffered.
 _BUFFER_BYTES_MAX = 1 << 20
 
 
@@ -32,7 +32,7 @@ class Link(asyncio.Protocol):
         self._error: Optional[Exception] = None
         self._waiter: Optional[asyncio.Future[None]] = None
 
-    # What the event loop calls.
+    # ---- called by the event loop ----------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -51,7 +51,7 @@ class Link(asyncio.Protocol):
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
 
-    # What a task calls.
+    # ---- called by the task ----------------------------------------------------------------------
 
     @property
     def is_clean(self) -> bool:
@@ -64,7 +64,7 @@ class Link(asyncio.Protocol):
         self._transport.write(data)
 
     async def is_readable(self, seconds: float) -> bool:
-        """Whether there is something to read, or the end, within this time."""
+        """Waits up to `seconds`, and returns True if there is data or the connection is closed."""
         if self._came or not self.is_open:
             return True
         self._waiter = self._loop.create_future()
@@ -77,7 +77,7 @@ class Link(asyncio.Protocol):
         return bool(self._came) or not self.is_open
 
     async def receive(self, seconds: float) -> bytes:
-        """What came; nothing if the other side has closed the connection."""
+        """Returns the received bytes, or b"" if the peer has closed the connection."""
         if not await self.is_readable(max(seconds, 0.001)):
             raise asyncio.TimeoutError("the node did not respond in time")
         if not self._came and self._error is not None:
@@ -95,7 +95,7 @@ class Link(asyncio.Protocol):
 
 
 class Transport:
-    """Any number of tasks may call. Each call has a connection of its own while it lasts."""
+    """Any number of tasks may share it. Each call has exclusive use of one connection."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings, self._route = settings, Route(settings.nodes)
@@ -104,13 +104,13 @@ class Transport:
         self._closed = False
 
     def close(self) -> None:
-        """Calls that are under way end, and later ones still work, without keeping connections."""
+        """Closes the idle connections. Calls still work, but connections are no longer reused."""
         self._closed = True
         while self._idle:
             self._idle.pop().close()
 
     async def ask(self, call: Call[T], timeout: Optional[float] = None) -> T:
-        """The result; raises what the server says, or Unavailable, or UnknownOutcome."""
+        """Returns the result. Raises the server's error, Unavailable or UnknownOutcome."""
         effort = Effort(call, self._settings, self._route, timeout)
         while True:
             node = self._route.node
@@ -125,8 +125,8 @@ class Transport:
             await asyncio.sleep(pause)
 
     async def lines(self, call: Call[Any]) -> AsyncIterator[Any]:
-        """The events of a stream, on a connection of its own. Lost when that breaks; the next
-        stream goes to another node."""
+        """Yields the events of a stream from a dedicated connection. Raises Lost if that breaks;
+        the next stream then uses another node."""
         node, lines, silence = self._route.node, Lines(), self._settings.try_timeout
         link: Optional[Link] = None
         is_over = True
@@ -137,7 +137,7 @@ class Transport:
                 for event in lines.feed(await link.receive(silence)):
                     yield event
                 silence = WATCH_SILENCE
-        except (GeneratorExit, asyncio.CancelledError):  # the caller has seen enough
+        except (GeneratorExit, asyncio.CancelledError):  # the caller has stopped reading
             is_over = False
             raise
         except (OSError, asyncio.TimeoutError) as error:
@@ -157,8 +157,8 @@ class Transport:
                 if call.once or lost.silent:
                     raise
                 sent = lost.sent
-        # The server may have closed the connection that was kept. Every call may be repeated, since
-        # it reads or has a key.
+        # The server may have closed the idle connection, so try a new one. This is safe, because
+        # the call is a read or has an idempotency key.
         try:
             return await self._exchange(await self._connect(node, timeout), call, timeout)
         except Lost as lost:
@@ -190,9 +190,9 @@ class Transport:
             raise Lost(False, str(error) or "no connection in time") from error
 
     async def _exchange(self, link: Link, call: Call[Any], timeout: float) -> Answer:
-        """Sends the request and reads the response. The connection is kept only if it is clean:
-        whatever interrupts this, a cancelled task included, would leave a response for the next
-        caller."""
+        """Sends the request and reads the response. The connection is reused only after a complete
+        response. After any interruption, such as a cancelled task, the next caller would otherwise
+        read this call's response."""
         is_clean, deadline = False, time.monotonic() + timeout
         try:
             link.send(self._settings.request(call, link.node))
@@ -216,8 +216,8 @@ class Transport:
                 link.close()
 
     async def _wait_in_hope(self, link: Link, deadline: float) -> None:
-        """Returns when there is a response to read. A node that is stopped, or a machine that lost
-        its power, leaves its connections open: so it is asked for a sign of life meanwhile."""
+        """Waits until there is a response to read. A suspended node or a machine without power
+        leaves its connections open, so the node's health is probed meanwhile."""
         silences = 0
         while (left := deadline - time.monotonic()) > 0:
             if await link.is_readable(min(left, BETWEEN_LOOKS)):
