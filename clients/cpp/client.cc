@@ -90,7 +90,7 @@ Pending<int64_t> Client::increment(std::string_view key, int64_t by, const Fence
 
 Pending<Reply> Client::read(const std::vector<std::string>& words, size_t key_at) {
   if (key_at >= words.size()) {
-    return refused<Reply>("the command has no word where its key should be");
+    return refused<Reply>("'key_at' is beyond the last word of the command");
   }
   return read_of(*core_, Words(words.begin(), words.end()), words[key_at], {}, as_reply);
 }
@@ -98,14 +98,14 @@ Pending<Reply> Client::read(const std::vector<std::string>& words, size_t key_at
 Pending<Reply> Client::write(const std::vector<std::string>& words, size_t key_at,
                              const Fence* fence) {
   if (key_at >= words.size()) {
-    return refused<Reply>("the command has no word where its key should be");
+    return refused<Reply>("'key_at' is beyond the last word of the command");
   }
   return write_of(*core_, Words(words.begin(), words.end()), {words[key_at], fence}, as_reply);
 }
 
 Pending<Reply> Client::command(const std::vector<std::string>& words) {
   if (words.empty()) {
-    return refused<Reply>("a command has at least one word");
+    return refused<Reply>("the command must not be empty");
   }
   const Call<Reply> call(as_reply, core_->timeout());
   call.request->again = wire::Request::Again::kIfNotDone;

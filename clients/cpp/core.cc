@@ -90,7 +90,7 @@ Result<std::unique_ptr<Core>> Core::open(const ClientOptions& options, bool stay
     seeds.push_back(*address);
   }
   if (seeds.empty()) {
-    return Status(Code::kInvalidArgument, "a client needs a node to begin with");
+    return Status(Code::kInvalidArgument, "'nodes' must not be empty");
   }
   Link::Settings settings = settings_of(options);
   if (options.tls) {
@@ -263,7 +263,7 @@ void Core::resume(const RequestRef& request) {
 void Core::drop(const RequestRef& request) {
   asio::post(loop_, [this, request] {
     if (request->done) {
-      end(request, Status(Code::kUnavailable, "nobody watches any more"));
+      end(request, Status(Code::kUnavailable, "the call was cancelled"));
     }
   });
 }
@@ -364,7 +364,7 @@ void Core::sweep() {
       const Code otherwise = request->tries > 0 ? Code::kUnavailable : Code::kTimeout;
       end(request,
           Status(unknown ? Code::kUnknownOutcome : otherwise,
-                 "no answer in time, after " + std::to_string(request->tries + 1) + " tries"));
+                 "no response in time, after " + std::to_string(request->tries + 1) + " tries"));
     } else if (request->waits > kWaitSilenceMax && request->next_probe <= time) {
       probe(*request);
     }

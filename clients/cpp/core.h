@@ -100,7 +100,7 @@ class Core final : public Link::Owner {
 using Words = std::vector<std::string_view>;
 
 [[nodiscard]] inline Status not_expected(const Reply& reply) {
-  return Status(Code::kInternal, "the node answered something else than was asked for" +
+  return Status(Code::kInternal, "unexpected response from the node" +
                                      (reply.text.empty() ? "" : ": " + reply.text.substr(0, 100)));
 }
 

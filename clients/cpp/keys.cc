@@ -206,7 +206,7 @@ Pending<Rated> Client::rate_limit(std::string_view name, const RateLimit& limit)
 
 Pending<uint64_t> Client::put_many(const Pairs& pairs, const ManyOptions& options) {
   if (pairs.empty()) {
-    return refused<uint64_t>("a batch has at least one key");
+    return refused<uint64_t>("the batch must not be empty");
   }
   Command command = {"KV.MPUT"};
   command.add_number(pairs.size());
@@ -222,7 +222,7 @@ Pending<uint64_t> Client::put_many(const Pairs& pairs, const ManyOptions& option
 Pending<std::vector<std::optional<Entry>>> Client::get_many(const Keys& keys,
                                                             const GetOptions& options) {
   if (keys.empty()) {
-    return refused<std::vector<std::optional<Entry>>>("a batch has at least one key");
+    return refused<std::vector<std::optional<Entry>>>("the batch must not be empty");
   }
   Words words = {"KV.MGET"};
   words.insert(words.end(), keys.begin(), keys.end());
@@ -231,7 +231,7 @@ Pending<std::vector<std::optional<Entry>>> Client::get_many(const Keys& keys,
 
 Pending<uint64_t> Client::remove_many(const Keys& keys, const Fence* fence) {
   if (keys.empty()) {
-    return refused<uint64_t>("a batch has at least one key");
+    return refused<uint64_t>("the batch must not be empty");
   }
   Words words = {"KV.MDEL"};
   words.insert(words.end(), keys.begin(), keys.end());
@@ -240,7 +240,7 @@ Pending<uint64_t> Client::remove_many(const Keys& keys, const Fence* fence) {
 
 Pending<uint64_t> Client::touch_many(const Keys& keys, Duration ttl) {
   if (keys.empty()) {
-    return refused<uint64_t>("a batch has at least one key");
+    return refused<uint64_t>("the batch must not be empty");
   }
   const std::string millis = std::to_string(ttl.millis());
   Words words = {"KV.MTOUCH", millis};

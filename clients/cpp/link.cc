@@ -87,7 +87,7 @@ void Link::close() {
 void Link::check(Time time) {
   const bool owes = state_ == State::kConnecting || !owed_.empty() || writing_;
   if (state_ != State::kIdle && owes && !is_resting_ && time - heard_ > silence_max_) {
-    fail("it says nothing");
+    fail("the node does not respond");
   }
 }
 
@@ -121,7 +121,7 @@ void Link::on_connected() {
   }
   wire_->tls.emplace(wire_->socket, *settings_.tls);
   if (!client::expect_host(wire_->tls->native_handle(), host_)) {
-    return fail("TLS: no certificate can be for this host", Code::kUnauthenticated);
+    return fail("TLS: invalid host name for certificate verification", Code::kUnauthenticated);
   }
   wire_->tls->async_handshake(
       asio::ssl::stream_base::client, guarded([this](const Error& error) {
@@ -205,7 +205,7 @@ void Link::take_replies() {
       break;
     }
     if (step == ReplyParser::Step::kBroken || owed_.empty()) {
-      return fail("it does not speak the Redis protocol");
+      return fail("the response is not in the Redis protocol");
     }
     const RequestRef request = owed_.front();
     if (request == nullptr || request->stream == nullptr || !reply.ok()) {

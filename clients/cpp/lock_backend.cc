@@ -76,7 +76,7 @@ Result<uint64_t> Backend::resume(Claim& claim, client::LeaseClock::time_point en
       return Status(Code::kTimeout, "the lock did not become free in time");
     }
     if (is_over() || (!fate.ok() && left <= Duration())) {
-      return Status(Code::kUnknownOutcome, "nobody answered in time");
+      return Status(Code::kUnknownOutcome, "no node responded in time");
     }
     std::this_thread::sleep_for(kPause);
   }

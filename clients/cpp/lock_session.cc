@@ -202,8 +202,8 @@ Result<std::unique_ptr<LockSession>> LockSession::State::open(std::unique_ptr<St
 // If the name is in use, its lease is looked up first, because opening the owner again would change
 // the lease.
 Status LockSession::State::begin() {
-  const Status taken(Code::kAlreadyExists, "somebody goes by the name '" + options.owner +
-                                               "', or did until his lease is over; see join");
+  const Status taken(Code::kAlreadyExists, "another session goes by the name '" + options.owner +
+                                               "', or did and its lease has not expired; see join");
   Duration lease = options.lease;
   if (is_named) {
     const Result<Duration> theirs = backend->lease();
@@ -319,13 +319,13 @@ Result<uint64_t> LockSession::State::acquire_claim(locks::Claim claim) {
   claim.begin(claim.wait);
   const Result<uint64_t> token =
       is_settled ? backend->acquire(claim, [this] { return is_lost(); })
-                 : Result<uint64_t>(Status(Code::kUnavailable, "nobody answers"));
+                 : Result<uint64_t>(Status(Code::kUnavailable, "no node responds"));
   const Code code = token.status().code();
   if (code != Code::kUnavailable && code != Code::kUnknownOutcome) {
     return token;
   }
   if (is_lost()) {
-    return Status(Code::kLeaseLost, "the lease was over before anybody answered");
+    return Status(Code::kLeaseLost, "the lease expired before any node responded");
   }
   // The claim may still be granted, so it must be cancelled or released later.
   if (is_settled) {
@@ -465,7 +465,7 @@ Result<uint64_t> Election::campaign(Duration wait) {
 
 Result<uint32_t> Barrier::wait(Duration timeout) {
   if (parties_ == 0) {
-    return Status(Code::kInvalidArgument, "a barrier has parties");
+    return Status(Code::kInvalidArgument, "a barrier must have at least one party");
   }
   const Clock::time_point end = Clock::now() + nanos(timeout);
   if (arrival_ == 0) {
@@ -484,7 +484,7 @@ Result<uint32_t> Barrier::wait(Duration timeout) {
       return static_cast<uint32_t>(number);
     }
     if (Clock::now() >= end) {
-      return Status(Code::kTimeout, "the others have not come");
+      return Status(Code::kTimeout, "the other parties did not arrive in time");
     }
     std::this_thread::sleep_for(pause);
   }
@@ -530,7 +530,7 @@ Result<std::pair<std::string, uint64_t>> LockSession::holder(const std::string& 
   const Result<LockInfo> found = info(name);
   RETURN_IF_ERROR(found);
   if (found->holders.empty()) {
-    return Status(Code::kNotFound, "nobody holds it");
+    return Status(Code::kNotFound, "the lock has no holder");
   }
   return std::pair(found->holders.front().owner, found->holders.front().token);
 }

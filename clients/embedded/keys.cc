@@ -76,7 +76,7 @@ Result<kv::Condition> condition_of(const PutOptions& options) {
     want(true, {Kind::kValue, 0, *options.if_value});
   }
   if (wanted > 1) {
-    return Status(Code::kInvalidArgument, "a write takes one condition");
+    return Status(Code::kInvalidArgument, "a write must have at most one condition");
   }
   return condition;
 }
@@ -218,7 +218,7 @@ void Database::put_many_async(Pairs pairs, PutOptions options, Done<uint64_t> do
         using Kind = kv::Condition::Kind;
         const Result<kv::Condition> condition = condition_of(options);
         if (!condition.ok() || (condition->kind != Kind::kNone && !options.if_absent)) {
-          tell(Status(Code::kInvalidArgument, "a batch takes no condition but if_absent"));
+          tell(Status(Code::kInvalidArgument, "a batch supports no condition except if_absent"));
           return;
         }
         kv::PutMany command{keyspace, options.if_absent};
@@ -365,7 +365,8 @@ constexpr auto kChanged = [](const kv::Settled& it, const state::Origin&) { retu
 
 Result<Page> Database::scan(ScanOptions options, GetOptions how) {
   if (!options.prefix.empty() && !(options.from.empty() && options.below.empty())) {
-    return Status(Code::kInvalidArgument, "a scan is by a prefix, or from one key to another");
+    return Status(Code::kInvalidArgument,
+                  "a scan must have either 'prefix' or 'from' and 'below', not both");
   }
   const std::string end = kv::prefix_end(options.prefix);
   std::string behind;

@@ -116,7 +116,7 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
     while (token.wait_for(kCancelCheckInterval) != std::future_status::ready) {
       if (is_over()) {
         database_.run_with_locks([wait](lock::Api& api) { api.give_up(wait); });
-        return Status(Code::kUnknownOutcome, "nobody answered in time");
+        return Status(Code::kUnknownOutcome, "no node responded in time");
       }
     }
     return token.get();

@@ -36,7 +36,8 @@ Status failure_of(const WaitStatus& status) {
     case WaitState::kTimedOut:
       return Status(Code::kTimeout, "the lock did not become free in time");
     case WaitState::kCancelled: return Status(Reason::kWaitCancelled);
-    case WaitState::kBroken: return Status(Code::kLeaseLost, "a lock it was built on was broken");
+    case WaitState::kBroken:
+      return Status(Code::kLeaseLost, "a lock that the owner held and waited for was broken");
     case WaitState::kNone:
     case WaitState::kWaiting:
     case WaitState::kGranted: break;
@@ -311,7 +312,9 @@ void Api::end_overdue(const GroupWaits& waits, Stamp now) {
     if (waits_.contains(id)) {
       const Kept waiting = remove(id);
       cancel(waiting);
-      waiting->done(Status(Code::kUnknownOutcome, "no word from the group in time"), {});
+      waiting->done(
+          Status(Code::kUnknownOutcome, "the group did not report the outcome of the wait in time"),
+          {});
     }
   }
 }
@@ -403,9 +406,10 @@ void Api::confirm(uint64_t id, Acquired granted) {
       return;
     }
     const bool is_lost = owned.status().code() == Code::kLeaseLost;
-    waiting->done(Status(is_lost ? Code::kLeaseLost : Code::kUnknownOutcome,
-                         "it was granted, but the lease was over before it could be told"),
-                  origin);
+    waiting->done(
+        Status(is_lost ? Code::kLeaseLost : Code::kUnknownOutcome,
+               "the lock was granted, but the lease expired before the grant could be reported"),
+        origin);
   });
 }
 
@@ -454,9 +458,10 @@ void Api::take_beats(GroupId group, const Result<Alive>& answer, const Origin& o
   const bool is_whole = answer.ok() && answer->lives.size() == beats.size();
   for (size_t at = 0; at < beats.size(); ++at) {
     if (!is_whole) {
-      beats[at].done(
-          answer.ok() ? Status(Code::kCorrupted, "another heartbeat's answer") : answer.status(),
-          origin);
+      beats[at].done(answer.ok() ? Status(Code::kCorrupted,
+                                          "the heartbeat response does not match the request")
+                                 : answer.status(),
+                     origin);
       continue;
     }
     const Alive::Life& life = answer->lives[at];

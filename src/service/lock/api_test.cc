@@ -252,7 +252,9 @@ TEST_F(LockApiTest, a_grant_that_is_told_after_its_lease_is_confirmed_first) {
   group.run_due();
   ASSERT_FALSE(group.held.empty());
   group.held.back()();
-  EXPECT_EQ(a, "lease_lost: it was granted, but the lease was over before it could be told");
+  EXPECT_EQ(
+      a,
+      "lease_lost: the lock was granted, but the lease expired before the grant could be reported");
 }
 
 TEST_F(LockApiTest, a_wait_of_which_nobody_says_the_end_has_one) {
@@ -264,7 +266,7 @@ TEST_F(LockApiTest, a_wait_of_which_nobody_says_the_end_has_one) {
   EXPECT_EQ(b, "");
   group.now = group.now + Duration::seconds(2);
   poll(500);
-  EXPECT_EQ(b, "unknown_outcome: no word from the group in time");
+  EXPECT_EQ(b, "unknown_outcome: the group did not report the outcome of the wait in time");
   EXPECT_EQ(api.waiting(), 0u);
 }
 

@@ -55,12 +55,13 @@ enum class Mode : uint8_t {
   kPermits = 2,  // of a semaphore
 };
 
-inline constexpr Rule kDomain = {.max = limits::kKeyspacesMax,
-                                 .text = "A number: names of another domain are other names (0).",
-                                 .resource = Resource::kScope};
+inline constexpr Rule kDomain = {
+    .max = limits::kKeyspacesMax,
+    .text = "Number of the domain. Each domain has its own lock and owner names (0).",
+    .resource = Resource::kScope};
 inline constexpr Rule kOwner = {.min = 1,
                                 .max = limits::kNameBytesMax,
-                                .text = "Who holds it, or wants to: any bytes.",
+                                .text = "Name of the owner: any bytes.",
                                 .example = R"("worker-7")",
                                 .resource = Resource::kName};
 inline constexpr Rule kLockName = {.min = 1,
@@ -89,8 +90,7 @@ inline constexpr Rule kWaitLimit = {.max = limits::kSessionTtlMillisMax,
                                     .text = "How long to wait until it is free (not at all).",
                                     .example = R"("5s")"};
 inline constexpr Rule kInBackground = {
-    .text =
-        "Respond at once: the wait goes on, and the owner's route 'wait' says what becomes of it.",
+    .text = "Respond at once and keep waiting. The owner's 'wait' route reports the outcome.",
     .is_local = true};
 
 struct OwnerRef {
@@ -147,7 +147,7 @@ struct Renew {
 struct Close {
   using Answer = lock::Closed;
   static constexpr Verb kVerb = {.name = "close",
-                                 .text = "Release all that an owner holds, and end its wait.",
+                                 .text = "Release all locks of an owner and cancel its wait.",
                                  .rights = rights::kWrite,
                                  .http = "DELETE /v1/lock-owners/{owner...}",
                                  .reply = "released",
@@ -200,7 +200,7 @@ struct Acquire {
       .rights = rights::kWrite,
       .http = "POST /v1/locks:acquire",
       .version = 1,
-      .details = "Whoever waits for several holds none of them meanwhile.",
+      .details = "A waiting owner gets none of the locks until all of them are free.",
       .waits = true};
   static constexpr Rule kItems = {.min = 1,
                                   .max = limits::kLockItemsMax,
@@ -218,8 +218,9 @@ struct Acquire {
     static constexpr Rule kMode = {
         .text = "exclusive (default), shared, or permits of a semaphore.",
         .example = R"("exclusive")"};
-    static constexpr Rule kPermits = {.text = "Of a semaphore: how many (1).", .word = "count"};
-    static constexpr Rule kLimit = {.text = "Of a semaphore: how many it has."};
+    static constexpr Rule kPermits = {.text = "Number of semaphore permits to take (1).",
+                                      .word = "count"};
+    static constexpr Rule kLimit = {.text = "Total number of permits of the semaphore."};
     struct Input;
 
     std::string_view name = {};
@@ -306,12 +307,13 @@ struct Acquire::Item::Input {
 // waiters.
 struct Upgrade {
   using Answer = lock::Acquired;
-  static constexpr Verb kVerb = {.name = "upgrade",
-                                 .text = "Turn a shared lock into an exclusive one.",
-                                 .rights = rights::kWrite,
-                                 .http = "POST /v1/locks/{name...}/upgrade",
-                                 .details = "It goes before all who wait, and has a new token.",
-                                 .waits = true};
+  static constexpr Verb kVerb = {
+      .name = "upgrade",
+      .text = "Turn a shared lock into an exclusive one.",
+      .rights = rights::kWrite,
+      .http = "POST /v1/locks/{name...}/upgrade",
+      .details = "The upgrade goes ahead of all waiters and gets a new token.",
+      .waits = true};
   OwnerRef who = {};
   std::string_view name = {};
   Duration wait = {};
@@ -328,12 +330,13 @@ struct Upgrade {
 // Changes an exclusive lock to a shared one; the token stays.
 struct Downgrade {
   using Answer = lock::Acquired;
-  static constexpr Verb kVerb = {.name = "downgrade",
-                                 .text = "Turn an exclusive lock into a shared one.",
-                                 .rights = rights::kWrite,
-                                 .http = "POST /v1/locks/{name...}/downgrade",
-                                 .reply = "token",
-                                 .details = "The token stays. Readers who wait are let in."};
+  static constexpr Verb kVerb = {
+      .name = "downgrade",
+      .text = "Turn an exclusive lock into a shared one.",
+      .rights = rights::kWrite,
+      .http = "POST /v1/locks/{name...}/downgrade",
+      .reply = "token",
+      .details = "The token stays the same. Waiting readers are admitted."};
   OwnerRef who = {};
   std::string_view name = {};
   static constexpr void fields(auto& self, auto& io) {
@@ -355,7 +358,7 @@ struct Release {
       .rights = rights::kWrite,
       .http = "POST /v1/locks/{name...}/release",
       .reply = "left",
-      .details = "left: how often the owner still holds it, or how many permits."};
+      .details = "`left` is the number of re-entrant holds or permits that the owner still has."};
   static constexpr Rule kCount = {.text = "How many levels or permits (1); 0: all.",
                                   .example = "1"};
   static constexpr Rule kToken = {

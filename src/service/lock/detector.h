@@ -157,7 +157,7 @@ class Detector final : public Companion, private AppliedListener {
                                        .metric = "probes",
                                        .counter = true};
     static constexpr Rule kGivenUp = {
-        .text = "Searches that did not see all: a group did not respond, or there was too much.",
+        .text = "Incomplete searches: a group did not respond, or a size limit was reached.",
         .metric = "probes_given_up",
         .counter = true};
 

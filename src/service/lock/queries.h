@@ -19,7 +19,7 @@ struct WaitOf {
   using Answer = lock::WaitStatus;
   static constexpr Verb kVerb = {
       .name = "wait",
-      .text = "Show how the last wait of an owner goes or ended.",
+      .text = "Show the state of an owner's most recent wait.",
       .rights = rights::kRead,
       .http = "GET /v1/lock-owners/{owner...}/wait",
       .details =
@@ -34,10 +34,10 @@ struct WaitOf {
 struct Info {
   using Answer = lock::LockDetails;
   static constexpr Verb kVerb = {.name = "info",
-                                 .text = "Who holds a lock, and who waits for it.",
+                                 .text = "Show the holders and waiters of a lock.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/locks/{name...}",
-                                 .details = "not_found if nobody does either."};
+                                 .details = "The response is not_found if there are none."};
   DomainId domain = {};
   std::string_view name = {};
   static constexpr void fields(auto& self, auto& io) {
@@ -60,7 +60,8 @@ struct List {
                                    .resource = Resource::kName};
   static constexpr Rule kAfter = {.max = limits::kLockNameBytesMax,
                                   .text = "Continue after this name."};
-  static constexpr Rule kLimit = {.text = "Most locks in the answer (1000).", .word = "count"};
+  static constexpr Rule kLimit = {.text = "Maximum number of locks to return (1000).",
+                                  .word = "count"};
   DomainId domain = {};
   std::string_view prefix = {};
   std::string_view after = {};  // continue after this name
@@ -78,10 +79,10 @@ struct List {
 struct OwnerOf {
   using Answer = lock::OwnerDetails;
   static constexpr Verb kVerb = {.name = "owner",
-                                 .text = "What an owner holds and waits for.",
+                                 .text = "Show the locks that an owner holds and waits for.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/lock-owners/{owner...}"};
-  static constexpr Rule kAfter = {.text = "Of what it holds, continue after this name."};
+  static constexpr Rule kAfter = {.text = "List the held locks after this name."};
   OwnerRef who = {};
   std::string_view after = {};  // list the held locks after this name
   static constexpr void fields(auto& self, auto& io) {

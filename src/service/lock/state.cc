@@ -377,7 +377,7 @@ Answer State::run(const Release& command, const ApplyContext& context) {
                   "this owner waits for an upgrade of the lock; cancel the wait first");
   }
   if (command.count > held->count) {
-    return Status(Code::kPreconditionFailed, "this owner does not hold so many");
+    return Status(Code::kPreconditionFailed, "the count is larger than what this owner holds");
   }
   const uint64_t left = command.count == 0 ? 0 : held->count - command.count;
   if (left > 0) {

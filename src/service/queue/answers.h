@@ -50,8 +50,9 @@ struct Counts {
                                     .metric = "waiting_messages"};
   static constexpr Rule kDelayed = {.text = "Messages whose delay is not over.",
                                     .metric = "delayed_messages"};
-  static constexpr Rule kInFlight = {.text = "Messages that consumers have.",
-                                     .metric = "in_flight_messages"};
+  static constexpr Rule kInFlight = {
+      .text = "Messages that are delivered and not yet acknowledged.",
+      .metric = "in_flight_messages"};
   static constexpr Rule kDead = {.text = "Messages that were delivered too often.",
                                  .metric = "dead_messages"};
   static constexpr Rule kBytes = {.text = "Bytes of messages.", .metric = "bytes"};
@@ -66,11 +67,11 @@ struct Counts {
   static constexpr Rule kAcknowledged = {
       .text = "Messages that consumers acknowledged.", .metric = "acknowledged", .counter = true};
   static constexpr Rule kExpired = {
-      .text = "Messages whose time to live was over.", .metric = "expired", .counter = true};
+      .text = "Messages whose TTL expired.", .metric = "expired", .counter = true};
   static constexpr Rule kDied = {
       .text = "Messages that were delivered too often.", .metric = "died", .counter = true};
   static constexpr Rule kDropped = {
-      .text = "Messages that were purged, or pushed out by newer ones.",
+      .text = "Messages that were purged, or evicted from a full queue.",
       .metric = "dropped",
       .counter = true};
 

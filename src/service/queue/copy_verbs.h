@@ -26,17 +26,18 @@ struct Copy {
   static constexpr Verb kVerb = {
       .name = "copy",
       .text =
-          "A page of all that a queue holds, for backups: messages, living and dead, in order; "
-          "then the ids that it remembers. Ask again with the last of each, and with through, "
-          "while there is more.",
+          "Read one page of a queue for a backup: first the live and dead messages in order, then "
+          "the deduplication ids. While `more` is set, repeat with the last message, the last id "
+          "and `through`.",
       .rights = rights::kRead,
       .word = "-"};
   static constexpr Rule kAfter = {.text = "Continue after this message."};
   static constexpr Rule kAfterId = {.max = limits::kNameBytesMax,
-                                    .text = "Continue after this remembered id."};
+                                    .text = "Continue after this deduplication id."};
   static constexpr Rule kThrough = {
-      .text = "As the last page returned it; 0: the messages are not complete."};
-  static constexpr Rule kPartition = {.text = "Of this partition: each is copied by itself (0)."};
+      .text = "The value from the previous page; 0 while more messages follow."};
+  static constexpr Rule kPartition = {.text =
+                                          "The partition to read. Each is copied separately (0)."};
 
   std::string_view queue = {};
   MessageId after = {};
@@ -56,20 +57,19 @@ struct Copy {
 struct Restore {
   using Answer = Moved;
   static constexpr bool kMayGrow = true;
-  static constexpr Verb kVerb = {
-      .name = "restore",
-      .text =
-          "Put messages of a backup into a queue, behind those that are there. They keep their "
-          "numbers if the queue has none as large.",
-      .rights = rights::kAdmin,
-      .word = "-"};
+  static constexpr Verb kVerb = {.name = "restore",
+                                 .text =
+                                     "Append the messages of a backup to a queue. They keep their "
+                                     "numbers if the queue has not used those yet.",
+                                 .rights = rights::kAdmin,
+                                 .word = "-"};
   // The maximum leaves enough room that later message ids cannot overflow.
   static constexpr Rule kNumber = {.max = INT64_MAX, .text = "Its number in the backup."};
 
   struct Message {
     static constexpr Rule kDeliveries = {.text = "How often it was delivered."};
     static constexpr Rule kAge = {.text = "How long ago it was sent.", .example = R"("1h")"};
-    static constexpr Rule kDeadFor = {.text = "It is dead, since so long ago.",
+    static constexpr Rule kDeadFor = {.text = "For a dead message, how long ago it died.",
                                       .example = R"("10m")"};
 
     MessageId number = {};
@@ -113,12 +113,12 @@ struct Restore {
       io("left", self.left, kLeft);
     }
     static constexpr Rule kOfMessage = {
-        .min = 1, .max = INT64_MAX, .text = "Number of the message that had it.", .example = "17"};
+        .min = 1, .max = INT64_MAX, .text = "Number of the message with this id.", .example = "17"};
     bool operator==(const Id&) const = default;
   };
   static constexpr Rule kMessages = {.max = limits::kBatchItemsMax,
                                      .text = "The messages, in the order of their numbers."};
-  static constexpr Rule kIds = {.max = limits::kBatchItemsMax, .text = "Ids that it remembers."};
+  static constexpr Rule kIds = {.max = limits::kBatchItemsMax, .text = "The deduplication ids."};
   static constexpr Rule kThrough = {.max = INT64_MAX,
                                     .text = "Messages that are sent later have larger numbers."};
 

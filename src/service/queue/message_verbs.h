@@ -69,8 +69,8 @@ struct Produce {
   static constexpr Verb kVerb = {
       .name = "produce",
       .text =
-          "Send messages, all or none. They are on the disks of a majority when this is "
-          "answered. known: how many of them had come before, by their id.",
+          "Send messages, all or none. The response comes after a majority has stored them on "
+          "disk. `known` counts the duplicates, which are detected by their id.",
       .rights = rights::kWrite,
       .http = "POST /v1/queues/{queue...}/produce",
       .reply = "ids"};
@@ -84,7 +84,7 @@ struct Produce {
         .text = "Messages of one key are delivered in order, one at a time.",
         .example = R"("user-7")"};
     static constexpr Rule kHeaders = {.max = limits::kQueueHeadersMax,
-                                      .text = "Texts that travel beside the body.",
+                                      .text = "Names and values that are delivered with the body.",
                                       .example = R"({"type":"image"})",
                                       .word = "header"};
     static constexpr Rule kPriority = {.max = limits::kQueuePriorityMax,
@@ -92,11 +92,12 @@ struct Produce {
                                        .example = "0"};
     static constexpr Rule kDelay = {.text = "Deliver it only after this time.",
                                     .example = R"("5s")"};
-    static constexpr Rule kTtl = {.text = "Forget it after this time; 0: the default of the queue.",
+    static constexpr Rule kTtl = {.text = "TTL of the message; 0: the default of the queue.",
                                   .example = R"("1h")"};
-    static constexpr Rule kId = {.max = limits::kNameBytesMax,
-                                 .text = "A message whose id came before is not taken again.",
-                                 .example = R"("upload-4711")"};
+    static constexpr Rule kId = {
+        .max = limits::kNameBytesMax,
+        .text = "Deduplication id: a later message with the same id is ignored.",
+        .example = R"("upload-4711")"};
 
     std::string_view body = {};
     std::string_view key = {};
@@ -205,7 +206,7 @@ struct Consume {
       .reply = "messages"};
   static constexpr Rule kLimit = {.min = 1,
                                   .max = limits::kBatchItemsMax,
-                                  .text = "Most messages in the answer (1).",
+                                  .text = "Maximum number of messages to return (1).",
                                   .example = "10",
                                   .word = "count"};
 

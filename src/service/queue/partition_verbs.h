@@ -49,10 +49,11 @@ struct Partitioned {
 
 struct Partitions {
   using Answer = Places;
-  static constexpr Verb kVerb = {.name = "partitions",
-                                 .text = "Where the partitions of a queue are, and what they hold.",
-                                 .rights = rights::kRead,
-                                 .http = "GET /v1/queues/{queue...}/partitions"};
+  static constexpr Verb kVerb = {
+      .name = "partitions",
+      .text = "Show the group, leader and message counts of each partition.",
+      .rights = rights::kRead,
+      .http = "GET /v1/queues/{queue...}/partitions"};
 
   std::string_view queue = {};
   static constexpr void fields(auto& self, auto& io) { io("queue", self.queue, kQueueName); }

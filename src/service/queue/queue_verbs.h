@@ -33,37 +33,35 @@ struct Configure {
       .said = "{created?created:changed}"};
   static constexpr Rule kOwnLease = {.min = 1,
                                      .max = limits::kSessionTtlMillisMax,
-                                     .text = "Lease of a delivery, unless the consumer says (30s).",
+                                     .text = "Default lease of a delivery (30s).",
                                      .example = R"("1m")"};
   static constexpr Rule kDeliveries = {
-      .text = "After so many deliveries a message is dead; 0: never (20).",
+      .text = "A message is dead after this many deliveries; 0: never (20).",
       .example = "5",
       .word = "deliveries"};
-  static constexpr Rule kTtl = {.text = "TTL of messages that have none; 0: for ever (0).",
+  static constexpr Rule kTtl = {.text = "Default TTL of messages; 0: no expiry (0).",
                                 .example = R"("1d")"};
   static constexpr Rule kWindow = {.max = limits::kQueueDedupMillisMax,
                                    .text = "How long the ids of messages are remembered (5m).",
                                    .example = R"("10m")",
                                    .word = "remember"};
-  static constexpr Rule kMessages = {.text = "Most messages in the queue; 0: no limit (0).",
+  static constexpr Rule kMessages = {.text = "Maximum number of messages; 0: no limit (0).",
                                      .example = "1000000",
                                      .word = "messages"};
-  static constexpr Rule kBytes = {.text = "Most bytes in the queue; 0: no limit (0).",
-                                  .example = "1000000000",
-                                  .word = "bytes"};
+  static constexpr Rule kBytes = {
+      .text = "Maximum size in bytes; 0: no limit (0).", .example = "1000000000", .word = "bytes"};
   static constexpr Rule kDrops = {
       .text = "A full queue drops its oldest messages, instead of refusing new ones (no).",
       .example = "false",
       .word = "full",
       .choice = "refuse|drop"};
   static constexpr Rule kPaused = {.text = "Deliver nothing (no).", .example = "false"};
-  static constexpr Rule kPartitions = {
-      .min = 1,
-      .max = limits::kPartitionsMax,
-      .text =
-          "Partitions, each in a group of its own; at most as many as there are groups. They are "
-          "chosen while the queue is empty (1).",
-      .example = "4"};
+  static constexpr Rule kPartitions = {.min = 1,
+                                       .max = limits::kPartitionsMax,
+                                       .text =
+                                           "Number of partitions, at most the number of groups. It "
+                                           "can be set only while the queue is empty (1).",
+                                       .example = "4"};
 
   std::string_view queue = {};
   std::optional<Duration> lease = {};
@@ -97,7 +95,7 @@ inline constexpr Rule kThrough = {.internal = true};
 struct Purge {
   using Answer = Moved;
   static constexpr Verb kVerb = {.name = "purge",
-                                 .text = "Remove all messages, also those that a consumer has.",
+                                 .text = "Remove all messages, including those in flight.",
                                  .rights = rights::kAdmin,
                                  .http = "DELETE /v1/queues/{queue...}/messages",
                                  .reply = "count",
@@ -123,7 +121,7 @@ struct Purge {
 struct Redrive {
   using Answer = Moved;
   static constexpr Verb kVerb = {.name = "redrive",
-                                 .text = "Send all dead messages again, behind all others.",
+                                 .text = "Move all dead messages to the end of the queue.",
                                  .rights = rights::kAdmin,
                                  .reply = "count",
                                  .said = "sent again: {count}"};
@@ -201,7 +199,8 @@ struct List {
                                    .resource = Resource::kName};
   static constexpr Rule kAfter = {.max = limits::kNameBytesMax,
                                   .text = "Continue after this name."};
-  static constexpr Rule kLimit = {.text = "Most queues in the answer (10000).", .word = "count"};
+  static constexpr Rule kLimit = {.text = "Maximum number of queues to return (10000).",
+                                  .word = "count"};
 
   std::string_view prefix = {};
   std::string_view after = {};
@@ -242,12 +241,13 @@ struct Peek {
   using Answer = MessagePage;
   static constexpr Verb kVerb = {
       .name = "peek",
-      .text = "Look at messages without taking them, in the order in which they came.",
+      .text = "Show messages in order of arrival, without consuming them.",
       .rights = rights::kRead,
       .http = "GET /v1/queues/{queue...}/messages",
       .reply = "messages"};
   static constexpr Rule kAfter = {.text = "Continue after this id."};
-  static constexpr Rule kLimit = {.text = "Most messages in the answer (10).", .word = "count"};
+  static constexpr Rule kLimit = {.text = "Maximum number of messages to return (10).",
+                                  .word = "count"};
 
   std::string_view queue = {};
   bool dead = false;

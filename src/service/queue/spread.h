@@ -609,7 +609,8 @@ struct Spread<Api>::Gathered {
       return done_ones == 0
                  ? failure
                  : Status(Code::kUnknownOutcome,
-                          "some partitions did their share, and one did not: " + failure.message());
+                          "the request succeeded in some partitions and failed in another: " +
+                              failure.message());
     }
     return done_ones == 0 ? Result<typename V::Answer>(stale) : Result<typename V::Answer>(total);
   }

@@ -65,7 +65,8 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
       command);
   save_touched();
   if (spill_.is_damaged()) {  // this process will exit; other replicas continue
-    return Status(Code::kUnknownOutcome, "a message cannot be read: its disk has damaged it");
+    return Status(Code::kUnknownOutcome,
+                  "a message cannot be read because it is corrupted on disk");
   }
   return answer;
 }
@@ -897,9 +898,9 @@ Answer State::run(const Append& command, const ApplyContext& context) {
 Answer State::query(const Query& query, Stamp) const {
   spill_.end_reads();
   Answer said = std::visit([this](const auto& fields) { return answer(fields); }, query);
-  return spill_.is_damaged()
-             ? Status(Code::kUnavailable, "a message cannot be read: its disk has damaged it")
-             : std::move(said);
+  return spill_.is_damaged() ? Status(Code::kUnavailable,
+                                      "a message cannot be read because it is corrupted on disk")
+                             : std::move(said);
 }
 
 const Queue* State::find_staying(std::string_view name) const {
@@ -1112,7 +1113,7 @@ Answer State::run(const Restore& command, const ApplyContext& context) {
   RETURN_IF_ERROR(check_room(bytes));
   Queue* const queue = find_or_make(command.queue);
   if (queue == nullptr) {
-    return Status(Code::kQuotaExceeded, "the group has as many queues as it may");
+    return Status(Code::kQuotaExceeded, "the group has reached its limit of queues");
   }
   for (const Restore::Message& message : command.messages) {
     put_back(*queue, message, context.at);
@@ -1291,7 +1292,7 @@ Status State::restore_entry(std::string_view entry, const Spilled& body, std::st
     return Status::success();
   }
   if (!spill_.is_place(body, spill_end_) || crc32c(bytes) != body.checksum) {
-    return Status(Code::kCorrupted, "the body of a message is not what its record says");
+    return Status(Code::kCorrupted, "the body of a message does not match its record");
   }
   spill_.put(body, bytes, Spill::When::kRestoring);
   spilled_bytes_ += body.bytes;
@@ -1301,7 +1302,7 @@ Status State::restore_entry(std::string_view entry, const Spilled& body, std::st
 Status State::restore_end() {
   Status status = restoring_.empty()
                       ? table_.restore_end()
-                      : Status(Code::kCorrupted, "the image of the queues is cut short");
+                      : Status(Code::kCorrupted, "the snapshot of the queues is truncated");
   if (status.ok()) {
     spill_.end_restore(spill_end_);
   } else {

@@ -94,7 +94,7 @@ struct Load {
                                     .word = "source",
                                     .omit_default = true};
   static constexpr Rule kLate = {
-      .text = "Rows in no window: it had closed before they came, or their event time is NULL.",
+      .text = "Rows that arrived after their window had closed, or whose event time is NULL.",
       .example = "0"};
   static constexpr Rule kSkipped = {.text = "Lines that could not be read, and were skipped.",
                                     .example = "0"};
@@ -364,7 +364,7 @@ struct Totals {
   static constexpr Rule kFailures = {
       .text = "Attempts that failed.", .metric = "failures", .counter = true};
   static constexpr Rule kWorkersLost = {
-      .text = "Workers that fell silent.", .metric = "workers_lost", .counter = true};
+      .text = "Workers whose lease expired.", .metric = "workers_lost", .counter = true};
   uint64_t checkpoints = 0;
   uint64_t failures = 0;
   uint64_t workers_lost = 0;

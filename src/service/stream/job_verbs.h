@@ -44,28 +44,27 @@ struct Submit {
   static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "submit",
-      .text = "Run a script of SQL until its input ends, or until it is cancelled.",
+      .text = "Run an SQL script until its input ends or it is cancelled.",
       .rights = rights::kWrite,
       .http = "POST /v1/jobs/{job...}/submit",
       .reply = "ok",
       .said = "submitted",
       .version = 1,
       .details =
-          "If the script is wrong, a worker finds out: the job fails, and its status has the "
+          "A worker checks the script. If it is invalid, the job fails and its status shows the "
           "error."};
   static constexpr Rule kScript = {.min = 1,
                                    .max = limits::kStreamScriptBytesMax,
                                    .text = "The SQL.",
                                    .example = R"("CREATE TABLE ...")"};
-  static constexpr Rule kInterval = {.min = 10,
-                                     .max = 3'600'000,
-                                     .text =
-                                         "From one checkpoint to the next. Results appear when "
-                                         "one is complete (200ms).",
-                                     .example = R"("200ms")"};
+  static constexpr Rule kInterval = {
+      .min = 10,
+      .max = 3'600'000,
+      .text = "Interval between checkpoints. Results appear when a checkpoint completes (200ms).",
+      .example = R"("200ms")"};
   static constexpr Rule kFailures = {
       .max = 1'000'000,
-      .text = "After more failures in a row the job is not restarted (10).",
+      .text = "Maximum number of restarts after consecutive failures (10).",
       .example = "10",
       .word = "failures"};
   static constexpr Rule kFrom = {
@@ -77,16 +76,15 @@ struct Submit {
 
   static constexpr Rule kRunner = {
       .max = limits::kStreamPlaceBytesMax,
-      .text = "Run it elsewhere, and follow it there: flink=URL of Flink's SQL gateway.",
+      .text = "Run and monitor the job on an external engine: flink=URL of Flink's SQL gateway.",
       .example = R"("flink=http://flink:8083")"};
 
-  static constexpr Rule kHeld = {
-      .max = limits::kNameBytesMax,
-      .text =
-          "Only keep the job, unless there is one of its name, and show this reason. It does not "
-          "run until it is submitted again.",
-      .example = R"("restored from a backup")",
-      .since = 1};
+  static constexpr Rule kHeld = {.max = limits::kNameBytesMax,
+                                 .text =
+                                     "Store the job without running it, and show this reason. An "
+                                     "existing job is not replaced. Submit it again to run it.",
+                                 .example = R"("restored from a backup")",
+                                 .since = 1};
 
   std::string_view job = {};
   std::string_view script = {};
@@ -161,7 +159,7 @@ struct Remove {
   using Answer = Removed;
   static constexpr Verb kVerb = {
       .name = "remove",
-      .text = "Forget a job that has ended, with its state; precondition_failed before that.",
+      .text = "Remove a job and its state; precondition_failed if it has not ended.",
       .rights = rights::kWrite,
       .http = "DELETE /v1/jobs/{job...}",
       .reply = "ok",
@@ -179,13 +177,13 @@ struct Remove {
 // runs.
 struct Savepoint {
   using Answer = Saved;
-  static constexpr Verb kVerb = {.name = "savepoint",
-                                 .text =
-                                     "Keep the state of a job as it is now, to begin with it "
-                                     "later: see `from` of submit.",
-                                 .rights = rights::kWrite,
-                                 .reply = "savepoint",
-                                 .said = "savepoint {savepoint}"};
+  static constexpr Verb kVerb = {
+      .name = "savepoint",
+      .text =
+          "Save the state of a job, so that a later job can start from it: see `from` of submit.",
+      .rights = rights::kWrite,
+      .reply = "savepoint",
+      .said = "savepoint {savepoint}"};
   static constexpr Rule kDrop = {.text = "Drop this savepoint instead (0).", .example = "3"};
   std::string_view job = {};
   std::string_view pool = kDefaultPool;
@@ -218,8 +216,8 @@ struct GetState {
   using Answer = Checkpoint;
   static constexpr Verb kVerb = {.name = "state",
                                  .text =
-                                     "The newest checkpoint of a job, or a savepoint: its "
-                                     "bytes, or the place of its file.",
+                                     "Get the newest checkpoint or a savepoint of a job: its "
+                                     "bytes, or the location of its file.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/jobs/{job...}/state"};
   static constexpr Rule kSavepoint = {.text = "Which savepoint (the newest checkpoint).",
@@ -258,7 +256,7 @@ struct List {
 struct Workers {
   using Answer = WorkerPage;
   static constexpr Verb kVerb = {.name = "workers",
-                                 .text = "The workers that run jobs, and what they could run.",
+                                 .text = "List the workers with their slots and jobs.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/stream-workers"};
   static constexpr Rule kPoolPrefix = {.max = limits::kNameBytesMax,

@@ -28,7 +28,7 @@ uint64_t rate_of(uint64_t rows, Duration passed) {
 }
 
 Status full(std::string_view what) {
-  return Status(Code::kQuotaExceeded, "the group has as many " + std::string(what) + " as it may");
+  return Status(Code::kQuotaExceeded, "the group has reached its limit of " + std::string(what));
 }
 
 Stamp event_stamp(uint64_t micros) {
@@ -159,8 +159,8 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
       return Submitted{false};  // the response to the first attempt may have been lost
     }
     return Status(Code::kAlreadyExists,
-                  is_held ? "a job of this name is there"
-                          : "a job of this name is there and has not ended; cancel it first");
+                  is_held ? "a job with this name exists"
+                          : "a job with this name exists and has not ended; cancel it first");
   }
   if (jobs_ >= limits::kStreamJobsMax) {
     return full("jobs");
@@ -207,7 +207,9 @@ Status State::begin_with(const Submit& command, const Address& job, JobRecord& r
   Checkpoint checkpoint = parsed<Checkpoint>(kept);
   if (command.savepoint == 0 && command.from != command.job && !checkpoint.place.empty()) {
     // The other job deletes this file when it has a newer one.
-    return Status(Code::kPreconditionFailed, "make a savepoint of that job, and name it");
+    return Status(Code::kPreconditionFailed,
+                  "the state of 'from' is in a file; make a savepoint of that job and pass it as "
+                  "'savepoint'");
   }
   // The file stays with the job that wrote it, which must keep it while this job needs it.
   if (!checkpoint.place.empty()) {
@@ -731,7 +733,8 @@ Answer State::answer(const Workers& query) const {
 Answer State::answer(const Beat& query) const {
   const std::string key = key_of(Kind::kWorker, {query.pool, query.worker});
   if (!table_.find(key).has_value()) {
-    return Status(Code::kNotFound, "there is no such worker: it was silent for too long, or left");
+    return Status(Code::kNotFound,
+                  "there is no such worker: its lease has expired, or it has left");
   }
   Beaten beaten;
   if (const auto held = held_.find(key); held != held_.end()) {

@@ -32,7 +32,7 @@ inline constexpr Rule kWorkerName = {
 inline constexpr Rule kTakenJob = {
     .min = 1, .max = limits::kNameBytesMax, .text = "Name of the job.", .example = R"("clicks")"};
 inline constexpr Rule kToken = {
-    .min = 1, .text = "Of the assignment, as take returned it.", .example = "4711"};
+    .min = 1, .text = "Token of the assignment, as take returned it.", .example = "4711"};
 
 struct End;
 
@@ -47,10 +47,11 @@ struct Take {
                                   .max = limits::kStreamSlotsMax,
                                   .text = "How many jobs it runs at a time (1).",
                                   .example = "2"};
-  static constexpr Rule kLease = {.min = 100,
-                                  .max = 3'600'000,
-                                  .text = "It is lost when it is silent for so long (1s).",
-                                  .example = R"("1s")"};
+  static constexpr Rule kLease = {
+      .min = 100,
+      .max = 3'600'000,
+      .text = "The worker expires after this time without a heartbeat (1s).",
+      .example = R"("1s")"};
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
   uint64_t slots = 1;
@@ -70,18 +71,19 @@ struct Take {
 // has ended.
 struct Complete {
   using Answer = Completed;
-  static constexpr Verb kVerb = {
-      .name = "complete",
-      .text =
-          "A checkpoint is complete: a restart begins there. keep: places of files that are "
-          "still needed.",
-      .rights = kToWork,
-      .http = "POST /v1/stream-workers/{worker...}/complete",
-      .reply = "keep"};
+  static constexpr Verb kVerb = {.name = "complete",
+                                 .text =
+                                     "Commit a checkpoint, from which a restart will begin. `keep` "
+                                     "lists the files that are still needed.",
+                                 .rights = kToWork,
+                                 .http = "POST /v1/stream-workers/{worker...}/complete",
+                                 .reply = "keep"};
   static constexpr Rule kNumber = {
-      .min = 1, .text = "Of the checkpoint: one more than the last.", .example = "3"};
+      .min = 1,
+      .text = "Number of the checkpoint: one more than the previous one.",
+      .example = "3"};
   static constexpr Rule kPlace = {.max = limits::kStreamPlaceBytesMax,
-                                  .text = "The file that holds the state, if it is not here."};
+                                  .text = "Location of the state file, if `state` is not given."};
   static constexpr Rule kState = {.max = limits::kStreamStateBytesMax, .text = "The state."};
   static constexpr Rule kBytes = {.text = "How large the state is."};
   static constexpr Rule kRows = {.text = "Rows read so far."};
@@ -89,7 +91,7 @@ struct Complete {
   static constexpr Rule kSteps = {
       .max = limits::kStreamMetricsMax,
       .text =
-          "The operators of the job. inputs: places in this list; busy: percent, by thread; "
+          "The operators of the job. inputs: indexes in this list; busy: percent, by thread; "
           "hot_share: percent of the rows that have the key hot_key. Left out: as reported before.",
       .example = R"([{"name":"group by page","inputs":[0],"rows_per_second":37105,)"
                  R"("busy":[40,38],"hot_key":"home","hot_share":31}])",
@@ -101,8 +103,7 @@ struct Complete {
           "1970; lag: rows not read yet.",
       .example = R"([{"name":"visits/3","event_time":1766431906000000,"lag":120}])",
       .word = "partition"};
-  static constexpr Rule kChanges = {
-      .text = "The state is only what has changed since earlier checkpoints."};
+  static constexpr Rule kChanges = {.text = "The checkpoint is incremental."};
 
   struct Partition {
     std::string_view name = {};
@@ -175,13 +176,12 @@ struct Complete {
 
 struct End {
   using Answer = Ended;
-  static constexpr Verb kVerb = {.name = "end",
-                                 .text =
-                                     "Say how an attempt to run a job has ended. state: what "
-                                     "has become of the job.",
-                                 .rights = kToWork,
-                                 .http = "POST /v1/stream-workers/{worker...}/end",
-                                 .reply = "state"};
+  static constexpr Verb kVerb = {
+      .name = "end",
+      .text = "Report the outcome of an attempt to run a job. `state` is the new state of the job.",
+      .rights = kToWork,
+      .http = "POST /v1/stream-workers/{worker...}/end",
+      .reply = "state"};
   static constexpr Rule kOutcome = {.text =
                                         "finished, broken (try again), hopeless (do not), "
                                         "returned (it had not begun) or full (a sink has no "
@@ -218,7 +218,7 @@ inline End Take::undo(const Taken& answer) const {
 struct Leave {
   using Answer = Left;
   static constexpr Verb kVerb = {.name = "leave",
-                                 .text = "A worker stops. Others go on with its jobs.",
+                                 .text = "Unregister a worker. Other workers take over its jobs.",
                                  .rights = kToWork,
                                  .http = "DELETE /v1/stream-workers/{worker...}",
                                  .reply = "jobs"};
@@ -236,11 +236,12 @@ struct Leave {
 struct Beat {
   using Answer = Beaten;
   static constexpr bool kIsHeartbeat = true;
-  static constexpr Verb kVerb = {.name = "beat",
-                                 .text = "Say that a worker is alive. jobs: what it should run.",
-                                 .rights = kToWork,
-                                 .http = "POST /v1/stream-workers/{worker...}/beat",
-                                 .reply = "jobs"};
+  static constexpr Verb kVerb = {
+      .name = "beat",
+      .text = "Send a worker's heartbeat. `jobs` lists the jobs that it should run.",
+      .rights = kToWork,
+      .http = "POST /v1/stream-workers/{worker...}/beat",
+      .reply = "jobs"};
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
   static constexpr void fields(auto& self, auto& io) {

@@ -105,7 +105,7 @@ struct TaskResult {
   static constexpr Rule kDuration = {
       .text = "How long it ran.", .example = R"("12ms")", .omit_default = true};
   static constexpr Rule kCode = {.max = 255,
-                                 .text = "Its exit code; 128 and the number of a signal.",
+                                 .text = "Its exit code, or 128 plus the number of a signal.",
                                  .example = "0",
                                  .omit_default = true};
   static constexpr Rule kMessage = {.max = limits::kTaskMessageBytesMax,
@@ -123,10 +123,9 @@ struct TaskResult {
       .max = limits::kTaskValueBytesMax,
       .text = "What it returned or raised, encoded as the worker and its clients agree.",
       .omit_default = true};
-  static constexpr Rule kFinal = {
-      .text = "It has failed in a way that no repetition can cure, so there is none (no).",
-      .example = "false",
-      .omit_default = true};
+  static constexpr Rule kFinal = {.text = "The failure is permanent: do not retry (no).",
+                                  .example = "false",
+                                  .omit_default = true};
 
   Attempt attempt = {};
   Verdict verdict = Verdict::kNone;
@@ -192,9 +191,10 @@ struct Beaten {
 struct Counts {
   static constexpr Rule kBlocked = {.text = "Tasks that wait for others to end.",
                                     .metric = "blocked_tasks"};
-  static constexpr Rule kWaiting = {.text = "Tasks that wait for a worker, or for a repetition.",
+  static constexpr Rule kWaiting = {.text = "Tasks that wait for a worker or for a retry.",
                                     .metric = "waiting_tasks"};
-  static constexpr Rule kRunning = {.text = "Tasks that workers have.", .metric = "running_tasks"};
+  static constexpr Rule kRunning = {.text = "Tasks that are leased to workers.",
+                                    .metric = "running_tasks"};
   static constexpr Rule kPassed = {.text = "Tasks that passed.", .metric = "passed_tasks"};
   static constexpr Rule kSkipped = {.text = "Tasks that were skipped.", .metric = "skipped_tasks"};
   static constexpr Rule kFailed = {.text = "Tasks that failed, crashed or took too long.",
@@ -203,7 +203,7 @@ struct Counts {
                                  .metric = "lost_tasks"};
   static constexpr Rule kCancelled = {.text = "Tasks that were cancelled.",
                                       .metric = "cancelled_tasks"};
-  static constexpr Rule kNotRun = {.text = "Tasks that were not run, as one that they need failed.",
+  static constexpr Rule kNotRun = {.text = "Tasks that were not run because a dependency failed.",
                                    .metric = "not_run_tasks"};
   static constexpr Rule kFlaky = {.text = "Tasks that passed after they had failed.",
                                   .metric = "flaky_tasks"};
@@ -394,7 +394,7 @@ struct TaskView {
 
 struct TaskPage {
   static constexpr Rule kNext = {
-      .text = "If there is more: continue after this place. The page may be empty.",
+      .text = "If there is more: continue after this position. The page may be empty.",
       .omit_default = true};
   std::vector<TaskView> tasks = {};
   bool more = false;
@@ -419,7 +419,7 @@ struct EventPage {
 };
 
 struct Submitted {
-  static constexpr Rule kFirst = {.text = "The place of the first of these tasks in the run."};
+  static constexpr Rule kFirst = {.text = "The position of the first of these tasks in the run."};
   uint64_t first = 0;
   uint64_t added = 0;
   uint64_t known = 0;  // tasks that were skipped because their positions were already taken
@@ -575,9 +575,11 @@ struct HistoryPage {
 };
 
 struct Usage {
-  static constexpr Rule kRuns = {.text = "Runs, also those that have ended.", .metric = "runs"};
+  static constexpr Rule kRuns = {.text = "Runs, including those that have ended.",
+                                 .metric = "runs"};
   static constexpr Rule kWorkers = {.text = "Workers.", .metric = "workers"};
-  static constexpr Rule kBytes = {.text = "Bytes that the machine keeps.", .metric = "bytes"};
+  static constexpr Rule kBytes = {.text = "Bytes of stored runs, tasks and results.",
+                                  .metric = "bytes"};
   uint64_t runs = 0;
   uint64_t workers = 0;
   uint64_t bytes = 0;

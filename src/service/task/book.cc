@@ -27,11 +27,11 @@ void describe_tasks(std::string& text, char mark, const std::set<TaskNumber>& ta
 Status no_such_run() { return Status(Code::kNotFound, "there is no such run"); }
 
 Status no_such_worker() {
-  return Status(Code::kNotFound, "there is no such worker: it was silent for too long, or left");
+  return Status(Code::kNotFound, "there is no such worker: its lease has expired, or it has left");
 }
 
 Status full_of(std::string_view what) {
-  return Status(Code::kQuotaExceeded, "the group has as many " + std::string(what) + " as it may");
+  return Status(Code::kQuotaExceeded, "the group has reached its limit of " + std::string(what));
 }
 
 // ---- pools, workers and runs -------------------------------------------------------------------

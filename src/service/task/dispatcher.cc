@@ -14,7 +14,7 @@ namespace quorate::service::task {
 Answer Dispatcher::run(const Register& command, const ApplyContext& context) {
   const Worker* const before = book_.find_worker(command.pool, command.worker);
   if (before == nullptr && book_.workers() >= limits::kTaskWorkersMax) {
-    return Status(Code::kQuotaExceeded, "the group has as many workers as it may");
+    return Status(Code::kQuotaExceeded, "the group has reached its limit of workers");
   }
   Worker& worker = book_.find_or_make_worker(command.pool, command.worker);
   Pool& pool = *worker.pool;

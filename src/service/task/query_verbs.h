@@ -18,8 +18,8 @@
 
 namespace quorate::service::task {
 
-inline constexpr Rule kAfterTask = {.text = "Continue after this place in the run."};
-inline constexpr Rule kLimitOfPage = {.text = "Most of them in the answer (1000).",
+inline constexpr Rule kAfterTask = {.text = "Continue after this position in the run."};
+inline constexpr Rule kLimitOfPage = {.text = "Maximum number of items to return (1000).",
                                       .word = "count"};
 inline constexpr uint64_t kPageDefault = 1'000;
 [[nodiscard]] constexpr uint64_t page_of(uint64_t limit) {
@@ -44,14 +44,13 @@ struct Info {
 
 struct Wait {
   using Answer = Ended;
-  static constexpr Verb kVerb = {
-      .name = "wait",
-      .text =
-          "Wait until a run has ended. ended: no if the time was over before; the counts are zero "
-          "then.",
-      .rights = rights::kRead,
-      .http = "GET /v1/runs/{run...}/end",
-      .reply = "outcome"};
+  static constexpr Verb kVerb = {.name = "wait",
+                                 .text =
+                                     "Wait until a run has ended. If the wait times out first, "
+                                     "`ended` is false and the counts are zero.",
+                                 .rights = rights::kRead,
+                                 .http = "GET /v1/runs/{run...}/end",
+                                 .reply = "outcome"};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
@@ -78,7 +77,7 @@ struct List {
   static constexpr Rule kOfPool = {
       .max = limits::kNameBytesMax, .text = "Only of this pool.", .resource = Resource::kName};
   static constexpr Rule kBefore = {
-      .text = "Continue behind the run that was created then, in milliseconds (created_at_ms)."};
+      .text = "Only runs created before this time, in milliseconds (created_at_ms)."};
   static constexpr Rule kWhich = {
       .text =
           "all, running, failed (also if it still runs, or timed out), passed or cancelled (all)."};
@@ -117,7 +116,7 @@ struct Results {
                                       "waiting, running or ended (all)."};
   static constexpr Rule kDetails = {
       .text = "Also output and value, and attempts that do not count (no)."};
-  static constexpr Rule kPayloads = {.text = "Also what each task is to do (no)."};
+  static constexpr Rule kPayloads = {.text = "Also the payload of each task (no)."};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
@@ -239,7 +238,7 @@ struct History {
   using Answer = HistoryPage;
   static constexpr Verb kVerb = {
       .name = "history",
-      .text = "What earlier runs of a suite have shown of its tests: durations, failures, flakes.",
+      .text = "Show the history of the tests of a suite: durations, failures and flakes.",
       .rights = rights::kRead,
       .http = "GET /v1/suites/{suite...}/tests",
       .reply = "tests"};

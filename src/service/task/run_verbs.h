@@ -48,23 +48,23 @@ struct Plan {
       .text = "Share of the workers, compared with other runs of the same priority (10).",
       .example = "10"};
   static constexpr Rule kFailures = {
-      .text = "Cancel the rest after so many failed tasks; 0: never (0).", .example = "1"};
+      .text = "Cancel the run after this many failed tasks; 0: never (0).", .example = "1"};
   static constexpr Rule kLimit = {.text = "Cancel the run after this time; 0: never (0).",
                                   .example = R"("1h")"};
   static constexpr Rule kRetries = {.max = limits::kTaskRetriesMax,
-                                    .text = "Repeat a failed task so many times (0).",
+                                    .text = "Retry a failed task this many times (0).",
                                     .example = "2"};
-  static constexpr Rule kBackoff = {.text = "Pause before a repetition, doubled each time (0).",
+  static constexpr Rule kBackoff = {.text = "Backoff before a retry, doubled each time (0).",
                                     .example = R"("1s")"};
-  static constexpr Rule kKeep = {.text = "Forget the run so long after its end (1d).",
+  static constexpr Rule kKeep = {.text = "Remove the run this long after it has ended (1d).",
                                  .example = R"("1d")"};
   static constexpr Rule kSuite = {
       .max = limits::kNameBytesMax,
-      .text = "Remember how long each task takes, by its name, under this name; empty: do not.",
+      .text = "Record the duration of each task in the suite with this name; empty: do not record.",
       .example = R"("backend")"};
   static constexpr Rule kShared = {
       .max = limits::kTaskSharedBytesMax,
-      .text = "What all tasks have in common; workers get it beside each task.",
+      .text = "Data that all tasks share; workers receive it with each task.",
       .example = R"("{\"folder\":\"/src\"}")"};
   static constexpr Rule kSealAfter = {
       .text = "An open run ends when it has had no task to run for this long; 0: never (0).",
@@ -103,32 +103,34 @@ struct Submit {
   static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "submit",
-      .text = "Add tasks to a run, which begins with the first of them. All are added, or none.",
+      .text = "Add tasks to a run, all or none. The run is created if it does not exist.",
       .rights = rights::kWrite,
       .http = "POST /v1/runs/{run...}/tasks",
       .reply = "added",
       .said = "{added} added"};
 
   struct Task {
-    static constexpr Rule kName = {.min = 1,
-                                   .max = limits::kTaskNameBytesMax,
-                                   .text = "For people, and to remember how long it takes.",
-                                   .example = R"("parser.strings")"};
+    static constexpr Rule kName = {
+        .min = 1,
+        .max = limits::kTaskNameBytesMax,
+        .text = "Name of the task, for display and for the history of durations.",
+        .example = R"("parser.strings")"};
     static constexpr Rule kPayload = {
         .max = limits::kTaskPayloadBytesMax,
-        .text = "What the worker is to do: any bytes, which the cluster does not look at.",
+        .text = "Input for the worker: any bytes, which the cluster does not interpret.",
         .example = R"("{\"command\":[\"make\",\"check\"]}")"};
     static constexpr Rule kFamily = {
         .max = limits::kNameBytesMax,
         .text =
             "A worker may get several short tasks of one family at a time, with one token: "
-            "together they take the room of one.",
+            "together they use the resources of one task.",
         .example = R"("")"};
     static constexpr Rule kCpu = {
         .max = 100'000, .text = "Processors that it needs (1).", .example = "1"};
     static constexpr Rule kMemory = {.text = "Bytes of memory that it needs (0).", .example = "0"};
-    static constexpr Rule kSlots = {.max = limits::kTaskNeedsMax,
-                                    .text = "Other things that it needs, as workers name them."};
+    static constexpr Rule kSlots = {
+        .max = limits::kTaskNeedsMax,
+        .text = "Other resources that it needs, by the names that workers register."};
     static constexpr Rule kLocks = {
         .max = limits::kTaskNeedsMax,
         .text = "No two tasks of the pool with the same lock run at a time.",
@@ -146,16 +148,17 @@ struct Submit {
         .text = "Earlier tasks that must have succeeded: otherwise this one is not run.",
         .each = &kPosition};
     static constexpr Rule kExpected = {
-        .text = "How long it takes: the longest starts first (what the suite remembers).",
+        .text = "Expected duration; the longest task starts first (from the history of the suite).",
         .example = R"("2s")"};
     static constexpr Rule kLimit = {.text = "The worker ends it after this time; 0: never (0).",
                                     .example = R"("5m")"};
-    static constexpr Rule kOwnRetries = {.max = limits::kTaskRetriesMax,
-                                         .text = "Repeat it so many times (as the run says).",
-                                         .example = "0"};
+    static constexpr Rule kOwnRetries = {
+        .max = limits::kTaskRetriesMax,
+        .text = "Retry it this many times (the setting of the run).",
+        .example = "0"};
     static constexpr Rule kArguments = {
         .max = limits::kTaskArgumentsBytesMax,
-        .text = "For people: what tells it from other tasks of its name.",
+        .text = "Display text that distinguishes it from other tasks with the same name.",
         .example = R"("a.png, 100")"};
 
     std::string_view name = {};
@@ -194,12 +197,13 @@ struct Submit {
   };
   static constexpr Rule kFirst = {
       .max = limits::kTasksOfRunMax,
-      .text = "Place of the first of these tasks in the run, from 1 on; 0: behind all others (0).",
+      .text = "Position of the first of these tasks in the run, starting at 1; 0: append them (0).",
       .example = "1"};
   static constexpr Rule kTasks = {.max = limits::kTaskBatchMax,
                                   .text = "The tasks, in order: up to 1,000."};
   static constexpr Rule kLast = {
-      .text = "No more tasks come: the run ends when all of them have (no).", .example = "true"};
+      .text = "These are the last tasks: the run ends when all tasks have ended (no).",
+      .example = "true"};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
@@ -267,10 +271,10 @@ struct Cancel {
                                  .reply = "count",
                                  .said = "cancelled {count}"};
   static constexpr Rule kTasks = {.max = limits::kTaskBatchMax,
-                                  .text = "Only these tasks, by their places; empty: all.",
+                                  .text = "Only the tasks at these positions; empty: all.",
                                   .each = &kPosition};
   static constexpr Rule kReason = {.max = limits::kNameBytesMax,
-                                   .text = "Why, for those who look at the run.",
+                                   .text = "Reason to show in the status of the run.",
                                    .example = R"("a newer commit")"};
   static constexpr Rule kUnstarted = {
       .text = "Of these tasks, only those that no worker has got yet (no).", .example = "false"};
@@ -301,18 +305,17 @@ struct Cancel {
 struct Rerun {
   using Answer = Retried;
   static constexpr bool kMayGrow = true;
-  static constexpr Verb kVerb = {
-      .name = "retry",
-      .text =
-          "Run tasks that have ended once more, as a new run with the same settings. Their "
-          "verdicts in the old run stay.",
-      .rights = rights::kWrite,
-      .http = "POST /v1/runs/{run...}/retry",
-      .reply = "run",
-      .said = "{run}"};
+  static constexpr Verb kVerb = {.name = "retry",
+                                 .text =
+                                     "Run finished tasks again, as a new run with the same "
+                                     "settings. The old run keeps its verdicts.",
+                                 .rights = rights::kWrite,
+                                 .http = "POST /v1/runs/{run...}/retry",
+                                 .reply = "run",
+                                 .said = "{run}"};
   static constexpr Rule kTasks = {.min = 1,
                                   .max = limits::kTaskBatchMax,
-                                  .text = "The tasks, by their places.",
+                                  .text = "Positions of the tasks.",
                                   .example = "[1]",
                                   .each = &kPosition};
 
@@ -331,7 +334,7 @@ struct Rerun {
 struct Drop {
   using Answer = Dropped;
   static constexpr Verb kVerb = {.name = "drop",
-                                 .text = "Forget a run that has ended, with its results.",
+                                 .text = "Remove a run that has ended, with its results.",
                                  .rights = rights::kAdmin,
                                  .http = "DELETE /v1/runs/{run...}",
                                  .reply = "ok",

@@ -129,7 +129,7 @@ Status Runs::check_tasks(const Run* run, const Submit& command, uint64_t first,
                   "or drop the old run first");
   }
   if (first + command.tasks.size() - 1 > limits::kTasksOfRunMax) {
-    return Status(Code::kQuotaExceeded, "the run has as many tasks as it may");
+    return Status(Code::kQuotaExceeded, "the run has reached its limit of tasks");
   }
   size_t bytes = 0;
   std::set<std::string> needs;

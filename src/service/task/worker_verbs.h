@@ -33,16 +33,17 @@
 
 namespace quorate::service::task {
 
-inline constexpr Rule kWorkerName = {.min = 1,
-                                     .max = limits::kNameBytesMax,
-                                     .text = "Name of the worker, which it chooses: its host, say.",
-                                     .example = R"("build-3")"};
+inline constexpr Rule kWorkerName = {
+    .min = 1,
+    .max = limits::kNameBytesMax,
+    .text = "Name of the worker, which it chooses, for example its host name.",
+    .example = R"("build-3")"};
 inline constexpr Rule kInstance = {
     .text = "As register returned it; 0: whichever process has the name (0).", .example = "4711"};
 inline constexpr Rule kAttempt = {.example = R"("3-17-4711")"};
 inline constexpr Rule kHeld = {
     .max = limits::kTaskHeldMax,
-    .text = "All attempts that the worker has and whose results are not answered yet.",
+    .text = "All attempts of the worker whose results have not been acknowledged yet.",
     .example = R"(["3-17-4711"])",
     .each = &kAttempt};
 
@@ -51,7 +52,7 @@ inline constexpr Rule kHeld = {
 struct Register {
   using Answer = Registered;
   static constexpr Verb kVerb = {.name = "register",
-                                 .text = "Register a worker with what it has to offer.",
+                                 .text = "Register a worker with its resources and labels.",
                                  .rights = kToWork,
                                  .http = "PUT /v1/workers/{worker...}",
                                  .reply = "instance",
@@ -61,17 +62,18 @@ struct Register {
   static constexpr Rule kMemory = {.text = "Bytes of memory for tasks; 0: no limit (0).",
                                    .example = "17179869184"};
   static constexpr Rule kSlots = {.max = limits::kTaskNeedsMax,
-                                  .text = "Other things that tasks may need, such as GPUs."};
+                                  .text = "Other resources that tasks may need, such as GPUs."};
   static constexpr Rule kLabels = {.max = limits::kTaskNeedsMax,
                                    .text =
                                        "What tasks may ask for. A worker with labels that begin "
                                        "with task: or pickle: gets only tasks that ask for one.",
                                    .example = R"(["linux","x86"])",
                                    .each = &kNeedName};
-  static constexpr Rule kLease = {.min = 1'000,
-                                  .max = 3'600'000,
-                                  .text = "It is lost when it is silent for so long (10s).",
-                                  .example = R"("10s")"};
+  static constexpr Rule kLease = {
+      .min = 1'000,
+      .max = 3'600'000,
+      .text = "The worker expires after this time without a heartbeat (10s).",
+      .example = R"("10s")"};
   static constexpr Rule kAddress = {
       .max = limits::kAddressBytesMax,
       .text = "host:port where it serves the whole output of its tasks.",
@@ -108,7 +110,7 @@ struct Take {
   using Answer = Taken;
   static constexpr Verb kVerb = {
       .name = "take",
-      .text = "Get tasks to run. If none fits into what the worker has free, wait for one.",
+      .text = "Get tasks to run. If none fits the free resources of the worker, wait for one.",
       .rights = kToWork,
       .http = "POST /v1/workers/{worker...}/take",
       .reply = "tasks"};
@@ -116,7 +118,7 @@ struct Take {
       .text = "Grows with each take; one that arrives after a later one gets nothing.",
       .example = "1"};
   static constexpr Rule kLimit = {.max = limits::kTaskHeldMax,
-                                  .text = "Most tasks in the answer; 0: none (1).",
+                                  .text = "Maximum number of tasks to return; 0: none (1).",
                                   .example = "8",
                                   .word = "count"};
   static constexpr Rule kPush = {.text =
@@ -158,8 +160,8 @@ struct Return {
   static constexpr Verb kVerb = {
       .name = "return",
       .text =
-          "Give tasks back that have not begun. It does not count as an attempt. A worker that "
-          "lacks what a run needs says so, and gets no more of its tasks.",
+          "Give tasks back that have not begun. It does not count as an attempt. With `unfit`, the "
+          "worker gets no more tasks of these runs.",
       .rights = kToWork,
       .http = "POST /v1/attempts/return",
       .reply = "count",
@@ -171,7 +173,7 @@ struct Return {
       .text = "The worker cannot run any task of these runs, until it registers again (no).",
       .example = "false"};
   static constexpr Rule kWhy = {.max = limits::kNameBytesMax,
-                                .text = "What it lacks, for those who look at the run.",
+                                .text = "Why the worker is unfit; shown in the status of the run.",
                                 .example = R"("there is no /src")"};
 
   std::string_view pool = kDefaultPool;
@@ -201,8 +203,8 @@ struct Report {
   static constexpr Verb kVerb = {
       .name = "report",
       .text =
-          "Report how attempts ended. fates: in the same order, what became of each result. "
-          "Whatever it says, the worker need not report that result again.",
+          "Report how attempts ended. `fates` gives the effect of each result, in the same order. "
+          "No result needs to be reported again.",
       .rights = kToWork,
       .http = "POST /v1/attempts/report",
       .reply = "fates",
@@ -232,7 +234,7 @@ struct Drain {
   using Answer = Drained;
   static constexpr Verb kVerb = {
       .name = "drain",
-      .text = "Give a worker no more tasks; those that it has run to their ends.",
+      .text = "Give a worker no new tasks, and let it finish its current ones.",
       .rights = kToWork,
       .http = "POST /v1/workers/{worker...}/drain",
       .reply = "running",
@@ -254,7 +256,7 @@ struct Drain {
 struct Leave {
   using Answer = Left;
   static constexpr Verb kVerb = {.name = "leave",
-                                 .text = "Remove a worker. What it still has runs elsewhere.",
+                                 .text = "Remove a worker. Its unfinished tasks run elsewhere.",
                                  .rights = kToWork,
                                  .http = "DELETE /v1/workers/{worker...}",
                                  .reply = "ok",
@@ -292,8 +294,8 @@ struct Beat {
   static constexpr Verb kVerb = {
       .name = "beat",
       .text =
-          "Say that a worker is alive. stop: attempts that no longer count, whose processes it "
-          "must end. not_found or lease_lost: it must register again.",
+          "Send a worker's heartbeat. `stop` lists the attempts whose processes it must end. After "
+          "not_found or lease_lost, it must register again.",
       .rights = kToWork,
       .http = "POST /v1/workers/{worker...}/beat",
       .reply = "stop"};
