@@ -1,23 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
-// Core: the thread of a client, its connections, and the attempts of each call.
+// Core: the I/O thread of a client, with its connections and the retry logic for all calls.
 //
-// Calls are queued under a lock, which is only held for a push. The thread takes all queued calls,
-// passes each to the connection of its node, and lets each connection write once. A call whose
-// attempt failed goes to another node, after pauses that double; a sweep ends the calls that have
-// timed out.
+// Calls are queued under a lock, which is held only for the push. The thread takes all queued
+// calls, passes each to the connection of its node, and then flushes each connection once. A failed
+// attempt is retried at another node with exponential backoff. A periodic sweep ends the calls that
+// have timed out.
 #pragma once
 
-#include <atomic>
 #include <boost/asio/executor_work_guard.hpp>
 #include <boost/asio/io_context.hpp>
 #include <boost/asio/steady_timer.hpp>
+
+#include <atomic>
+#include <chrono>
 #include <list>
 #include <memory>
 #include <mutex>
 #include <string>
+#include <string_view>
 #include <thread>
+#include <utility>
 #include <vector>
 
+#include "base/hash.h"
 #include "clients/cpp/link.h"
 #include "clients/cpp/router.h"
 #include "quorate/client.h"
@@ -26,7 +31,7 @@ namespace quorate::wire {
 
 class Core final : public Link::Owner {
  public:
-  // `stays` is that of the Router. Fails only for invalid options.
+  // See Router for `stays`. Fails only for invalid options.
   [[nodiscard]] static Result<std::unique_ptr<Core>> open(const ClientOptions& options, bool stays);
   Core(const ClientOptions& options, Router router, const Link::Settings& settings);
   ~Core() override;
@@ -35,15 +40,16 @@ class Core final : public Link::Owner {
 
   // May be called on any thread.
   void submit(RequestRef request);
-  // Call resume() when the reader of a stream has room again, and drop() to give a call up.
+  // Call resume() when the reader of a stream has room again, and drop() to cancel a call.
   void resume(const RequestRef& request);
   void drop(const RequestRef& request);
   // A unique id for a call.
   [[nodiscard]] std::string next_id();
   [[nodiscard]] Duration timeout() const { return options_.timeout; }
   [[nodiscard]] std::vector<Address> nodes();
-  // For calls about all keys with a prefix. A keyspace may have a single leader, which any slot
-  // finds; in the default one, each node leads a part.
+  // Returns the slot by which to route a call on all keys with this prefix, or -1 for any node. A
+  // named keyspace may have a single leader, which any slot finds; the default keyspace is spread
+  // over all nodes.
   [[nodiscard]] int slot_of_all(std::string_view prefix) const;
 
  private:
@@ -60,7 +66,7 @@ class Core final : public Link::Owner {
   [[nodiscard]] size_t node_for(const Request& request);
   [[nodiscard]] std::shared_ptr<Link> link_to(size_t node, const Link::Settings& how);
   void send_shared(const RequestRef& request);
-  // Sends the request over a connection of its own: for a stream, or a call that waits at the node.
+  // Sends the request over a dedicated connection. This is for streams and blocking calls.
   void send_alone(const RequestRef& request);
   void end_alone(Request& request);
   void flush();
@@ -73,20 +79,127 @@ class Core final : public Link::Owner {
   boost::asio::io_context loop_{1};
   boost::asio::executor_work_guard<boost::asio::io_context::executor_type> work_;
   boost::asio::steady_timer timer_;
-  Router router_;                                 // its nodes change under mutex_
-  std::vector<std::shared_ptr<Link>> links_;      // by the numbers of router_
-  std::vector<std::shared_ptr<Link>> own_links_;  // of single requests
+  Router router_;                                 // its list of nodes is modified under mutex_
+  std::vector<std::shared_ptr<Link>> links_;      // shared connections, by the router's node number
+  std::vector<std::shared_ptr<Link>> own_links_;  // dedicated connections of single requests
   std::list<RequestRef> under_way_;
-  std::vector<RequestRef> resting_;  // until their next try
-  bool is_idle_ = true;              // no call was under way at the last sweep
+  std::vector<RequestRef> resting_;  // requests that wait for their backoff
+  bool is_idle_ = true;              // no call was in progress at the last sweep
   Time slots_due_;
   bool asking_for_slots_ = false;
 
   std::mutex mutex_;
-  std::vector<RequestRef> new_;  // under mutex_
+  std::vector<RequestRef> new_;  // guarded by mutex_
   std::string id_prefix_;
   std::atomic<uint64_t> last_id_ = 0;
   std::thread thread_;
 };
+
+// ---- building calls
+
+using Words = std::vector<std::string_view>;
+
+[[nodiscard]] inline Status not_expected(const Reply& reply) {
+  return Status(Code::kInternal, "unexpected response from the node" +
+                                     (reply.text.empty() ? "" : ": " + reply.text.substr(0, 100)));
+}
+
+template <class T>
+[[nodiscard]] Result<T> as_number(Reply reply) {
+  if (reply.kind != Reply::Kind::kInteger) {
+    return not_expected(reply);
+  }
+  return static_cast<T>(reply.integer);
+}
+
+[[nodiscard]] inline Time after(Duration timeout) { return now() + client::nanos(timeout); }
+
+// Encodes the command into the request, prefixed with FENCE and ONCE if it has a fence or an id.
+inline void set_command(const Words& words, const Fence* fence, std::string_view id,
+                        Request& request) {
+  std::string token;
+  std::string domain;
+  Words front;
+  if (fence != nullptr) {
+    token = std::to_string(fence->token);
+    domain = std::to_string(fence->domain);
+    front = {"FENCE", fence->lock, token, "DOMAIN", domain};
+  }
+  if (!id.empty()) {
+    front.insert(front.end(), {"ONCE", id});
+  }
+  request.writes = !id.empty();
+  request.words = front.size() + words.size();
+  append_head(request.words, request.bytes);
+  append_words(front, request.bytes);
+  request.behind_id = id.empty() ? 0 : request.bytes.size();
+  append_words(words, request.bytes);
+}
+
+// A request, and the slot for its result. `read` converts the reply to that result.
+template <class T>
+struct Call {
+  RequestRef request = std::make_shared<Request>();
+  std::shared_ptr<typename Pending<T>::Slot> slot = std::make_shared<typename Pending<T>::Slot>();
+
+  Call(Result<T> (*read)(Reply), Duration timeout) {
+    request->deadline = after(timeout);
+    request->done = [slot = slot, read](Parsed reply) {
+      slot->fill(reply.ok() ? read(std::move(*reply)) : Result<T>(reply.status()));
+    };
+  }
+  Pending<T> pending() const { return Pending<T>(slot); }
+};
+
+// Sends a read. A linearizable read goes to the leader of the slot; weaker reads go round-robin to
+// any node.
+template <class T>
+Pending<T> read_at(Core& core, const Words& words, int slot, const GetOptions& how,
+                   Result<T> (*read)(Reply)) {
+  const Call<T> call(read, how.timeout == Duration() ? core.timeout() : how.timeout);
+  const std::string bound = std::to_string(how.bound.millis());
+  Words all;
+  switch (how.level) {
+    case ReadLevel::kLinearizable: break;
+    case ReadLevel::kFollower: all = {"READ", "FOLLOWER"}; break;
+    case ReadLevel::kBounded: all = {"READ", "BOUNDED", bound}; break;
+    case ReadLevel::kEventual: all = {"READ", "EVENTUAL"}; break;
+  }
+  call.request->slot = all.empty() ? slot : -1;
+  all.insert(all.end(), words.begin(), words.end());
+  append_command(all, call.request->bytes);
+  core.submit(call.request);
+  return call.pending();
+}
+
+template <class T>
+Pending<T> read_of(Core& core, const Words& words, std::string_view key, const GetOptions& how,
+                   Result<T> (*read)(Reply)) {
+  return read_at(core, words, slot_of(key), how, read);
+}
+
+// The key by which a write is routed, and its fence.
+struct Target {
+  std::string_view key;  // empty: any node
+  const Fence* fence;
+};
+
+template <class T>
+Pending<T> write_of(Core& core, const Words& words, const Target& target,
+                    Result<T> (*read)(Reply)) {
+  const Call<T> call(read, core.timeout());
+  call.request->slot = target.key.empty() ? -1 : slot_of(target.key);
+  set_command(words, target.fence, core.next_id(), *call.request);
+  core.submit(call.request);
+  return call.pending();
+}
+
+// Returns invalid_argument without sending anything.
+template <class T>
+Pending<T> refused(std::string why) {
+  auto slot = std::make_shared<typename Pending<T>::Slot>();
+  slot->fill(Status(Code::kInvalidArgument, std::move(why)));
+  return Pending<T>(std::move(slot));
+}
 
 }  // namespace quorate::wire

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// The calls that are KV commands (docs/guide/redis.md): with versions and conditions, of many keys,
-// in pages, by indexes.
-#include "clients/cpp/calls.h"
+// The calls of a Client that use KV.* commands (docs/guide/redis.md): versions and conditions,
+// batches, scans and indexes.
 #include "clients/cpp/command.h"
+#include "clients/cpp/core.h"
 
 namespace quorate {
 namespace {
@@ -16,9 +16,9 @@ using wire::refused;
 using wire::Words;
 using wire::write_of;
 
-// ---- answers ------------------------------------------------------------------------------------
+// ---- replies ------------------------------------------------------------------------------------
 
-// A map is an array of names and values.
+// RESP2 encodes a map as an array of alternating names and values.
 const Reply* reply_field(const Reply& map, std::string_view name) {
   for (size_t at = 0; at + 1 < map.items.size(); at += 2) {
     if (map.items[at].text == name) {
@@ -87,7 +87,7 @@ Result<bool> as_removed(Reply reply) {
   return expected(is_map(reply), number_of(reply, "count") > 0, reply);
 }
 
-// PTTL: -2 for no key, -1 for no end.
+// PTTL returns -2 for a missing key and -1 for a key without a TTL.
 Result<std::optional<Duration>> as_ttl(Reply reply) {
   if (reply.kind != Reply::Kind::kInteger) {
     return not_expected(reply);
@@ -141,7 +141,7 @@ Result<std::vector<IndexInfo>> as_indexes(Reply reply) {
   return indexes;
 }
 
-// ---- questions ----------------------------------------------------------------------------------
+// ---- requests -----------------------------------------------------------------------------------
 
 // Returns any key of the transaction, to find its node: all keys are in one group.
 std::string_view key_of(const Txn& txn) {
@@ -206,7 +206,7 @@ Pending<Rated> Client::rate_limit(std::string_view name, const RateLimit& limit)
 
 Pending<uint64_t> Client::put_many(const Pairs& pairs, const ManyOptions& options) {
   if (pairs.empty()) {
-    return refused<uint64_t>("a batch has at least one key");
+    return refused<uint64_t>("the batch must not be empty");
   }
   Command command = {"KV.MPUT"};
   command.add_number(pairs.size());
@@ -222,7 +222,7 @@ Pending<uint64_t> Client::put_many(const Pairs& pairs, const ManyOptions& option
 Pending<std::vector<std::optional<Entry>>> Client::get_many(const Keys& keys,
                                                             const GetOptions& options) {
   if (keys.empty()) {
-    return refused<std::vector<std::optional<Entry>>>("a batch has at least one key");
+    return refused<std::vector<std::optional<Entry>>>("the batch must not be empty");
   }
   Words words = {"KV.MGET"};
   words.insert(words.end(), keys.begin(), keys.end());
@@ -231,7 +231,7 @@ Pending<std::vector<std::optional<Entry>>> Client::get_many(const Keys& keys,
 
 Pending<uint64_t> Client::remove_many(const Keys& keys, const Fence* fence) {
   if (keys.empty()) {
-    return refused<uint64_t>("a batch has at least one key");
+    return refused<uint64_t>("the batch must not be empty");
   }
   Words words = {"KV.MDEL"};
   words.insert(words.end(), keys.begin(), keys.end());
@@ -240,7 +240,7 @@ Pending<uint64_t> Client::remove_many(const Keys& keys, const Fence* fence) {
 
 Pending<uint64_t> Client::touch_many(const Keys& keys, Duration ttl) {
   if (keys.empty()) {
-    return refused<uint64_t>("a batch has at least one key");
+    return refused<uint64_t>("the batch must not be empty");
   }
   const std::string millis = std::to_string(ttl.millis());
   Words words = {"KV.MTOUCH", millis};

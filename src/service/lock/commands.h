@@ -1,22 +1,410 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands of the lock service: those of owner_verbs.h and hold_verbs.h, and what only the
-// program itself proposes. Bytes, limits and rights follow from the declarations
-// (verb/rules.h says how). Decoded texts are views of the bytes given.
+// The commands of the lock service. Their encoding, limits and required rights are derived from the
+// declarations (see verb/rules.h). Decoded strings are views into the encoded bytes.
 #pragma once
 
+#include <array>
 #include <cstdint>
+#include <optional>
+#include <set>
 #include <string_view>
 #include <variant>
 #include <vector>
 
-#include "service/lock/hold_verbs.h"
-#include "service/lock/owner_verbs.h"
+#include "base/caller.h"
+#include "base/ids.h"
+#include "base/limits.h"
+#include "base/time.h"
+#include "verb/fence.h"
+#include "verb/rules.h"
 
 namespace quorate::service::lock {
 
-// Ends the owners whose leases, and the waits whose deadlines, are over by `through`, at most
-// `limit` of both; proposed by the leader. `heard` names the owners whose heartbeats the leader has
-// received since; these are in no log. Their leases run from the last heartbeat.
+// A domain is a numbered namespace for locks and owners, like a keyspace for keys. A domain lives
+// in one group, so several of its locks can be acquired atomically, and a deadlock among them is
+// detected immediately.
+//
+// An owner stands for one thread of execution: it has at most one pending wait. Locks are held by
+// owners, so two threads that must exclude each other need two owners.
+
+using verb::DomainId;
+// See answers.h.
+struct Owned;
+struct Closed;
+struct Acquired;
+struct Released;
+struct Cancelled;
+struct Broken;
+struct Expired;
+struct WaitStatus;
+struct LockDetails;
+struct LockPage;
+struct OwnerDetails;
+struct Usage;
+struct Alive;
+
+// Identifies one request of a waiting owner. Tickets increase within a group. If the owner repeats
+// its request while it waits, the wait gets a new ticket but keeps its place in the queues.
+using Ticket = Strong<struct TicketTag>;
+// Identifies one incarnation of an owner. A later owner with the same name gets a new number.
+using OwnerNumber = Strong<struct OwnerNumberTag>;
+
+enum class Mode : uint8_t {
+  kShared = 0,
+  kExclusive = 1,
+  kPermits = 2,  // of a semaphore
+};
+
+inline constexpr Rule kDomain = {
+    .max = limits::kKeyspacesMax,
+    .text = "Number of the domain. Each domain has its own lock and owner names (0).",
+    .resource = Resource::kScope};
+inline constexpr Rule kOwner = {.min = 1,
+                                .max = limits::kNameBytesMax,
+                                .text = "Name of the owner: any bytes.",
+                                .example = R"("worker-7")",
+                                .resource = Resource::kName};
+inline constexpr Rule kLockName = {.min = 1,
+                                   .max = limits::kLockNameBytesMax,
+                                   .text = "Name of the lock: any bytes.",
+                                   .example = R"("accounts/7")",
+                                   .resource = Resource::kName};
+// The default lease of an owner. It is long enough for interactive use with curl.
+inline constexpr uint64_t kLeasePresetMillis = 30'000;
+inline constexpr Rule kOwnerLease = {
+    .min = limits::kSessionTtlMillisMin,
+    .max = limits::kSessionTtlMillisMax,
+    .text = "How long the owner lives without being renewed (30s).",
+    .example = R"("30s")",
+    .preset = kLeasePresetMillis};
+inline constexpr Rule kLeaseIfMade = {
+    .min = limits::kSessionTtlMillisMin,
+    .max = limits::kSessionTtlMillisMax,
+    .text =
+        "How long the owner, if this creates it, lives without being renewed (30s); 0: the owner "
+        "must exist.",
+    .example = R"("30s")",
+    .or_zero = true,
+    .preset = kLeasePresetMillis};
+inline constexpr Rule kWaitLimit = {.max = limits::kSessionTtlMillisMax,
+                                    .text = "How long to wait until it is free (not at all).",
+                                    .example = R"("5s")"};
+inline constexpr Rule kInBackground = {
+    .text = "Respond at once and keep waiting. The owner's 'wait' route reports the outcome.",
+    .is_local = true};
+
+struct OwnerRef {
+  DomainId domain = {};
+  std::string_view owner = {};
+  static constexpr void fields(auto& self, auto& io) {
+    io("domain", self.domain, kDomain);
+    io("owner", self.owner, kOwner);
+  }
+  bool operator==(const OwnerRef&) const = default;
+};
+
+// Creates an owner, or renews an existing one with this lease. The owner lives for at least the
+// lease duration after each renewal.
+struct Open {
+  using Answer = lock::Owned;
+  static constexpr bool kMayGrow = true;
+  static constexpr Verb kVerb = {
+      .name = "open",
+      .text = "Create an owner, or renew it with this lease.",
+      .rights = rights::kWrite,
+      .http = "PUT /v1/lock-owners/{owner...}",
+      .said = "{opened?opened:renewed}",
+      .details =
+          "The owner expires, and its locks are released, if it is not renewed within its "
+          "lease."};
+  OwnerRef who = {};
+  Duration lease = {};
+  static constexpr void fields(auto& self, auto& io) {
+    io("", self.who);
+    io("lease", self.lease, kOwnerLease);
+  }
+  bool operator==(const Open&) const = default;
+};
+
+// Fails with lease_lost if the owner does not exist or has expired.
+struct Renew {
+  using Answer = lock::Owned;
+  static constexpr Verb kVerb = {
+      .name = "renew",
+      .text = "Renew the lease of an owner.",
+      .rights = rights::kWrite,
+      .http = "POST /v1/lock-owners/{owner...}/renew",
+      .said = "renewed",
+      .details =
+          "The response is lease_lost if the owner has expired. `broken` counts the locks that "
+          "others have taken from it by `break`."};
+  OwnerRef who = {};
+  static constexpr void fields(auto& self, auto& io) { io("", self.who); }
+  bool operator==(const Renew&) const = default;
+};
+
+// Releases all locks of the owner and ends its wait; an owner that does not exist is no error.
+struct Close {
+  using Answer = lock::Closed;
+  static constexpr Verb kVerb = {.name = "close",
+                                 .text = "Release all locks of an owner and cancel its wait.",
+                                 .rights = rights::kWrite,
+                                 .http = "DELETE /v1/lock-owners/{owner...}",
+                                 .reply = "released",
+                                 .said = "released {released} lock(s)"};
+  OwnerRef who = {};
+  static constexpr void fields(auto& self, auto& io) { io("", self.who); }
+  bool operator==(const Close&) const = default;
+};
+
+// Cancels a wait. Does nothing if the wait has already ended.
+struct Cancel {
+  using Answer = lock::Cancelled;
+  static constexpr Verb kVerb = {.name = "cancel",
+                                 .text = "End the wait of an owner.",
+                                 .rights = rights::kWrite,
+                                 .http = "POST /v1/lock-owners/{owner...}/cancel",
+                                 .reply = "cancelled",
+                                 .said = "{cancelled?cancelled:it was not waiting}"};
+  static constexpr Rule kTicket = {.text = "Only the wait with this ticket.", .example = "18"};
+  OwnerRef who = {};
+  Ticket ticket = {};  // none: cancel the current wait, whatever its ticket
+  static constexpr void fields(auto& self, auto& io) {
+    io("", self.who);
+    io("ticket", self.ticket, kTicket);
+  }
+  bool operator==(const Cancel&) const = default;
+};
+
+}  // namespace quorate::service::lock
+
+namespace quorate::verb {
+template <>
+inline constexpr std::array<std::string_view, 3> kNamesOf<service::lock::Mode> = {
+    "shared", "exclusive", "permits"};
+}  // namespace quorate::verb
+
+namespace quorate::service::lock {
+
+// ---- commands that acquire and release locks
+
+// Acquires all items or none. A lock that the owner already holds is re-entered, and permits are
+// added to those that it holds; in both cases the token stays the same. If an item is not free, the
+// request is queued, or rejected if `wait` is zero.
+struct Acquire {
+  using Answer = lock::Acquired;
+  static constexpr bool kMayGrow = true;
+  static constexpr Verb kVerb = {
+      .name = "acquire",
+      .text = "Take several locks, all or none.",
+      .rights = rights::kWrite,
+      .http = "POST /v1/locks:acquire",
+      .version = 1,
+      .details = "A waiting owner gets none of the locks until all of them are free.",
+      .waits = true};
+  static constexpr Rule kItems = {.min = 1,
+                                  .max = limits::kLockItemsMax,
+                                  .text = "The locks.",
+                                  .example = R"([{"name":"a"},{"name":"b","mode":"shared"},)"
+                                             R"({"name":"slots","permits":2,"limit":10}])",
+                                  .resource = Resource::kName};
+  static constexpr Rule kTicket = {
+      .text =
+          "Continue the wait that has this ticket; if it was granted meanwhile, that is the "
+          "answer.",
+      .example = "18",
+      .since = 1};
+  struct Item {
+    static constexpr Rule kMode = {
+        .text = "exclusive (default), shared, or permits of a semaphore.",
+        .example = R"("exclusive")"};
+    static constexpr Rule kPermits = {.text = "Number of semaphore permits to take (1).",
+                                      .word = "count"};
+    static constexpr Rule kLimit = {.text = "Total number of permits of the semaphore."};
+    struct Input;
+
+    std::string_view name = {};
+    Mode mode = Mode::kExclusive;
+    uint64_t permits = 0;  // requested permits and total permits of a semaphore; both 0 for a lock
+    uint64_t limit = 0;
+    static void fields(auto& self, auto& io) {
+      io("name", self.name, kLockName);
+      io("mode", self.mode);
+      if (self.mode == Mode::kPermits) {
+        io("permits", self.permits);
+        io("limit", self.limit);
+      }
+    }
+    [[nodiscard]] FieldError error() const {
+      if (mode != Mode::kPermits) {
+        return permits == 0 && limit == 0
+                   ? FieldError()
+                   : FieldError{Code::kInvalidArgument,
+                                "only a semaphore has 'permits' and a 'limit'"};
+      }
+      return permits > 0 && permits <= limit && limit <= limits::kLockPermitsMax
+                 ? FieldError()
+                 : FieldError{Code::kInvalidArgument,
+                              "'permits' must be from 1 to 'limit', and 'limit' at most 10^9"};
+    }
+    bool operator==(const Item&) const = default;
+  };
+  OwnerRef who = {};
+  std::vector<Item> items = {};
+  Duration wait = {};  // zero: do not wait
+  // If the owner does not exist, it is created with this lease and removed when it releases its
+  // last lock. With zero, a missing owner is a lease_lost error. An owner that an earlier acquire
+  // created keeps the longer of the two leases.
+  Duration lease = {};
+  bool background = false;
+  // The ticket of a wait whose outcome the client may have missed. Without it, an owner that
+  // repeats its request after the grant would enter the lock a second time.
+  Ticket ticket = {};
+  static constexpr void fields(auto& self, auto& io) {
+    io("", self.who);
+    io("locks", self.items, kItems);
+    options(self, io);
+  }
+  static constexpr void options(auto& self, auto& io) {
+    io("wait", self.wait, kWaitLimit);
+    io("lease", self.lease, kLeaseIfMade);
+    io("background", self.background, kInBackground);
+    io("ticket", self.ticket, kTicket);
+  }
+  [[nodiscard]] FieldError error() const {
+    std::set<std::string_view> names;
+    for (const Item& item : items) {
+      if (items.size() > 1 && !names.insert(item.name).second) {
+        return {Code::kInvalidArgument, "an acquire must not name a lock twice"};
+      }
+    }
+    return {};
+  }
+  bool operator==(const Acquire&) const = default;
+};
+
+// Input: the item as clients write it. A client that gives permits or their limit means a
+// semaphore.
+struct Acquire::Item::Input {
+  std::string_view name = {};
+  std::optional<Mode> mode = {};
+  std::optional<uint64_t> permits = {};
+  uint64_t limit = 0;
+  static void fields(auto& self, auto& io) {
+    io("name", self.name, kLockName);
+    io("mode", self.mode, kMode);
+    io("permits", self.permits, kPermits);
+    io("limit", self.limit, kLimit);
+  }
+  [[nodiscard]] Item value() const {
+    const Mode implied = permits.has_value() || limit != 0 ? Mode::kPermits : Mode::kExclusive;
+    const Mode chosen = mode.value_or(implied);
+    return {name, chosen, permits.value_or(chosen == Mode::kPermits ? 1 : 0), limit};
+  }
+};
+
+// Converts a shared hold to an exclusive one with a new token. The upgrade goes ahead of all
+// waiters.
+struct Upgrade {
+  using Answer = lock::Acquired;
+  static constexpr Verb kVerb = {
+      .name = "upgrade",
+      .text = "Turn a shared lock into an exclusive one.",
+      .rights = rights::kWrite,
+      .http = "POST /v1/locks/{name...}/upgrade",
+      .details = "The upgrade goes ahead of all waiters and gets a new token.",
+      .waits = true};
+  OwnerRef who = {};
+  std::string_view name = {};
+  Duration wait = {};
+  bool background = false;
+  static constexpr void fields(auto& self, auto& io) {
+    io("", self.who);
+    io("name", self.name, kLockName);
+    io("wait", self.wait, kWaitLimit);
+    io("background", self.background, kInBackground);
+  }
+  bool operator==(const Upgrade&) const = default;
+};
+
+// Changes an exclusive lock to a shared one; the token stays.
+struct Downgrade {
+  using Answer = lock::Acquired;
+  static constexpr Verb kVerb = {
+      .name = "downgrade",
+      .text = "Turn an exclusive lock into a shared one.",
+      .rights = rights::kWrite,
+      .http = "POST /v1/locks/{name...}/downgrade",
+      .reply = "token",
+      .details = "The token stays the same. Waiting readers are admitted."};
+  OwnerRef who = {};
+  std::string_view name = {};
+  static constexpr void fields(auto& self, auto& io) {
+    io("", self.who);
+    io("name", self.name, kLockName);
+  }
+  bool operator==(const Downgrade&) const = default;
+};
+
+// The error message for an explicit token of 0, which would otherwise release any hold.
+inline constexpr std::string_view kNoToken =
+    "no hold has the token 0; without a token, any hold is released";
+
+struct Release {
+  using Answer = lock::Released;
+  static constexpr Verb kVerb = {
+      .name = "release",
+      .text = "Release a lock, or permits of a semaphore.",
+      .rights = rights::kWrite,
+      .http = "POST /v1/locks/{name...}/release",
+      .reply = "left",
+      .details = "`left` is the number of re-entrant holds or permits that the owner still has."};
+  static constexpr Rule kCount = {.text = "How many levels or permits (1); 0: all.",
+                                  .example = "1"};
+  static constexpr Rule kToken = {
+      .text = "Only if this is the token of the hold.", .example = "17", .no_zero = kNoToken};
+  OwnerRef who = {};
+  std::string_view name = {};
+  uint64_t count = 1;  // levels of re-entrance, or permits; 0: all
+  Token token = {};    // if set, it must have been issued, and must not be older than the hold
+  static constexpr void fields(auto& self, auto& io) {
+    io("", self.who);
+    io("name", self.name, kLockName);
+    io("count", self.count, kCount);
+    io("token", self.token, kToken);
+  }
+  bool operator==(const Release&) const = default;
+};
+
+// Removes the holders of a lock without their consent. Meant for operators who know that the
+// holders are dead.
+struct Break {
+  using Answer = lock::Broken;
+  static constexpr Verb kVerb = {
+      .name = "break",
+      .text = "Take a lock from its holders without asking them.",
+      .rights = rights::kAdmin,
+      .http = "POST /v1/locks/{name...}/break",
+      .said = "taken from {count} holder(s)",
+      .details =
+          "Use this only if you know that the holders are gone. A holder that still runs may "
+          "continue to write: only tokens prevent that. Needs the right to administer the name."};
+  static constexpr Rule kAnyOwner = {
+      .max = limits::kNameBytesMax, .text = "Only from this holder.", .example = R"("worker-7")"};
+  DomainId domain = {};
+  std::string_view name = {};
+  std::string_view owner = {};  // empty: from all of them
+  static constexpr void fields(auto& self, auto& io) {
+    io("domain", self.domain, kDomain);
+    io("name", self.name, kLockName);
+    io("owner", self.owner, kAnyOwner);
+  }
+  bool operator==(const Break&) const = default;
+};
+
+// Proposed by the leader. Expires the leases and waits that are due at or before `through`, at most
+// `limit` in total. Heartbeats are not logged, so `heard` lists the owners from which the leader
+// has received one. Their leases are extended, counting from the last heartbeat.
 struct ExpireDue {
   using Answer = lock::Expired;
   static constexpr Rule kHeard = {.max = limits::kLockOwnersMax};
@@ -24,7 +412,7 @@ struct ExpireDue {
   uint64_t limit = 0;
   struct Alive {
     OwnerRef who = {};
-    Duration silence = {};  // since it was heard
+    Duration silence = {};  // time since the owner's last heartbeat
     static void fields(auto& self, auto& io) {
       io("", self.who);
       io("silence", self.silence);
@@ -47,7 +435,7 @@ struct Resolve {
   static constexpr Rule kCycle = {.max = limits::kLockCycleBytesMax};
   OwnerRef who = {};
   Ticket ticket = {};
-  std::string_view cycle = {};  // for people
+  std::string_view cycle = {};  // human-readable description
   static void fields(auto& self, auto& io) {
     io("", self.who);
     io("ticket", self.ticket);

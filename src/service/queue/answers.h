@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// The answers of the queue service. Their bytes and their JSON follow from fields()
-// (verb/rules.h).
+// The results of the queue service's commands and queries. Their encoding and their JSON form are
+// derived from fields() (verb/rules.h).
 //
-// Inside the machine the views of an answer point into it; decoded, into the bytes given.
+// The string views of a result point into the state machine or, after decoding, into the encoded
+// bytes.
 #pragma once
 
 #include <cstdint>
@@ -12,11 +13,96 @@
 
 #include "base/status.h"
 #include "base/time.h"
-#include "service/queue/counts.h"
 #include "service/queue/message.h"
 #include "verb/rules.h"
 
 namespace quorate::service::queue {
+
+// The settings of a queue. Configure (queue_verbs.h) describes each of them.
+struct Settings {
+  Duration lease = Duration::seconds(30);
+  uint64_t deliveries_max = 20;
+  Duration ttl = {};
+  Duration dedup_window = Duration::seconds(300);
+  uint64_t messages_max = 0;
+  uint64_t bytes_max = 0;
+  bool drops_oldest = false;
+  bool is_paused = false;
+  uint64_t partitions = 1;
+  static void fields(auto& self, auto& io) {
+    io("lease", self.lease);
+    io("deliveries_max", self.deliveries_max);
+    io("ttl", self.ttl);
+    io("dedup_window", self.dedup_window);
+    io("messages_max", self.messages_max);
+    io("bytes_max", self.bytes_max);
+    io("drops_oldest", self.drops_oldest);
+    io("paused", self.is_paused);
+    io("partitions", self.partitions);
+  }
+  bool operator==(const Settings&) const = default;
+};
+
+// The current message counts of a queue, and its totals since it was created. Also used for the
+// sums over a group.
+struct Counts {
+  static constexpr Rule kWaiting = {.text = "Messages that wait for a consumer.",
+                                    .metric = "waiting_messages"};
+  static constexpr Rule kDelayed = {.text = "Messages whose delay is not over.",
+                                    .metric = "delayed_messages"};
+  static constexpr Rule kInFlight = {
+      .text = "Messages that are delivered and not yet acknowledged.",
+      .metric = "in_flight_messages"};
+  static constexpr Rule kDead = {.text = "Messages that were delivered too often.",
+                                 .metric = "dead_messages"};
+  static constexpr Rule kBytes = {.text = "Bytes of messages.", .metric = "bytes"};
+  static constexpr Rule kProduced = {
+      .text = "Messages sent.", .metric = "produced", .counter = true};
+  static constexpr Rule kDelivered = {
+      .text = "Deliveries.", .metric = "delivered", .counter = true};
+  static constexpr Rule kRedelivered = {
+      .text = "Deliveries of messages that had been delivered before.",
+      .metric = "redelivered",
+      .counter = true};
+  static constexpr Rule kAcknowledged = {
+      .text = "Messages that consumers acknowledged.", .metric = "acknowledged", .counter = true};
+  static constexpr Rule kExpired = {
+      .text = "Messages whose TTL expired.", .metric = "expired", .counter = true};
+  static constexpr Rule kDied = {
+      .text = "Messages that were delivered too often.", .metric = "died", .counter = true};
+  static constexpr Rule kDropped = {
+      .text = "Messages that were purged, or evicted from a full queue.",
+      .metric = "dropped",
+      .counter = true};
+
+  uint64_t waiting = 0;  // includes messages blocked by an earlier one with the same key
+  uint64_t delayed = 0;
+  uint64_t in_flight = 0;
+  uint64_t dead = 0;
+  uint64_t bytes = 0;  // total size of all messages, including dead ones
+  uint64_t produced = 0;
+  uint64_t delivered = 0;
+  uint64_t redelivered = 0;  // the part of `delivered` that was not a first delivery
+  uint64_t acknowledged = 0;
+  uint64_t expired = 0;  // their TTL ran out
+  uint64_t died = 0;     // they reached the delivery limit
+  uint64_t dropped = 0;  // evicted from a full queue, or purged
+  static void fields(auto& self, auto& io) {
+    io("waiting", self.waiting, kWaiting);
+    io("delayed", self.delayed, kDelayed);
+    io("in_flight", self.in_flight, kInFlight);
+    io("dead", self.dead, kDead);
+    io("bytes", self.bytes, kBytes);
+    io("produced", self.produced, kProduced);
+    io("delivered", self.delivered, kDelivered);
+    io("redelivered", self.redelivered, kRedelivered);
+    io("acknowledged", self.acknowledged, kAcknowledged);
+    io("expired", self.expired, kExpired);
+    io("died", self.died, kDied);
+    io("dropped", self.dropped, kDropped);
+  }
+  bool operator==(const Counts&) const = default;
+};
 
 struct Configured {
   bool created = false;
@@ -27,7 +113,7 @@ struct Configured {
 struct Produced {
   struct Place {
     MessageId id = {};
-    bool is_new = false;  // false: a message with its id came before, and this is that one
+    bool is_new = false;  // false for a duplicate; `id` then refers to the original
     static void fields(auto& self, auto& io) {
       io("id", self.id);
       io("is_new", self.is_new);
@@ -116,7 +202,7 @@ struct Delivered {
 
 struct Settled {
   uint64_t done = 0;
-  Stamp lease_end = {};  // of extend
+  Stamp lease_end = {};  // set only by extend
   std::vector<Receipt> stale = {};
   static void fields(auto& self, auto& io) {
     io("done", self.done);
@@ -129,7 +215,7 @@ struct Settled {
 struct Moved {
   uint64_t count = 0;
   bool more = false;
-  MessageId through = {};  // to go on with
+  MessageId through = {};  // pass this to the next step
   static void fields(auto& self, auto& io) {
     io("count", self.count);
     io("more", self.more, kInternal);
@@ -159,7 +245,7 @@ struct QueueDetails {
   QueueNumber number = {};
   Settings settings = {};
   Counts counts = {};
-  Stamp oldest = {};  // when the first of its living messages came; zero: there is none
+  Stamp oldest = {};  // when the oldest live message was produced; zero if none
   static void fields(auto& self, auto& io) {
     io("number", self.number, kInternal);
     io("settings", self.settings);
@@ -182,7 +268,7 @@ struct QueuePage {
     bool operator==(const Summary&) const = default;
   };
   std::vector<Summary> queues = {};
-  bool more = false;  // go on after the last of them
+  bool more = false;  // true if more queues follow the last one in this page
   static void fields(auto& self, auto& io) {
     io("queues", self.queues);
     io("more", self.more);
@@ -211,7 +297,7 @@ struct Usage {
   bool operator==(const Usage&) const = default;
 };
 
-// A page of a queue as a backup has it.
+// One page of a queue's contents, for a backup.
 struct Copied {
   struct Message {
     MessageView message = {};
@@ -235,7 +321,7 @@ struct Copied {
   };
   std::vector<Message> messages = {};
   std::vector<Id> ids = {};
-  MessageId through = {};  // the newest message that there was; none: there are more messages
+  MessageId through = {};  // the newest message id; none while more messages follow
   bool more = false;
   static void fields(auto& self, auto& io) {
     io("messages", self.messages);
@@ -246,16 +332,16 @@ struct Copied {
   bool operator==(const Copied&) const = default;
 };
 
-// A refusal: the sender of the command was wrong about the number of partitions. Nothing has
-// changed.
+// The command was rejected, without any effect, because its sender assumed the wrong number of
+// partitions.
 struct Repartitioned {
   std::string_view queue = {};
-  uint64_t partitions = 0;  // 0: there is no such queue here
+  uint64_t partitions = 0;  // 0 if the queue does not exist in this group
   static void fields(auto& self, auto& io) {
     io("queue", self.queue);
     io("partitions", self.partitions);
   }
-  // It holds for now only: a group must not keep it for the key of a request that is repeated.
+  // This error is transient, so the group must not store it as the result for an idempotency key.
   [[nodiscard]] static Status refusal() {
     return Status(Code::kUnavailable,
                   "the partitions of the queue have just changed: repeat the request");
@@ -267,7 +353,7 @@ struct Places {
   struct Place {
     uint64_t partition = 0;
     GroupId group = {};
-    NodeId node = {};  // that leads the group
+    NodeId node = {};  // the leader of the group
     Counts counts = {};
     static void fields(auto& self, auto& io) {
       io("partition", self.partition);
@@ -282,7 +368,8 @@ struct Places {
   bool operator==(const Places&) const = default;
 };
 
-// The position of an answer is in its bytes: alternatives are only ever added at the end.
+// The encoding of a result contains its index in this variant, so new alternatives must be
+// appended.
 using Answer =
     std::variant<Status, Configured, Produced, Delivered, Settled, Moved, Dropped, Ran,
                  QueueDetails, QueuePage, MessagePage, Usage, Copied, Repartitioned, Places>;

@@ -10,12 +10,13 @@
 namespace quorate::service::stream {
 namespace {
 
-// The pause doubles with each consecutive failure.
+// The backoff doubles with each consecutive failure.
 constexpr Duration kFirstPause = Duration::millis(250);
 constexpr uint64_t kDoublingsMax = 8;  // 64 s
-// So often in a row a job may lose its worker before it waits as if it had failed.
+// A job may lose its worker this many times between checkpoints before it backs off as after a
+// failure.
 constexpr uint64_t kInterruptionsFree = 2;
-// How soon a job finds out that there is room again in its sinks.
+// The retry interval for a job whose sink is full.
 constexpr Duration kPauseWhileFull = Duration::seconds(5);
 // A job that ran for so long counts as healthy, so its failures are counted from zero again.
 constexpr Duration kRanWell = Duration::seconds(60);
@@ -27,14 +28,14 @@ uint64_t rate_of(uint64_t rows, Duration passed) {
 }
 
 Status full(std::string_view what) {
-  return Status(Code::kQuotaExceeded, "the group has as many " + std::string(what) + " as it may");
+  return Status(Code::kQuotaExceeded, "the group has reached its limit of " + std::string(what));
 }
 
 Stamp event_stamp(uint64_t micros) {
   return Stamp::from_micros(static_cast<int64_t>(std::min<uint64_t>(micros, INT64_MAX)));
 }
 
-// A wrong figure is no reason to refuse the checkpoint that it comes with.
+// Clamps invalid metrics, which are no reason to reject the checkpoint that they come with.
 std::vector<Report::Step> plausible(std::vector<Report::Step> steps) {
   for (Report::Step& step : steps) {
     std::erase_if(step.inputs, [&steps](uint64_t input) { return input >= steps.size(); });
@@ -76,6 +77,7 @@ Status State::find_running(const V& command, JobRecord& job) const {
                       "the job was given to another worker since, or it has ended");
 }
 
+// Adds the job to the derived index for its state (held_, waiting_ or due_), or removes it.
 void State::index(std::string_view key, const JobRecord& job, bool add) {
   KeyParts parts;
   const bool is_key = parse_key(key, parts);
@@ -98,8 +100,10 @@ void State::index(std::string_view key, const JobRecord& job, bool add) {
   } else if (job.course.state == JobState::kWaiting && job.course.resume_at == Stamp()) {
     change(waiting_, std::string(address.pool), std::pair(job.turn, std::string(address.name)));
     wake_count_ += add ? 1 : 0;
+  } else if (job.course.state == JobState::kWaiting && add) {
+    due_.add(job.course.resume_at, key);
   } else if (job.course.state == JobState::kWaiting) {
-    add ? due_.add(job.course.resume_at, key) : due_.remove(job.course.resume_at, key);
+    due_.remove(job.course.resume_at, key);
   }
 }
 
@@ -112,6 +116,7 @@ void State::save(const Address& address, const JobRecord& job) {
     ++jobs_;
   }
   table_.put(key, bytes);
+  // Parsed from the copy, because put() may have invalidated the views in `job`.
   index(key, parsed<JobRecord>(bytes), true);
 }
 
@@ -154,8 +159,8 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
       return Submitted{false};  // the response to the first attempt may have been lost
     }
     return Status(Code::kAlreadyExists,
-                  is_held ? "a job of this name is there"
-                          : "a job of this name is there and has not ended; cancel it first");
+                  is_held ? "a job with this name exists"
+                          : "a job with this name exists and has not ended; cancel it first");
   }
   if (jobs_ >= limits::kStreamJobsMax) {
     return full("jobs");
@@ -202,8 +207,11 @@ Status State::begin_with(const Submit& command, const Address& job, JobRecord& r
   Checkpoint checkpoint = parsed<Checkpoint>(kept);
   if (command.savepoint == 0 && command.from != command.job && !checkpoint.place.empty()) {
     // The other job deletes this file when it has a newer one.
-    return Status(Code::kPreconditionFailed, "make a savepoint of that job, and name it");
+    return Status(Code::kPreconditionFailed,
+                  "the state of 'from' is in a file; make a savepoint of that job and pass it as "
+                  "'savepoint'");
   }
+  // The file stays with the job that wrote it, which must keep it while this job needs it.
   if (!checkpoint.place.empty()) {
     const std::string_view owner = checkpoint.owner.empty() ? command.from : checkpoint.owner;
     checkpoint.owner = owner == command.job ? std::string_view() : owner;
@@ -245,11 +253,13 @@ Answer State::run(const Rescale& command, const ApplyContext& context) {
   Spec spec;
   (void)find(Kind::kSpec, address, spec);
   if (spec.parallel == command.parallel) {
-    return Rescaled{command.parallel};  // also if this is sent again
+    return Rescaled{command.parallel};  // also the result of a retry
   }
   spec.parallel = command.parallel;
   table_.put(key_of(Kind::kSpec, address), encoded(spec));
-  (void)find(Kind::kJob, address, job);  // its views ended with that change
+  (void)find(Kind::kJob, address, job);  // put() invalidated its views
+  // Requeueing revokes the token. The worker stops the job at its next heartbeat, and the next
+  // attempt uses the new number of threads.
   if (job.course.state == JobState::kRunning) {
     wait_in_front(command.pool, job, context);
     save(address, job);
@@ -347,6 +357,7 @@ Answer State::run(const Take& command, const ApplyContext& context) {
   Assignment given{.token = job.course.token,
                    .attempt = job.course.attempt,
                    .submitted_at = job.course.submitted_at};
+  // The name in the result must point into the table, because `name` is a local copy.
   KeyParts parts;
   (void)parse_key(table_.at_or_after(key_of(Kind::kSpec, address)).key(), parts);
   given.job = parts.address.name;
@@ -368,7 +379,7 @@ Answer State::run(const Complete& command, const ApplyContext& context) {
   RETURN_IF_ERROR(find_running(command, job));
   Progress& progress = job.progress;
   if (command.number == progress.checkpoint) {
-    return Completed{needed_places(address)};  // sent again: the response was lost
+    return Completed{needed_places(address)};  // a retry after a lost response
   }
   if (command.number != progress.checkpoint + 1 && !MUTANT(stream_skips_checkpoints)) {
     return Status(Code::kPreconditionFailed,
@@ -406,6 +417,7 @@ void State::save_report(const Address& job, const Complete& command, Stamp at) {
   Report report;
   (void)find(Kind::kReport, job, report);
   auto& checkpoints = report.checkpoints;
+  // A worker knows how long a checkpoint took only afterwards, and reports it with the next one.
   if (!checkpoints.empty()) {
     checkpoints.back().took = command.load.checkpoint_time;
   }
@@ -438,7 +450,7 @@ Duration State::pause_after(uint64_t failures) {
   return kFirstPause * (int64_t{1} << std::min(failures - 1, kDoublingsMax));
 }
 
-// The job has done nothing wrong, so it does not lose its slot to a job that waits.
+// The job is not at fault, so it does not lose its slot to a job that was waiting.
 void State::wait_in_front(std::string_view pool, JobRecord& job,
                           const ApplyContext& context) const {
   wait_again(job, context, {});
@@ -447,9 +459,9 @@ void State::wait_in_front(std::string_view pool, JobRecord& job,
   }
 }
 
-// The worker of the job is lost, or does not have it. Usually the job has not caused that. But if
-// it happens again and again before the job completes a checkpoint, the job may bring down its
-// workers, and with them all their jobs.
+// Requeues a job whose worker was lost or has returned it. Usually the job is not the cause. But if
+// this happens repeatedly without a checkpoint in between, the job may be crashing its workers, and
+// their other jobs with them, so it backs off.
 void State::interrupt(std::string_view pool, JobRecord& job, const ApplyContext& context) const {
   ++job.interruptions;
   if (job.interruptions <= kInterruptionsFree) {
@@ -511,7 +523,7 @@ Answer State::run(const Leave& command, const ApplyContext& context) {
   return Left{remove_worker(address, context, false)};
 }
 
-// Other workers continue its jobs.
+// Unregisters the worker and requeues its jobs. Returns the number of jobs.
 uint64_t State::remove_worker(const Address& address, const ApplyContext& context, bool is_lost) {
   const std::string pool(address.pool);
   const std::string key = key_of(Kind::kWorker, address);
@@ -520,12 +532,16 @@ uint64_t State::remove_worker(const Address& address, const ApplyContext& contex
   due_.remove(parsed<WorkerRecord>(*table_.find(key)).lease_end, key);
   table_.erase(key);
   --workers_;
-  // Each goes in front of those before, so this order leaves them in the order of their names.
+  // Each job is put at the front of the queue, so the reverse order leaves them sorted by name.
   for (auto name = jobs.rbegin(); name != jobs.rend(); ++name) {
     const Address at{pool, *name};
     JobRecord job;
     (void)find(Kind::kJob, at, job);
-    is_lost ? interrupt(pool, job, context) : wait_in_front(pool, job, context);
+    if (is_lost) {
+      interrupt(pool, job, context);
+    } else {
+      wait_in_front(pool, job, context);
+    }
     if (MUTANT(stream_loses_jobs)) {
       job.course.resume_at = context.at + Duration::seconds(3'600);
     }
@@ -534,7 +550,7 @@ uint64_t State::remove_worker(const Address& address, const ApplyContext& contex
   return jobs.size();
 }
 
-// ---- time ---------------------------------------------------------------------------------------
+// ---- timers -------------------------------------------------------------------------------------
 
 Answer State::run(const RunDue& command, const ApplyContext& context) {
   const Stamp through = std::min(command.through, context.at);
@@ -555,6 +571,7 @@ Answer State::run(const RunDue& command, const ApplyContext& context) {
     }
     WorkerRecord worker;
     (void)find(Kind::kWorker, parts.address, worker);
+    // Heartbeats are not logged, so the command lists the workers that the leader has heard from.
     const std::optional<Stamp> lease_end = renewed.end_of(key, worker.lease, context.at);
     if (lease_end.has_value() && !MUTANT(stream_ignores_heartbeats)) {
       worker.lease_end = *lease_end;
@@ -580,6 +597,294 @@ DueStep State::due_step(Stamp now, const Heard& heard) const {
                : std::nullopt;
   };
   return step_beside_workers<Command>(due_, RunDue{.through = now}, kService, heard, lease_of);
+}
+
+// Returns the state files that the job's checkpoint and savepoints refer to.
+std::vector<std::string_view> State::needed_places(const Address& job) const {
+  std::vector<std::string_view> places;
+  const auto add = [&places](std::string_view record) {
+    if (const auto place = parsed<Checkpoint>(record).place; !place.empty()) {
+      places.push_back(place);
+    }
+  };
+  if (const auto checkpoint = table_.find(key_of(Kind::kCheckpoint, job))) {
+    add(*checkpoint);
+  }
+  const std::string savepoints = savepoints_of(job);
+  for (Table::Cursor at = table_.at_or_after(savepoints);
+       at.valid() && at.key().starts_with(savepoints); at.next()) {
+    add(at.record());
+  }
+  return places;
+}
+
+// A job that was submitted with the state of another job needs that job's file until it has its own
+// checkpoint, and for as long as it keeps a savepoint from before then.
+Status State::check_unused(const Address& owner, std::string_view place) const {
+  for (const Kind kind : {Kind::kCheckpoint, Kind::kSavepoint}) {
+    const std::string prefix = key_of(kind, {owner.pool, {}});
+    for (Table::Cursor at = table_.at_or_after(prefix);
+         !place.empty() && at.valid() && at.key().starts_with(prefix); at.next()) {
+      const Checkpoint other = parsed<Checkpoint>(at.record());
+      if (other.owner != owner.name || other.place != place) {
+        continue;
+      }
+      KeyParts parts;
+      (void)parse_key(at.key(), parts);
+      const std::string name(parts.address.name);
+      return Status(Code::kPreconditionFailed,
+                    kind == Kind::kSavepoint
+                        ? "savepoint " + std::to_string(parts.number) + " of the job " + name +
+                              " needs this state; drop that first"
+                        : "the job " + name +
+                              " begins with this state, and has no checkpoint of its own yet");
+    }
+  }
+  return Status::success();
+}
+
+// ---- queries ------------------------------------------------------------------------------------
+
+Answer State::query(const Query& query, Stamp) const {
+  return std::visit([this](const auto& fields) { return answer(fields); }, query);
+}
+
+uint64_t State::ready(std::string_view pool) const {
+  const auto found = waiting_.find(pool);
+  return found == waiting_.end() ? 0 : found->second.size();
+}
+
+Answer State::answer(const Info& query) const {
+  const Address address{query.pool, query.job};
+  const auto record = table_.find(key_of(Kind::kJob, address));
+  if (!record.has_value()) {
+    return no_such_job();
+  }
+  const JobRecord job = parsed<JobRecord>(*record);
+  const Spec spec = parsed<Spec>(*table_.find(key_of(Kind::kSpec, address)));
+  JobDetails details{.name = query.job,
+                     .pool = query.pool,
+                     .course = job.course,
+                     .progress = job.progress,
+                     .interval = spec.interval,
+                     .parallel = spec.parallel,
+                     .runner = spec.runner,
+                     .script = spec.script,
+                     .failures_max = spec.failures_max};
+  if (const auto report = table_.find(key_of(Kind::kReport, address))) {
+    details.report = parsed<Report>(*report);
+  }
+  const std::string savepoints = savepoints_of(address);
+  for (Table::Cursor at = table_.at_or_after(savepoints);
+       at.valid() && at.key().starts_with(savepoints); at.next()) {
+    KeyParts parts;
+    (void)parse_key(at.key(), parts);
+    details.savepoints.push_back(parts.number);
+  }
+  return details;
+}
+
+Answer State::answer(const GetState& query) const {
+  const Address address{query.pool, query.job};
+  if (!table_.find(key_of(Kind::kJob, address)).has_value()) {
+    return no_such_job();
+  }
+  const auto found = table_.find(query.savepoint == 0 ? key_of(Kind::kCheckpoint, address)
+                                                      : savepoint_key(address, query.savepoint));
+  return found.has_value() ? Answer(parsed<Checkpoint>(*found))
+                           : Answer(Status(Code::kNotFound, "the job has no such state"));
+}
+
+Answer State::answer(const List& query) const {
+  JobPage page;
+  const std::string prefix(1, static_cast<char>(Kind::kJob));
+  for (Table::Cursor at = table_.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
+       at.next()) {
+    KeyParts parts;
+    (void)parse_key(at.key(), parts);
+    if (parts.address.name.starts_with(query.prefix)) {
+      const JobRecord job = parsed<JobRecord>(at.record());
+      page.jobs.push_back({parts.address.name, parts.address.pool, job.course, job.progress});
+    }
+  }
+  return page;
+}
+
+Answer State::answer(const Workers& query) const {
+  WorkerPage page;
+  const std::string prefix(1, static_cast<char>(Kind::kWorker));
+  for (Table::Cursor at = table_.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
+       at.next()) {
+    KeyParts parts;
+    (void)parse_key(at.key(), parts);
+    if (parts.address.pool.starts_with(query.pool)) {
+      const WorkerRecord worker = parsed<WorkerRecord>(at.record());
+      const auto held = held_.find(at.key());
+      page.workers.push_back({.name = parts.address.name,
+                              .pool = parts.address.pool,
+                              .slots = worker.slots,
+                              .jobs = held == held_.end() ? 0 : held->second.size(),
+                              .joined_at = worker.joined_at});
+    }
+  }
+  return page;
+}
+
+Answer State::answer(const Beat& query) const {
+  const std::string key = key_of(Kind::kWorker, {query.pool, query.worker});
+  if (!table_.find(key).has_value()) {
+    return Status(Code::kNotFound,
+                  "there is no such worker: its lease has expired, or it has left");
+  }
+  Beaten beaten;
+  if (const auto held = held_.find(key); held != held_.end()) {
+    for (const std::string& name : held->second) {
+      const auto record = table_.find(key_of(Kind::kJob, {query.pool, name}));
+      beaten.jobs.push_back({name, parsed<JobRecord>(*record).course.token});
+    }
+  }
+  return beaten;
+}
+
+Answer State::answer(const Stats&) const {
+  Usage usage;
+  for (const auto& [pool, jobs] : waiting_) {
+    usage.waiting += jobs.size();
+  }
+  for (const auto& [worker, jobs] : held_) {
+    usage.running += jobs.size();
+  }
+  for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
+    const Kind kind = static_cast<Kind>(at.key().front());
+    if (kind == Kind::kJob) {
+      const JobRecord job = parsed<JobRecord>(at.record());
+      const Course& course = job.course;
+      usage.slow += course.state == JobState::kRunning && is_slow(job.progress.load) ? 1 : 0;
+      usage.failed += course.state == JobState::kFailed ? 1 : 0;
+      usage.waiting += course.state == JobState::kWaiting && course.resume_at != Stamp() ? 1 : 0;
+    } else if (kind == Kind::kWorker) {
+      usage.slots += parsed<WorkerRecord>(at.record()).slots;
+    } else if (kind == Kind::kTotals) {
+      usage.totals = parsed<Totals>(at.record());
+    }
+  }
+  return usage;
+}
+
+void State::subjects(const Query& query, std::vector<std::string>& out) const {
+  if (const Beat* const beat = std::get_if<Beat>(&query)) {
+    if (std::string key = key_of(Kind::kWorker, {beat->pool, beat->worker}); has_subject(key)) {
+      out.push_back(std::move(key));
+    }
+  }
+}
+
+bool State::has_subject(std::string_view subject) const { return table_.find(subject).has_value(); }
+
+// ---- snapshots and invariants -------------------------------------------------------------------
+
+void State::restore_begin() {
+  table_.restore_begin();
+  due_.clear();
+  waiting_.clear();
+  held_.clear();
+  jobs_ = workers_ = 0;
+}
+
+bool State::on_restored(std::string_view key, std::string_view record) {
+  KeyParts parts;
+  if (!parse_key(key, parts)) {
+    return false;
+  }
+  switch (parts.kind) {
+    case Kind::kTotals: {
+      Totals totals;
+      return read_value(record, totals);
+    }
+    case Kind::kJob: {
+      JobRecord job;
+      if (!read_value(record, job) || job.course.resume_at == Stamp::never()) {
+        return false;
+      }
+      ++jobs_;
+      index(key, job, true);
+      return true;
+    }
+    case Kind::kSpec: {
+      Spec spec;
+      return read_value(record, spec);
+    }
+    case Kind::kCheckpoint:
+    case Kind::kSavepoint: {
+      Checkpoint checkpoint;
+      return read_value(record, checkpoint);
+    }
+    case Kind::kReport: {
+      Report report;
+      return read_value(record, report);
+    }
+    case Kind::kWorker: {
+      WorkerRecord worker;
+      if (!read_value(record, worker) || worker.lease_end == Stamp::never()) {
+        return false;
+      }
+      ++workers_;
+      due_.add(worker.lease_end, key);
+      return true;
+    }
+  }
+  return false;
+}
+
+void State::check_invariants() const {
+  table_.check_invariants();
+  due_.check_invariants();
+  size_t jobs = 0;
+  size_t workers = 0;
+  size_t waiting = 0;
+  size_t held = 0;
+  size_t pauses = 0;
+  for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
+    KeyParts parts;
+    const bool is_key = parse_key(at.key(), parts);
+    ASSERT(is_key);
+    if (parts.kind == Kind::kWorker) {
+      ++workers;
+      ASSERT(due_.contains(parsed<WorkerRecord>(at.record()).lease_end, at.key()));
+    } else if (parts.kind == Kind::kJob) {
+      ++jobs;
+      const JobRecord job = parsed<JobRecord>(at.record());
+      const Course& course = job.course;
+      ASSERT(table_.find(key_of(Kind::kSpec, parts.address)).has_value());
+      ASSERT((course.state == JobState::kRunning) == !course.token.none());
+      if (course.state == JobState::kRunning) {
+        ++held;
+        const std::string worker = key_of(Kind::kWorker, {parts.address.pool, course.worker});
+        ASSERT(table_.find(worker).has_value() &&
+               held_.at(worker).contains(std::string(parts.address.name)));
+      } else if (course.state == JobState::kWaiting) {
+        const bool rests = course.resume_at != Stamp();
+        ++(rests ? pauses : waiting);
+        ASSERT(!rests || due_.contains(course.resume_at, at.key()));
+      }
+      const auto checkpoint = table_.find(key_of(Kind::kCheckpoint, parts.address));
+      ASSERT((checkpoint ? parsed<Checkpoint>(*checkpoint).number : 0) == job.progress.checkpoint);
+    }
+  }
+  ASSERT(jobs == jobs_ && workers == workers_ && due_.size() == workers + pauses);
+  for (const auto& [pool, all] : waiting_) {
+    waiting -= all.size();
+  }
+  for (const auto& [worker, all] : held_) {
+    held -= all.size();
+  }
+  ASSERT(waiting == 0 && held == 0);
+}
+
+// The overhead of a node in a map or set is an estimate.
+size_t State::memory_bytes() const {
+  constexpr size_t kNodeBytes = 128;
+  return table_.memory_bytes() + due_.memory_bytes() + (jobs_ + workers_) * kNodeBytes;
 }
 
 }  // namespace quorate::service::stream

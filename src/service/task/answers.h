@@ -1,29 +1,428 @@
 // SPDX-License-Identifier: Apache-2.0
-// The answers of the task service. Their encoding and their JSON are derived from fields()
-// (verb/rules.h).
+// The results of the task service's commands and queries. Their encoding and their JSON form are
+// derived from fields() (verb/rules.h).
 //
-// Inside the machine, the views of an answer point into it; after decoding, into the given bytes.
+// The string views of a result point into the state machine or, after decoding, into the encoded
+// bytes.
 #pragma once
 
 #include <cstdint>
+#include <string>
 #include <string_view>
 #include <variant>
 #include <vector>
 
+#include "base/limits.h"
 #include "base/status.h"
 #include "base/time.h"
+#include "service/task/limits.h"
 #include "service/task/names.h"
-#include "service/task/run_answers.h"
-#include "service/task/worker_answers.h"
 #include "verb/rules.h"
+#include "verb/workers.h"
 
 namespace quorate::service::task {
 
+// ---- responses to workers, and the results that workers report
+
+inline constexpr Rule kShownIfSet = {.omit_default = true};
+inline constexpr Rule kNeedName = {.min = 1, .max = limits::kNameBytesMax};
+
+// A number of units of a named resource, such as {"name": "gpu", "count": 2}.
+struct Slots {
+  static constexpr Rule kCount = {.min = 1, .max = 1'000'000'000, .example = "1"};
+  std::string_view name = {};
+  uint64_t count = 1;
+  static void fields(auto& self, auto& io) {
+    io("name", self.name, kNeedName);
+    io("count", self.count, kCount);
+  }
+  bool operator==(const Slots&) const = default;
+};
+
+struct Registered {
+  Sequence instance = {};  // the worker passes this to take and beat
+  static void fields(auto& self, auto& io) { io("instance", self.instance); }
+  bool operator==(const Registered&) const = default;
+};
+
+struct Lease {
+  Attempt attempt = {};
+  std::string_view name = {};
+  std::string_view payload = {};
+  uint64_t tries = 0;        // attempts before this one
+  Duration time_limit = {};  // zero: none
+  static void fields(auto& self, auto& io) {
+    io("attempt", self.attempt);
+    io("name", self.name);
+    io("payload", self.payload);
+    io("tries", self.tries);
+    io("time_limit", self.time_limit, kShownIfSet);
+  }
+  bool operator==(const Lease&) const = default;
+};
+
+// Tasks whose attempts have the same run and token are a batch: the worker may run them one after
+// the other in one process.
+struct Taken {
+  struct Run {
+    RunNumber run = {};  // matches Attempt::run
+    std::string_view name = {};
+    std::string_view shared = {};
+    static void fields(auto& self, auto& io) {
+      io("run", self.run);
+      io("name", self.name);
+      io("shared", self.shared);
+    }
+    bool operator==(const Run&) const = default;
+  };
+  std::vector<Lease> tasks = {};
+  std::vector<Run> runs = {};  // the distinct runs of these tasks
+  Sequence last = {};          // number of the worker's newest lease, if it has Take::push
+  static void fields(auto& self, auto& io) {
+    io("tasks", self.tasks);
+    io("runs", self.runs);
+    io("last", self.last);
+  }
+  bool operator==(const Taken&) const = default;
+};
+
+struct Returned {
+  uint64_t count = 0;
+  static void fields(auto& self, auto& io) { io("count", self.count); }
+  bool operator==(const Returned&) const = default;
+};
+
+// The outcome of an attempt, as a worker reports it and as queries show it.
+struct TaskResult {
+  static constexpr Rule kAttempt = {.text = "The attempt, as take returned it.",
+                                    .example = R"("3-17-4711")",
+                                    .omit_default = true};
+  static constexpr Rule kVerdict = {
+      .text =
+          "passed, skipped, expected_failure, unexpected_pass, failed, crashed, timed_out, "
+          "or lost if the worker could not run it to its end.",
+      .example = R"("passed")"};
+  static constexpr Rule kDuration = {
+      .text = "How long it ran.", .example = R"("12ms")", .omit_default = true};
+  static constexpr Rule kCode = {.max = 255,
+                                 .text = "Its exit code, or 128 plus the number of a signal.",
+                                 .example = "0",
+                                 .omit_default = true};
+  static constexpr Rule kMessage = {.max = limits::kTaskMessageBytesMax,
+                                    .text = "Why it failed or was skipped.",
+                                    .example = R"("expected 1 leader, found 2")",
+                                    .omit_default = true};
+  static constexpr Rule kOutput = {
+      .max = limits::kTaskOutputBytesMax,
+      .text = "Head and tail of its output, packed as the worker and its readers agree.",
+      .omit_default = true};
+  static constexpr Rule kOutputSize = {.text = "Bytes of the whole output, which the worker keeps.",
+                                       .example = "0",
+                                       .omit_default = true};
+  static constexpr Rule kValue = {
+      .max = limits::kTaskValueBytesMax,
+      .text = "What it returned or raised, encoded as the worker and its clients agree.",
+      .omit_default = true};
+  static constexpr Rule kFinal = {.text = "The failure is permanent: do not retry (no).",
+                                  .example = "false",
+                                  .omit_default = true};
+
+  Attempt attempt = {};
+  Verdict verdict = Verdict::kNone;
+  Duration duration = {};
+  uint64_t code = 0;
+  std::string_view message = {};
+  std::string_view output = {};
+  uint64_t output_size = 0;
+  std::string_view value = {};
+  bool is_final = false;
+  static void fields(auto& self, auto& io) {
+    io("attempt", self.attempt, kAttempt);
+    io("verdict", self.verdict, kVerdict);
+    io("duration", self.duration, kDuration);
+    io("code", self.code, kCode);
+    io("message", self.message, kMessage);
+    io("output", self.output, kOutput);
+    io("output_size", self.output_size, kOutputSize);
+    io("value", self.value, kValue);
+    io("final", self.is_final, kFinal);
+  }
+  [[nodiscard]] FieldError error() const {
+    return verdict != Verdict::kNone && verdict < Verdict::kCancelled
+               ? FieldError()
+               : FieldError{
+                     Code::kInvalidArgument,
+                     "'verdict' of a result must be from passed to lost, as it is documented"};
+  }
+  bool operator==(const TaskResult&) const = default;
+};
+
+struct Reported {
+  std::vector<Fate> fates = {};
+  static void fields(auto& self, auto& io) { io("fates", self.fates); }
+  bool operator==(const Reported&) const = default;
+};
+
+struct Drained {
+  uint64_t running = 0;
+  static void fields(auto& self, auto& io) { io("running", self.running); }
+  bool operator==(const Drained&) const = default;
+};
+
+struct Left {
+  uint64_t running = 0;  // number of tasks that the worker still had
+  static void fields(auto& self, auto& io) { io("running", self.running); }
+  bool operator==(const Left&) const = default;
+};
+
+struct Beaten {
+  std::vector<Attempt> stop = {};
+  bool draining = false;
+  static void fields(auto& self, auto& io) {
+    io("stop", self.stop);
+    io("draining", self.draining);
+  }
+  bool operator==(const Beaten&) const = default;
+};
+
+// ---- results about runs and their tasks
+
+// The number of tasks by state and verdict, of a run or of a whole group.
+struct Counts {
+  static constexpr Rule kBlocked = {.text = "Tasks that wait for others to end.",
+                                    .metric = "blocked_tasks"};
+  static constexpr Rule kWaiting = {.text = "Tasks that wait for a worker or for a retry.",
+                                    .metric = "waiting_tasks"};
+  static constexpr Rule kRunning = {.text = "Tasks that are leased to workers.",
+                                    .metric = "running_tasks"};
+  static constexpr Rule kPassed = {.text = "Tasks that passed.", .metric = "passed_tasks"};
+  static constexpr Rule kSkipped = {.text = "Tasks that were skipped.", .metric = "skipped_tasks"};
+  static constexpr Rule kFailed = {.text = "Tasks that failed, crashed or took too long.",
+                                   .metric = "failed_tasks"};
+  static constexpr Rule kLost = {.text = "Tasks that lost their workers too often.",
+                                 .metric = "lost_tasks"};
+  static constexpr Rule kCancelled = {.text = "Tasks that were cancelled.",
+                                      .metric = "cancelled_tasks"};
+  static constexpr Rule kNotRun = {.text = "Tasks that were not run because a dependency failed.",
+                                   .metric = "not_run_tasks"};
+  static constexpr Rule kFlaky = {.text = "Tasks that passed after they had failed.",
+                                  .metric = "flaky_tasks"};
+  static constexpr Rule kAttempts = {
+      .text = "Leases of tasks.", .metric = "attempts", .counter = true};
+  static constexpr Rule kExpired = {
+      .text = "Attempts that lost their workers.", .metric = "attempts_lost", .counter = true};
+  static constexpr Rule kSuperseded = {
+      .text = "Results that came too late to count.", .metric = "superseded", .counter = true};
+
+  uint64_t blocked = 0;
+  uint64_t waiting = 0;
+  uint64_t running = 0;
+  uint64_t passed = 0;  // includes expected failures and unexpected passes
+  uint64_t skipped = 0;
+  uint64_t failed = 0;
+  uint64_t lost = 0;
+  uint64_t cancelled = 0;
+  uint64_t not_run = 0;
+  uint64_t flaky = 0;  // the part of `passed` that needed a retry
+  uint64_t attempts = 0;
+  uint64_t attempts_lost = 0;
+  uint64_t superseded = 0;
+  static void fields(auto& self, auto& io) {
+    io("blocked", self.blocked, kBlocked);
+    io("waiting", self.waiting, kWaiting);
+    io("running", self.running, kRunning);
+    io("passed", self.passed, kPassed);
+    io("skipped", self.skipped, kSkipped);
+    io("failed", self.failed, kFailed);
+    io("lost", self.lost, kLost);
+    io("cancelled", self.cancelled, kCancelled);
+    io("not_run", self.not_run, kNotRun);
+    io("flaky", self.flaky, kFlaky);
+    io("attempts", self.attempts, kAttempts);
+    io("attempts_lost", self.attempts_lost, kExpired);
+    io("superseded", self.superseded, kSuperseded);
+  }
+  [[nodiscard]] uint64_t living() const { return blocked + waiting + running; }
+  [[nodiscard]] uint64_t ended() const {
+    return passed + skipped + failed + lost + cancelled + not_run;
+  }
+  bool operator==(const Counts&) const = default;
+};
+
+// A string that a query composes and therefore owns. All other strings in results are views.
+struct Sentence {
+  std::string text = {};
+  [[nodiscard]] static Result<Sentence> parse(std::string_view text) {
+    return Sentence{std::string(text)};
+  }
+  static void fields(auto& self, auto& io) { io("text", self.text); }
+  bool operator==(const Sentence&) const = default;
+};
+[[nodiscard]] inline std::string text_of(const Sentence& sentence) { return sentence.text; }
+
+// The tasks of a run that are waiting for the same reason.
+struct Holdup {
+  static constexpr Rule kStuck = {
+      .text = "No worker of the pool could run them, however long they wait."};
+  Sentence why = {};
+  bool is_stuck = false;
+  uint64_t tasks = 0;
+  static void fields(auto& self, auto& io) {
+    io("why", self.why);
+    io("stuck", self.is_stuck, kStuck);
+    io("tasks", self.tasks);
+  }
+  bool operator==(const Holdup&) const = default;
+};
+
+inline constexpr Rule kCreated = {.age = "age"};
+inline constexpr Rule kWhenEnded = {.omit_default = true};  // omits a time that is not set yet
+struct RunView {
+  std::string_view name = {};
+  std::string_view pool = {};
+  RunNumber number = {};
+  RunState state = RunState::kOpen;
+  RunOutcome outcome = RunOutcome::kNone;
+  std::string_view reason = {};  // why it was cancelled
+  uint64_t priority = 0;
+  uint64_t weight = 0;
+  uint64_t tasks = 0;
+  Counts counts = {};
+  Duration expected_left = {};  // sum of the known durations of the unfinished tasks
+  Stamp created_at = {};
+  Stamp ended_at = {};
+  std::vector<std::string_view> unfit = {};  // workers that cannot run it: "build-4: no /src"
+  std::vector<Holdup> waits = {};            // stuck tasks first
+  static void fields(auto& self, auto& io) {
+    io("name", self.name);
+    io("pool", self.pool);
+    io("number", self.number);
+    io("state", self.state);
+    io("outcome", self.outcome);
+    io("reason", self.reason, kShownIfSet);
+    io("priority", self.priority);
+    io("weight", self.weight);
+    io("tasks", self.tasks);
+    io("", self.counts);
+    io("expected_left", self.expected_left);
+    io("created_at", self.created_at, kCreated);
+    io("ended_at", self.ended_at, kWhenEnded);
+    io("unfit", self.unfit, kShownIfSet);
+    io("waits", self.waits, kShownIfSet);
+  }
+  bool operator==(const RunView&) const = default;
+};
+
+struct Ended {
+  bool ended = false;
+  RunOutcome outcome = RunOutcome::kNone;
+  Counts counts = {};
+  static void fields(auto& self, auto& io) {
+    io("ended", self.ended);
+    io("outcome", self.outcome);
+    io("", self.counts);
+  }
+  bool operator==(const Ended&) const = default;
+};
+
+struct RunPage {
+  std::vector<RunView> runs = {};
+  bool more = false;  // true if more runs follow the last one in this page
+  static void fields(auto& self, auto& io) {
+    io("runs", self.runs);
+    io("more", self.more);
+  }
+  bool operator==(const RunPage&) const = default;
+};
+
+// An attempt that does not count, because it was retried or its result came too late.
+struct AttemptView {
+  TaskResult result = {};
+  bool superseded = false;
+  std::string_view worker = {};
+  Stamp started_at = {};
+  static void fields(auto& self, auto& io) {
+    io("", self.result);
+    io("superseded", self.superseded);
+    io("worker", self.worker);
+    io("started_at", self.started_at);
+  }
+  bool operator==(const AttemptView&) const = default;
+};
+
+struct TaskView {
+  static constexpr Rule kSequence = {
+      .text = "Number of its last change, for events; larger than that of every earlier change."};
+  static constexpr Rule kWhy = {.text = "Why it waits.", .omit_default = true};
+  static constexpr Rule kRetryAt = {.left = "retry_in", .omit_default = true};
+  TaskNumber task = {};
+  std::string_view name = {};
+  TaskState state = TaskState::kBlocked;
+  bool flaky = false;
+  uint64_t tries = 0;
+  Sequence sequence = {};
+  std::string_view worker = {};   // the worker of the newest attempt
+  std::string_view address = {};  // where that worker serves the full output, if it is registered
+  Stamp started_at = {};          // when the newest attempt was leased
+  // The result of the newest attempt; for a finished task, the one that counts. Output and value
+  // are only included on request.
+  TaskResult result = {};
+  std::vector<AttemptView> others = {};  // earlier attempts; only on request
+  std::string_view arguments = {};
+  std::string_view payload = {};  // only on request
+  Sentence why = {};
+  Stamp retry_at = {};  // the end of the backoff before the next attempt
+  static void fields(auto& self, auto& io) {
+    io("task", self.task);
+    io("name", self.name);
+    io("state", self.state);
+    io("flaky", self.flaky, kShownIfSet);
+    io("tries", self.tries);
+    io("sequence", self.sequence, kSequence);
+    io("worker", self.worker, kShownIfSet);
+    io("address", self.address, kShownIfSet);
+    io("started_at", self.started_at, kWhenEnded);
+    io("", self.result);
+    io("others", self.others, kShownIfSet);
+    io("arguments", self.arguments, kShownIfSet);
+    io("payload", self.payload, kShownIfSet);
+    io("why", self.why, kWhy);
+    io("retry_at", self.retry_at, kRetryAt);
+  }
+  bool operator==(const TaskView&) const = default;
+};
+
+struct TaskPage {
+  static constexpr Rule kNext = {
+      .text = "If there is more: continue after this position. The page may be empty.",
+      .omit_default = true};
+  std::vector<TaskView> tasks = {};
+  bool more = false;
+  uint64_t next = 0;
+  static void fields(auto& self, auto& io) {
+    io("tasks", self.tasks);
+    io("more", self.more);
+    io("next", self.next, kNext);
+  }
+  bool operator==(const TaskPage&) const = default;
+};
+
+// Tasks in the order in which they last changed.
+struct EventPage {
+  std::vector<TaskView> tasks = {};
+  bool ended = false;  // the run has ended, and these are its last events
+  static void fields(auto& self, auto& io) {
+    io("tasks", self.tasks);
+    io("ended", self.ended);
+  }
+  bool operator==(const EventPage&) const = default;
+};
+
 struct Submitted {
-  static constexpr Rule kFirst = {.text = "The place of the first of these tasks in the run."};
+  static constexpr Rule kFirst = {.text = "The position of the first of these tasks in the run."};
   uint64_t first = 0;
   uint64_t added = 0;
-  uint64_t known = 0;  // their places were taken: they had been added before
+  uint64_t known = 0;  // tasks that were skipped because their positions were already taken
   static void fields(auto& self, auto& io) {
     io("first", self.first, kFirst);
     io("added", self.added);
@@ -70,8 +469,8 @@ struct WorkerView {
   std::string_view address = {};
   bool draining = false;
   uint64_t running = 0;
-  uint64_t done = 0;    // results that it reported ...
-  uint64_t failed = 0;  // ... and of these, failures: many more than others have hint at a fault
+  uint64_t done = 0;    // number of results reported
+  uint64_t failed = 0;  // failures among them; an unusually high rate suggests a bad machine
   Stamp registered_at = {};
   static void fields(auto& self, auto& io) {
     io("name", self.name);
@@ -103,12 +502,12 @@ struct WorkerPage {
   bool operator==(const WorkerPage&) const = default;
 };
 
-// The proof that a verdict counts: the attempt was the newest one when the log entry `counted`
-// contained its result, and no later entry has changed it.
+// The evidence for the verdict of a task: the attempt was the newest one when the log entry
+// `counted` recorded its result, and no later entry has changed it.
 struct Proof {
   TaskNumber task = {};
   Verdict verdict = Verdict::kNone;
-  Sequence token = {};    // the log entry that leased the attempt; none: it ended without one
+  Sequence token = {};    // the log entry that leased the attempt; none if there was no attempt
   Sequence counted = {};  // the log entry with the verdict
   uint64_t tries = 0;
   uint64_t superseded = 0;  // late results, which do not count
@@ -126,7 +525,7 @@ struct Proof {
 struct ProofPage {
   RunState state = RunState::kOpen;
   uint64_t submitted = 0;  // tasks of the run
-  uint64_t ended = 0;      // of them, by the counters of the run
+  uint64_t ended = 0;      // ended tasks, according to the run's counters
   std::vector<Proof> tasks = {};
   bool more = false;
   static void fields(auto& self, auto& io) {
@@ -176,9 +575,11 @@ struct HistoryPage {
 };
 
 struct Usage {
-  static constexpr Rule kRuns = {.text = "Runs, also those that have ended.", .metric = "runs"};
+  static constexpr Rule kRuns = {.text = "Runs, including those that have ended.",
+                                 .metric = "runs"};
   static constexpr Rule kWorkers = {.text = "Workers.", .metric = "workers"};
-  static constexpr Rule kBytes = {.text = "Bytes that the machine keeps.", .metric = "bytes"};
+  static constexpr Rule kBytes = {.text = "Bytes of stored runs, tasks and results.",
+                                  .metric = "bytes"};
   uint64_t runs = 0;
   uint64_t workers = 0;
   uint64_t bytes = 0;
@@ -192,7 +593,8 @@ struct Usage {
   bool operator==(const Usage&) const = default;
 };
 
-// The bytes of an answer contain its position here, so alternatives may only be added at the end.
+// The encoding of a result contains its index in this variant, so new alternatives must be
+// appended.
 using Answer =
     std::variant<Status, Submitted, Configured, Cancelled, Dropped, Registered, Taken, Returned,
                  Reported, Drained, Left, Ran, Beaten, RunView, Ended, RunPage, TaskPage, EventPage,
