@@ -40,7 +40,7 @@ class RedisPart final : private Keys::Publisher {
     keys.set_publisher(this);
   }
 
-  // ---- commands: redis_run.cc -------------------------------------------------------------------
+  // ---- commands ---------------------------------------------------------------------------------
   // See State for these and the trials.
   [[nodiscard]] static Effort effort_of(std::string_view command);
   [[nodiscard]] redis::Outcome read(const Run& run, redis::Arguments words, Stamp now,
@@ -53,7 +53,7 @@ class RedisPart final : private Keys::Publisher {
                  const std::function<Answer(const Command&)>& apply);
   void end_speculation(Yielder* yielder);
 
-  // ---- chores: redis_chores.cc ------------------------------------------------------------------
+  // ---- chores -----------------------------------------------------------------------------------
   [[nodiscard]] Answer run(const Release& command, const ApplyContext& context);
   [[nodiscard]] Answer run(const Sweep& command, const ApplyContext& context);
   [[nodiscard]] Answer run(const Forget& command, const ApplyContext& context);
