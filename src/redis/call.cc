@@ -15,7 +15,7 @@
 namespace quorate::redis {
 namespace {
 
-// Ends a command early.
+// The exception that aborts a command. Only execute() catches it.
 struct Ending {
   Outcome outcome;
   std::string error;
@@ -36,9 +36,9 @@ constexpr std::string_view kForeignChannel =
     "ERR this keyspace has several partitions, and a script can only publish to the channels of "
     "its own; give the channel the hash tag of its keys";
 
-// The error as a status if it is one of Session::limit; otherwise ok. A command that refuses what
-// Redis accepts must use one of these codes. Other errors with the code EXISTS are conditions that
-// the client has asked for.
+// Returns the error as a status if it belongs in Session::limit, otherwise ok. A command that
+// rejects input which Redis accepts must use one of these errors. EXISTS only counts for a unique
+// index; otherwise it reports a condition that the client asked for.
 Status limit_in(std::string_view error) {
   const Status status = parse_error(error);
   const bool is_limit = status.code() == Code::kTooLarge || status.code() == Code::kQuotaExceeded ||
@@ -56,7 +56,7 @@ void add_effect(Session& session, Arguments arguments) {
   append_command(arguments, *session.effects);
 }
 
-// A finished command does not fail for the size of its reply, but leaves less to the next ones.
+// The reply is charged afterwards, so it only reduces the budget of the following commands.
 void charge_reply(Session& session, size_t bytes) {
   if (session.store != nullptr) {
     session.steps += std::min(bytes, limits::kRedisReplyBytesMax) / 64;
@@ -74,6 +74,8 @@ void perform(Session& session, const Command& command, Arguments arguments, Repl
   command.function(call);
   Call::require_ok(session.limit);
   Call::require(!reply.is_full(), kReplyTooLarge);
+  // Only commands that changed something are replicated. A speculative command is not, because its
+  // nested commands have already recorded their own effects.
   if (session.effects != nullptr && !is_speculative && session.view.revision() != revision) {
     add_effect(session, arguments);
   }
@@ -100,7 +102,7 @@ Outcome execute(Session& session, const Command& command, Arguments arguments, R
     charge_reply(session, reply.weight() - mark.weight);
     return Outcome::kDone;
   } catch (Ending& thrown) {
-    ending = std::move(thrown);  // the undo may pause, which a handler must not
+    ending = std::move(thrown);  // undo() may yield, which is not allowed in a handler
   }
   if (may_change) {
     session.store->undo();
@@ -122,7 +124,7 @@ Outcome execute(Session& session, const Command& command, Arguments arguments, R
   return ending.outcome;
 }
 
-// The error if the client may not run the command here, or nothing.
+// Returns the error text if the client may not run the command here, otherwise an empty string.
 std::string_view access_error(const Access& access, const Command& command, Arguments arguments) {
   static constexpr char kNoRight[] =
       "NOPERM this user has no permissions to access one of the keys used as arguments";
@@ -180,6 +182,7 @@ Outcome Call::run(Arguments words, Reply& out) noexcept {
     out.error(error);
     return Outcome::kDone;
   }
+  // Nested commands never block.
   const bool may_block = std::exchange(session.may_block, false);
   const Outcome outcome = execute(session, *inner, words, out);
   session.may_block = may_block;
@@ -213,7 +216,7 @@ std::string_view key_error(std::string_view key) {
 
 std::string error_text(const Status& status) {
   switch (status.reason()) {
-    // Redis has words for these two, by which its clients know them.
+      // Clients recognize these two errors by Redis's own codes.
     case Reason::kWrongType: return std::string(kWrongType);
     case Reason::kShortOfMemory: return "OOM " + status.message();
     default: break;
@@ -273,12 +276,14 @@ uint64_t Call::random() {
   if ((command.flags & kWrite) == 0 || MUTANT(writes_draw_by_the_seed)) {
     return mix64(++session.seed);
   }
+  // Every replica must draw the same numbers for a write, so they derive from the revision.
   return mix64(mix64(session.view.revision()) + ++random_count_);
 }
 
 void Call::pause() {
   require(!reply.is_full(), kReplyTooLarge);
   if (session.steps > session.steps_max) {
+    // A write that is over budget fails. A read is retried on a path that can yield.
     require(session.store == nullptr, kTooManySteps);
     end_like(Outcome::kTooLong);
   }
@@ -310,11 +315,11 @@ void Call::charge_changes() {
 
 // ---- keys ---------------------------------------------------------------------------------------
 
-// No key has a wrong name, so it is missing for a read, and only a write is refused.
+// An invalid key name cannot exist. Reads treat it as missing, and only writes reject it.
 Key Call::find(Address at, bool with_value) {
   const Key key = key_error(at.key).empty() ? session.view.find(at, with_value) : Key();
-  // A value is not copied here, so it costs nothing. But a read cannot pause, and should not return
-  // many large values. A read of one value, however large, is never too long.
+  // The value is not copied here, so it is normally free. But a read cannot yield, and so must not
+  // return many large values. The cap ensures that a read of a single value is never over budget.
   constexpr size_t kCountedBytesMax = 1024 * 1024;
   const bool counts_value = key.was_decompressed || (with_value && session.store == nullptr);
   const size_t bytes = counts_value ? std::min(key.value.size(), kCountedBytesMax) : 0;
@@ -374,6 +379,7 @@ bool Call::expire(std::string_view key, Stamp expires) {
 
 void Call::move(Address source, Address target) {
   Key key = find(source, true);
+  // Copy the value, because the removals below invalidate the view.
   const std::string value(key.value);
   key.value = value;
   store().remove(source, true);

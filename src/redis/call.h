@@ -1,17 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// Call: one command while it runs: its arguments, its reply, and the keys.
+// Call: the context of one running command: its arguments, its reply, and access to the keys.
 //
 // A command's function reads its arguments, changes keys and writes one reply, in any order. If it
-// calls fail(), or something that it calls fails, all its changes are undone and the error replaces
-// what it has written. So a refused command changes nothing, without any care of its own. That is
-// done with exceptions, which never leave execute().
+// or one of its callees calls fail(), all its changes are undone and the error replaces its partial
+// reply. So a command needs no cleanup code of its own. This is implemented with exceptions, which
+// never leave execute().
 //
-// A function must not read a clock or other randomness than now() and random().
+// Commands must be deterministic: now() is their only clock, and random() their only randomness.
 //
-// A command that exceeds its Budget fails with TOOLARGE. Keys and rows charge their own work and
-// memory. A function that computes for long by itself calls maybe_yield(), and one that collects
-// data calls allocate(). The charges decide what a write does, so they must be the same on all
-// replicas: they must not depend on capacities, on sizeof, or on how the standard library sorts.
+// A command that exceeds its Budget fails with TOOLARGE. Operations on keys and rows charge their
+// own work and memory. A function must call maybe_yield() during a long computation, and allocate()
+// when it collects data. The charges decide whether a write succeeds, so they must be the same on
+// all replicas: they must not depend on capacities, on sizeof, or on how the standard library
+// sorts.
 #pragma once
 
 #include <cstdint>
@@ -43,8 +44,8 @@ inline constexpr char kWrongType[] =
     "WRONGTYPE Operation against a key holding the wrong kind of value";
 inline constexpr char kCrossSlot[] = "CROSSSLOT Keys in request don't hash to the same slot";
 
-// The keys that a client may use in this group. Its node has checked those of its own commands;
-// this is for the commands that they run.
+// The keys that a client may use in this group. The client's node has already checked its top-level
+// commands. This is for nested commands, such as those that a script calls.
 struct Access {
   struct Grant {
     std::string_view prefix = {};
@@ -56,12 +57,12 @@ struct Access {
     bool operator==(const Grant&) const = default;
   };
   std::string_view user = {};
-  bool is_limited = false;  // to the grants
+  bool is_limited = false;  // if false, `grants` is ignored and everything is allowed
   std::vector<Grant> grants = {};
   uint32_t first_slot = 0;
   uint32_t end_slot = kSlots;
 
-  // With an empty name: for every name.
+  // True if the client has these rights for the key. An empty name asks about all keys.
   [[nodiscard]] bool may(uint8_t rights, std::string_view name) const;
   [[nodiscard]] bool has_all_slots() const { return first_slot == 0 && end_slot == kSlots; }
   static void fields(auto& self, auto& io) {
@@ -74,13 +75,13 @@ struct Access {
   bool operator==(const Access&) const = default;
 };
 
-// A blocking command has found nothing.
+// The result of a blocking command that found no data and must wait.
 struct Blocked {
-  int64_t timeout_millis = 0;           // 0: for ever
-  std::vector<std::string> again = {};  // the command to repeat; empty: the same one
+  int64_t timeout_millis = 0;           // 0: no timeout
+  std::vector<std::string> again = {};  // the command to retry; empty: the same command
 };
 
-// The cost of reaching a key or a row, which in a large table is not in the processor's cache.
+// The cost of looking up a key or a row, which in a large table is a cache miss.
 inline constexpr uint64_t kLookupSteps = 4;
 
 // The limits of one command, one transaction or one script.
@@ -98,41 +99,43 @@ struct Session {
   const Access& access;
   Stamp now = {};
   Db db = 0;
-  uint64_t seed = 0;                  // of the chance of reads
+  uint64_t seed = 0;                  // for random() in read-only commands
   state::Yielder* yielder = nullptr;  // may be null
   uint64_t steps_max = UINT64_MAX;
   uint64_t memory_bytes_max = UINT64_MAX;
   bool may_block = false;  // false in transactions and scripts
-  // These are set in a trial. `effects` gets each command that has changed something.
+  // These two are set during speculative execution. Each command that changes something is appended
+  // to `effects`, which is replicated in place of the script.
   Interpreter* interpreter = nullptr;
   std::string* effects = nullptr;
 
   std::optional<Blocked> blocked = {};
-  // A command has met a limit that Redis does not have. A program does not expect that in the
-  // middle of a script or a transaction, so these are undone. The owner resets it before the next.
+  // Set if a command has hit a limit that Redis does not have. Applications do not expect such an
+  // error in the middle of a script or transaction, so the whole of it is undone. The owner of the
+  // session must reset this before the next one.
   Status limit = {};
   uint64_t steps = 0;
   uint64_t changed_bytes = 0;    // the last Store::Cost::memory_bytes
-  uint64_t temporary_bytes = 0;  // of the commands that are running
-  Db effects_db = 0;             // that the effects so far have selected
+  uint64_t temporary_bytes = 0;  // allocated by the running commands
+  Db effects_db = 0;             // the database that is selected at the end of `effects`
 };
 
 enum class Outcome : uint8_t {
-  kDone,     // or refused
-  kStopped,  // by its Breath: it has changed nothing, and the reply is an error
-  // A read ends in these ways without a reply:
-  kWrites,   // it would change something
+  kDone,     // the command succeeded or replied with an error
+  kStopped,  // stopped by its Yielder: nothing changed, and the reply is an error
+             // A command that is attempted as a read can end in these ways, without a reply:
+  kWrites,   // it needs to change the state
   kTooLong,  // it needs more than Session::steps_max, or an interpreter
 };
 // Runs a command, and appends its reply.
 [[nodiscard]] Outcome execute(Session& session, Arguments arguments, Reply& reply);
 // Writes the reply of a HELP subcommand.
 void help(Call& call, std::string_view name, std::span<const Command> subcommands);
-// The error in a key's name, or nothing.
+// Returns the error text if the key name is invalid, otherwise an empty string.
 [[nodiscard]] std::string_view key_error(std::string_view key);
-// "CODE message", and " [reason]" if the failure has one for which Redis has no word.
+// Formats a status as "CODE message". Appends " [reason]" if Redis has no code for its reason.
 [[nodiscard]] std::string error_text(const Status& status);
-// The inverse of error_text(). A code that is unknown becomes kInvalidArgument.
+// The inverse of error_text(). An unknown code becomes kInvalidArgument.
 [[nodiscard]] Status parse_error(std::string_view text);
 
 // The classes of keyspace notifications, by their letters in notify-keyspace-events.
@@ -166,7 +169,7 @@ class Call {
     require(at < size(), kSyntaxError);
     return arguments[at];
   }
-  // True if there is such an argument, and it is this word in any case.
+  // True if the argument exists and equals this word, ignoring case.
   [[nodiscard]] bool is(size_t at, std::string_view lower_word) const {
     return at < size() && is_word(arguments[at], lower_word);
   }
@@ -181,14 +184,14 @@ class Call {
   }
   static void require_ok(const Status& status);
   static void require_string_size(uint64_t bytes);
-  // Ends the command like one inside it, whose outcome was not kDone.
+  // Propagates the outcome of a nested command that was not kDone.
   [[noreturn]] static void end_like(Outcome outcome);
 
-  // ---- time, chance and work --------------------------------------------------------------------
+  // ---- time, randomness and work ----------------------------------------------------------------
   [[nodiscard]] Stamp now() const { return session.now; }
-  // Another number with each call. For a write, they depend on nothing but the state.
+  // Returns the next random number. In a write, it depends only on the replicated state.
   [[nodiscard]] uint64_t random();
-  // Counts work, in steps of about 100 ns or 256 copied bytes; may pause, or end the command.
+  // Charges work, in steps of about 100 ns or 256 copied bytes. May yield, or abort the command.
   void maybe_yield(uint64_t steps = 1) {
     const uint64_t before = session.steps;
     session.steps += steps;
@@ -209,13 +212,14 @@ class Call {
   // ---- keys -------------------------------------------------------------------------------------
   // A name is a key of the selected database; an Address may name another.
   [[nodiscard]] Address address(std::string_view key) const { return {session.db, key}; }
-  // find() may leave out the value of a string; the others fail for a key of another type.
+  // find(key) and find(at) may omit the value of a string. The overload with a type, and
+  // find_string(), fail with WRONGTYPE if the key has another type.
   [[nodiscard]] Key find(std::string_view key) { return find(address(key)); }
   [[nodiscard]] Key find(Address at, bool with_value = false);
   [[nodiscard]] Key find(std::string_view key, Type type);
   [[nodiscard]] Key find_string(std::string_view key) { return find(key, Type::kString); }
   // Replaces a key of any type by a string, which must not be longer than limits::kValueBytesMax.
-  // A time that has passed removes the key.
+  // An expiry time in the past removes the key.
   void put_string(std::string_view key, std::string_view value, Stamp expires) {
     put(address(key), {.value = value, .expires = expires});
   }
@@ -224,11 +228,11 @@ class Call {
   bool remove(std::string_view key) { return remove(address(key)); }
   bool remove(Address at);
   bool expire(std::string_view key, Stamp expires);
-  // Both replace the target, and keep the time of expiry. REQUIRES: the source is found, and is not
-  // the target.
+  // Both replace the target and keep the source's expiry time. REQUIRES: the source exists and is
+  // not the target.
   void move(Address source, Address target);
   void copy(Address source, Address target);
-  // The store, for a change; this ends a read.
+  // Returns the store for writing. In a read, this aborts the command with Outcome::kWrites.
   [[nodiscard]] Store& store() const;
 
   // ---- other clients ----------------------------------------------------------------------------
@@ -236,14 +240,15 @@ class Call {
     notify(event, name, address(key));
   }
   void notify(Event event, std::string_view name, Address at);
-  // Asks the client's node to repeat the command whenever one of its keys has changed. The command
-  // still writes the reply that the client gets when the time is over, or if it may not block.
+  // Asks the client's node to retry the command whenever one of its keys changes. The command must
+  // still write a reply, which the client gets on timeout or if blocking is not allowed.
   void block(Blocked blocked);
-  // A blocking pop names the command that puts back what it took, in case its response is lost.
+  // A blocking pop registers the command that restores the popped elements, in case its response is
+  // lost.
   void add_unacked_pop(Arguments putting_back);
 
-  // Runs another command with the client's rights, and appends its reply or error. This never
-  // throws; after another outcome than kDone, the caller must call end_like().
+  // Runs a nested command with the client's rights, and appends its reply or error. Never throws.
+  // If the outcome is not kDone, the caller must pass it to end_like().
   [[nodiscard]] Outcome run(Arguments words, Reply& out) noexcept;
 
  private:

@@ -10,12 +10,12 @@
 namespace quorate::redis {
 namespace {
 
-// The room for a tag and numbers before a member.
+// The extra bytes are for the tag and the numbers that precede a member.
 constexpr size_t kRowNameBytesMax = limits::kRedisMemberBytesMax + 64;
-// A row needs about so much memory besides its name and value.
+// The approximate memory of a row in addition to its name and value.
 constexpr uint64_t kRowOverheadBytes = 16;
 
-// The first key behind all that begin with this. REQUIRES: it does not consist of 0xff.
+// Returns the first key after all keys with this prefix. REQUIRES: not all bytes are 0xff.
 std::string behind(std::string prefix) {
   while (static_cast<uint8_t>(prefix.back()) == 0xff) {
     prefix.pop_back();
@@ -26,7 +26,7 @@ std::string behind(std::string prefix) {
 
 // Each level of the index may compare the whole key.
 uint64_t steps_to_seek(size_t key_bytes) { return kSeekSteps + key_bytes / 64; }
-// A cursor that searches for its own place finds the way in the processor's cache.
+// Repositioning a cursor is cheaper, because its search path is still in the CPU cache.
 uint64_t steps_to_seek_again(size_t key_bytes) { return 2 + key_bytes / 64; }
 
 }  // namespace
@@ -97,7 +97,8 @@ Collection::Collection(Call& call, Address at, Type type, Open open)
 
 bool Collection::save() {
   const bool stays = count > 0 || type_ == Type::kStream;
-  // The head of an empty collection is written only if the store has yet to learn of its rows.
+  // A new collection that ended up empty may have had rows. Write its head first, so that the
+  // removal below also frees them.
   if (stays || (!found_ && id_ != 0)) {
     std::string value;
     append_head({id_, count, bytes_, fields}, value);
@@ -120,7 +121,7 @@ Rows::Rows(Call& call, MetaRows meta_rows, std::string_view tag)
   tag_.append(1, static_cast<char>(meta_rows)).append(tag);
 }
 
-// A name that is too long for a row keeps its place in the order, and equals none.
+// An overlong name is truncated so that it keeps its sort position but equals no stored name.
 std::string Rows::key_of(std::string_view name) const {
   name = name.substr(0, kRowNameBytesMax + 1);
   call_->maybe_yield_for(tag_.size() + name.size());
@@ -144,7 +145,7 @@ bool Rows::put(std::string_view name, std::string_view value) const {
   Call::require(value.size() <= limits::kValueBytesMax, "TOOLARGE an element has at most 8 MiB");
   Store& store = call_->store();
   if (owner_ != nullptr && owner_->id_ == 0) {
-    owner_->id_ = store.revision() + 1;  // of this change
+    owner_->id_ = store.revision() + 1;  // the revision of this change
     owner_->prefix_ = rows_prefix(owner_->id_);
   }
   const std::string key = key_of(name);
@@ -234,6 +235,7 @@ void Rows::Cursor::next() {
   if (revision_ == view.revision()) {
     at_.next();
   } else {
+    // A change has invalidated at_. Seek to the smallest key after the current one.
     call_->maybe_yield(steps_to_seek_again(key_.size()));
     key_.push_back('\0');
     at_ = view.table().at_or_after(key_);

@@ -2,8 +2,9 @@
 // Collection: a list, set, sorted set, hash or stream while a command uses it. Rows: its elements,
 // as an ordered map from names to values. README.md shows the rows of each type.
 //
-// A collection holds a copy of its head, which only save() writes. So a command must not have two
-// objects for one key if it changes either, except a new one that replaces the other.
+// A collection holds a copy of its head (the value of its key), which only save() writes back. So a
+// command must not open one key twice if it changes either object. The exception is an object that
+// is opened with kAnew.
 #pragma once
 
 #include <cstdint>
@@ -18,15 +19,16 @@ namespace quorate::redis {
 
 class Collection;
 
-// The cost of a search in the order of the table.
+// The cost of a seek in the ordered table.
 inline constexpr uint64_t kSeekSteps = 6;
 
-// The rows whose names begin with a tag. All names here are without it. Arguments may be views of
-// rows, and must have at most limits::kRedisMemberBytesMax, values limits::kValueBytesMax: put()
-// fails for longer ones. This is a view that is cheap to copy; its collection must outlive it.
+// The rows whose names begin with a given tag. All names in this interface omit the tag. Arguments
+// may point into rows. put() fails if a name is longer than limits::kRedisMemberBytesMax, or a
+// value longer than limits::kValueBytesMax. Rows is a view that is cheap to copy; its collection
+// must outlive it.
 class Rows {
  public:
-  // A shelf of the keyspace.
+  // The metadata rows of the keyspace, which belong to no collection.
   Rows(Call& call, MetaRows meta_rows, std::string_view tag = {});
 
   // The view is valid until the next change.
@@ -35,11 +37,11 @@ class Rows {
   bool put(std::string_view name, std::string_view value) const;
   // Returns true if the row existed.
   bool erase(std::string_view name) const;
-  // The number of rows before this name, and of all rows. Both cost a search.
+  // The number of rows before this name, and the number of all rows. Both cost a seek.
   [[nodiscard]] uint64_t rank(std::string_view name) const;
   [[nodiscard]] uint64_t size() const;
 
-  // A position that stays valid when rows change, even if its own is erased.
+  // A cursor stays valid when rows change, even if its own row is erased.
   class Cursor {
    public:
     [[nodiscard]] bool valid() const { return is_valid_; }
@@ -57,7 +59,7 @@ class Rows {
 
     Call* call_;
     state::Table::Cursor at_;
-    uint64_t revision_ = 0;  // at_ is only valid while this is the store's
+    uint64_t revision_ = 0;  // at_ is only valid while the store has this revision
     std::string key_;
     size_t prefix_;
     size_t charged_bytes_ = 128;  // a longer key is charged as temporary memory
@@ -67,7 +69,7 @@ class Rows {
   [[nodiscard]] Cursor last() const;
   [[nodiscard]] Cursor at_or_after(std::string_view name) const;
   [[nodiscard]] Cursor before(std::string_view name) const;
-  // The row that has so many before it.
+  // The row at this zero-based position.
   [[nodiscard]] Cursor at_rank(uint64_t rank) const;
 
  private:
@@ -79,14 +81,14 @@ class Rows {
 
   Call* call_;
   Collection* owner_ = nullptr;
-  std::string tag_;  // of a shelf: the whole prefix
+  std::string tag_;  // for metadata rows: the whole prefix
 };
 
 class Collection {
  public:
   enum Open : uint8_t {
     kAsItIs,  // fails if the key has another type; a missing key is an empty collection
-    kAnew,    // empty and without expiry, whatever the key is; save() replaces that
+    kAnew,    // starts empty and without TTL; save() replaces the key of any type
   };
   // The key's name must outlive the object.
   Collection(Call& call, Address at, Type type, Open open = kAsItIs);
@@ -100,12 +102,13 @@ class Collection {
   // The size of its head and rows, as quotas count it.
   [[nodiscard]] uint64_t bytes() const { return bytes_ + fields.size(); }
   [[nodiscard]] Rows rows(std::string_view tag) { return {call_, *this, tag}; }
-  // Must follow the changes of rows or of the members below, and only then: it is a change for
-  // watchers. With a count of 0 it removes the key, unless that is a stream, and returns false.
+  // Writes the head. Call it after changing rows or the members below, and only then, because
+  // watchers see it as a change. If `count` is 0, it removes the key (except a stream) and returns
+  // false.
   bool save();
 
-  uint64_t count = 0;  // of elements; the type keeps it up to date
-  std::string fields;  // of the type
+  uint64_t count = 0;  // the number of elements, maintained by the subclass
+  std::string fields;  // the type-specific part of the head
   Stamp expires = Stamp::never();
 
  private:
@@ -120,7 +123,7 @@ class Collection {
   std::string prefix_;
 };
 
-// A number whose bytes are in the order of the numbers.
+// Big-endian numbers sort bytewise in numeric order.
 void append_big_endian(uint64_t number, std::string& out, size_t bytes = sizeof(uint64_t));
 [[nodiscard]] uint64_t read_big_endian(std::string_view text, size_t bytes = sizeof(uint64_t));
 

@@ -14,7 +14,8 @@ namespace {
 
 constexpr size_t kQuotedBytesMax = 128;
 
-// Every replica looks up each command that it applies, so this neither copies nor allocates.
+// A hash table of commands with linear probing. Every replica looks up each command that it
+// applies, so a lookup neither copies nor allocates.
 class Directory {
  public:
   Directory() {
@@ -41,7 +42,7 @@ class Directory {
   static constexpr size_t kSlotCount = 1024;
   static constexpr size_t kNameBytesMax = 32;
 
-  // The slot of the name, or the free one that it would get.
+  // Returns the slot that holds the name, or the empty slot where it belongs.
   [[nodiscard]] size_t slot_of(std::string_view name) const {
     size_t slot = 0;
     for (const char letter : name) {
@@ -62,7 +63,7 @@ const Directory& directory() {
   return kDirectory;
 }
 
-// Redis formats a word as a C string.
+// Redis formats the word as a C string, so it ends at the first zero byte.
 std::string quoted_part(std::string_view word, size_t bytes_max) {
   return "'" + std::string(word.substr(0, std::min(word.find('\0'), bytes_max))) + "'";
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Command: a row of the table of Redis's commands on keys. Its one function serves plain calls,
+// Command: a row in the table of Redis commands on keys. The same function serves plain calls,
 // transactions and scripts.
 #pragma once
 
@@ -20,7 +20,7 @@ class Call;
 using Arguments = std::span<const std::string_view>;
 
 enum Flag : uint32_t {
-  // COMMAND shows these by the names that Redis has for them.
+  // COMMAND reports these flags under their Redis names.
   kWrite = 1u << 0,
   kReadOnly = 1u << 1,
   kDenyOom = 1u << 2,  // may make the state larger
@@ -34,13 +34,14 @@ enum Flag : uint32_t {
   kAllowBusy = 1u << 10,
   kBlocking = 1u << 11,      // may call Call::block()
   kMayReplicate = 1u << 12,  // changes the state, but no key by itself: PUBLISH, EVAL
-  // The others are our own.
-  kBlind = 1u << 13,       // its response shows no value, so it needs no right to read
-  kAllKeys = 1u << 14,     // needs its right for every key of the keyspace: KEYS, FLUSHDB
-  kEveryGroup = 1u << 15,  // runs in each group of the keyspace: SCRIPT LOAD
-  kInternal = 1u << 16,    // for nodes and other commands; its name begins with an underscore
-  // Its result may differ between replicas, as that of Lua or of a sine does. It never stands in
-  // the log, and makes its changes only by Call::run().
+                             // The remaining flags do not exist in Redis.
+  kBlind = 1u << 13,         // its response reveals no value, so it needs no read right
+  kAllKeys = 1u << 14,       // needs its right for every key of the keyspace: KEYS, FLUSHDB
+  kEveryGroup = 1u << 15,    // runs in each group of the keyspace: SCRIPT LOAD
+  kInternal = 1u << 16,      // for nodes and other commands; its name begins with an underscore
+  // The result may differ between replicas, because it depends on Lua or libm. The leader executes
+  // such a command speculatively and replicates its effects, so it must make all changes through
+  // Call::run().
   kSpeculative = 1u << 17,
   kFirstFrontendFlag = 1u << 20,
 };
@@ -60,29 +61,30 @@ struct Keys {
   int first = 0;  // position among the arguments; 0: none
   int last = 0;   // negative: counted from the end
   int step = 0;
-  // Appends the keys if their positions depend on the arguments, or if their rights differ. It gets
-  // any arguments of the right arity; where they are wrong, the command must fail.
+  // Appends the keys if their positions depend on the arguments, or if they need different rights.
+  // It must tolerate any arguments of the right arity. If they are malformed, the command itself
+  // must fail.
   void (*find)(Arguments arguments, KeyUses& uses) = nullptr;
 };
 inline constexpr Keys kNoKey = {};
 inline constexpr Keys kOneKey = {1, 1, 1};
 inline constexpr Keys kEachKey = {1, -1, 1};
-// For `find`: appends the keys that follow their number at position `at`.
+// For `find`: appends the keys that follow the key count at position `at`.
 void add_counted_keys(Arguments arguments, size_t at, uint8_t rights, KeyUses& uses);
 
 struct Command {
   std::string_view name;  // lower case
-  int arity;              // with the name; negative: at least so many
+  int arity;              // includes the name; -N means at least N
   uint32_t flags;
   Keys keys;
-  std::string_view group;  // "string", as COMMAND DOCS has it
-  std::string_view since;  // the version of Redis that brought it
+  std::string_view group;  // as in COMMAND DOCS, such as "string"
+  std::string_view since;  // the version of Redis that introduced it
   std::string_view summary;
   void (*function)(Call& call) = nullptr;     // null if there are subcommands
-  std::span<const Command> subcommands = {};  // with their own names only: "create"
+  std::span<const Command> subcommands = {};  // named without the parent: "create"
 
   [[nodiscard]] bool may_change() const { return (flags & (kWrite | kMayReplicate)) != 0; }
-  // REQUIRES: the arguments have its arity.
+  // REQUIRES: the arguments match the arity.
   void add_keys(Arguments arguments, KeyUses& uses) const;
 };
 
@@ -93,9 +95,10 @@ struct Command {
 }
 
 [[nodiscard]] std::span<const Command* const> commands();
-// Finds a command by its name in any case; null if there is none.
+// Finds a command by name, ignoring case. Returns null if there is none.
 [[nodiscard]] const Command* find_command(std::string_view name);
-// Finds the command or subcommand, and checks its arity; otherwise null, and Redis's error text.
+// Finds the command or subcommand and checks its arity. On failure, returns null and sets `error`
+// to Redis's error text.
 [[nodiscard]] const Command* find_command(Arguments arguments, std::string& error);
 [[nodiscard]] constexpr bool has_arity(int arity, Arguments arguments) {
   const auto count = static_cast<int64_t>(arguments.size());
@@ -105,9 +108,9 @@ struct Command {
 [[nodiscard]] std::string unknown_command(Arguments arguments);
 [[nodiscard]] std::string unknown_subcommand(Arguments arguments);
 
-// Commands in the log: for each, the number of its words as a varint, and each word as bytes.
+// Encodes a command for the log: the number of words as a varint, then each word with its length.
 void append_command(Arguments arguments, std::string& out);
-// Returns false at the end, or if the bytes are damaged, which `reader` then says.
+// Returns false at the end of the input, or if it is corrupt; reader.ok() tells which.
 [[nodiscard]] bool read_command(Reader& reader, std::vector<std::string_view>& words);
 
 }  // namespace quorate::redis

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Interpreter: runs the scripts of one group on its leader. Nothing in it is replicated state: it
-// may keep what it has compiled under the hash of the source, but rows decide what exists.
+// Interpreter: runs the scripts of one group on its leader. It holds no replicated state. It may
+// cache compiled code by the hash of the source, but the rows in the store decide which scripts
+// exist.
 //
-// Each function that takes a Call may pause, and may end that command by Call::fail() or
+// Each function that takes a Call may yield, and may abort that command with Call::fail() or
 // Call::end_like().
 #pragma once
 
@@ -17,22 +18,22 @@
 
 namespace quorate::redis {
 
-// The flags of scripts and functions. The first has the lowest bit; the bits are in rows.
+// The flags of scripts and functions. Flag i has bit i. The bits are stored, so keep the order.
 inline constexpr std::array<std::string_view, 5> kScriptFlags = {
     "no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"};
 inline constexpr uint8_t kNoWrites = 1 << 0;
 inline constexpr uint8_t kNoCluster = 1 << 3;
 
-// The bit of a flag, or 0.
+// Returns the bit of a flag, or 0 if the name is unknown.
 [[nodiscard]] uint8_t script_flag(std::string_view name);
-// The error in the name of a library or function, or nothing.
+// Returns the error text for an invalid library or function name, otherwise an empty string.
 [[nodiscard]] std::string_view function_name_error(std::string_view name);
 
 class Interpreter {
  public:
   struct Source {
     std::string_view hash;
-    std::string_view code;  // without the line of "#!"; it is read before anything changes
+    std::string_view code;  // without the "#!" line; may be invalidated by the first write
   };
   struct Function {
     std::string name;
@@ -53,7 +54,7 @@ class Interpreter {
   virtual void compile(Call& call, Source script) = 0;
   // Runs a library, and returns what it has registered.
   [[nodiscard]] virtual std::vector<Function> load(Call& call, Source library) = 0;
-  // Writes the result or the error of the script to the reply. An error keeps what it has changed.
+  // Writes the script's result or error to the reply. An error does not undo the script's writes.
   virtual void run(Call& call, const Invocation& invocation) = 0;
 
   // SHA-1 in lower-case hexadecimal digits.

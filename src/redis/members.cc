@@ -39,7 +39,7 @@ bool Pattern::matches(std::string_view name) const {
   return !glob_.has_value() || glob_->matches(name);
 }
 
-// Redis reads a cursor with strtoul(), which takes a sign and an empty text.
+// Redis parses a cursor with strtoul(), which accepts a sign and an empty string.
 uint64_t scan_cursor(const Call& call, size_t at) {
   std::string_view text = call[at];
   const bool is_negative = text.size() > 1 && text.front() == '-';
@@ -112,7 +112,7 @@ std::vector<uint64_t> random_ranks(Call& call, uint64_t size, int64_t count) {
     std::iota(ranks.begin(), ranks.end(), 0);
     return ranks;
   }
-  // The first steps of a shuffle, which only stores the places that it has touched.
+  // A partial Fisher-Yates shuffle. The map only stores the positions that were swapped.
   std::map<uint64_t, uint64_t> moved;
   for (uint64_t at = 0; at < ranks.size(); ++at) {
     call.maybe_yield(count < 0 ? 1 : 8);

@@ -19,13 +19,13 @@ namespace quorate::redis {
 
 inline constexpr std::string_view kMemberTag = "m";
 
-// The name of a member's row, and the way back.
+// Convert between a member and the name of its row.
 [[nodiscard]] std::string member_row(std::string_view member);
 [[nodiscard]] inline std::string_view member_of(std::string_view row) {
   return row.substr(sizeof(uint32_t));
 }
 
-// A pattern of a client, whose comparisons count as work.
+// A client's glob pattern. Compiling and matching are charged to the command's budget.
 class Pattern {
  public:
   Pattern(Call& call, std::string_view text);
@@ -43,7 +43,7 @@ class Pattern {
   std::optional<Glob> glob_;  // none: everything matches
 };
 
-// The cursor of a scan at this position of the arguments.
+// Parses the scan cursor at this argument position.
 [[nodiscard]] uint64_t scan_cursor(const Call& call, size_t at);
 struct ScanOptions {
   Pattern pattern;
@@ -53,8 +53,8 @@ struct ScanOptions {
 // Reads MATCH and COUNT from this position on, and TYPE if it is allowed.
 [[nodiscard]] ScanOptions scan_options(Call& call, size_t at, bool has_type);
 
-// True if the members are as few and as short as those that Redis packs into one block. It returns
-// such a collection in one page and pages all others, and programs have come to rely on both.
+// True if the collection is small enough for Redis to store it as a listpack. Redis scans such a
+// collection in one page and paginates all others, and applications rely on both.
 [[nodiscard]] bool is_packed(Collection& collection);
 inline constexpr size_t kPackedBytesMax = 64;
 
@@ -62,8 +62,8 @@ inline constexpr size_t kPackedBytesMax = 64;
 using WriteMember = std::function<void(std::string_view member, std::string_view value)>;
 void scan_members(Call& call, Collection& collection, size_t each, const WriteMember& write);
 
-// The ranks of `count` random elements among `size`: different ones, or all in order if there are
-// no more. For a negative count there are exactly -count, which may repeat.
+// Returns the ranks of `count` distinct random elements out of `size`, or all ranks in order if
+// count >= size. A negative count returns exactly -count ranks, which may repeat.
 [[nodiscard]] std::vector<uint64_t> random_ranks(Call& call, uint64_t size, int64_t count);
 
 }  // namespace quorate::redis

@@ -17,7 +17,7 @@ std::string subscriptions_prefix(const View& view, Subscription kind) {
          static_cast<char>(kind);
 }
 
-// Calls visit(channel or pattern, count) for each row that begins with `name`, or for all.
+// Calls visit(channel or pattern, count) for each subscription to `name`, or for all if it is null.
 template <class Visit>
 void each_subscription(const View& view, Subscription kind, const std::string_view* name,
                        Visit&& visit) {
@@ -38,7 +38,7 @@ uint64_t count_subscribers(const View& view, Subscription kind, std::string_view
   return sum;
 }
 
-// `work` gets the steps of each comparison.
+// Counts channel and pattern subscribers. Reports the steps of each comparison to `work`.
 template <class Work>
 uint64_t count_receivers(const View& view, std::string_view channel, Work&& work) {
   work(2 * kSeekSteps + channel.size() / 32);
@@ -114,7 +114,7 @@ void count_patterns(Call& call) {
 
 void pubsub_help(Call& call) { help(call, "PUBSUB", find_command("pubsub")->subcommands); }
 
-// _subscribe listener kind name count: the number of this listener's clients, which may be 0.
+// _subscribe listener kind name count: sets the number of subscribed clients at this listener.
 void set_subscribers(Call& call) {
   uint64_t listener = 0;
   uint64_t count = 0;

@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// Scripts and functions: their sources as rows, and the commands that hand them to the interpreter.
+// Scripts and functions: the storage of their sources, and the commands that run them.
 //
-//   MetaRows::kScripts     `s` hash -> age u64, source. The age is 0 after SCRIPT LOAD: that one
-//   stays
-//                       `a` age u64 -> hash
-//                       `u` user -> the bytes that count against kUserBytesMax, u64
-//   MetaRows::kFunctions   `l` library -> the words of its command `_library`
-//                       `f` function in lower case -> flags u8, name as bytes, library
-//   both                `b` -> the bytes that count against kMetaRowsBytesMax, u64
+// MetaRows::kScripts:
+//   `s` hash    -> age u64, source. Age 0 marks a script from SCRIPT LOAD, which is never evicted.
+//   `a` age u64 -> hash
+//   `u` user    -> the bytes that count against kUserBytesMax, u64
+// MetaRows::kFunctions:
+//   `l` library                -> the words of its command `_library`
+//   `f` function in lower case -> flags u8, name as bytes, library
+// Both:
+//   `b` -> the bytes that count against kMetaRowsBytesMax, u64
 #include <algorithm>
 
 #include "base/crc.h"
@@ -19,10 +21,10 @@ namespace quorate::redis {
 namespace {
 
 constexpr uint64_t kMetaRowsBytesMax = 64 * 1024 * 1024;
-// The scripts that a user may load who may not write all keys. Only SCRIPT FLUSH removes them, so
-// such a user must not be able to take all the room.
+// The limit on SCRIPT LOAD for a user who may not write all keys. Only SCRIPT FLUSH removes such
+// scripts, so a restricted user must not be able to use up the space.
 constexpr uint64_t kUserBytesMax = 8 * 1024 * 1024;
-// Each script or function counts so much more, which bounds their number.
+// The overhead that is charged per script or function, which bounds their number.
 constexpr uint64_t kMetaRowBytes = 256;
 constexpr size_t kHashDigits = 40;
 constexpr size_t kAgeBytes = sizeof(uint64_t);
@@ -40,7 +42,7 @@ Interpreter& interpreter_of(const Call& call) {
   return *call.session.interpreter;
 }
 
-// Runs an internal command, and returns its error or nothing.
+// Runs an internal command. Returns its error text, or an empty string.
 std::string change(Call& call, const Texts& words) {
   std::string text;
   Reply reply(text, 2);
@@ -61,7 +63,7 @@ std::string eight_bytes(uint64_t number) {
   return bytes;
 }
 
-// Returns the new sum.
+// Updates the byte count in row `b`, and returns the new total.
 uint64_t account(Call& call, MetaRows meta_rows, uint64_t added, uint64_t removed) {
   const Rows rows(call, meta_rows);
   const uint64_t sum = read_big_endian(rows.find("b").value_or("")) + added - removed;
@@ -103,7 +105,7 @@ Texts split_at(std::string_view text, std::string_view separators) {
   return parts;
 }
 
-// Takes the line of "#!" but for its end, so that the numbers of lines stay. Returns its words.
+// Strips the "#!" line and returns its words. The newline stays, to preserve line numbers.
 Texts take_shebang(std::string_view& source, std::string_view error) {
   const size_t end = source.substr(0, kShebangBytesMax).find('\n');
   Call::require(end != source.npos, error);
@@ -112,7 +114,7 @@ Texts take_shebang(std::string_view& source, std::string_view error) {
   return words;
 }
 
-// A script without a shebang declares nothing.
+// Strips the shebang and returns its flags, or nullopt if the script has no shebang.
 std::optional<uint8_t> take_flags(std::string_view& source) {
   if (!source.starts_with("#!")) {
     return std::nullopt;
@@ -158,6 +160,7 @@ void run_invocation(Call& call, Interpreter::Invocation invocation, std::optiona
                   "ERR Can not execute a script with write flag using *_ro command.");
     invocation.may_write = (*flags & kNoWrites) == 0;
   }
+  // A SELECT inside the script must not affect the caller.
   const Db db = call.session.db;
   interpreter_of(call).run(call, invocation);
   call.session.db = db;
@@ -171,7 +174,7 @@ void eval(Call& call) {
   if (!Rows(call, MetaRows::kScripts, "s").find(hash).has_value()) {
     interpreter_of(call).compile(call, invocation.source);
     change(call, {"_script", hash, call[1], "eval"});
-    call.session.limit = {};  // it also runs if there is no room for it
+    call.session.limit = {};  // the script runs even if there is no room to cache it
   }
   run_invocation(call, invocation, flags);
 }
@@ -218,6 +221,7 @@ void put_script(Call& call) {
                   "OOM a user who may not write all keys can load at most 8 MiB of scripts");
     users.put(call[4], eight_bytes(sum));
   }
+  // Evict the oldest scripts from EVAL until the new script fits.
   for (uint64_t added = bytes; account(call, MetaRows::kScripts, added, 0) > kMetaRowsBytesMax;) {
     const Rows::Cursor oldest = ages.first();
     Call::require(oldest.valid(), kMetaRowsAreFull);
@@ -250,7 +254,8 @@ void load_script(Call& call) {
   call.reply.bulk(hash);
 }
 
-// The other partitions may lack a script that EVAL has brought to this one.
+// With several partitions, only scripts from SCRIPT LOAD are reported: EVAL stores a script in just
+// one partition.
 void have_scripts(Call& call) {
   const Rows sources(call, MetaRows::kScripts, "s");
   call.reply.array(call.size() - 2);
@@ -346,7 +351,7 @@ std::string_view take_library_name(std::string_view& source) {
   return *name;
 }
 
-// Returns its name. `quote` stands around that in the error if it exists and may not be replaced.
+// Returns the library's name. `quote` surrounds the name in the "already exists" error.
 std::string_view add_library(Call& call, std::string_view source, bool replaces,
                              const std::string& quote) {
   std::string_view code = source;

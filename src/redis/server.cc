@@ -29,7 +29,7 @@ void select_db(Call& call) {
   call.reply.ok();
 }
 
-// The letters in the order in which Redis shows them.
+// Validates the flags of notify-keyspace-events, and returns them in Redis's canonical order.
 std::string normal_events(std::string_view given) {
   constexpr std::string_view kAll = "g$lshzxetd";
   const auto has = [&](char flag) { return given.find(flag) != std::string_view::npos; };

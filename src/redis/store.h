@@ -6,10 +6,11 @@
 //
 //   head      = id varint, count varint, bytes of the rows varint, fields of the type
 //   row's key = kRowMark, length of the id u8, id big-endian, name
-//   shelf row = kRowMark, 0, keyspace u32 big-endian, shelf u8, name
+//   meta row  = kRowMark, 0, keyspace u32 big-endian, MetaRows u8, name
 //
-// The id is a revision, so it is unique in the group, and a key is renamed by moving its head. It
-// is 0 while a collection has never had a row. Shelves hold what a keyspace has besides its keys.
+// The id is a revision, so it is unique in the group, and renaming a key only moves its head. The
+// id is 0 until the collection gets its first row. Metadata rows hold the settings, scripts,
+// functions and subscriptions of a keyspace.
 #pragma once
 
 #include <array>
@@ -23,7 +24,7 @@
 
 namespace quorate::redis {
 
-// The numbers are in records.
+// The numeric values are stored in records, and must not change.
 enum class Type : uint8_t { kString, kList, kSet, kSortedSet, kHash, kStream };
 inline constexpr std::array<std::string_view, 6> kTypeNames = {"string", "list", "set",
                                                                "zset",   "hash", "stream"};
@@ -41,7 +42,7 @@ struct Head {
   uint64_t bytes = 0;
   std::string_view fields = {};
 };
-// Returns false if the bytes are no head.
+// Returns false if the bytes are not a valid head.
 [[nodiscard]] bool parse_head(std::string_view value, Head& head);
 void append_head(const Head& head, std::string& out);
 
@@ -52,12 +53,12 @@ enum class MetaRows : char {
   kSubscriptions = 's',
 };
 inline constexpr char kRowMark = 4;
-// The prefixes of table keys: all rows of a collection, and all shelves of a keyspace.
+// The table key prefixes of all rows of a collection, and of all metadata rows of a keyspace.
 [[nodiscard]] std::string rows_prefix(uint64_t id);
 [[nodiscard]] std::string meta_rows_prefix(uint32_t keyspace);
 
 struct Key {
-  bool found = false;  // an expired key is not
+  bool found = false;  // false for an expired key
   Type type = Type::kString;
   std::string_view value = {};  // valid until the next change, or the next key that is looked up
   Stamp expires = Stamp::never();
@@ -84,7 +85,8 @@ class View {
   // Without `with_value`, the value of a string may be missing.
   [[nodiscard]] virtual Key find(Address at, bool with_value) const = 0;
   [[nodiscard]] virtual const state::Table& table() const = 0;
-  // The table has an entry for each key of a database, perhaps an expired one: this, and its name.
+  // Each key of a database, even an expired one, has a table entry named by this prefix and the
+  // key.
   [[nodiscard]] virtual std::string keys_prefix(Db db) const = 0;
   [[nodiscard]] virtual uint32_t keyspace() const = 0;
   // Grows with each change of a key or a row, and with each message.
@@ -95,27 +97,28 @@ class View {
   [[nodiscard]] Db databases() const { return keyspace() == 0 ? kDatabases : 1; }
 };
 
-// Arguments may be views of the table.
+// Arguments may point into the table.
 class Store : public View {
  public:
-  // Replaces a key. If it had a head with another id, those rows go. Fails if a unique index has
-  // the value for another key.
+  // Replaces a key. If it had a head with another id, the old rows are removed. Fails if the value
+  // violates a unique index.
   [[nodiscard]] virtual Status put(Address at, const Key& key) = 0;
-  // REQUIRES: the key is found. With `keeps_rows`, its head must be put under another key.
+  // REQUIRES: the key exists. With `keeps_rows`, the caller must put its head under another key.
   virtual void remove(Address at, bool keeps_rows) = 0;
   // REQUIRES: the key is found, and the time is in the future.
   virtual void expire(Address at, Stamp expires) = 0;
-  // The place is one of table(), since its last change.
+  // REQUIRES: `place` was obtained from table() after its last change.
   virtual void put_row(const state::Table::Place& place, std::string_view value) = 0;
   // REQUIRES: the row exists.
   virtual void erase_row(const state::Table::Place& place) = 0;
-  // Hands a message to the subscribers of all nodes.
+  // Publishes a message to the subscribers on all nodes.
   virtual void emit(std::string_view channel, std::string_view message, bool is_sharded) = 0;
-  // Keeps an encoded command that the group runs unless the client has received its response.
+  // Stores the encoded command that reverts a pop. The group runs it if the pop is not
+  // acknowledged.
   virtual void add_unacked_pop(Db db, std::string_view command) = 0;
 
-  // A command's changes stand between begin() and commit() or undo(); commands may be nested.
-  // The outermost commit() fails if the changes exceed a quota; then undo() must follow.
+  // A command makes its changes between begin() and commit() or undo(). These calls may be nested.
+  // The outermost commit() fails if the changes exceed a quota; the caller must then call undo().
   virtual void begin() = 0;
   [[nodiscard]] virtual Status commit() = 0;
   virtual void undo() = 0;

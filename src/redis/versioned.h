@@ -20,9 +20,9 @@ namespace quorate::redis {
 struct Condition {
   enum class Kind : uint8_t {
     kNone = 0,
-    kAbsent = 1,    // else already_exists
-    kPresent = 2,   // else not_found
-    kVersion = 3,   // else precondition_failed, as the next two
+    kAbsent = 1,    // fails with already_exists
+    kPresent = 2,   // fails with not_found
+    kVersion = 3,   // this and the next two fail with precondition_failed
     kModified = 4,  // the revision of its last change
     kValue = 5,
   };
@@ -37,7 +37,7 @@ struct Condition {
       io("number", self.number);
     }
   }
-  // The caller learns something of the value by whether it holds.
+  // A comparison with the value reveals something about it, and so needs the read right.
   [[nodiscard]] uint8_t rights() const { return kind == Kind::kValue ? rights::kRead : 0; }
   // Returns the error if the condition does not hold. For kValue, `key` must have its value.
   [[nodiscard]] Status check(const Key& key) const;

@@ -12,10 +12,10 @@
 namespace quorate::redis::lua {
 namespace {
 
-// The words of one command have to fit into an entry.
+// The arguments of one command must fit into a log entry.
 constexpr size_t kCommandBytesMax = limits::kRedisReplyBytesMax;
 constexpr size_t kFunctionsMax = 10'000;
-// Commands of the connection, which the table of commands does not have.
+// Connection-level commands, which are not in the command table.
 constexpr std::string_view kConnectionCommands[] = {
     "acl",        "asking",     "auth",      "bgrewriteaof", "bgsave",   "client",
     "cluster",    "command",    "config",    "debug",        "discard",  "exec",
@@ -37,7 +37,7 @@ std::string_view trimmed(std::string_view error) {
   return error.substr(0, error.find_last_not_of("\r\n") + 1);
 }
 
-// A text of one word gets a code.
+// Pushes an error table. A one-word text gets the prefix "ERR".
 int push_error(lua_State* lua, std::string_view text) {
   push_text(lua, text.find(' ') == text.npos ? "ERR " : "");
   push_text(lua, trimmed(text));
@@ -132,7 +132,7 @@ class ResultWriter {
   }
 
  private:
-  // The text on top, without line ends.
+  // Returns the string on top of the stack, with line breaks replaced by spaces.
   std::string_view line() {
     job_.text = text_at(lua_, -1);
     std::replace_if(
@@ -140,8 +140,8 @@ class ResultWriter {
     return job_.text;
   }
 
-  // Reply has no big numbers, and no other format than "txt"; both differ in a few bytes from what
-  // it has.
+  // Reply supports neither big numbers nor verbatim formats other than "txt". For these, we write
+  // the most similar type and patch the bytes that differ.
   bool write_scalar(int table) {
     const size_t begin = reply_.out().size();
     const bool is_resp3 = reply_.protocol() == 3;
@@ -182,7 +182,7 @@ class ResultWriter {
     }
     lua_pop(lua_, 1);
     reply_.array(static_cast<size_t>(count));
-    // The collector may take elements of a weak table meanwhile; they become nulls.
+    // The garbage collector may remove elements of a weak table meanwhile; they become nulls.
     for (int at = 1; at <= count; ++at) {
       lua_rawgeti(lua_, table, at);
       write(depth + 1);
@@ -215,7 +215,7 @@ class ResultWriter {
 
 // ---- commands -----------------------------------------------------------------------------------
 
-// Makes the arguments the words of the job. Returns an error or nothing.
+// Copies the Lua arguments into job.words. Returns an error text, or an empty string.
 std::string_view take_words(lua_State* lua, Job& job) {
   demand(lua, !job.is_loading,
          "ERR redis.call/pcall can only be called inside a script invocation");
@@ -239,7 +239,7 @@ std::string_view take_words(lua_State* lua, Job& job) {
                            : "";
 }
 
-// The words are those of XREAD or XREADGROUP.
+// True if an XREAD or XREADGROUP command has the BLOCK option.
 bool asks_to_block(Arguments words) {
   size_t at = 1;
   while (at < words.size() && !is_word(words[at], "streams") && !is_word(words[at], "block")) {
@@ -345,7 +345,7 @@ bool is_within(lua_State* lua, int64_t low, int64_t high) {
   return whole_of(lua_tonumber(lua, 1)) >= low && whole_of(lua_tonumber(lua, 1)) <= high;
 }
 
-// A client must not be able to fill the log of a node, so the text goes nowhere.
+// A client must not be able to flood a node's log, so the text is discarded.
 int drop_log(lua_State* lua) {
   demand(lua, lua_gettop(lua) >= 2, "ERR redis.log() requires two arguments or more.");
   demand(lua, lua_isnumber(lua, 1) != 0, "ERR First argument must be a number (log level).");
@@ -376,7 +376,7 @@ int push_constant(lua_State* lua) {
 
 // ---- registering functions ----------------------------------------------------------------------
 
-// The slots of the stack that register_function() has them in.
+// The stack slots of the arguments of register_function().
 enum Argument : int { kName = 1, kCallback, kDescription, kFlags };
 
 void spread_named_arguments(lua_State* lua) {

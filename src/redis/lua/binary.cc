@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// cmsgpack and struct, with the results and errors of those in Redis.
+// cmsgpack and struct, with the same results and errors as in Redis.
 #include <algorithm>
 #include <bit>
 #include <cmath>
@@ -10,7 +10,7 @@
 namespace quorate::redis::lua {
 namespace {
 
-// Bytes beyond the eighth are zeros, and are not read.
+// Integers may be wider than 8 bytes. The extra bytes are written as zeros and ignored on reading.
 void add_integer(Text& text, uint64_t number, size_t size, bool is_big_endian = true) {
   for (size_t at = 0; at < size; ++at) {
     const size_t place = is_big_endian ? size - 1 - at : at;
@@ -31,7 +31,7 @@ double signed_of(uint64_t bits, size_t size) {
   return static_cast<double>(static_cast<int64_t>(bits << unused) >> unused);
 }
 
-// The bits of a number with a fraction, in 4 or 8 bytes, and the way back.
+// Convert between a floating-point number and its 4 or 8 bytes.
 uint64_t bits_of(double number, size_t size) {
   return size == 4 ? std::bit_cast<uint32_t>(static_cast<float>(number))
                    : std::bit_cast<uint64_t>(number);
@@ -44,10 +44,11 @@ double fraction_of(uint64_t bits, size_t size) {
 
 // ---- MessagePack --------------------------------------------------------------------------------
 
-// A table that lies deeper is packed as nil.
+// A table that is nested more deeply is packed as nil.
 constexpr int kPackedDepthMax = 16;
 
-// The codes of a family follow each other, for numbers of `size` bytes, twice as many, and so on.
+// Writes a type code and a number. Consecutive codes stand for widths of `size` bytes, twice that,
+// and so on.
 void pack_head(Text& text, uint64_t number, int code, size_t size) {
   for (; size < 8 && number >> (8 * size) != 0; size *= 2) {
     ++code;
@@ -208,12 +209,12 @@ int unpack_messages(lua_State* lua, int64_t limit, int64_t offset) {
 
 // ---- struct -------------------------------------------------------------------------------------
 
-// The format in the first argument, item by item.
+// Parses the format string in the first argument, item by item.
 class Format {
  public:
   explicit Format(lua_State* lua) : lua_(lua), at_(luaL_checkstring(lua, 1)) {}
 
-  // Takes the next item that has bytes; `offset` is where the last one has ended.
+  // Advances to the next item that occupies bytes. `offset` is the end of the previous item.
   bool next(size_t offset) {
     while (Sandbox::of(lua_).work(2), *at_ != '\0') {
       letter = *at_++;
@@ -276,7 +277,7 @@ class Format {
 
 int pack_struct(lua_State* lua) {
   Format format(lua);
-  lua_pushnil(lua);  // the first argument that is missing
+  lua_pushnil(lua);  // so that a missing argument reads as nil, not as the Text's slot
   Text text(lua);
   for (int at = 2; format.next(text.size());) {
     add_integer(text, 0, format.padding);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The globals of a sandbox: what is left of Lua's own libraries, and the proxies that keep one
-// script from changing them for the next.
+// The globals of a sandbox: the permitted subset of Lua's libraries, and the read-only proxies that
+// prevent one script from changing them for the next.
 #include <algorithm>
 #include <cmath>
 
@@ -17,7 +17,7 @@ namespace {
 constexpr char kAllGlobals[] = "globals";
 constexpr char kLoadingGlobals[] = "loading";
 constexpr char kGlobalsMetatable[] = "metatable";
-// No table has more elements than the heap can hold, but its length can be far greater.
+// The heap limits the number of elements, but a sparse table can report a much larger length.
 constexpr int64_t kElementsMax = kHeapBytesMax / 16;
 
 // ---- proxies ------------------------------------------------------------------------------------
@@ -36,8 +36,9 @@ void make_strict(lua_State* lua) {
   lua_setmetatable(lua, -2);
 }
 
-// Replaces the table on top by an empty one that reads from it. The registry maps that to the
-// table. getmetatable() shows another proxy, of an empty table, and for that one false.
+// Replaces the table on top by an empty read-only proxy. The registry maps the proxy to the table.
+// getmetatable() of the proxy returns a proxy of an empty table, whose own metatable reads as
+// false.
 void protect(lua_State* lua, bool shows_metatable = true) {
   const int table = lua_gettop(lua);
   lua_newtable(lua);
@@ -71,7 +72,7 @@ bool unwrap(lua_State* lua) {
   return is_proxy;
 }
 
-// ---- guards: each runs before a function of Lua, on its arguments -------------------------------
+// ---- guards: each checks the arguments before a Lua library function runs -----------------------
 
 template <auto kGuard>
 void guard(lua_State* lua, const char* name) {
@@ -95,7 +96,7 @@ int64_t length_of_first(lua_State* lua) {
   return static_cast<int>(lua_objlen(lua, 1));
 }
 
-// The arguments have a position if there are so many.
+// For table.insert and table.remove. A call with kWithPosition arguments includes a position.
 template <int kWithPosition>
 void guard_shift(lua_State* lua) {
   guard_change(lua);
@@ -116,7 +117,7 @@ void guard_unpack(lua_State* lua) {
   Sandbox::of(lua).work(static_cast<size_t>(std::max<int64_t>(count, 0)));
 }
 
-// Each call of an order passes the hook.
+// Supplies a default comparator, so that each comparison triggers the call hook and can yield.
 void guard_sort(lua_State* lua) {
   luaL_argcheck(lua, length_of_first(lua) <= kElementsMax, 1, "array too big");
   if (lua_isnoneornil(lua, 2)) {
@@ -139,7 +140,7 @@ void guard_tohex(lua_State* lua) {
 
 // ---- replacements -------------------------------------------------------------------------------
 
-// The error of a command arrives as its text, as in Redis.
+// pcall. As in Redis, it returns a command's error as a string instead of a table.
 int call_protected(lua_State* lua) {
   luaL_checkany(lua, 1);
   const bool is_ok = lua_pcall(lua, lua_gettop(lua) - 1, LUA_MULTRET, 0) == 0;
@@ -294,7 +295,7 @@ void add_libraries(lua_State* lua) {
 
 }  // namespace
 
-// The libraries of Lua register themselves in the first globals, which are dropped at the end.
+// Lua's libraries register themselves in the original globals table, which is replaced at the end.
 int open_globals(lua_State* lua) {
   for (const bool is_loading : {true, false}) {
     lua_newtable(lua);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Job: what one command does in a sandbox, and the libraries that a sandbox has.
+// Job: the state of one command while it runs in a sandbox. Also declares the sandbox's libraries.
 #pragma once
 
 #include <array>
@@ -32,23 +32,23 @@ struct Job {
   uint64_t random = 0;
   std::array<int, 9> json = {0, 2, 10, 1000, 1000, 14, 1, 0, 1};
 
-  // While a library registers its functions, it has a budget of work.
+  // State for FUNCTION LOAD, whose work is limited.
   bool is_loading = false;
   uint64_t yield_points = 0;
   std::vector<Interpreter::Function> functions = {};
   size_t described_bytes = 0;
 
-  // Memory for code that a longjmp may leave.
+  // Scratch buffers. They live here because a longjmp would skip the destructors of locals.
   std::vector<std::string_view> words = {};
   std::string text = {};
-  std::string place = {};  // of an error: "@user_script:1"
+  std::string place = {};  // the location of an error: "@user_script:1"
 };
 
 // Fills the globals of a new state.
 int open_globals(lua_State* lua);
-// Sets a global that scripts can only read to the value on top, which it pops.
+// Pops the top value and stores it in a global that is read-only for scripts.
 void set_global(lua_State* lua, const char* name);
-// Chooses between the few globals of a library that is loading, and all.
+// Switches between the restricted globals of a loading library and the full set.
 void choose_globals(lua_State* lua, bool is_loading);
 
 // Each adds its functions to the table on top.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// cjson, with the results and errors of the one in Redis. The library of that name allocates
-// outside the heap of Lua, and cannot pause.
+// cjson, with the same results and errors as in Redis. The original library is not used because it
+// allocates outside the Lua heap and cannot yield.
 #include <strings.h>
 
 #include <algorithm>
@@ -13,7 +13,7 @@
 namespace quorate::redis::lua {
 namespace {
 
-// The bytes that have a short escape, and its letters.
+// The bytes that have a short escape sequence, and the corresponding letters.
 constexpr std::string_view kEscaped = "\"\\/\b\f\n\r\t";
 constexpr std::string_view kEscapes = "\"\\/bfnrt";
 
@@ -78,7 +78,7 @@ class JsonWriter {
     }
   }
 
-  // 0 if the table is an object.
+  // Returns the length of the array, or 0 if the table must be encoded as an object.
   int array_length() {
     double length = 0;
     double count = 0;
@@ -151,7 +151,7 @@ class JsonReader {
   }
 
  private:
-  // The other kinds of tokens are their own bytes.
+  // Punctuation tokens use their own character as their kind.
   enum Kind : char { kString = '"', kScalar = 's', kWrong = '!' };
 
   void expect(char kind, const char* expected) {
@@ -196,7 +196,8 @@ class JsonReader {
     at_ += bytes;
   }
 
-  // Takes a token, and pushes it if it is a value. Its buffer stays out of the frames that recurse.
+  // Reads a token, and pushes it if it is a value. Not inlined, to keep its buffer out of the
+  // recursive stack frames.
   [[gnu::noinline]] void advance() {
     static constexpr const char* kNames[] = {"T_OBJ_BEGIN", "T_OBJ_END", "T_ARR_BEGIN", "T_ARR_END",
                                              "T_COLON",     "T_COMMA",   "T_END"};

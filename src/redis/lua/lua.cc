@@ -9,7 +9,7 @@
 namespace quorate::redis::lua {
 namespace {
 
-// The sandboxes that are kept between scripts. This also bounds the compiled code.
+// Limits on the sandboxes that are cached between scripts, and thus on the compiled code.
 constexpr size_t kKeptSandboxesMax = 64;
 constexpr size_t kKeptBytesMax = 16 * 1024 * 1024;
 constexpr size_t kErrorBytesMax = 64 * 1024;
@@ -19,7 +19,7 @@ void raise_with(lua_State* lua, const char* before) {
   lua_error(lua);
 }
 
-// The handler of errors: it notes where they were raised, and turns them into their texts.
+// The error handler for pcall. It records where the error was raised, and converts it to a string.
 int describe_error(lua_State* lua) {
   lua_Debug frame;
   for (int level = 1; level <= 2 && lua_getstack(lua, level, &frame) != 0; ++level) {
@@ -42,7 +42,7 @@ int describe_error(lua_State* lua) {
   return 1;
 }
 
-// The registry has the function of a script under its hash.
+// Pushes the compiled script, which is cached in the registry under its hash.
 int push_script(lua_State* lua) {
   Sandbox& sandbox = Sandbox::of(lua);
   const Interpreter::Source& source = sandbox.job().invocation.source;
@@ -58,7 +58,7 @@ int push_script(lua_State* lua) {
   return 1;
 }
 
-// Pushes the table of its callbacks, which the registry then has under its hash.
+// Runs a library and pushes its table of callbacks, which is cached in the registry under its hash.
 int load_library(lua_State* lua) {
   Sandbox& sandbox = Sandbox::of(lua);
   Job& job = sandbox.job();
@@ -177,7 +177,7 @@ class Lua final : public Interpreter {
     return tenants_.front().sandbox;
   }
 
-  std::list<Tenant> tenants_;  // the most recent first
+  std::list<Tenant> tenants_;  // most recently used first
 };
 
 }  // namespace

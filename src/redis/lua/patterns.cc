@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// string.find, match, gmatch and gsub. Those of Lua recurse without a limit, and no hook interrupts
-// them. As in Lua 5.1, a pattern ends at its first zero byte.
+// string.find, match, gmatch and gsub. Lua's own versions recurse without a limit, and no hook can
+// interrupt them. As in Lua 5.1, a pattern ends at its first zero byte.
 #include <algorithm>
 #include <cctype>
 #include <cstring>
@@ -13,7 +13,7 @@ namespace {
 constexpr int kPatternDepthMax = 200;
 constexpr size_t kNoMatch = std::string_view::npos;
 
-// The meaning of `letter` after a percent sign.
+// True if the byte is in the character class %letter.
 bool is_in_class(unsigned char byte, unsigned char letter) {
   const auto is = [&](int holds) { return (holds != 0) == (letter >= 'a'); };
   switch (lower_case_of(static_cast<char>(letter))) {
@@ -54,11 +54,11 @@ bool is_in_item(unsigned char byte, std::string_view item) {
 
 class Matcher {
  public:
-  // The subject has a zero byte behind it, as each string of Lua has.
+  // REQUIRES: a zero byte follows the subject, as in every Lua string.
   Matcher(lua_State* lua, std::string_view subject)
       : lua_(lua), sandbox_(Sandbox::of(lua)), subject_(subject) {}
 
-  // Finds the first match that begins at `from`, or unless it is anchored, later.
+  // Finds the first match at or after `from`. An anchored pattern must match exactly at `from`.
   bool search(const char* pattern, size_t from, bool is_anchored) {
     for (begin = from; begin <= subject_.size() && (begin == from || !is_anchored); ++begin) {
       count_ = 0;
@@ -138,7 +138,7 @@ class Matcher {
     return at;
   }
 
-  // `pattern` is at the sign behind the item.
+  // `pattern` points to the quantifier after the item.
   size_t repeat(size_t at, std::string_view item, const char* pattern, int depth) {
     const char sign = *pattern++;
     size_t found = kNoMatch;

@@ -16,13 +16,14 @@ constexpr char kHeapIsFull[] =
     "OOM the script needs more than 64 MiB of memory; it has changed nothing";
 constexpr int kHookMask = LUA_MASKCOUNT | LUA_MASKCALL;
 constexpr size_t kInstructionsPerHookMax = 1000;
-// The allocator cannot reach the hook of a coroutine, so that is always frequent.
+// The allocator cannot adjust a coroutine's hook, so that hook always runs frequently.
 constexpr int kInstructionsPerCoroutineHook = 4;
-// One instruction may read a whole string or table. It counts a tick for so much of the largest.
+// One instruction may read a whole string or table. So each instruction costs one extra tick per
+// this many bytes of the largest block.
 constexpr size_t kBytesPerInstructionTick = 8192;
 // A state that has had a larger block is not kept, because its hook would slow later scripts.
 constexpr size_t kKeptBlockBytesMax = 1024 * 1024;
-// Several tenths of a second.
+// Limits FUNCTION LOAD to several tenths of a second.
 constexpr uint64_t kLoadingYieldPointsMax = 10'000;
 
 }  // namespace
@@ -78,7 +79,8 @@ void Sandbox::maybe_yield() {
   }
 }
 
-// Lua is not asked to close a state, which a longjmp may have left anywhere.
+// Frees the blocks directly. lua_close() is unsafe, because a longjmp may have left the state
+// inconsistent.
 void Sandbox::clear(state::Yielder* yielder) {
   for (size_t count = 1; blocks_.next != &blocks_; ++count) {
     std::free(std::exchange(blocks_.next, blocks_.next->next));
@@ -100,6 +102,7 @@ void* Sandbox::allocate(void* sandbox, void* old, size_t old_size, size_t size) 
   self.bytes_ += size - old_size;
   if (self.state_ != nullptr && (size > self.largest_ || self.bytes_ > self.collect_at_)) {
     self.largest_ = std::max(self.largest_, size);
+    // Run the hook at the next instruction, to adjust its interval or to collect garbage.
     lua_sethook(self.state_, hook, kHookMask, 1);
   }
   Block* block = old == nullptr ? nullptr : static_cast<Block*>(old) - 1;
@@ -118,7 +121,7 @@ void* Sandbox::allocate(void* sandbox, void* old, size_t old_size, size_t size) 
   return block + 1;
 }
 
-// Calls count, too: a function of C may call another one many times, without any instruction.
+// Calls are counted too, because a C function may make many calls without executing an instruction.
 void Sandbox::hook(lua_State* lua, lua_Debug* event) {
   Sandbox& self = of(lua);
   const size_t ticks = 1 + self.largest_ / kBytesPerInstructionTick;
@@ -142,8 +145,8 @@ void Sandbox::prepare_coroutine(lua_State* lua) {
   lua_sethook(lua, hook, kHookMask, kInstructionsPerCoroutineHook);
 }
 
-// Lua takes a chunk for bytecode by its first byte, so a blank comes first. The pieces are small,
-// since the compiler needs quadratic time for some programs.
+// Lua recognizes bytecode by its first byte, so the source is prefixed with a space. The source is
+// fed in small pieces so that we can yield: compiling some programs takes quadratic time.
 bool Sandbox::compile(lua_State* lua, std::string_view code, const char* name) {
   struct Pieces {
     std::string_view next;

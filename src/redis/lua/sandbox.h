@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sandbox: one state of Lua, with its heap and the count of its work (docs/internals/scripts.md).
+// Sandbox: one Lua state, with its heap and work accounting (docs/internals/scripts.md).
 //
-// Errors of Lua and abandon() leave by longjmp, and each call of Lua's API or of work() may raise
-// them. So no object with a destructor may be alive on the stack across such a call, and no
-// exception may be thrown inside enter(). What needs memory is a member of something outside.
+// Lua errors and abandon() unwind with longjmp, and any call of the Lua API or of work() may
+// trigger them. So no object with a destructor may be alive on the stack across such a call, and no
+// exception may be thrown inside enter(). Buffers must be members of an outer object, such as Job.
 #pragma once
 
 #include <csetjmp>
@@ -16,7 +16,7 @@
 
 namespace quorate::redis::lua {
 
-// The nesting of replies, JSON and MessagePack, which recurse on the stack of a fiber.
+// The maximum nesting of replies, JSON and MessagePack, which recurse on a fiber's stack.
 inline constexpr int kNestingMax = 1000;
 inline constexpr size_t kHeapBytesMax = 64 * 1024 * 1024;
 
@@ -37,10 +37,10 @@ class Sandbox {
   // Calls `body` with an empty stack, in a new state if there is none. If it raises an error, the
   // command fails with that text.
   void enter(Job& job, lua_CFunction body);
-  // Leaves enter() at once, so that no pcall can intervene, and frees the state. The command ends
-  // like `outcome`, or with kDone fails with `error`.
+  // Jumps out of enter(), bypassing any pcall, and frees the state. The command ends with
+  // `outcome`; if that is kDone, it fails with `error`.
   [[noreturn]] void abandon(Outcome outcome, const char* error = nullptr);
-  // Counts work in ticks of about 10 ns; may pause, or abandon.
+  // Counts work in ticks of about 10 ns. May yield, or call abandon().
   void work(size_t ticks = 1) {
     ticks_ += ticks;
     if (ticks_ >= kTicksPerYield) {
@@ -48,7 +48,7 @@ class Sandbox {
     }
   }
   void work_for(size_t bytes) { work(4 + bytes / 16); }
-  // Like luaL_loadbuffer(), but only for text. Returns false if it has pushed an error.
+  // Like luaL_loadbuffer(), but never loads bytecode. Returns false if it has pushed an error.
   [[nodiscard]] bool compile(lua_State* lua, std::string_view code, const char* name);
   // Must precede the creation of a coroutine, which inherits the hook.
   static void prepare_coroutine(lua_State* lua);
@@ -71,9 +71,9 @@ class Sandbox {
   void clear(state::Yielder* yielder);
 
   lua_State* state_ = nullptr;
-  Block blocks_ = {&blocks_, &blocks_};  // a ring of all memory of the state
+  Block blocks_ = {&blocks_, &blocks_};  // a circular list of all allocations
   size_t bytes_ = 0;
-  size_t largest_ = 0;  // block that the state has ever had
+  size_t largest_ = 0;  // the largest block that the state has ever allocated
   size_t collect_at_ = 0;
 
   Job* job_ = nullptr;
@@ -83,8 +83,8 @@ class Sandbox {
   const char* error_ = nullptr;
 };
 
-// Text: builds a string in the heap of Lua. It owns the slot of the stack that it pushes, and needs
-// a free one; unlike luaL_Buffer it lets its user push others.
+// Text: builds a string on the Lua heap. It owns the stack slot that it pushes, and needs one more
+// free slot. Unlike with luaL_Buffer, the caller may push other values meanwhile.
 class Text {
  public:
   explicit Text(lua_State* lua) : lua_(lua), sandbox_(Sandbox::of(lua)) {
@@ -109,15 +109,15 @@ class Text {
   size_t size_ = 0;
 };
 
-// Converts a number in place; empty for other types than these two.
+// Returns the string at an index, converting a number in place. Empty for all other types.
 [[nodiscard]] std::string_view text_at(lua_State* lua, int at);
 [[nodiscard]] std::string_view check_text(lua_State* lua, int at);
 inline void push_text(lua_State* lua, std::string_view text) {
   lua_pushlstring(lua, text.empty() ? "" : text.data(), text.size());
 }
-// Pushes a field without asking a metatable, and returns its type. `at` is not relative to the top.
+// Pushes a field, ignoring metatables, and returns its type. `at` must not be relative to the top.
 int push_field(lua_State* lua, int at, std::string_view name);
-// Cuts off the fraction. What is out of range becomes INT64_MIN, as in Redis on x86.
+// Truncates to an integer. Values out of range become INT64_MIN, as in Redis on x86.
 [[nodiscard]] inline int64_t whole_of(double number) {
   return number >= -0x1p63 && number < 0x1p63 ? static_cast<int64_t>(number) : INT64_MIN;
 }

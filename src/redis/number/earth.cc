@@ -23,7 +23,7 @@ struct Axis {
   double reach;
   int level;
 
-  // The far edge has a strip of its own.
+  // The upper bound itself falls into an extra strip.
   [[nodiscard]] uint32_t strip_of(Score degrees) const {
     return static_cast<uint32_t>(std::ldexp((degrees.value() + reach) / (2 * reach), level));
   }
@@ -40,18 +40,18 @@ struct Axis {
   }
 };
 
-// The degrees that an area has on one axis.
+// The extent of an area on one axis, in degrees.
 struct Extent {
   Score center;
   double half;
 
-  // True if the center's strip and its two neighbours are enough.
+  // True if the center's strip and its two neighbours cover the extent.
   [[nodiscard]] bool fits(Axis axis) const {
     const uint32_t strip = axis.strip_of(center);
     return !(axis.end_of(axis.beside(strip, 1)) < center.value() + half ||
              axis.begin_of(axis.beside(strip, -1)) > center.value() - half);
   }
-  // True if the center's strip is enough on one side.
+  // True if the neighbouring strip in direction `way` is not needed to cover the extent.
   [[nodiscard]] bool spares(Axis axis, int way) const {
     const uint32_t strip = axis.strip_of(center);
     return axis.level > 1 && ((way < 0 && axis.begin_of(strip) < center.value() - half) ||
@@ -95,7 +95,8 @@ double meters_between(Place from, Place to) {
   return 2 * kRadiusMeters * std::asin(std::sqrt(std::min(haversine, 1.0)));
 }
 
-// A grid whose cells are about as large as this radius. They get narrow towards the poles.
+// Returns the grid level whose cells are about as large as this radius. Cells narrow towards the
+// poles.
 int level_for(double meters, Score latitude) {
   const double degrees = std::abs(latitude.value());
   int level = degrees > 80 ? -3 : degrees > 66 ? -2 : -1;
@@ -197,7 +198,7 @@ std::string coordinate_text(Score degrees) {
   return text.ends_with('.') ? text.substr(0, text.size() - 1) : text;
 }
 
-// Redis rounds the product, which is not always the nearest of the texts.
+// Redis rounds distance * 10^4, which does not always give the nearest decimal.
 std::string distance_text(Score distance) {
   return fixed_text(Score(std::rint(distance.value() * 1e4) / 1e4), 4);
 }

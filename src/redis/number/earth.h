@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Earth: places, their scores in sorted sets, and distances on a sphere, with the results of Redis.
+// Earth: coordinates, their scores in sorted sets, and distances on a sphere, as Redis computes
+// them.
 //
 // A score interleaves 26 bits of each coordinate, so every cell of a coarser grid is a range of
 // scores. Place::score() is the same on every machine. The other results may differ in their last
@@ -20,13 +21,13 @@ struct Place {
   Score longitude;  // in degrees
   Score latitude;
 
-  // The middle of the cell that any score stands for.
+  // Returns the center of the cell that a score represents. Accepts any score.
   [[nodiscard]] static Place of(Score score);
-  // The map leaves out the poles.
+  // True if the coordinates are in the range that Redis accepts, which excludes the poles.
   [[nodiscard]] bool is_on_the_map() const;
-  // REQUIRES: it is on the map.
+  // REQUIRES: is_on_the_map().
   [[nodiscard]] Score score() const;
-  // The standard one, with 11 letters.
+  // The standard geohash, with 11 characters.
   [[nodiscard]] std::string geohash() const;
   // `unit` is a length in meters.
   [[nodiscard]] Score distance_to(Place other, Score unit) const;
@@ -36,19 +37,19 @@ struct Place {
 struct Area {
   Place center;
   bool is_box = false;
-  Score width;  // both are the radius of a circle
+  Score width;  // for a circle, width and height are both the radius
   Score height;
   Score unit;
 
-  // Ranges of scores, each without its end, that cover the area; in the order in which Redis looks.
+  // Returns half-open score ranges that cover the area, in the order in which Redis searches them.
   [[nodiscard]] std::vector<std::pair<Score, Score>> cover() const;
   // The distance of a place from the center in units, if it is inside.
   [[nodiscard]] std::optional<Score> distance_of(Place place) const;
 };
 
-// The meters of "m", "km", "ft" or "mi".
+// Returns the length of the unit "m", "km", "ft" or "mi" in meters.
 [[nodiscard]] std::optional<Score> unit_of(std::string_view name);
-// With so many digits behind the point, at most 17.
+// Formats a number with `digits` decimal places, at most 17.
 [[nodiscard]] std::string fixed_text(Score number, int digits);
 [[nodiscard]] std::string coordinate_text(Score degrees);
 [[nodiscard]] std::string distance_text(Score distance);

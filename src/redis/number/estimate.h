@@ -9,7 +9,7 @@
 
 namespace quorate::redis {
 
-// histogram[k] of the registers have the value k. Its last entry is for the highest value.
+// histogram[k] is the number of registers with value k. The last entry is for the maximum value.
 [[nodiscard]] int64_t estimate_count(std::span<const uint32_t> histogram, uint32_t registers);
 
 }  // namespace quorate::redis

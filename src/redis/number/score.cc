@@ -45,7 +45,7 @@ Score Score::from_bytes(std::string_view bytes) {
 
 std::string Score::text() const {
   char text[32];
-  // Most scores are whole, and those are written five times as fast. Zero may have a sign.
+  // Most scores are integers, which format five times as fast. Zero is excluded because of -0.
   if (value_ != 0 && std::abs(value_) < 1e17 && value_ == std::trunc(value_)) {
     return {text, std::to_chars(text, std::end(text), static_cast<int64_t>(value_)).ptr};
   }
@@ -54,6 +54,7 @@ std::string Score::text() const {
 
 std::string Score::bytes() const {
   uint64_t bits = value_ == 0 ? 0 : std::bit_cast<uint64_t>(value_);
+  // Invert negative numbers and set the sign bit of the others, so that the bytes sort numerically.
   bits = (bits & kSignBit) != 0 ? ~bits : bits ^ kSignBit;
   std::string bytes(kBytes, '\0');
   for (size_t at = kBytes; at > 0; bits >>= 8) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Score: the number of a member of a sorted set, a binary number of 64 bits as in IEEE 754.
+// Score: the score of a member of a sorted set, an IEEE 754 double.
 //
-// Each operation here has one result by that standard, so all replicas agree on it. None is inline,
-// so that no compiler can fuse two of them.
+// The standard defines the exact result of each operation here, so all replicas agree. Arithmetic
+// is not inline, so that the compiler cannot fuse two operations.
 #pragma once
 
 #include <compare>
@@ -17,18 +17,18 @@ class Score {
  public:
   static constexpr size_t kBytes = 8;
 
-  // Redis reads numbers with strtod(), and checks the result in three ways. None takes a NaN.
+  // Redis parses numbers with strtod(), and validates them in three ways. None accepts NaN.
   enum Syntax : uint8_t {
-    kValue,    // of ZADD: no empty text, no blank before it, nothing that becomes 0 or infinite
-    kBound,    // of ranges: all of those are allowed, and a zero byte ends the text
-    kSortKey,  // of SORT: like a bound, but within the range of normal numbers
+    kValue,    // ZADD: rejects an empty string, leading space, overflow and underflow to 0
+    kBound,    // ranges: accepts all of those, and a zero byte ends the string
+    kSortKey,  // SORT: like kBound, but rejects overflow and underflow
   };
   [[nodiscard]] static std::optional<Score> parse(std::string_view text, Syntax syntax = kValue);
   // The cost of parse(), for Call::maybe_yield().
   [[nodiscard]] static uint64_t steps_to_parse(std::string_view text) {
     return 1 + text.size() / 16;
   }
-  // The nearest one.
+  // Returns the nearest representable score.
   [[nodiscard]] static Score of(int64_t whole);
   // Reads the first kBytes of what bytes() has written.
   [[nodiscard]] static Score from_bytes(std::string_view bytes);
@@ -40,9 +40,9 @@ class Score {
 
   // With 17 digits, or "inf" or "-inf".
   [[nodiscard]] std::string text() const;
-  // They are in the order of the numbers; -0 becomes 0. REQUIRES: it is a number.
+  // Returns bytes that sort in numeric order; -0 becomes 0. REQUIRES: is_number().
   [[nodiscard]] std::string bytes() const;
-  // The next whole number towards zero, if that has at most 62 bits.
+  // Truncates towards zero. Returns nullopt if the magnitude exceeds 2^62.
   [[nodiscard]] std::optional<int64_t> whole() const;
   // False for the sum of opposite infinities, and the product of zero and an infinity.
   [[nodiscard]] bool is_number() const { return value_ == value_; }

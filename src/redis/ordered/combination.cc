@@ -22,7 +22,7 @@ Score or_zero(Score score) { return score.is_number() ? score : Score(); }
 
 class Combination {
  public:
-  // Returns false to end the search.
+  // The callback returns false to stop the search.
   using Emit = std::function<bool(Scored)>;
   enum Kind : uint8_t { kUnion, kIntersection, kDifference, kCardinality };
 
@@ -36,7 +36,7 @@ class Combination {
     uint64_t count;
     Score weight = Score::of(1);
 
-    // From the value of a member's row.
+    // Returns the weighted score, given the value of a member's row.
     [[nodiscard]] Score weighted(std::string_view value) const {
       return value.empty() ? weight : weight * Score::from_bytes(value);
     }
@@ -80,7 +80,8 @@ Combination::Combination(Call& call, Kind kind) : call_(call), kind_(kind) {
   for (size_t at = keys_at + sources_.size(); at < call.size();) {
     at = read_option(at);
   }
-  // The smallest set leads an intersection. A union adds in this order, too, to round like Redis.
+  // An intersection iterates over the smallest set. A union also adds scores in this order, so that
+  // it rounds like Redis.
   if (kind != kDifference) {
     call.maybe_yield(sources_.size() * std::bit_width(sources_.size()));
     std::ranges::stable_sort(sources_, [&call](const Source& a, const Source& b) {
@@ -90,7 +91,7 @@ Combination::Combination(Call& call, Kind kind) : call_(call), kind_(kind) {
   }
 }
 
-// Returns the position of the next one.
+// Returns the position of the next option.
 size_t Combination::read_option(size_t at) {
   const bool has_weights = kind_ == kUnion || kind_ == kIntersection;
   if (has_weights && call_.is(at, "weights") && at + sources_.size() < call_.size()) {
@@ -110,10 +111,10 @@ size_t Combination::read_option(size_t at) {
   return at + 1;
 }
 
-// All sets have their members in one order, so a union needs no memory for them.
+// A k-way merge. All sets store their members in the same order, so a union needs no hash table.
 void Combination::merge(const Emit& emit) const {
   std::vector<Rows::Cursor> cursors;
-  cursors.reserve(sources_.size());  // the heads are views of their names
+  cursors.reserve(sources_.size());  // `heads` points into the cursors
   std::set<std::pair<std::string_view, size_t>> heads;
   const auto add_head = [&](size_t index) {
     if (const Rows::Cursor& at = cursors[index]; at.valid()) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands that deliver the entries of streams, and those on pending entries. One that finds
-// nothing changes nothing, so that idle consumers write no log.
+// The commands that deliver stream entries or manage pending entries. A command that finds nothing
+// changes nothing, so that idle consumers do not write to the log.
 #include <algorithm>
 #include <string>
 #include <vector>
@@ -47,7 +47,7 @@ class Reading {
   uint64_t count_max_ = UINT64_MAX;
   bool needs_acknowledgements_ = true;
   Arguments keys_;
-  std::vector<EntryId> positions_;  // for a group, the greatest id asks for new entries
+  std::vector<EntryId> positions_;  // for a group, kGreatestId stands for ">"
 };
 
 Reading::Reading(Call& call) : call_(call) {
@@ -67,7 +67,7 @@ Reading::Reading(Call& call) : call_(call) {
   }
 }
 
-// Returns the position of the next one.
+// Returns the position of the next option.
 size_t Reading::read_option(size_t at) {
   if (call_.is(at, "block")) {
     timeout_millis_ = timeout_in_millis(call_, ++at);
@@ -121,7 +121,7 @@ void Reading::run() {
     return;
   }
   if (timeout_millis_.has_value()) {
-    // Each repetition must wait for the same entries, whatever "$" means by then.
+    // Replace "$" by the current last id, so that retries do not skip entries added meanwhile.
     Blocked blocked{*timeout_millis_};
     if (!has_group_) {
       blocked.again.assign(call_.arguments.begin(), call_.arguments.end() - std::ssize(keys_));
@@ -224,18 +224,18 @@ void write_pending_summary(Call& call, const Group& group) {
   consumers > 0 ? reply.array_since(mark, consumers) : reply.null_array();
 }
 
-// The passing of pending entries to the consumer that XCLAIM or XAUTOCLAIM names.
+// The state of an XCLAIM or XAUTOCLAIM, which transfers pending entries to a consumer.
 struct Claim {
   Call& call;
   Stream stream{call, call[1]};
   Group group{stream, call[2]};
   int64_t idle_millis_min = 0;
   int64_t delivered_millis = call.now().millis();
-  int64_t deliveries = -1;  // negative: they are counted
+  int64_t deliveries = -1;  // RETRYCOUNT; negative if not given
   bool is_forced = false;
   bool only_ids = false;
   std::vector<EntryId> claimed = {};
-  std::vector<EntryId> deleted = {};  // from the stream; they are no longer pending
+  std::vector<EntryId> deleted = {};  // pending entries that no longer exist in the stream
 
   size_t read_option(size_t at, EntryId& last_id);
   void claim_entry(EntryId id);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Places in sorted sets. A distance may differ between machines, so a search that stores its result
-// is tried, and the log gets the _GEOSTORE that it has run.
+// The geo commands. Distances use libm and may differ between machines. So a search that stores its
+// result is executed speculatively, and the log gets the resulting _GEOSTORE.
 #include <map>
 #include <string>
 #include <vector>
@@ -96,10 +96,10 @@ class Search {
   };
   // The memory for a hit without its name, including its words in a _GEOSTORE.
   static constexpr uint64_t kHitBytes = 192;
-  // By their distance times `direction_`, and then in the order in which they were found.
+  // Sorted by distance times `direction_`, and then by the order in which they were found.
   using Hits = std::multimap<Score, Hit>;
 
-  // These return the position behind what they have read.
+  // These return the position after the arguments that they have parsed.
   size_t read_center(size_t at, Form form);
   size_t read_size(size_t at, bool is_box);
   size_t read_option(size_t at);
@@ -299,7 +299,7 @@ void geosearch(Call& call) {
   Search(call, kForm).run();
 }
 
-// The options begin at this position, and the last target counts.
+// The options begin at kOptionsAt. If STORE is repeated, the last one wins.
 template <size_t kOptionsAt>
 void georadius_keys(Arguments arguments, KeyUses& uses) {
   uses.push_back({arguments[1], rights::kRead});

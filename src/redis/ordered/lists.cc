@@ -24,7 +24,7 @@ class List : public Collection {
     count += pushed.size();
   }
 
-  // Erases up to so many elements at an end, after showing each to `visit`.
+  // Removes up to `max` elements from one end, and passes each to `visit` first.
   void pop(End end, uint64_t max, const auto& visit) {
     walk(all, end, {0, max}, [&](const Rows::Cursor& at) {
       visit(at.value());
@@ -37,8 +37,8 @@ class List : public Collection {
     --count;
   }
 
-  // The elements before the new one move towards the head, up to the first gap between positions.
-  // So this visits no more rows than the search for `next` did.
+  // If there is no free position before `next`, the preceding elements shift towards the head, up
+  // to the first gap. So this visits no more rows than the search for `next` did.
   void insert_before(Rows::Cursor next, std::string_view element) {
     std::string carried(element);
     uint64_t position = position_of(next);
@@ -211,7 +211,7 @@ void ltrim(Call& call) {
   List list(call, call[1]);
   const Span kept = span_of(start, stop, list.count);
   if (kept.count == 0) {
-    list.count = 0;  // the rows go with the key, in the background
+    list.count = 0;  // removes the key; its rows are freed in the background
   } else {
     list.pop(End::kFirst, kept.skip, [](std::string_view) {});
     list.pop(End::kLast, list.count - kept.count, [](std::string_view) {});

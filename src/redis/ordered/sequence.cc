@@ -9,7 +9,7 @@ namespace quorate::redis::ordered {
 namespace {
 
 int64_t checked_timeout(int64_t millis) {
-  // This is 35 years, and leaves room for sums in nanoseconds.
+  // About 35 years, which can still be added to a time in nanoseconds without overflow.
   constexpr int64_t kForEverMillis = int64_t{1} << 40;
   Call::require(millis >= 0, "ERR timeout is negative");
   return std::min(millis, kForEverMillis);
@@ -44,7 +44,7 @@ int64_t timeout_in_seconds(const Call& call, size_t at) {
   Call::require(seconds.has_value(), "ERR timeout is not a float or out of range");
   const Score millis = *seconds * Score::of(1000);
   const std::optional<int64_t> whole = millis.whole();
-  // Redis rounds up, and calls a timeout negative if it overflows.
+  // Redis rounds up, and reports an overflow as a negative timeout.
   return checked_timeout(whole.has_value() ? *whole + (Score::of(*whole) < millis ? 1 : 0) : -1);
 }
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sequence: rows in an order, with two ends. Lists, sorted sets and streams share these ways to
-// walk them, and the arguments of pops.
+// Helpers that lists, sorted sets and streams share: iterating over ordered rows from either end,
+// and parsing the arguments of pops.
 #pragma once
 
 #include <cstdint>
@@ -13,12 +13,12 @@ namespace quorate::redis::ordered {
 
 enum class End : uint8_t { kFirst, kLast };
 
-// So many elements, after skipping some from one end.
+// A range of `count` elements that begins `skip` elements from one end.
 struct Span {
   uint64_t skip = 0;
   uint64_t count = 0;
 };
-// The elements from one index to another; a negative index counts from the far end.
+// The elements from `start` to `stop` inclusive. A negative index counts from the end.
 [[nodiscard]] Span span_of(int64_t start, int64_t stop, uint64_t size);
 
 [[nodiscard]] inline Rows::Cursor at_end(const Rows& rows, End end) {
@@ -37,15 +37,15 @@ void walk(const Rows& rows, End from, Span span, const auto& visit) {
   for (; at.valid(); step(at, from)) {
     visit(at);
     if (--span.count == 0) {
-      break;  // a step after a change would cost a search
+      break;  // advancing after a change would cost a seek
     }
   }
 }
 
-// Saves a collection, and tells subscribers of the change, and of the key's end if it is empty.
+// Saves a collection and sends the keyspace notification, followed by "del" if it became empty.
 void finish(Call& call, Collection& collection, Event event, std::string_view name);
 
-// An argument that must not be less than `least`; any other text has the same error.
+// Parses an integer argument. Fails with `error` if it is malformed or less than `least`.
 [[nodiscard]] uint64_t at_least(const Call& call, size_t at, int64_t least, std::string_view error);
 // Both return milliseconds.
 [[nodiscard]] int64_t timeout_in_seconds(const Call& call, size_t at);
@@ -55,21 +55,21 @@ void finish(Call& call, Collection& collection, Event event, std::string_view na
 struct Pop {
   Arguments keys;
   End end;
-  std::optional<uint64_t> count = {};          // of the forms whose reply has a list of elements
-  std::optional<int64_t> timeout_millis = {};  // of the blocking forms
+  std::optional<uint64_t> count = {};          // set if the reply is a list of elements
+  std::optional<int64_t> timeout_millis = {};  // set for blocking commands
 
   // Reads "key ... timeout".
   [[nodiscard]] static Pop blocking(const Call& call, End end);
   // Reads "[timeout] numkeys key ... end [COUNT count]", with these words for the ends.
   [[nodiscard]] static Pop multiple(const Call& call, std::string_view first,
                                     std::string_view last);
-  // If no key exists, this writes the reply and blocks.
+  // Returns the first key that exists. If none does, writes a null reply and blocks if requested.
   [[nodiscard]] std::optional<std::string_view> choose_key(Call& call) const;
 };
 [[nodiscard]] End end_at(const Call& call, size_t at, std::string_view first,
                          std::string_view last);
 
-// For Keys::find: the keys follow their number at this position.
+// For Keys::find: the key count is at position kAt, and the keys follow it.
 template <size_t kAt, uint8_t kRights>
 void counted_keys(Arguments arguments, KeyUses& uses) {
   add_counted_keys(arguments, kAt, kRights, uses);

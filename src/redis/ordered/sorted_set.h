@@ -17,7 +17,7 @@ struct Scored {
   std::string_view member;
   Score score;
 
-  // The name of its row in the order, and the way back.
+  // Convert to and from the name of the member's row in the score order.
   [[nodiscard]] std::string row() const { return score.bytes().append(member); }
   [[nodiscard]] static Scored of_row(std::string_view row) {
     return {row.substr(Score::kBytes), Score::from_bytes(row)};
@@ -29,7 +29,7 @@ class SortedSet : public Collection {
   SortedSet(Call& call, std::string_view key, Open open = kAsItIs)
       : Collection(call, key, Type::kSortedSet, open) {}
 
-  // `old` is the score that the member has.
+  // `old` must be the member's current score, or nullopt if the member is new.
   void put(Scored scored, std::optional<Score> old = {});
   // REQUIRES: the member has this score.
   void erase(Scored scored);
@@ -50,7 +50,7 @@ struct Addition {
   bool counts_changes = false;
   bool increments = false;
 
-  // Returns false if the word is no option.
+  // Returns false if the word is not an option.
   bool parse_option(std::string_view word);
   // Adds to the command's key, and writes the reply.
   void run(Call& call, std::span<const Scored> added) const;
@@ -70,7 +70,7 @@ class MemberList {
   const bool with_scores_;
 };
 
-// Replaces a key by a set that was opened anew, and writes its size as the reply.
+// Replaces a key by a set that was opened with kAnew, and replies with its size.
 void store_result(Call& call, SortedSet& result, std::string_view event);
 
 // These are ZUNION, ZINTER and ZDIFF, each also with STORE, and ZINTERCARD.

@@ -93,18 +93,19 @@ void zrank(Call& call) {
 
 enum class By : uint8_t { kRank, kScore, kName };
 
-// One side of a range.
+// One bound of a range.
 class Bound {
  public:
   Bound(const Call& call, size_t at, By by, End side);
 
-  // The index, or else the number of members below the place where it cuts the order.
+  // index() is for ranges by rank. Otherwise, rank_in() returns the number of members below the
+  // cut.
   [[nodiscard]] int64_t index() const { return index_; }
   [[nodiscard]] uint64_t rank_in(const SortedSet& set, By by) const;
 
  private:
   int64_t index_ = 0;
-  std::optional<std::string> cut_;  // the least score or name above the cut; none if there is none
+  std::optional<std::string> cut_;  // the smallest score or name above the cut; nullopt for "+"
 };
 
 Bound::Bound(const Call& call, size_t at, By by, End side) {
@@ -136,7 +137,8 @@ uint64_t Bound::rank_in(const SortedSet& set, By by) const {
   if (score == Score::from_bytes(set.order.last().name())) {
     return set.order.rank(Scored{*cut_, score}.row());
   }
-  // With different scores, a range of names makes sense as long as the names ascend, too.
+  // The scores differ. A lexical range is still meaningful if the names ascend too, so use binary
+  // search.
   uint64_t low = 0;
   for (uint64_t high = set.count; low < high;) {
     const uint64_t middle = low + (high - low) / 2;
@@ -149,7 +151,7 @@ uint64_t Bound::rank_in(const SortedSet& set, By by) const {
   return low;
 }
 
-// Two arguments, of which the first is at the end where the range begins.
+// A range given by two arguments. The first is the bound where the iteration begins.
 class Range {
  public:
   Range(const Call& call, size_t at, By by, End from = End::kFirst)
@@ -176,7 +178,7 @@ class Range {
   Bound high_;
 };
 
-// The options of ZRANGE. The older commands have chosen the first two by their names.
+// The options of ZRANGE. Older commands such as ZREVRANGEBYSCORE imply the first two.
 struct RangeOptions {
   std::optional<By> by = {};
   std::optional<End> from = {};
@@ -219,7 +221,7 @@ void select_range(Call& call, RangeOptions options) {
   const SortedSet set(call, call[key_at]);
   Span span = range.span_in(set);
   if (options.by != By::kRank) {
-    // A negative offset skips everything, and a negative limit is none.
+    // A negative offset skips everything, and a negative limit means no limit.
     const uint64_t offset = std::min(static_cast<uint64_t>(options.offset), span.count);
     span = {span.skip + offset,
             std::min(span.count - offset, static_cast<uint64_t>(options.limit))};
@@ -252,7 +254,7 @@ void zremrange(Call& call) {
   SortedSet set(call, call[1]);
   const Span span = range.span_in(set);
   if (span.count == set.count) {
-    set.count = 0;  // the rows go with the key, in the background
+    set.count = 0;  // removes the key; its rows are freed in the background
   } else {
     walk_members(set, End::kFirst, span, [&](Scored scored) { set.erase(scored); });
   }
@@ -264,7 +266,7 @@ void zremrange(Call& call) {
 
 // ---- pops ---------------------------------------------------------------------------------------
 
-// Writes each member and its score, without the head of their list.
+// Pops members and writes each with its score. The caller writes the array header.
 void pop_members(Call& call, SortedSet& set, const Pop& pop, bool as_pairs) {
   std::vector<std::string> unacked;
   walk_members(set, pop.end, {0, pop.count.value_or(1)}, [&](Scored scored) {
@@ -343,7 +345,7 @@ void zrandmember(Call& call) {
 }
 
 void zscan(Call& call) {
-  std::ignore = scan_cursor(call, 2);  // its error comes before that of a wrong type
+  std::ignore = scan_cursor(call, 2);  // a bad cursor is reported before WRONGTYPE
   SortedSet set(call, call[1]);
   if (set.count == 0 || !is_packed(set)) {
     return scan_members(call, set, 2, [&](std::string_view member, std::string_view score) {

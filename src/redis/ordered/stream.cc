@@ -22,7 +22,7 @@ void write_id(EntryId id, Writer& writer) {
   writer.varint(id.sequence);
 }
 
-// A name that is too long stays so, and belongs to no group or consumer.
+// Truncates an overlong name so that it is still too long, and matches no group or consumer.
 std::string_view shortened(std::string_view name) {
   return name.substr(0, limits::kKeyBytesMax + 1);
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Stream: entries in the order of their ids. Group: the consumers that share them, and the entries
-// that those have received but not acknowledged.
+// Stream: entries in the order of their ids. Group: a consumer group, with its consumers and its
+// pending entries (delivered, but not yet acknowledged).
 //
 //   head's fields               last id, greatest deleted id, entries ever added varint
 //   `e` id                   -> number of words varint, each as bytes
@@ -9,7 +9,8 @@
 //   `p` group', id           -> consumer', time of the last delivery varint, deliveries varint
 //   `q` group', consumer', id
 //
-// An id has 16 bytes in names, and is two varints in values. A prime means: after its length.
+// An id takes 16 bytes in row names, and two varints in values. A prime (') marks a field that is
+// prefixed with its length.
 #pragma once
 
 #include <compare>
@@ -26,7 +27,7 @@ struct EntryId {
   uint64_t millis = 0;
   uint64_t sequence = 0;
 
-  // Reads "5-3", or "5" with this sequence number.
+  // Parses "5-3", or "5" with `sequence` as the default sequence number.
   [[nodiscard]] static std::optional<EntryId> parse(std::string_view text, uint64_t sequence = 0);
   [[nodiscard]] static EntryId of_row(std::string_view name);
   [[nodiscard]] std::string text() const;
@@ -39,25 +40,25 @@ struct EntryId {
 inline constexpr EntryId kLeastId = {};
 inline constexpr EntryId kGreatestId = {UINT64_MAX, UINT64_MAX};
 
-// These fail for a text that is no id.
+// These fail the command if the text is not a valid id.
 [[nodiscard]] EntryId id_of(std::string_view text, uint64_t sequence = 0);
 // This also takes "-" and "+".
 [[nodiscard]] EntryId id_or_bound_of(std::string_view text, uint64_t sequence = 0);
-// The first or last id in a range, which "(" before an id leaves out.
+// Parses the first or last id of a range. A "(" before the id makes the bound exclusive.
 [[nodiscard]] EntryId bound_of(std::string_view text, End side);
 
 class Stream : public Collection {
  public:
-  // A number of entries that cannot be told, because some were deleted.
+  // An entry count that cannot be determined, because entries were deleted.
   static constexpr uint64_t kUnknown = UINT64_MAX;
 
   Stream(Call& call, std::string_view key);
 
   void add(EntryId id, Arguments words);
-  // Stands for save(), but does nothing if no member or row has changed.
+  // Use this instead of save(). It does nothing if no field or row has changed.
   void save_changes();
 
-  // The least id if there is no entry.
+  // Returns the id of the first or last entry, or kLeastId if the stream is empty.
   [[nodiscard]] EntryId id_at(End end) const;
   // True if an entry with this id or a later one was deleted, and an earlier one is left.
   [[nodiscard]] bool has_holes_from(EntryId id) const;
@@ -81,14 +82,14 @@ class Stream : public Collection {
   uint64_t saved_revision_;
 };
 
-// An entry that a consumer has received.
+// An entry that was delivered to a consumer and not yet acknowledged.
 struct Pending {
   std::string consumer;
   int64_t delivered_millis = 0;
   uint64_t deliveries = 1;
 };
 
-// Its changes are those of its stream, which must be saved.
+// A group is stored in the rows of its stream, so the stream must be saved after a change.
 class Group {
  public:
   Group(Stream& stream, std::string_view name);
@@ -100,20 +101,20 @@ class Group {
   void see(std::string_view consumer) const;
   // Returns the number of its pending entries.
   uint64_t remove(std::string_view consumer) const;
-  // Makes an entry pending, or replaces that.
+  // Adds an entry to the pending list, or reassigns it.
   void assign(EntryId id, const Pending& to) const;
   // Returns false if the entry was not pending.
   bool acknowledge(EntryId id) const;
-  // Makes this later id the last delivered one.
+  // Advances the last delivered id.
   void advance(EntryId id);
 
   [[nodiscard]] bool found() const { return found_; }
   [[nodiscard]] std::optional<Pending> find(EntryId id) const;
   // The rows of a consumer's pending entries, whose names are ids like those of `pending`.
   [[nodiscard]] Rows pending_of(std::string_view consumer) const;
-  // The number of entries that are yet to be delivered, if that can be told.
+  // The number of entries that are yet to be delivered, if it can be determined.
   [[nodiscard]] std::optional<uint64_t> lag() const;
-  // From the value of a consumer's row.
+  // Decodes the last-seen time from the value of a consumer's row.
   [[nodiscard]] static int64_t seen_millis(std::string_view value);
 
   const Rows consumers;
@@ -127,7 +128,7 @@ class Group {
   bool found_ = false;
 };
 
-// A name as errors show it.
+// Quotes and truncates a name for an error message.
 [[nodiscard]] std::string in_quotes(std::string_view name);
 
 // The commands that deliver entries; xread() is XREADGROUP, too.

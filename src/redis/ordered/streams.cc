@@ -16,11 +16,11 @@ void finish_stream(Call& call, Stream& stream, std::string_view event) {
 
 // ---- entries ------------------------------------------------------------------------------------
 
-// The options of XADD and XTRIM. Redis trims whole blocks of entries for "~". There are no blocks
-// here, so that only limits the number of entries that one command removes.
+// The options of XADD and XTRIM. With "~", Redis trims whole blocks of entries. We have no blocks,
+// so "~" only limits the number of entries that one command removes.
 class Trim {
  public:
-  // Returns false if there is no option at this position; otherwise moves behind it.
+  // Parses the option at `at` and advances past it. Returns false if there is none.
   bool read(const Call& call, size_t& at);
   void check(bool is_required) const;
   // Returns the number of removed entries.
@@ -235,7 +235,7 @@ struct NamedGroup {
   Group group;
 };
 
-// This is CREATE or SETID.
+// XGROUP CREATE and XGROUP SETID.
 template <bool kCreates>
 void xgroup_place(Call& call) {
   NamedGroup::Needs needs = kCreates ? NamedGroup::kStream : NamedGroup::kGroup;
@@ -291,7 +291,7 @@ void xgroup_delconsumer(Call& call) {
 
 // ---- XINFO --------------------------------------------------------------------------------------
 
-// Writes a list with an element for each of the first rows.
+// Writes an array with one element for each of the first `max` rows.
 void write_rows(Call& call, const Rows& rows, uint64_t max, const auto& write) {
   const uint64_t count = std::min(rows.size(), max);
   call.reply.array(count);
@@ -354,7 +354,7 @@ void xinfo_stream(Call& call) {
   Reply& reply = call.reply;
   reply.map(is_full ? 9 : 10);
   reply.field("length", stream.count);
-  // There is no such tree, but clients expect its fields. Redis packs 100 entries into a key of it.
+  // We have no radix tree, but clients expect these fields. Redis stores 100 entries per tree key.
   reply.field("radix-tree-keys", (stream.count + 99) / 100);
   reply.field("radix-tree-nodes", (stream.count + 99) / 100 + 1);
   reply.field("last-generated-id", stream.last_id.text());

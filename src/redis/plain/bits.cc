@@ -12,7 +12,7 @@
 namespace quorate::redis::plain {
 namespace {
 
-// Bits behind the end are zeros.
+// Bits past the end read as zeros.
 bool bit_at(std::string_view value, uint64_t offset) {
   return offset / 8 < value.size() && (value[offset / 8] & 0x80 >> offset % 8) != 0;
 }
@@ -55,7 +55,7 @@ void setbit(Call& call) {
 
 // ---- ranges -------------------------------------------------------------------------------------
 
-// The bits in each position of a range, by the last argument if that is at this place.
+// Parses the optional BIT|BYTE argument at `at`, and returns the number of bits per position.
 uint64_t unit_at(const Call& call, size_t at) {
   Call::require(at >= call.size() || call.is(at, "bit") || call.is(at, "byte"), kSyntaxError);
   return call.is(at, "bit") ? 1 : 8;
@@ -66,7 +66,7 @@ Span bit_span(int64_t first, int64_t last, uint64_t unit, std::string_view value
   return {span.begin * unit, span.end * unit};
 }
 
-// The next bits of a span: 64 where they are whole bytes, otherwise one. Their order is lost.
+// The next bits of a span: 64 if they are byte-aligned, otherwise one. Their order is unspecified.
 struct Word {
   uint64_t bits;
   uint64_t width;
@@ -112,7 +112,7 @@ void bitpos(Call& call) {
   const uint64_t unit = unit_at(call, 5);
   const bool has_last = call.size() > 4;
   Span span = bit_span(first, has_last ? call.integer(4) : -1, unit, key.value);
-  // Without a last position, the zeros behind the value count, too.
+  // Without an end position, the value counts as padded with zeros.
   const bool finds_end = wanted == 0 && !has_last && span.begin < span.end;
   while (span.begin < span.end && bit_at(key.value, span.begin) != (wanted == 1)) {
     const Word word = word_at(call, key.value, span);
@@ -217,7 +217,7 @@ int64_t read_field(std::string_view value, const FieldStep& step) {
   return step.wrapped(bits);
 }
 
-// Returns the new number, or nothing if an overflow refuses it.
+// Returns the new number, or nullopt on overflow with OVERFLOW FAIL.
 std::optional<int64_t> write_field(std::string& value, const FieldStep& step, int64_t old) {
   const Wide wanted = step.verb == FieldStep::Verb::kAdd ? Wide{old} + step.operand
                       : step.is_signed                   ? Wide{step.operand}

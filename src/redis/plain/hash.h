@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Hash: the fields of a key. A small hash has them in its head, in the order of their insertion.
-// When it outgrows that they become rows, and stay rows.
+// Hash: the fields of a key. A small hash stores them in its head, in insertion order. Once it
+// grows too large, the fields become rows, and are never converted back.
 #pragma once
 
 #include <string_view>
@@ -25,7 +25,8 @@ class Hash : public Collection {
   [[nodiscard]] bool is_small() const { return is_small_; }
 
  private:
-  // A field of a small hash, and its bytes in the head. A missing one is empty, and at the end.
+  // A field of a small hash, and its position in the head. A missing field has size 0 and lies at
+  // the end.
   struct Field {
     Value value;
     size_t offset;

@@ -88,7 +88,7 @@ void hkeys(Call& call) {
 }
 
 void hscan(Call& call) {
-  (void)scan_cursor(call, 2);  // its error comes before that of the type
+  (void)scan_cursor(call, 2);  // a bad cursor is reported before WRONGTYPE
   Hash hash(call, call[1]);
   if (!hash.found() || !hash.is_small()) {
     return scan_members(call, hash, 2, [&](auto name, auto its) { call.reply.field(name, its); });

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands on HyperLogLogs. These are strings in Redis's format, so they can move between both:
+// The HyperLogLog commands. Values are strings in Redis's format, and can be copied to and from
+// Redis:
 //
 //   value  = "HYLL", 0 dense or 1 sparse, 3 zeros, cached count u64, registers
 //   dense  = 6 bits for each register, lowest bits first
@@ -96,7 +97,7 @@ void put_sketch(Call& call, std::string value, Stamp expires) {
   call.notify(Event::kString, "pfadd", call[1]);
 }
 
-// All registers, each in a byte.
+// A decoded HyperLogLog, with one byte per register.
 class Sketch {
  public:
   void merge(Call& call, const Key& key) {

@@ -128,8 +128,8 @@ void kv_del(Call& call) {
   }
 }
 
-// KV.INCR key number [options]. Without an option, the key keeps its TTL. Only the internal row
-// can remove the TTL, which it does in that case.
+// KV.INCR key number [options]. Without a TTL option, KV.INCR keeps the TTL, and the internal
+// _KV.INCR removes it.
 void kv_incr(Call& call) {
   const int64_t delta = call.integer(2);
   Ttl ttl = options_from(call, 3, KvOptions::kTtl).ttl;

@@ -59,7 +59,7 @@ int64_t add_integer(Value value, int64_t delta, std::string_view error) {
   return *sum;
 }
 
-// Redis has a wider range, so a number beyond ours is a limit.
+// Redis accepts a wider range, so a valid number outside ours fails with TOOLARGE.
 std::optional<state::Decimal> decimal_of(std::string_view text, std::string_view error) {
   if (state::Decimal number; state::Decimal::parse(text, number)) {
     return number;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The parts that several families of this folder share: rights, times, ranges and sums.
+// Helpers for the commands in this folder: rights, expiry times, ranges and arithmetic.
 #pragma once
 
 #include <cstdint>
@@ -29,16 +29,16 @@ void source_and_target(Arguments arguments, KeyUses& uses) {
 // ---- arguments ----------------------------------------------------------------------------------
 [[nodiscard]] int64_t integer_between(const Call& call, size_t at, int64_t min, int64_t max);
 
-// The forms of a time of expiry, by the options of SET.
+// The forms of an expiry time, named after the options of SET.
 enum class Time : uint8_t { kEx, kPx, kExAt, kPxAt };
 [[nodiscard]] constexpr int64_t millis_of(Time form) {
   return form == Time::kEx || form == Time::kExAt ? 1'000 : 1;
 }
 [[nodiscard]] constexpr bool is_absolute(Time form) { return form >= Time::kExAt; }
-// Reads a time of expiry, which may have passed.
+// Parses an expiry time, which may be in the past.
 [[nodiscard]] Stamp expiry_at(const Call& call, size_t at, Time form, bool must_be_positive);
 
-// Positions from `begin` up to `end`, which is not one of them.
+// The half-open range [begin, end).
 struct Span {
   uint64_t begin = 0;
   uint64_t end = 0;
@@ -47,13 +47,13 @@ struct Span {
 [[nodiscard]] Span span_of(int64_t first, int64_t last, uint64_t size);
 
 // ---- sums ---------------------------------------------------------------------------------------
-// A missing value counts as 0; one that is no number fails with `error`.
+// A missing value counts as 0. A value that is not a number fails with `error`.
 using Value = std::optional<std::string_view>;
 [[nodiscard]] int64_t add_integer(Value value, int64_t delta,
                                   std::string_view error = state::kNotWhole);
 [[nodiscard]] std::string add_decimal(Call& call, Value value, std::string_view delta,
                                       std::string_view error);
-// Returns nothing for an infinity, and fails with the error for what is no number.
+// Returns nullopt for an infinity. Fails with `error` if the text is not a number.
 [[nodiscard]] std::optional<state::Decimal> decimal_of(std::string_view text,
                                                        std::string_view error);
 
@@ -62,7 +62,7 @@ using Value = std::optional<std::string_view>;
   return key.found ? Value(key.value) : Value();
 }
 void tell_value(Reply& reply, Value value);
-// Returns a copy of the string, filled up with zeros to at least this size.
+// Returns a copy of the string, padded with zero bytes to at least this size.
 [[nodiscard]] std::string grown(Call& call, std::string_view value, uint64_t size);
 // Writes `part` into the string `key`, which the first argument names, and returns its new size.
 [[nodiscard]] uint64_t overwrite(Call& call, const Key& key, uint64_t offset,
@@ -73,7 +73,7 @@ bool delete_key(Call& call, std::string_view key);
 bool expire_key(Call& call, std::string_view key, Stamp expires);
 bool persist_key(Call& call, std::string_view key);
 void save_changed(Call& call, Collection& collection, Event event, std::string_view name);
-// For a collection that was opened anew; its count is the reply.
+// Saves a collection that was opened with kAnew, and replies with its count.
 void save_result(Call& call, Collection& result, Event event, std::string_view name);
 
 }  // namespace quorate::redis::plain

@@ -39,7 +39,7 @@ namespace {
 
 // ---- several sets -------------------------------------------------------------------------------
 
-// Gets the row of each member of a result, until it returns false.
+// Receives the row of each member of a result. Returns false to stop.
 using TakeRow = std::function<bool(std::string_view row)>;
 using Sets = std::deque<Set>;
 
@@ -54,7 +54,7 @@ void open_sets(Call& call, Arguments keys, Sets& sets) {
   }
 }
 
-// The rows of several sets as one sequence. All sets have the same order.
+// A k-way merge of the rows of several sets, which all have the same order.
 class Merge {
  public:
   Merge(Call& call, Arguments keys) : call_(call) {
@@ -143,6 +143,7 @@ void tell_set(Call& call, Combine combine, Arguments keys) {
     reply.bulk(member_of(row));
     return true;
   });
+  // A small set of integers is returned in ascending order, like an intset in Redis.
   if (numbers.size() == count) {
     reply.return_to(mark);
     std::ranges::sort(numbers);
@@ -226,7 +227,7 @@ void spop(Call& call) {
   const uint64_t count = std::min(static_cast<uint64_t>(wanted), source.count);
   if (has_count && count == source.count) {
     tell_set(call, intersect, call.arguments.subspan(1, 1));
-    source.count = 0;  // its rows go with the key
+    source.count = 0;  // removes the key and its rows
   } else if (has_count) {
     call.reply.set(count);
   } else if (count == 0) {
@@ -273,7 +274,7 @@ void smismember(Call& call) {
 }
 
 void sscan(Call& call) {
-  (void)scan_cursor(call, 2);  // its error comes before that of the type
+  (void)scan_cursor(call, 2);  // a bad cursor is reported before WRONGTYPE
   Set source(call, call[1]);
   std::vector<int64_t> numbers = source.integers();
   if (numbers.empty()) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Set: the members of a key. The commands on sets are in its source, too.
+// Set: the members of a key. The set commands are in the same source file.
 #pragma once
 
 #include <cstdint>
@@ -11,7 +11,7 @@
 
 namespace quorate::redis::plain {
 
-// Redis keeps a set of up to so many integers in ascending order, and programs rely on that.
+// Redis keeps a set of up to this many integers sorted (an intset), and applications rely on that.
 inline constexpr uint64_t kOrderedIntegersMax = 512;
 
 class Set : public Collection {
@@ -25,7 +25,7 @@ class Set : public Collection {
 
   [[nodiscard]] Rows members() { return rows(kMemberTag); }
   [[nodiscard]] bool has(std::string_view row) { return members().find(row).has_value(); }
-  // All members in ascending order if they are a few integers; otherwise none.
+  // Returns the members in ascending order if Redis would use an intset, otherwise an empty vector.
   [[nodiscard]] std::vector<int64_t> integers();
 };
 

@@ -50,7 +50,7 @@ class Sort {
     const Type type = load();
     if (type == Type::kSet && keeps_order_ &&
         (target_.has_value() || call_.session.interpreter != nullptr)) {
-      keeps_order_ = false;  // a set has no order that Redis would repeat
+      keeps_order_ = false;  // as in Redis, sort the set to get a deterministic order
       is_alpha_ = true;
       by_.reset();
     }
@@ -76,7 +76,8 @@ class Sort {
     }
   };
 
-  // The keys that a pattern names are not declared, so no node has checked them.
+  // A BY or GET pattern can name any key, and no node has checked those. So it needs access to all
+  // keys.
   [[nodiscard]] std::string_view pattern_at(size_t at) const {
     const Access& access = call_.session.access;
     if (has_star(call_[at]) && !(access.has_all_slots() && access.may(rights::kRead, {}))) {
@@ -92,7 +93,7 @@ class Sort {
     return text;
   }
 
-  // Takes the elements in the order of their type.
+  // Loads the elements in their natural order, and returns the key's type.
   Type load() {
     const Key key = call_.find(call_[1]);
     const Type type = key.found ? key.type : Type::kList;
@@ -119,7 +120,8 @@ class Sort {
     return type;
   }
 
-  // "#" is the element. In "a*b" it replaces the star to name a string, in "a*b->field" a hash.
+  // Resolves a BY or GET pattern. "#" is the element itself. Otherwise the element replaces the
+  // star: "a*b" names a string, and "a*b->field" a field of a hash.
   std::optional<std::string> fetch(std::string_view pattern, std::string_view element) {
     const size_t star = counted(pattern).find('*');
     if (star == std::string_view::npos) {
@@ -155,6 +157,8 @@ class Sort {
         item.number = *number;
       }
     }
+    // Charge the sort in advance, because the number of comparisons depends on the standard
+    // library.
     call_.maybe_yield(steps_per_pass * std::bit_width(items_.size()));
     std::ranges::stable_sort(items_, [this](const Item& a, const Item& b) {
       return descends_ ? is_less(b, a) : is_less(a, b);
@@ -204,7 +208,7 @@ class Sort {
 
 void sort_key(Call& call) { Sort(call).run(); }
 
-// It must skip the operands of options as Sort does.
+// This must skip the operands of options exactly as Sort does.
 void keys_of_sort(Arguments arguments, KeyUses& uses) {
   uses.push_back({arguments[1], rights::kRead});
   std::optional<std::string_view> target;

@@ -196,8 +196,8 @@ struct Match {
   size_t length;
 };
 
-// Returns the last match first. The table of lengths is kept as one row, and a bit for each cell
-// that says which way leads back.
+// Returns the matches from last to first. To save memory, only one row of the length table is kept,
+// plus one bit per cell for backtracking.
 std::vector<Match> common_pieces(Call& call, std::string_view a, std::string_view b) {
   constexpr uint64_t kCellsMax = 128 * 1024 * 1024;  // as in Redis
   Call::require((a.size() + 1) * (b.size() + 1) <= kCellsMax,

@@ -12,11 +12,11 @@ namespace quorate::redis {
 struct Part {
   char kind = 0;  // the first byte: + - : $ * _ # , ( = % ~ > |; the nulls of RESP2 are '_', too
   std::string_view text = {};
-  int64_t number = 0;  // of an integer; the size of an array, set or map, whose elements follow
+  int64_t number = 0;  // an integer's value, or the size of an aggregate whose elements follow
 };
 
-// Takes the next part from the front of `bytes`. Returns false, and takes nothing, if it is
-// incomplete or damaged.
+// Consumes the next part from the front of `bytes`. Returns false, and consumes nothing, if it is
+// incomplete or malformed.
 [[nodiscard]] inline bool take_part(std::string_view& bytes, Part& part) {
   constexpr std::string_view kEnd = "\r\n";
   const size_t line = bytes.find(kEnd);

@@ -10,7 +10,7 @@ namespace quorate::redis {
 namespace {
 
 constexpr int kResp3 = 3;
-// An error counts as so many bytes, whatever its text is.
+// The weight of an error, regardless of its text.
 constexpr size_t kErrorWeight = 64;
 
 }  // namespace

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Reply: encodes answers in RESP2 or RESP3. Pure.
+// Reply: encodes responses in RESP2 or RESP3. It does no I/O.
 //
-// Types of RESP3 that RESP2 lacks are converted like in Redis: a map becomes an array of twice the
-// size, a null the null bulk string, a boolean an integer, a double a bulk string. An array or map
-// announces its size, and exactly so many elements must follow.
+// RESP3 types that RESP2 lacks are converted as in Redis: a map becomes an array of twice the size,
+// a null the null bulk string, a boolean an integer, and a double a bulk string. An array or map
+// announces its size, and exactly that many elements must follow.
 #pragma once
 
 #include <concepts>
@@ -20,16 +20,16 @@ class Reply {
       : out_(out), protocol_(protocol), weight_max_(weight_max) {}
 
   void ok() { simple("OK"); }
-  // A short text without line ends.
+  // A simple string, which must not contain line breaks.
   void simple(std::string_view text);
-  // An error such as "ERR something is wrong"; line ends become blanks.
+  // An error such as "ERR something is wrong". Line breaks are replaced by spaces.
   void error(std::string_view text);
   void integer(int64_t value);
   void bulk(std::string_view bytes);
   void null();
   void null_array();
   void boolean(bool value);
-  // A number with a fraction, given as its digits.
+  // A double, already formatted as text.
   void number(std::string_view digits);
   // Text for people, such as that of INFO.
   void verbatim(std::string_view text);
@@ -45,7 +45,7 @@ class Reply {
     bulk(name);
     integer(static_cast<int64_t>(value));
   }
-  // A message that is no reply to a command; in RESP2 it is an array.
+  // An out-of-band push message. In RESP2 it is an array.
   void push(size_t size);
 
   // A position to which the reply can return.
@@ -55,10 +55,10 @@ class Reply {
   };
   [[nodiscard]] Mark mark() const { return {out_.size(), weight_}; }
   void return_to(Mark mark);
-  // Puts the head of an array before the elements that were written since `mark`.
+  // Inserts an array header before the elements that were written since `mark`.
   void array_since(Mark mark, size_t size);
-  // An upper limit for the bytes so far that does not depend on the texts of errors, so that
-  // replicas of different releases agree on it.
+  // The approximate size so far. Each error counts as a fixed size, so that replicas on different
+  // releases agree even if their error texts differ.
   [[nodiscard]] size_t weight() const { return weight_; }
   // True if the reply is over its limit, and so incomplete.
   [[nodiscard]] bool is_full() const { return weight_ > weight_max_; }
