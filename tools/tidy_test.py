@@ -14,9 +14,9 @@ TABLE = """# Architecture
 | folders | may include | tests also | libraries | kind |
 |---|---|---|---|---|
 | `base`, `raft`, `service/*` | | | | pure |
-| `env`, `testing`, `include/quorate` | | | | |
+| `env`, `testing`, `clients/include/quorate` | | | | |
 | `node` | env, raft, service/* | | | |
-| `service/*/edge` | .., env | node | boost | cold |
+| `service/*/api` | .., env | node | boost | cold |
 """
 HEADER = LICENCE + "// A thing.\n#pragma once\n\n"
 LOG = LICENCE + '#include "raft/log.h"\n'
@@ -71,23 +71,25 @@ FAULTS = [
      "src/raft/log.cc:1: \"raft/log.h\" comes first: it must compile alone [headers]"),
     ("a folder that no row has", "src/gossip/gossip.cc", LICENCE,
      "src/gossip/gossip.cc:1: the layer table has no row for gossip [layers]"),
-    ("a public header that shows an inner layer", "include/quorate/store.h",
+    ("a public header that shows an inner layer", "clients/include/quorate/store.h",
      HEADER + '#include "node/node.h"\n',
-     "include/quorate/store.h:5: include/quorate may not include node (\"node/node.h\") [layers]"),
+     "clients/include/quorate/store.h:5: clients/include/quorate may not include node "
+     "(\"node/node.h\") [layers]"),
     ("an inner layer that includes the public face", "src/raft/votes.cc",
      LICENCE + '#include "quorate/store.h"\n',
-     "src/raft/votes.cc:2: raft may not include include/quorate (\"quorate/store.h\") [layers]"),
+     "src/raft/votes.cc:2: raft may not include clients/include/quorate "
+     "(\"quorate/store.h\") [layers]"),
     ("a service includes another one", "src/service/lock/wait.cc",
      LICENCE + '#include "service/kv/state.h"\n',
      "src/service/lock/wait.cc:2: service/lock may not include service/kv "
      "(\"service/kv/state.h\") [layers]"),
-    ("a machine includes its edge", "src/service/kv/expiry.cc",
-     LICENCE + '#include "service/kv/edge/http.h"\n',
-     "src/service/kv/expiry.cc:2: service/kv may not include service/kv/edge "
-     "(\"service/kv/edge/http.h\") [layers]"),
-    ("an edge includes a foreign machine", "src/service/lock/edge/http.cc",
+    ("a machine includes its API", "src/service/kv/expiry.cc",
+     LICENCE + '#include "service/kv/api/http.h"\n',
+     "src/service/kv/expiry.cc:2: service/kv may not include service/kv/api "
+     "(\"service/kv/api/http.h\") [layers]"),
+    ("an API includes a foreign machine", "src/service/lock/api/http.cc",
      LICENCE + '#include "service/kv/state.h"\n',
-     "src/service/lock/edge/http.cc:2: service/lock/edge may not include service/kv "
+     "src/service/lock/api/http.cc:2: service/lock/api may not include service/kv "
      "(\"service/kv/state.h\") [layers]"),
     ("a subfolder has the row of its parent", "src/raft/votes/count.cc",
      LICENCE + '#include "env/clock.h"\n',
@@ -121,6 +123,13 @@ FAULTS = [
      LICENCE + 'auto x = std::getenv("A");\n',
      "src/raft/votes.cc:2: the world outside in a pure folder [pure]"),
 
+    ("a retired word", "src/node/votes.cc", LICENCE + "int kReadPatience;  // patience\n",
+     'src/node/votes.cc:2: kReadPatience: instead of "patience", say timeout [words]'),
+    ("a function without an object", "src/node/votes.cc", LICENCE + "void Votes::take() {}\n",
+     "src/node/votes.cc:2: Votes::take(: say what the function does, and to what [words]"),
+    ("?: as a statement", "src/node/votes.cc", LICENCE + "void f() { a ? g() : void(h()); }\n",
+     "src/node/votes.cc:2: : void(: use if, not ?:, for a statement [words]"),
+
     ("a function of 71 lines", "src/node/node.cc", long_function(71),
      "src/node/node.cc:2: f has 71 lines > 70 [size]"),
     ("five levels of nesting", "src/node/node.cc", nested(5),
@@ -135,12 +144,12 @@ FAULTS = [
      LICENCE + "void f() {\n"
                "  auto g = [](int a, int b, int c, int d, int e, int h) { return a; };\n}\n",
      "src/node/node.cc:3: lambda has 6 parameters > 5 [size]"),
-    ("a source file of 601 lines", "src/node/node.cc", LICENCE + "\n" * 600,
-     "src/node/node.cc:1: 601 lines > 600 [size]"),
-    ("a header of 601 lines", "src/node/group.h", HEADER + "int a;\n" * 597,
-     "src/node/group.h:1: 601 lines > 600 [size]"),
-    ("a test file of 801 lines", "src/node/node_test.cc", LICENCE + "\n" * 800,
-     "src/node/node_test.cc:1: 801 lines > 800 [size]"),
+    ("a source file of 1501 lines", "src/node/node.cc", LICENCE + "\n" * 1500,
+     "src/node/node.cc:1: 1501 lines > 1500 [size]"),
+    ("a header of 1501 lines", "src/node/group.h", HEADER + "int a;\n" * 1497,
+     "src/node/group.h:1: 1501 lines > 1500 [size]"),
+    ("a test file of 1501 lines", "src/node/node_test.cc", LICENCE + "\n" * 1500,
+     "src/node/node_test.cc:1: 1501 lines > 1500 [size]"),
     ("a transcript of 201 lines", "src/raft/testdata/vote.txt", "\n" * 201,
      "src/raft/testdata/vote.txt:1: 201 lines > 200 [size]"),
     ("a line of 101 columns", "src/node/node.cc", LICENCE + "//" + "x" * 99 + "\n",
@@ -203,6 +212,7 @@ INNOCENT = [
     ("a function of 70 lines", long_function(70)[len(LICENCE):]),
     ("else-if chains do not nest",
      "void f() {\n" + "if (a) {\n} else " * 9 + "if (b) {\n}\n}\n"),
+    ("standard terms", "void look_up(int at_most, int lookup);\n"),
     ("initializers do not nest", "void f() { A a{{{{{{1}}}}}}; g({{{{{1}}}}}); }"),
     ("a table of many rows", "const Row kRows[] = {\n" + "    {1, 2, 3, 4, 5, 6},\n" * 90 + "};\n"),
     ("banned words in a comment", "// std::mutex, TEST(a, B), GroupManager, class GroupData\n"),
@@ -259,9 +269,9 @@ class Tidy(unittest.TestCase):
         self.assertEqual(self.findings({"src/raft/log.h": HEADER + ITERATED,
                                         "src/raft/log.cc": code}), [])
 
-    def test_an_edge_may_include_its_machine_and_is_not_pure(self):
+    def test_an_api_may_include_its_machine_and_is_not_pure(self):
         text = LICENCE + '#include <thread>\n#include "service/kv/state.h"\n'
-        self.assertEqual(self.findings({"src/service/kv/edge/resp/client.cc": text}), [])
+        self.assertEqual(self.findings({"src/service/kv/api/resp/client.cc": text}), [])
 
     def test_a_definition_is_no_use_of_a_function(self):
         files = {"src/raft/log.h": HEADER + "class Log {\n  void cut();\n};\n",
@@ -273,10 +283,10 @@ class Tidy(unittest.TestCase):
             return (LICENCE + "namespace quorate::raft {\nnamespace {\n" + private
                     + "\n}  // namespace\n}\n")
 
-        header = {"src/base/sizes.h": HEADER + "namespace quorate {\nconstexpr int kMost = 1;\n}\n"}
+        header = {"src/base/sizes.h": HEADER + "namespace quorate {\nconstexpr int kMax = 1;\n}\n"}
         rows = [("void show(long a) {}", "void show(int a) {}", "show"),
-                ("constexpr int kMost = 2;", "int most() { return kMost; }", "kMost"),
-                ("constexpr int kMost = 2;", "int most() { return quorate::kMost; }", None),
+                ("constexpr int kMax = 2;", "int limit() { return kMax; }", "kMax"),
+                ("constexpr int kMax = 2;", "int limit() { return quorate::kMax; }", None),
                 ("using Clock = int;", "using Clock = int;", None)]
         for first, second, word in rows:
             with self.subTest(second):
@@ -303,14 +313,14 @@ class Tidy(unittest.TestCase):
 
     def test_each_mutant_has_a_row_and_each_row_a_mutant(self):
         rows = LICENCE + "constexpr MutantRow kTable[] = {\n    {\"votes_twice\", \"a\"},\n};\n"
-        tree = {"ARCHITECTURE.md": TABLE + "| `sim` | | | | |\n",
-                "src/sim/mutants.cc": rows}
+        tree = {"ARCHITECTURE.md": TABLE + "| `programs/sim` | | | | |\n",
+                "programs/sim/mutants.cc": rows}
         code = LICENCE + "// See MUTANT(name).\nbool f() { return MUTANT(votes_twice); }\n"
         self.assertEqual(self.findings(tree | {"src/raft/votes.cc": code}), [])
         other = code.replace("votes_twice", "never_votes")
         self.assertEqual(self.findings(tree | {"src/raft/votes.cc": other}), [
-            "src/raft/votes.cc:3: never_votes has no row in src/sim/mutants.cc [mutants]",
-            "src/sim/mutants.cc:3: votes_twice is nowhere in the code [mutants]"])
+            "src/raft/votes.cc:3: never_votes has no row in programs/sim/mutants.cc [mutants]",
+            "programs/sim/mutants.cc:3: votes_twice is nowhere in the code [mutants]"])
 
     def test_a_type_has_one_definition_in_its_namespace(self):
         space = "namespace quorate::cli {\n\n"
@@ -327,7 +337,7 @@ class Tidy(unittest.TestCase):
             ("src/node/node.cc", "namespace lock = service::lock;", True),
             ("src/node/node.cc", "int a;  // as ServiceId::kLock", False),
             ("src/node/node_test.cc", '#include "service/lock/state.h"', False),
-            ("src/service/lock/edge/http.cc", '#include "service/lock/state.h"', False),
+            ("src/service/lock/api/http.cc", '#include "service/lock/state.h"', False),
             ("src/server/all_services.cc", '#include "service/lock/state.h"', False),
             ("src/server/console/busy_locks.cc", '#include "service/lock/state.h"', False),
             ("src/server/console/sampler.cc", '#include "service/lock/state.h"', True),

@@ -190,7 +190,8 @@ def report(figures, committed):
 
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench cost", description=__doc__)
-    parser.add_argument("--write", action="store_true", help="store the figures in bench/cost/cost.json")
+    parser.add_argument("--write", action="store_true",
+                        help="store the figures in bench/cost/cost.json")
     parser.add_argument("--without", default="", metavar="ROW,ROW", help=", ".join(ROWS))
     parser.add_argument("--profiles", type=pathlib.Path, metavar="FOLDER",
                         help="keep a file for callgrind_annotate of each row there")
@@ -205,7 +206,7 @@ def main():
         machines.setdefault(platform.machine(), {}).update(figures)
         COMMITTED.write_text(json.dumps(machines, indent=1) + "\n")
     elif platform.machine() not in machines:
-        sys.exit(f"bench cost: bench/cost/cost.json has nothing for {platform.machine()}; use --write")
+        sys.exit(f"bench cost: cost.json has nothing for {platform.machine()}; use --write")
     elif grown:
         sys.exit("bench cost: more than 5 % above bench/cost/cost.json:\n  " + "\n  ".join(grown))
 

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "clients/embedded/host.h"
 
-#include "clients/cpp/changes.h"
-#include "os/loop.h"
 #include <atomic>
 #include <mutex>
 #include <optional>
 #include <utility>
+#include "clients/cpp/changes.h"
+#include "os/loop.h"
 
 namespace quorate {
 

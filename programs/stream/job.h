@@ -38,7 +38,7 @@ struct Allowance {
 
 class Job {
  public:
-  // Where the rows of queries without INSERT go. kRefused rejects such queries, because a job in a
+  // The destination of queries without INSERT. kRefused rejects such queries, because a job in a
   // cluster has no standard output. With kValidated, the job will not run, and is planned as if all
   // tables were unbounded.
   enum class Output { kLines, kTable, kNowhere, kRefused, kValidated };

@@ -72,7 +72,11 @@ TEST(steady_clock, agrees_with_the_machine_again_after_eight_times_the_jump) {
   for (const bool forward : {true, false}) {
     Machine machine;
     const SteadyClock clock(machine);
-    forward ? machine.set_forward(kHour) : machine.set_back(kHour);
+    if (forward) {
+      machine.set_forward(kHour);
+    } else {
+      machine.set_back(kHour);
+    }
     passed_in(machine, clock, kHour * 7);
     EXPECT_NE(clock.wall(), machine.wall());
     passed_in(machine, clock, kHour * 2);

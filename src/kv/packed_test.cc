@@ -22,7 +22,7 @@ std::string repeated(std::string_view part, size_t times) {
 }
 
 // Words, as of a text or a document: some repeat near, some far, some not at all.
-std::string text_of(Prng& prng, size_t size) {
+std::string random_text(Prng& prng, size_t size) {
   static const std::vector<std::string> kWords = {"\"name\":", "\"sum\":", "quorum", "17", "{",
                                                   "},",        "lorem",    "a",      "  ", "\n"};
   std::string text;
@@ -55,12 +55,12 @@ void expect_back(std::string_view value) {
 TEST(packed, every_value_comes_back) {
   Prng prng(testing::seed(1));
   for (size_t size = 0; size < 600; ++size) {
-    expect_back(text_of(prng, size));
+    expect_back(random_text(prng, size));
     expect_back(noise_of(prng, size));
     expect_back(std::string(size, 'x'));
   }
   for (const size_t size : {65'535u, 65'536u, 65'551u, 200'000u, 1'000'003u}) {
-    expect_back(text_of(prng, size));
+    expect_back(random_text(prng, size));
     expect_back(noise_of(prng, size));
     expect_back(repeated("a longer part of a value; ", size / 26));
   }
@@ -72,7 +72,7 @@ TEST(packed, only_what_shrinks_by_an_eighth_is_packed) {
   EXPECT_FALSE(pack("", packed));
   EXPECT_FALSE(pack("short", packed));
   EXPECT_FALSE(pack(noise_of(prng, 10'000), packed));
-  const std::string text = text_of(prng, 10'000);
+  const std::string text = random_text(prng, 10'000);
   EXPECT_TRUE(pack(text, packed));
   EXPECT_LT(packed.size(), 7'000u);
   EXPECT_TRUE(pack(std::string(1'000'000, 'x'), packed));
@@ -96,7 +96,7 @@ TEST(packed, the_bytes_stay) {
                            14'361'130'310'544'139'420u};
   size_t at = 0;
   for (const size_t size : {1'024u, 70'000u, 300'000u}) {
-    (void)pack(text_of(prng, size), packed);
+    (void)pack(random_text(prng, size), packed);
     EXPECT_EQ(hash64(packed, 0), sums[at]) << size;
     ++at;
   }
@@ -104,7 +104,7 @@ TEST(packed, the_bytes_stay) {
 
 TEST(packed, a_wrong_size_or_a_cut_is_seen) {
   Prng prng(testing::seed(4));
-  const std::string value = text_of(prng, 2'000);
+  const std::string value = random_text(prng, 2'000);
   std::string packed;
   ASSERT_TRUE(pack(value, packed));
   std::string out;
@@ -119,7 +119,7 @@ TEST(packed, a_wrong_size_or_a_cut_is_seen) {
 TEST(packed, any_bytes_do_no_harm) {
   Prng prng(testing::seed(5));
   std::string packed;
-  ASSERT_TRUE(pack(text_of(prng, 500), packed));
+  ASSERT_TRUE(pack(random_text(prng, 500), packed));
   for (int round = 0; round < 200'000; ++round) {
     std::string bytes = packed;
     if (prng.bernoulli(1, 2)) {

@@ -17,7 +17,7 @@ class KvBudget : public ::testing::Test {
   static constexpr redis::Budget kMemory{.memory_bytes = 256 * 1024};
   static constexpr auto kAtomic = kv::Run::Kind::kAtomic;
 
-  class CountingBreath final : public Yielder {
+  class CountingYielder final : public Yielder {
    public:
     bool maybe_yield() override { return ++count > 0; }
     uint64_t count = 0;
@@ -91,7 +91,7 @@ class KvBudget : public ::testing::Test {
 
   std::optional<HostedMachine<State>> leader;
   std::optional<HostedMachine<State>> follower;
-  CountingBreath yielder;
+  CountingYielder yielder;
   Index index;
   bool shares_entry = false;
 };

@@ -46,8 +46,10 @@ TEST_F(KvRows, a_small_collection_goes_at_once_and_a_large_one_in_steps) {
 TEST_F(KvRows, a_connection_has_only_the_hold_of_its_last_pop) {
   const std::string first = std::string(16, 'c') + "1";
   const std::string later = std::string(16, 'c') + "2";
-  rows.add_unacked_pop({.end = Stamp::from_micros(10), .keyspace = {}, .pop_id = first, .command = "one"});
-  rows.add_unacked_pop({.end = Stamp::from_micros(20), .keyspace = {}, .pop_id = later, .command = "two"});
+  rows.add_unacked_pop(
+      {.end = Stamp::from_micros(10), .keyspace = {}, .pop_id = first, .command = "one"});
+  rows.add_unacked_pop(
+      {.end = Stamp::from_micros(20), .keyspace = {}, .pop_id = later, .command = "two"});
   EXPECT_TRUE(rows.expired_pop_ids(Stamp::from_micros(19)).empty());
   EXPECT_EQ(rows.expired_pop_ids(Stamp::from_micros(20)), std::vector<std::string_view>{later});
   std::string record;

@@ -349,9 +349,9 @@ class KvScript final : public testing::Script {
       return make_find(line);
     }
     if (line.verb == "dump") {  // the next page of the one dump that goes on
-      const bool anew = has_word(line, "anew");
-      return Dump{anew ? std::string_view() : dump_after_, !anew, !anew && dump_done_,
-                  Revision(anew ? 0 : dump_since_), line.option_number("bytes", 0)};
+      const bool again = has_word(line, "anew");
+      return Dump{again ? std::string_view() : dump_after_, !again, !again && dump_done_,
+                  Revision(again ? 0 : dump_since_), line.option_number("bytes", 0)};
     }
     return std::nullopt;
   }

@@ -455,7 +455,11 @@ TEST_F(ForwarderTest, what_nobody_took_is_not_done_behind_what_has_passed_it) {
     EXPECT_EQ(sent(), "a");
     advance(60);
     EXPECT_EQ(sent(), "ab") << "another one leads";
-    is_late ? answer(Status(Code::kNotLeader, ""), leader) : fail(Code::kUnavailable);
+    if (is_late) {
+      answer(Status(Code::kNotLeader, ""), leader);
+    } else {
+      fail(Code::kUnavailable);
+    }
     EXPECT_EQ(sent(), "b");
     answer(Status::success());
     advance(60);

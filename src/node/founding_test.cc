@@ -17,7 +17,7 @@ const NodeId kFirst{1};
 const NodeId kLast{3};
 
 // Starts all nodes again, with new directories.
-void start_anew(TestCluster& cluster, uint32_t replication) {
+void start_empty(TestCluster& cluster, uint32_t replication) {
   for (uint32_t id = 1; id <= cluster.founders_; ++id) {
     cluster.stop(NodeId(id));
   }
@@ -116,7 +116,7 @@ void disturb_founders(TestCluster& cluster) {
 TEST(founding, ends_well_whichever_node_is_cut_off_or_loses_power_when) {
   for (uint64_t seed = 1; seed <= 60; ++seed) {
     TestCluster cluster(seed, 2 + seed % 4);
-    start_anew(cluster, 1 + seed % 3);
+    start_empty(cluster, 1 + seed % 3);
     disturb_founders(cluster);
     EXPECT_TRUE(cluster.settles(Duration::seconds(30))) << seed << ": " << cluster.unfinished();
   }

@@ -587,6 +587,7 @@ class Loader {
  private:
   [[nodiscard]] Status load_group(const wal::RecoveredGroup& log,
                                   const wal::SnapshotInfo* snapshot);
+  void discard_group(const wal::RecoveredGroup& log);
   [[nodiscard]] Status restore_machine(GroupId id, state::GroupMachine& machine, Stamp& stamp);
 
   env::Disk& disk_;
@@ -682,14 +683,7 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
                         " can be read, and no other node has its state; the files were left as "
                         "they are: restore the directory or a backup");
     }
-    storage_.note("group " + std::to_string(log.group.value()) +
-                  " lost its snapshot and will be brought up to date by its leader");
-    storage_.wal().remove_group(log.group);
-    // An old snapshot that stayed on disk could be mistaken for a newer one than the leader's.
-    storage_.snapshots().remove_group(log.group);
-    // Keep the term and the vote, so that the replica never votes twice in one term.
-    const wal::State kept = log.state;
-    storage_.wal().append(log.group, &kept, {});
+    discard_group(log);
     restored.last = Index();
     restored.hard_state.commit = Index();
     restored.tail_suspect = true;
@@ -719,6 +713,18 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
     turns_.mark_dirty(group);  // a sole voter campaigns at once
   }
   return Status::success();
+}
+
+// Removes what is left of a replica whose snapshot is lost, so that its leader sends a new one.
+void Loader::discard_group(const wal::RecoveredGroup& log) {
+  storage_.note("group " + std::to_string(log.group.value()) +
+                " lost its snapshot and will be brought up to date by its leader");
+  storage_.wal().remove_group(log.group);
+  // An old snapshot that stayed on disk could be mistaken for a newer one than the leader's.
+  storage_.snapshots().remove_group(log.group);
+  // Keep the term and the vote, so that the replica never votes twice in one term.
+  const wal::State kept = log.state;
+  storage_.wal().append(log.group, &kept, {});
 }
 
 Status Loader::restore_machine(GroupId id, state::GroupMachine& machine, Stamp& stamp) {

@@ -104,7 +104,11 @@ void bench_engine(const std::string& directory, Disk::EngineKind engine, size_t 
     store.append(bytes, [&, begin] {
       const Instant now = loop.clock().now();
       times.push_back(now - begin);
-      now < end ? next() : loop.stop();
+      if (now < end) {
+        next();
+      } else {
+        loop.stop();
+      }
     });
   };
   next();

@@ -75,7 +75,11 @@ class Station final : public env::NetHandler {
   }
   void on_link(NodeId peer, bool up) override {
     const std::lock_guard lock(mutex_);
-    up ? ++ups_[peer] : ++downs_[peer];
+    if (up) {
+      ++ups_[peer];
+    } else {
+      ++downs_[peer];
+    }
   }
 
   // Runs on the loop and waits for it.

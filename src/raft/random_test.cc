@@ -341,7 +341,11 @@ void History::take_down() {
 void History::examine() {
   take_down();
   for (uint32_t id = 1; id <= size_; ++id) {
-    up(id) ? examine_changes(id) : void(seen_.erase(id));
+    if (up(id)) {
+      examine_changes(id);
+    } else {
+      seen_.erase(id);
+    }
     if (up(id) && cluster_.node(id).diverged()) {
       fail("a leader lacks what is committed at " + std::to_string(id));
     }
@@ -418,7 +422,11 @@ void History::heal() {
   }
   const uint32_t leader = cluster_.leader();
   if (leader == 0) {
-    return excused() ? void(excused_ = true) : fail("no leader without faults");
+    if (!excused()) {
+      return fail("no leader without faults");
+    }
+    excused_ = true;
+    return;
   }
   const Config config = cluster_.node(leader).config();
   for (uint32_t id = 1; id <= size_; ++id) {

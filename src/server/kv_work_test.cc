@@ -155,8 +155,11 @@ TEST_F(Paced, commands_of_redis_wait_if_they_copy_a_large_value) {
     const bool writes = redis::find_command(words.front())->may_change();
     for (int each = 0; each < 2; ++each) {
       const auto ignore = [](const auto&, const auto&) {};
-      writes ? keys_.run(GroupId(1), run, {}, ignore)
-             : keys_.run_query(GroupId(1), run, {}, ignore);
+      if (writes) {
+        keys_.run(GroupId(1), run, {}, ignore);
+      } else {
+        keys_.run_query(GroupId(1), run, {}, ignore);
+      }
     }
     const bool has_waited = node_.waiting.size() + node_.reading.size() < 2;
     time_.advance(Duration::seconds(2));

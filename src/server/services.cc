@@ -28,8 +28,11 @@ class Sums final : public verb::QuietSink {
       std::string help(rule->text);
       help.replace(help.size() - 1, 1, ", of groups led here.");
       const std::string full = prefix + std::string(name) + (rule->counter ? "_total" : "");
-      rule->counter ? set_counter(metrics, full, help, value)
-                    : set_gauge(metrics, full, help, value);
+      if (rule->counter) {
+        set_counter(metrics, full, help, value);
+      } else {
+        set_gauge(metrics, full, help, value);
+      }
     }
   }
 

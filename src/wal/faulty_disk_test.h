@@ -216,8 +216,11 @@ class FaultyDisk final : public env::Disk {
   }
   static void sync(Node& node) {
     for (const Node::Write& write : node.unsynced) {
-      write.truncates ? node.durable.resize(write.offset)
-                      : put(node.durable, write.offset, write.bytes);
+      if (write.truncates) {
+        node.durable.resize(write.offset);
+      } else {
+        put(node.durable, write.offset, write.bytes);
+      }
     }
     node.unsynced.clear();
   }

@@ -375,7 +375,9 @@ TEST(wal, a_torn_write_that_looks_like_a_flipped_bit_is_cut) {
       if (at != std::string::npos) {
         log.disk.flip(path, at + 9, 2);
         const size_t end = node->bytes.find_last_not_of('\0');
-        is_torn ? log.disk.flip(path, end - 20, 1) : void();
+        if (is_torn) {
+          log.disk.flip(path, end - 20, 1);
+        }
       }
     }
     log.restart();

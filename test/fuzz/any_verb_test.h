@@ -68,7 +68,11 @@ class AnyVerb {
               : choice == 0  ? Stamp()
                              : now_ + Duration::millis(100 * (choice - 16));
     } else if constexpr (verb::kIsOptional<T>) {
-      input_.flag() ? fill(value.emplace(), rule) : value.reset();
+      if (input_.flag()) {
+        fill(value.emplace(), rule);
+      } else {
+        value.reset();
+      }
     } else if constexpr (verb::kIsList<T>) {
       fill_list(value, rule);
     } else if constexpr (verb::kIsVariant<T>) {

@@ -3,7 +3,8 @@
 import re
 
 HEADLESS = re.compile(
-    r"(?:As|Likewise|Of|Or|What|Whatever|Where|Whether|Which|Who|Whoever|Whom|Whose)\b")
+    r"(?:Likewise|Of|Or|What|Whatever|Where|Whether|Which|Who|Whoever|Whom|Whose)\b"
+    r"|As\b(?![^.]*,)")  # but "As in Redis, the key is kept" is a sentence
 COMMENT = re.compile(r"\s*//\s?(.*)")
 
 

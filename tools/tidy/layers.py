@@ -98,7 +98,8 @@ def check_own_headers(files):
 
 
 def _is_layered(file):
-    return file.is_cpp and file.path.startswith(("src/", "programs/", "clients/", "bench/", "test/"))
+    roots = ("src/", "programs/", "clients/", "bench/", "test/")
+    return file.is_cpp and file.path.startswith(roots)
 
 
 def _check_include(file, table, line, target):

@@ -4,7 +4,7 @@
 #pragma once
 
 #include <librdkafka/rdkafka.h>
-// This must come after rdkafka.h, which it depends on.
+// This must come after the header above, which it depends on.
 #include <librdkafka/rdkafka_mock.h>
 
 #include <string>

@@ -121,7 +121,13 @@ class Walk {
       case 4:
       case 5: report(); break;
       case 6: give_back(); break;
-      default: prng_.bernoulli(1, 4) ? lose(prng_.bernoulli(1, 2) ? "a" : "b") : report(); break;
+      default:
+        if (prng_.bernoulli(1, 4)) {
+          lose(prng_.bernoulli(1, 2) ? "a" : "b");
+        } else {
+          report();
+        }
+        break;
     }
     state_.check_invariants();
     compare();

@@ -1,0 +1,71 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Identifiers use the standard technical term, and a condition is written as a condition."""
+import functools
+import re
+
+from tidy import cpp
+
+# Everyday words that once stood for a technical term, and the terms to use instead.
+RETIRED = {
+    "breath|breathe|breathes|breathing": "yield",
+    "trial|trials|tried": "speculation, attempt",
+    "lane|lanes": "pipeline, outbox",
+    "look|looks|looked|looking|glance|glances": "read, query, peek, poll",
+    "patience": "timeout",
+    "chance|chances": "random, probability",
+    "fault|faults": "error",
+    "figures": "metrics, stats",
+    "door|doors": "transport, backend, frontend",
+    "spot|spots": "handle, position",
+    "shelf|shelves": "rows",
+    "roll": "subscriptions, list",
+    "debt|debts": "pending",
+    "harvest": "result",
+    "moment|moments": "time, context",
+    "tend|tends|tending": "cleanup",
+    "news": "change, event",
+    "notice|notices": "notification",
+    "deed|deeds": "action",
+    "edge|edges": "frontend, connector",
+    "most": "max",
+    "anew": "again, reset",
+}
+INSTEAD = {word: terms for words, terms in RETIRED.items() for word in words.split("|")}
+# The same words as standard terms.
+STANDARD = re.compile(r"(?:^|_)(?:look(?:s|ed)?_(?:up|like)|at_most|roll_(?:back|over))(?=_|$)")
+STANDARD_IN = {
+    "fault": re.compile(r"programs/sim/|bench/"),  # an injected failure
+    # An edge of the graph of waits.
+    "edge": re.compile(r"src/service/lock/|programs/sim/workloads/|.*/(busy_locks|limits)\."),
+}
+# A test is named by a sentence, and a mutant by its row in the simulator's table.
+NO_IDENTIFIERS = re.compile(r"^(?:TEST\w*|TYPED_TEST)\([^)]*\)|\bMUTANT\(\w+\)|^#.*", re.M)
+IDENTIFIER = re.compile(r"\b[A-Za-z_]\w*")
+WITHOUT_OBJECT = re.compile(r"(?<!return)(?<!&&)(?<=[\w>&*]) (?:\w+::)?(?:take|settle)\(")
+CONDITIONAL_STATEMENT = re.compile(r"[?:]\s+void\((?!\)\), \.\.\.)")
+
+
+def check_file(file):
+    if not file.is_cpp:
+        return
+    code = NO_IDENTIFIERS.sub(lambda match: "\n" * match.group().count("\n"),
+                              cpp.without_comments(file.text))
+    for name in set(IDENTIFIER.findall(code)):
+        for word in _retired_words(name):
+            exempt = STANDARD_IN.get(word.removesuffix("s"))
+            if exempt and exempt.match(file.path):
+                continue
+            at = re.search(rf"\b{name}\b", code).start()
+            yield file.finding(code.count("\n", 0, at) + 1, "words",
+                               f'{name}: instead of "{word}", say {INSTEAD[word]}')
+    for pattern, advice in ((WITHOUT_OBJECT, "say what the function does, and to what"),
+                            (CONDITIONAL_STATEMENT, "use if, not ?:, for a statement")):
+        for match in pattern.finditer(code):
+            yield file.finding(code.count("\n", 0, match.start()) + 1, "words",
+                               f"{' '.join(match.group().split())}: {advice}")
+
+
+@functools.cache
+def _retired_words(name):
+    snake = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "_", name).lower()
+    return [word for word in STANDARD.sub("", snake).split("_") if word in INSTEAD]
