@@ -201,155 +201,154 @@ bool for_each_key(Call& call, Db db, std::string_view first, const VisitKey& vis
     if (const Key key = call.find(Address{db, name}); key.found && !visit(name, key.type)) {
       return false;
     }
-    revision == view.revision() ? at.next() : void(at = view.table().at_or_after(place + '\0'));
     if (revision == view.revision()) {
       at.next();
     } else {
       at = view.table().at_or_after(place + '\0');  // the change has invalidated the cursor
     }
-    return true;
   }
+  return true;
+}
 
-  // The range of table ranks that the selected database occupies. As in Redis, expired keys count
-  // until they are removed.
-  Span ranks_of_keys(const Call& call) {
-    const std::string prefix = call.session.view.keys_prefix(call.session.db);
-    const state::Table& table = call.session.view.table();
-    return {table.rank(prefix), table.rank(prefix + std::string(limits::kKeyBytesMax + 1, '\xff'))};
-  }
+// The range of table ranks that the selected database occupies. As in Redis, expired keys count
+// until they are removed.
+Span ranks_of_keys(const Call& call) {
+  const std::string prefix = call.session.view.keys_prefix(call.session.db);
+  const state::Table& table = call.session.view.table();
+  return {table.rank(prefix), table.rank(prefix + std::string(limits::kKeyBytesMax + 1, '\xff'))};
+}
 
-  void tell_keys(Call & call, const ScanOptions& options) {
-    const Reply::Mark mark = call.reply.mark();
-    size_t count = 0;
-    for_each_key(call, call.session.db, {}, [&](std::string_view name, Type type) {
-      if ((!options.type.has_value() || is_word(*options.type, name_of(type))) &&
-          options.pattern.matches(name)) {
-        call.reply.bulk(name);
-        ++count;
-      }
-      return true;
-    });
-    call.reply.array_since(mark, count);
-  }
-
-  void match_keys(Call & call) { tell_keys(call, {Pattern(call, call[1])}); }
-
-  // SCAN inside a script or transaction returns all keys in one page. The connection layer
-  // implements cursors for a plain SCAN.
-  void scan_keys(Call & call) {
-    (void)scan_cursor(call, 1);
-    const ScanOptions options = scan_options(call, 2, true);
-    call.reply.array(2);
-    call.reply.bulk("0");
-    tell_keys(call, options);
-  }
-
-  void dbsize(Call & call) {
-    const Span ranks = ranks_of_keys(call);
-    call.reply.integer(static_cast<int64_t>(ranks.end - ranks.begin));
-  }
-
-  void randomkey(Call & call) {
-    const Span ranks = ranks_of_keys(call);
-    if (ranks.begin == ranks.end) {
-      return call.reply.null();
-    }
-    const View& view = call.session.view;
-    const Db db = call.session.db;
-    const uint64_t rank = ranks.begin + call.random() % (ranks.end - ranks.begin);
-    const std::string drawn(view.table().at_rank(rank).key().substr(view.keys_prefix(db).size()));
-    const auto tell = [&call](std::string_view name, Type) {
+void tell_keys(Call& call, const ScanOptions& options) {
+  const Reply::Mark mark = call.reply.mark();
+  size_t count = 0;
+  for_each_key(call, call.session.db, {}, [&](std::string_view name, Type type) {
+    if ((!options.type.has_value() || is_word(*options.type, name_of(type))) &&
+        options.pattern.matches(name)) {
       call.reply.bulk(name);
-      return false;
-    };
-    // The chosen key may have expired. Take the next live key, wrapping around at the end.
-    if (for_each_key(call, db, drawn, tell) && for_each_key(call, db, {}, tell)) {
-      call.reply.null();
+      ++count;
+    }
+    return true;
+  });
+  call.reply.array_since(mark, count);
+}
+
+void match_keys(Call& call) { tell_keys(call, {Pattern(call, call[1])}); }
+
+// SCAN inside a script or transaction returns all keys in one page. The connection layer implements
+// cursors for a plain SCAN.
+void scan_keys(Call& call) {
+  (void)scan_cursor(call, 1);
+  const ScanOptions options = scan_options(call, 2, true);
+  call.reply.array(2);
+  call.reply.bulk("0");
+  tell_keys(call, options);
+}
+
+void dbsize(Call& call) {
+  const Span ranks = ranks_of_keys(call);
+  call.reply.integer(static_cast<int64_t>(ranks.end - ranks.begin));
+}
+
+void randomkey(Call& call) {
+  const Span ranks = ranks_of_keys(call);
+  if (ranks.begin == ranks.end) {
+    return call.reply.null();
+  }
+  const View& view = call.session.view;
+  const Db db = call.session.db;
+  const uint64_t rank = ranks.begin + call.random() % (ranks.end - ranks.begin);
+  const std::string drawn(view.table().at_rank(rank).key().substr(view.keys_prefix(db).size()));
+  const auto tell = [&call](std::string_view name, Type) {
+    call.reply.bulk(name);
+    return false;
+  };
+  // The chosen key may have expired. Take the next live key, wrapping around at the end.
+  if (for_each_key(call, db, drawn, tell) && for_each_key(call, db, {}, tell)) {
+    call.reply.null();
+  }
+}
+
+template <bool kEveryDatabase>
+void flush(Call& call) {
+  Call::require(
+      call.size() == 1 || (call.size() == 2 && (call.is(1, "sync") || call.is(1, "async"))),
+      kSyntaxError);
+  for (Db db = 0; db < call.session.view.databases(); ++db) {
+    if (kEveryDatabase || db == call.session.db) {
+      for_each_key(call, db, {}, [&](auto name, Type) { return call.remove(Address{db, name}); });
     }
   }
+  call.reply.ok();
+}
 
-  template <bool kEveryDatabase>
-  void flush(Call & call) {
-    Call::require(
-        call.size() == 1 || (call.size() == 2 && (call.is(1, "sync") || call.is(1, "async"))),
-        kSyntaxError);
-    for (Db db = 0; db < call.session.view.databases(); ++db) {
-      if (kEveryDatabase || db == call.session.db) {
-        for_each_key(call, db, {}, [&](auto name, Type) { return call.remove(Address{db, name}); });
-      }
-    }
-    call.reply.ok();
-  }
+constexpr Keys kSecondKey = {2, 2, 1};
+constexpr Keys kRenamed = {1, 2, 1, source_and_target<kReadWrite>};
+constexpr uint32_t kQuickBlind = kWrite | kFast | kBlind;
 
-  constexpr Keys kSecondKey = {2, 2, 1};
-  constexpr Keys kRenamed = {1, 2, 1, source_and_target<kReadWrite>};
-  constexpr uint32_t kQuickBlind = kWrite | kFast | kBlind;
+constexpr Command kObjectCommands[] = {
+    {"encoding", 3, kReadOnly, kSecondKey, "generic", "2.2.3",
+     "Names the form in which Redis would keep a value.", object_encoding},
+    {"refcount", 3, kReadOnly, kSecondKey, "generic", "2.2.3", "Returns 1.", object_refcount},
+    {"idletime", 3, kReadOnly, kSecondKey, "generic", "2.2.3", "Fails: reads are not recorded.",
+     object_idletime},
+    {"freq", 3, kReadOnly, kSecondKey, "generic", "4.0.0", "Fails: reads are not counted.",
+     object_freq},
+    {"help", 2, kLoading | kStale, kNoKey, "generic", "6.2.0", "Lists the subcommands.",
+     list_subcommands},
+};
 
-  constexpr Command kObjectCommands[] = {
-      {"encoding", 3, kReadOnly, kSecondKey, "generic", "2.2.3",
-       "Names the form in which Redis would keep a value.", object_encoding},
-      {"refcount", 3, kReadOnly, kSecondKey, "generic", "2.2.3", "Returns 1.", object_refcount},
-      {"idletime", 3, kReadOnly, kSecondKey, "generic", "2.2.3", "Fails: reads are not recorded.",
-       object_idletime},
-      {"freq", 3, kReadOnly, kSecondKey, "generic", "4.0.0", "Fails: reads are not counted.",
-       object_freq},
-      {"help", 2, kLoading | kStale, kNoKey, "generic", "6.2.0", "Lists the subcommands.",
-       list_subcommands},
-  };
+constexpr Command kMemoryCommands[] = {
+    {"usage", -3, kReadOnly, kSecondKey, "server", "4.0.0", "Estimates the bytes of a key.",
+     memory_usage},
+    {"help", 2, kLoading | kStale, kNoKey, "server", "4.0.0", "Lists the subcommands.",
+     list_subcommands},
+};
 
-  constexpr Command kMemoryCommands[] = {
-      {"usage", -3, kReadOnly, kSecondKey, "server", "4.0.0", "Estimates the bytes of a key.",
-       memory_usage},
-      {"help", 2, kLoading | kStale, kNoKey, "server", "4.0.0", "Lists the subcommands.",
-       list_subcommands},
-  };
-
-  constexpr Command kKeyCommands[] = {
-      {"del", -2, kWrite | kBlind, kEachKey, "generic", "1.0.0", "Deletes keys.", del},
-      {"unlink", -2, kQuickBlind, kEachKey, "generic", "4.0.0", "Deletes keys.", del},
-      {"exists", -2, kReadFast, kEachKey, "generic", "1.0.0", "Counts the keys that exist.",
-       exists},
-      {"touch", -2, kReadFast, kEachKey, "generic", "3.2.1", "Counts the keys that exist.", exists},
-      {"type", 2, kReadFast, kOneKey, "generic", "1.0.0", "Returns the type of a key.", tell_type},
-      {"expire", -3, kQuickBlind, kOneKey, "generic", "1.0.0", "Lets a key expire after seconds.",
-       expire<Time::kEx>},
-      {"pexpire", -3, kQuickBlind, kOneKey, "generic", "2.6.0",
-       "Lets a key expire after milliseconds.", expire<Time::kPx>},
-      {"expireat", -3, kQuickBlind, kOneKey, "generic", "1.2.0",
-       "Lets a key expire at a Unix time in seconds.", expire<Time::kExAt>},
-      {"pexpireat", -3, kQuickBlind, kOneKey, "generic", "2.6.0",
-       "Lets a key expire at a Unix time in milliseconds.", expire<Time::kPxAt>},
-      {"ttl", 2, kReadFast, kOneKey, "generic", "1.0.0", "Returns the seconds until a key expires.",
-       ttl<Time::kEx>},
-      {"pttl", 2, kReadFast, kOneKey, "generic", "2.6.0",
-       "Returns the milliseconds until a key expires.", ttl<Time::kPx>},
-      {"expiretime", 2, kReadFast, kOneKey, "generic", "7.0.0",
-       "Returns the Unix time of a key's expiry in seconds.", ttl<Time::kExAt>},
-      {"pexpiretime", 2, kReadFast, kOneKey, "generic", "7.0.0",
-       "Returns the Unix time of a key's expiry in milliseconds.", ttl<Time::kPxAt>},
-      {"persist", 2, kQuickBlind, kOneKey, "generic", "2.2.0", "Removes a key's expiry.", persist},
-      {"rename", 3, kWrite, kRenamed, "generic", "1.0.0", "Renames a key.", rename_key<true>},
-      {"renamenx", 3, kWrite | kFast, kRenamed, "generic", "1.0.0",
-       "Renames a key if the new name is free.", rename_key<false>},
-      {"move", 3, kWrite | kFast, kOneKey, "generic", "1.0.0", "Moves a key to another database.",
-       move_key},
-      {"copy", -3, kStore, Keys{1, 2, 1, source_and_target<rights::kRead>}, "generic", "6.2.0",
-       "Copies a key.", copy_key},
-      {"object", -2, 0, kNoKey, "generic", "2.2.3", "Describes a key.", nullptr, kObjectCommands},
-      {"memory", -2, 0, kNoKey, "server", "4.0.0", "Describes the use of memory.", nullptr,
-       kMemoryCommands},
-      {"keys", 2, kReadOnly | kAllKeys, kNoKey, "generic", "1.0.0",
-       "Returns the keys that match a pattern.", match_keys},
-      {"scan", -2, kReadOnly | kAllKeys, kNoKey, "generic", "2.8.0", "Returns a page of keys.",
-       scan_keys},
-      {"dbsize", 1, kReadFast | kAllKeys, kNoKey, "server", "1.0.0", "Counts the keys.", dbsize},
-      {"randomkey", 1, kReadOnly | kAllKeys, kNoKey, "generic", "1.0.0", "Returns a random key.",
-       randomkey},
-      {"flushdb", -1, kWrite | kBlind | kAllKeys, kNoKey, "server", "1.0.0",
-       "Deletes all keys of the database.", flush<false>},
-      {"flushall", -1, kWrite | kBlind | kAllKeys, kNoKey, "server", "1.0.0",
-       "Deletes all keys of all databases.", flush<true>},
-  };
+constexpr Command kKeyCommands[] = {
+    {"del", -2, kWrite | kBlind, kEachKey, "generic", "1.0.0", "Deletes keys.", del},
+    {"unlink", -2, kQuickBlind, kEachKey, "generic", "4.0.0", "Deletes keys.", del},
+    {"exists", -2, kReadFast, kEachKey, "generic", "1.0.0", "Counts the keys that exist.", exists},
+    {"touch", -2, kReadFast, kEachKey, "generic", "3.2.1", "Counts the keys that exist.", exists},
+    {"type", 2, kReadFast, kOneKey, "generic", "1.0.0", "Returns the type of a key.", tell_type},
+    {"expire", -3, kQuickBlind, kOneKey, "generic", "1.0.0", "Lets a key expire after seconds.",
+     expire<Time::kEx>},
+    {"pexpire", -3, kQuickBlind, kOneKey, "generic", "2.6.0",
+     "Lets a key expire after milliseconds.", expire<Time::kPx>},
+    {"expireat", -3, kQuickBlind, kOneKey, "generic", "1.2.0",
+     "Lets a key expire at a Unix time in seconds.", expire<Time::kExAt>},
+    {"pexpireat", -3, kQuickBlind, kOneKey, "generic", "2.6.0",
+     "Lets a key expire at a Unix time in milliseconds.", expire<Time::kPxAt>},
+    {"ttl", 2, kReadFast, kOneKey, "generic", "1.0.0", "Returns the seconds until a key expires.",
+     ttl<Time::kEx>},
+    {"pttl", 2, kReadFast, kOneKey, "generic", "2.6.0",
+     "Returns the milliseconds until a key expires.", ttl<Time::kPx>},
+    {"expiretime", 2, kReadFast, kOneKey, "generic", "7.0.0",
+     "Returns the Unix time of a key's expiry in seconds.", ttl<Time::kExAt>},
+    {"pexpiretime", 2, kReadFast, kOneKey, "generic", "7.0.0",
+     "Returns the Unix time of a key's expiry in milliseconds.", ttl<Time::kPxAt>},
+    {"persist", 2, kQuickBlind, kOneKey, "generic", "2.2.0", "Removes a key's expiry.", persist},
+    {"rename", 3, kWrite, kRenamed, "generic", "1.0.0", "Renames a key.", rename_key<true>},
+    {"renamenx", 3, kWrite | kFast, kRenamed, "generic", "1.0.0",
+     "Renames a key if the new name is free.", rename_key<false>},
+    {"move", 3, kWrite | kFast, kOneKey, "generic", "1.0.0", "Moves a key to another database.",
+     move_key},
+    {"copy", -3, kStore, Keys{1, 2, 1, source_and_target<rights::kRead>}, "generic", "6.2.0",
+     "Copies a key.", copy_key},
+    {"object", -2, 0, kNoKey, "generic", "2.2.3", "Describes a key.", nullptr, kObjectCommands},
+    {"memory", -2, 0, kNoKey, "server", "4.0.0", "Describes the use of memory.", nullptr,
+     kMemoryCommands},
+    {"keys", 2, kReadOnly | kAllKeys, kNoKey, "generic", "1.0.0",
+     "Returns the keys that match a pattern.", match_keys},
+    {"scan", -2, kReadOnly | kAllKeys, kNoKey, "generic", "2.8.0", "Returns a page of keys.",
+     scan_keys},
+    {"dbsize", 1, kReadFast | kAllKeys, kNoKey, "server", "1.0.0", "Counts the keys.", dbsize},
+    {"randomkey", 1, kReadOnly | kAllKeys, kNoKey, "generic", "1.0.0", "Returns a random key.",
+     randomkey},
+    {"flushdb", -1, kWrite | kBlind | kAllKeys, kNoKey, "server", "1.0.0",
+     "Deletes all keys of the database.", flush<false>},
+    {"flushall", -1, kWrite | kBlind | kAllKeys, kNoKey, "server", "1.0.0",
+     "Deletes all keys of all databases.", flush<true>},
+};
 
 }  // namespace
 }  // namespace quorate::redis::plain
