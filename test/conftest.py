@@ -12,21 +12,22 @@ import pytest
 
 from cluster import BINARY, SETTINGS, STEADY, Cluster
 
-# Long loops in the soak, for a night on a machine of one's own.
+# Makes the loops of soak tests longer, for a nightly run on a dedicated machine.
 LONG = os.environ.get("QUORATE_LONG") == "1"
-# Each process of pytest-xdist runs one file after the other. The longest come first, so that none
-# of them is left for the end, when the other processes have nothing to do.
+# Each pytest-xdist process runs one file at a time. The slowest files start first, so that none of
+# them is still running when the other processes are idle.
 LONGEST = ("test_benches", "test_stream_failures", "test_stream_jobs", "test_locks_failures",
            "test_archive", "test_membership", "test_zones", "test_partitions", "test_outages",
            "test_fleet", "test_runner_pytest", "test_cache_backings", "test_workers", "test_queues",
            "test_tasks", "test_cache", "test_redis", "test_restarts", "test_stream_cluster",
            "test_processes", "test_python_examples")
-# By default, each new node fills two log segments of 64 MiB with zeros, and polls before it sleeps.
-# Both shorten latency, which the gate does not measure, and the gate starts some 700 nodes.
+# By default, a new node fills two 64 MiB log segments with zeros, and busy-polls before it sleeps.
+# Both reduce latency, which the gate does not measure, and are costly for the 700 nodes that it
+# starts.
 GATE_SETTINGS = {"storage.segment_bytes": "1MiB", "loop.spin": "0s"}
 MEMORY = "/dev/shm"
 MEMORY_BYTES_MIN = 3 << 30
-# No test of the gate takes a tenth of this on an idle machine.
+# Seconds. On an idle machine, every test of the gate takes less than a tenth of this.
 HANGS_AFTER = 600
 
 
@@ -35,7 +36,7 @@ def is_gate(config):
 
 
 def place_in_memory():
-    """A directory in memory that has room and may contain programs, or None."""
+    """Returns a tmpfs directory that has enough space and allows executables, or None."""
     if not os.access(MEMORY, os.W_OK):
         return None
     found = os.statvfs(MEMORY)
@@ -44,17 +45,17 @@ def place_in_memory():
 
 
 def pytest_configure(config):
-    # A shell starts what runs in its background with interrupts ignored, which programs inherit.
+    # A shell ignores SIGINT in background jobs, and child processes would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     # Otherwise each pytest that a test starts compiles its plugins again.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
-    # Programs that look for Python find this one, with its fixed packages, and not the machine's.
+    # Child processes must find this Python, with its pinned packages, and not the system's.
     os.environ["PATH"] = os.pathsep.join([os.path.dirname(sys.executable), os.environ["PATH"]])
     os.environ.pop("VIRTUAL_ENV", None)
     if not os.access(BINARY, os.X_OK):
         raise pytest.UsageError(f"{BINARY} is not there; ./dev build makes it")
-    # A killed process loses no page that it has written, so a real disk shows these tests nothing
-    # more. It only makes them depend on its speed, and on other programs that use it.
+    # Killing a process does not lose the page cache, so a real disk would not make these tests
+    # stricter. It would only make them depend on the disk's speed and on other programs.
     config.place = place_in_memory() if is_gate(config) else None
     if config.place:
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", config.place)  # the root of tmp_path
@@ -75,7 +76,7 @@ def pytest_runtest_protocol(item):
     ended = threading.Event()
 
     def watch():
-        while not ended.wait(HANGS_AFTER):  # its clean-up may hang too
+        while not ended.wait(HANGS_AFTER):  # repeat, since the teardown may hang too
             signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
     signal.signal(signal.SIGUSR1, lambda *_: pytest.fail(f"it has not ended in {HANGS_AFTER} s"))
     threading.Thread(target=watch, daemon=True).start()
@@ -94,7 +95,7 @@ def pytest_runtest_makereport(item):
 
 @pytest.fixture(autouse=True)
 def seed(request):
-    """Seeds the module `random`: always alike in the gate, with a fresh number in the soak."""
+    """Seeds the module `random`, with a fixed number in the gate and a new one in the soak."""
     number = 1
     if request.node.get_closest_marker("soak"):
         number = int(os.environ.get("QUORATE_SEED") or random.SystemRandom().randrange(1 << 32))
@@ -104,8 +105,8 @@ def seed(request):
 
 @pytest.fixture(params=["quick", pytest.param("full", marks=pytest.mark.soak)])
 def rounds(request):
-    """rounds(full, quick=1): how often a loop goes round. A test that uses this fixture exists
-    twice: with `quick` rounds in the gate, and with `full` rounds in the soak."""
+    """rounds(full, quick=1) returns an iteration count. A test that uses this fixture exists twice:
+    with `quick` iterations in the gate, and with `full` iterations in the soak."""
     if request.param == "quick":
         return lambda full, quick=1: quick
     return lambda full, quick=1: full * 20 if LONG else full
@@ -120,7 +121,7 @@ def timed(request):
 
 @pytest.fixture
 def directory(request):
-    """Kept if the test fails."""
+    """A temporary directory, which is kept if the test fails."""
     place = None if request.node.get_closest_marker("disk") else request.config.place
     path = tempfile.mkdtemp(prefix="quorate-test-", dir=place)
     yield path
@@ -130,7 +131,8 @@ def directory(request):
 
 @pytest.fixture
 def keep(request):
-    """Called with a cluster at the end of its test: its logs are printed if the test failed."""
+    """A function to call with a cluster at the end of a test. If the test failed, the cluster's
+    logs are printed."""
     def at_end(cluster):
         cluster.keeps = request.node.failed
     return at_end
@@ -138,7 +140,7 @@ def keep(request):
 
 @pytest.fixture
 def cluster(directory, keep):
-    """Three nodes, healthy."""
+    """A healthy cluster of three nodes."""
     with Cluster(directory) as made:
         yield made.start()
         keep(made)
@@ -146,7 +148,8 @@ def cluster(directory, keep):
 
 @pytest.fixture
 def steady(directory, keep):
-    """The same, for a test that breaks nothing and must not be interrupted by an election."""
+    """Like `cluster`, for a test that injects no faults and must not be interrupted by an
+    election."""
     with Cluster(directory, settings=STEADY) as made:
         yield made.start()
         keep(made)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An archive of every change: any moment is restored, whoever is killed meanwhile."""
+"""The continuous archive restores any point in time, even if nodes or archivers are killed."""
 import json
 import os
 import signal
@@ -15,7 +15,7 @@ from test_backup import contents, http_to, nodes_of, run
 
 
 def follow(cluster, directory, *flags, environment=None):
-    """An archiver that goes on until it is killed."""
+    """Starts an archiver that runs until it is killed."""
     return subprocess.Popen(
         [BINARY, "backup", "follow", str(directory), *flags, "--node", nodes_of(cluster)],
         stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env={**os.environ, **(environment or {})})
@@ -35,7 +35,7 @@ def wait_for(look, seconds=60):
 
 
 def write(http, method, path, **more):
-    """Until it is answered: a leader may be dying."""
+    """Retries until the write gets a response, since a leader may be failing."""
     headers = {"Idempotency-Key": os.urandom(8).hex()}
     end = time.monotonic() + 60
     while True:
@@ -48,7 +48,7 @@ def write(http, method, path, **more):
 
 
 def group_time(http, group):
-    """The time of the group's leader, and its revision: what `--at` speaks of."""
+    """Returns the time of the group's leader and its revision, which `--at` refers to."""
     told = http.post("/v1/kv:trail", json={"group": group, "after": 0, "limit": 1})
     if told.status_code == 200:
         return told.json()["at_ms"], told.json()["revision"]
@@ -57,7 +57,7 @@ def group_time(http, group):
 
 
 def moment(cluster):
-    """A time after everything that was answered and before everything that comes; and a cursor."""
+    """Returns a time after all acknowledged writes and before all later ones, and a cursor."""
     with http_to(cluster) as http:
         groups = len(http.get("/cluster/status").json()["groups"]) - 1
         told = [group_time(http, group) for group in range(1, groups + 1)]
@@ -68,7 +68,7 @@ def moment(cluster):
 
 
 def restored(directory, archive, *flags):
-    """Contents of both keyspaces, and the indexes, of a fresh cluster."""
+    """Restores into a new cluster, and returns the contents of both keyspaces and the indexes."""
     with Cluster(directory, count=1) as target:
         target.start()
         done = run(target, "restore", str(archive), *flags)
@@ -95,7 +95,7 @@ def source(directory):
 
 
 def wait_until_archived(cluster, archive, at):
-    """An archiver goes on meanwhile, so the archive may end in the middle of a change."""
+    """An archiver is still running, so the archive may end in the middle of a change."""
     def is_there():
         said = run(cluster, "backup", "verify", str(archive), "--json").stdout.splitlines()
         return said and json.loads(said[-1])["to_ms"] >= float(at[1:]) * 1000
@@ -173,7 +173,7 @@ def test_one_keyspace_alone_comes_back_by_its_revision(source, directory, tmp_pa
         revision, group = answer.json()["revision"], answer.headers["Quorate-Group"]
         write(http, "PUT", "/v1/kv/a?keyspace=orders", content=b"3")
         catch_up(source, archive)
-        for number in range(1, 100):  # another group says nothing of this keyspace
+        for number in range(1, 100):  # a write to another group does not advance this keyspace
             if str(number) != group:
                 wrong = run(source, "restore", str(archive), "--at", f"{number}:1",
                             "--keyspace", "orders")
@@ -196,7 +196,7 @@ def test_an_archiver_that_fell_behind_begins_a_new_base_and_says_so(source, dire
         catch_up(source, archive)
         before, _ = moment(source)
         catch_up(source, archive)
-        for _ in range(20):  # of one group, and more than its history holds
+        for _ in range(20):  # in one group, and more than its history holds
             write(http, "PUT", "/v1/kv/%7Bone%7Dbig", content=os.urandom(2_000_000))
         write(http, "PUT", "/v1/kv/%7Bone%7Da", content=b"between")
         between, _ = moment(source)
@@ -223,8 +223,8 @@ def test_an_archive_keeps_its_period_and_removes_what_is_older(source, directory
             catch_up(source, archive, "--keep", "5s", "--base-every", "1s")
             write(http, "PUT", "/v1/kv/a", content=str(number))
             moments.append(moment(source)[0])
-            time.sleep(1)  # so that the next run makes a new base
-    # This moment is within the period, though older than the newest base.
+            time.sleep(1)  # so that the next run takes a new base backup
+    # This time is within the retention period, although it is older than the newest base backup.
     kept = restored(f"{directory}/kept", archive, "--at", moments[-2])
     assert kept["default"] == {"a": ("6", True)}
     refused = run(source, "restore", str(archive), "--at", moments[0], "--force")
@@ -232,7 +232,7 @@ def test_an_archive_keeps_its_period_and_removes_what_is_older(source, directory
 
 
 def test_great_values_make_no_hole(source, directory, tmp_path):
-    """Each write is more than the 4 MiB that a group keeps of smaller changes."""
+    """Each write exceeds the 4 MiB of history that a group keeps for smaller changes."""
     archive = tmp_path / "archive"
     values = [os.urandom(8 * 1024 * 1024) for _ in range(3)]
     with http_to(source) as http:
@@ -254,7 +254,7 @@ def test_great_values_make_no_hole(source, directory, tmp_path):
 
 @pytest.fixture
 def small_disk(tmp_path):
-    """A file system of 8 MB in memory; only root can mount it."""
+    """An 8 MB tmpfs. Mounting it requires root."""
     place = tmp_path / "small"
     place.mkdir()
     if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=8M", "tmpfs", str(place)],
@@ -289,7 +289,7 @@ def test_an_archive_has_no_hole_where_its_disk_was_full(source, directory, small
             at, _ = moment(source)
             expected = state(source)
             wait_for_word(archiver, b"following")
-            # No other archiver asks again for what this one lost.
+            # No other archiver fetches the changes that this one failed to write.
             wait_until_archived(source, small_disk, at)
         finally:
             archiver.send_signal(signal.SIGTERM)
@@ -313,8 +313,8 @@ def test_what_a_failed_sync_may_have_lost_is_asked_for_again(source, directory, 
             durable = last.stat().st_size
             write(http, "PUT", "/v1/kv/during", content=b"1")
             wait_for_word(archiver, b"waiting")
-            time.sleep(1.5)  # it has looked where its files end
-            os.truncate(last, durable)  # the power fails, and only what was synced is left
+            time.sleep(1.5)  # the archiver has read the sizes of its files
+            os.truncate(last, durable)  # simulates a power failure: only synced data is left
             machine.make_syncs_fail(False)
             wait_for_word(archiver, b"following")
             write(http, "PUT", "/v1/kv/after", content=b"2")

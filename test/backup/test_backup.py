@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Backups while a cluster serves, restored into another one; export and import."""
+"""Online backups and their restore into another cluster; export and import."""
 import json
 import subprocess
 import threading
@@ -25,7 +25,8 @@ def http_to(cluster):
 
 
 def contents(cluster, keyspace="default"):
-    """Every key with its value and whether it ends, by the server's own pages."""
+    """Returns every key with its value and whether it has a TTL, using the server's paged
+    listing."""
     found, resume = {}, None
     with http_to(cluster) as http:
         while True:
@@ -63,7 +64,7 @@ def source(tmp_path_factory):
 
 
 def test_a_backup_made_under_load_is_restored_into_another_cluster(source, directory, tmp_path):
-    """Each key is as it was when the backup began or later, and the quiet ones are exact."""
+    """Each key has a value from the start of the backup or later. Unchanged keys match exactly."""
     stop, tried = threading.Event(), {}
 
     def write():
@@ -112,7 +113,7 @@ def test_a_backup_made_under_load_is_restored_into_another_cluster(source, direc
 
 
 def fill_queue(http):
-    """Messages in every state that a queue knows."""
+    """Creates messages in every state that a queue has."""
     settings = {"lease": "10m", "deliveries_max": 2, "messages_max": 5, "dedup_window": "1h"}
     assert http.put("/v1/queues/jobs", json=settings).is_success
     dying = {"body_base64": "/wA=", "headers": {"type_base64": "/w==", "kind": "image"}}
@@ -147,7 +148,7 @@ def test_queues_go_on_where_they_were(source, directory, tmp_path):
             before = http.get("/v1/queues/jobs").json()
             living, dead = messages_in(http), messages_in(http, dead=True)
         finally:
-            for which in ("false", "true"):  # a queue that has messages is not dropped
+            for which in ("false", "true"):  # a queue with messages must not be dropped
                 assert http.delete(f"/v1/queues/jobs/messages?dead={which}").is_success
             assert http.delete("/v1/queues/jobs").is_success
     with Cluster(directory, count=1) as target:
@@ -176,7 +177,7 @@ def test_queues_go_on_where_they_were(source, directory, tmp_path):
 
 
 def fill_partitions(http, keys, each):
-    """A queue in three partitions: keys in order, remembered ids, and a dead message."""
+    """Fills a queue of three partitions with ordered keys, deduplication ids and a dead letter."""
     settings = {"partitions": 3, "dedup_window": "1h", "deliveries_max": 1}
     assert http.put("/v1/queues/split", json=settings).is_success
     assert http.post("/v1/queues/split/messages", content=b"dies").is_success

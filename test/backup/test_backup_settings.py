@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What people have set up in a cluster comes back with its backup."""
+"""A restore brings back the settings and definitions of a cluster, not only its keys."""
 import json
 import os
 import subprocess
@@ -16,7 +16,7 @@ ROOT = "r" * 48
 
 @pytest.fixture
 def settings(tmp_path):
-    """Of a cluster that controls access."""
+    """The settings of a cluster with access control."""
     path = tmp_path / "root.token"
     path.write_text(ROOT + "\n")
     path.chmod(0o600)
@@ -108,7 +108,8 @@ def test_users_and_tokens_log_in_after_a_restore(directory, tmp_path, settings):
 
 
 def test_caches_and_stream_jobs_come_back(directory, tmp_path, settings):
-    """The jobs do not run by themselves: nobody knows which of their rows are out already."""
+    """Restored jobs do not start automatically, since it is unknown which rows they have
+    written."""
     path = str(tmp_path / "all.qb")
     hot = {"script": "CREATE TABLE hot ...", "interval": "1s", "failures_max": 3, "parallel": 2}
     backed = {"backing": "redis", "redis": "redis://ada:secret@10.0.0.7:6379/2", "ttl": "10m"}

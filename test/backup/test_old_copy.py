@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A machine is restored from an old snapshot of itself, data directory and all. Raft cannot bear
-that: what a majority had acknowledged may be gone. Then the cluster has to say so, and to go on
-with equal replicas.
+"""A node's whole machine is restored from an old snapshot, including its data directory.
+
+Raft cannot tolerate that: writes that a majority had acknowledged may be lost. The cluster must
+report it, and continue with equal replicas.
 """
 import re
 import shutil
@@ -24,7 +25,7 @@ def count_there(node, prefix):
 
 
 def copy_of(node):
-    """Of a node that does not run."""
+    """Copies the data directory of a stopped node."""
     copy = node.directory / "copy"
     shutil.copytree(node.data, copy)
     return copy
@@ -36,7 +37,7 @@ def put_back(node, copy):
 
 
 def why_of(node):
-    """Why it is not ready; empty while it cannot say."""
+    """Returns why the node is not ready, or "" if it cannot report that yet."""
     return (node.status() or {}).get("ready_why") or ""
 
 
@@ -54,7 +55,7 @@ def test_what_an_old_copy_lost_is_told_and_the_replicas_are_equal_again(cluster)
     put_back(one, copy)
     one.start()
     three.start()
-    put_all(one, "after")  # nobody can know yet
+    put_all(one, "after")  # the loss cannot be detected yet
     two.start()
     cluster.wait(lambda: "" if not two.ready() and "older copy" in why_of(two)
                  else "node 2 does not say what was lost")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What docs/operations and docs/guide tell an operator to do after an outage, as they tell it."""
+"""Follows the recovery procedures of docs/operations and docs/guide step by step."""
 import json
 import os
 import pathlib
@@ -32,7 +32,7 @@ def leads_the_meta_group(node):
 
 
 def test_what_one_node_has_left_is_restored_into_a_new_cluster(directory, tmp_path, keep):
-    """Two of three disks are lost. Their nodes start with empty ones, and must not begin anew."""
+    """Two of three disks are lost. Their nodes restart empty, and must not create a new cluster."""
     rescue = str(tmp_path / "rescue.qb")
     with Cluster(f"{directory}/old") as cluster:
         cluster.start()
@@ -43,7 +43,8 @@ def test_what_one_node_has_left_is_restored_into_a_new_cluster(directory, tmp_pa
         for node in lost:
             node.kill()
             shutil.rmtree(node.data)
-        # A leader that has not noticed yet would send them its map, and they would say less.
+        # A leader that has not stepped down yet would send them its cluster map, and their error
+        # messages would be less specific.
         cluster.wait(lambda: "it leads yet" if leads_the_meta_group(left) else "")
         for node in lost:
             node.start()
@@ -97,7 +98,7 @@ def test_deleted_keys_come_back_into_a_cluster_that_is_in_use(cluster, tmp_path)
 
 
 def test_nodes_that_joined_later_come_back_where_all_have_moved(cluster):
-    """None of the founders is left, so only cluster.nodes can say where the others are."""
+    """No founding node is left, so only cluster.nodes has the addresses of the others."""
     client = cluster.nodes[1].client()
     assert client.insist("PUT", "/v1/kv/before", "x").ok
     client.close()
@@ -147,7 +148,7 @@ def reads_until(process, begin):
 
 
 class Secured:
-    """Nodes as docs/guide/production.md sets them up, and the command line of their operator."""
+    """Nodes set up as in docs/guide/production.md, and the operator's command line."""
 
     def __init__(self, directory, count=1):
         self.certs = pathlib.Path(directory) / "certs"
@@ -219,7 +220,7 @@ def test_an_expired_certificate_is_called_that(directory):
 
 
 def test_a_new_authority_replaces_one_whose_key_is_lost(directory):
-    """In three rounds of restarts, while the others serve."""
+    """Takes three rolling restarts, during which the cluster stays available."""
     secured = Secured(directory, count=3)
     new = pathlib.Path(directory) / "new"
     assert secured.run("certs", "node", "1", "2", "3", "--dir", str(new)).returncode == 0

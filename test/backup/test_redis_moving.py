@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Keys of every type are the same keys everywhere: moved from and to a real Redis, in backups and
-archives, over HTTP and on the command line. A Redis client judges by reading all of them."""
+"""Keys of every type survive migration from and to a real Redis, backups and archives, and are
+visible over HTTP and on the command line. A Redis client reads them all for the comparison."""
 import contextlib
 import json
 import os
@@ -24,11 +24,11 @@ sys.path.insert(0, str(ROOT / "clients/python"))
 import quorate  # noqa: E402  (it is found by the line above)
 
 LIBRARY = "#!lua name=shop\nredis.register_function('answer', function() return 42 end)"
-FAR = 4_000_000_000_123   # a time of expiry
+FAR = 4_000_000_000_123  # an expiry time in the distant future
 
 
 def connect(port, **options):
-    """A client that returns replies as they come."""
+    """Returns a client that does not convert replies."""
     client = redis.Redis(port=port, protocol=2, socket_timeout=60, single_connection_client=True,
                          **options)
     client.response_callbacks.clear()
@@ -37,7 +37,8 @@ def connect(port, **options):
 
 @contextlib.contextmanager
 def real_redis(directory, *flags):
-    """Debian's redis-tools has the server, which goes by the name that it is called by."""
+    """Starts Redis. In Debian's redis-tools, the checker acts as the server if called by that
+    name."""
     port = free_port()
     words = ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", "",
              "--dir", str(directory), *flags]
@@ -81,7 +82,7 @@ def stream_of(ask, key, with_times):
 
 
 def everything(port, with_times=False, first=()):
-    """Each key with its type, contents and time of expiry; and the libraries."""
+    """Returns each key with its type, contents and expiry time, and the function libraries."""
     with connect(port) as client:
         ask = client.execute_command
         read = {b"string": lambda key: ask("GET", key),
@@ -96,7 +97,8 @@ def everything(port, with_times=False, first=()):
             ask(*(first or ("SELECT", db)))
             for key in ask("KEYS", "*"):
                 kind = ask("TYPE", key)
-                # A restore gives a string the time that it has left, which takes a moment.
+                # A restore sets the remaining TTL of a string, which shifts its expiry time
+                # slightly.
                 end = ask("PEXPIRETIME", key) // (60_000 if kind == b"string" else 1)
                 found[db, key] = (kind, read[kind](key), end)
         for library in map(pairs, ask("FUNCTION", "LIST", "WITHCODE")):
@@ -105,7 +107,7 @@ def everything(port, with_times=False, first=()):
 
 
 def assert_same(ours, theirs):
-    """Shows only the place where contents begin to differ, since they are long."""
+    """Shows only the first difference, since the contents are long."""
     def place(key):
         texts = [f"{side.get(key)}" for side in (ours, theirs)]
         at = len(os.path.commonprefix(texts))
@@ -349,7 +351,7 @@ def writing(port, step):
         writer.join()
 
 
-# It fills several pages of a backup, and has another name after each step.
+# This key fills several pages of a backup, and each step renames it.
 MOVING = [("RPUSH", "{w}moving0", *[b"%05d" % (n + more) * 1_000 for n in range(100)])
           for more in range(0, 1_800, 100)]
 
@@ -431,7 +433,7 @@ def test_a_restore_keeps_scripts_settings_and_times_of_delivery(directory, tmp_p
         assert send(other, "SELECT 9", "SCARD a:1", "SCARD a:2", "SCARD b")[1:] == [1, 2, 0]
 
 
-# ---- states that nobody has written by hand -----------------------------------------------------
+# ---- randomly generated states -------------------------------------------------------------------
 
 def random_commands(chance, count, *names):
     families = load_families()[0]
@@ -447,7 +449,7 @@ def run_all(port, commands):
 
 
 def lasting(port):
-    """Takes away the times of expiry, so that no key ends between two looks."""
+    """Removes all TTLs, so that no key expires between two reads."""
     for db in range(16):
         keys = send(port, f"SELECT {db}", "KEYS *")[1]
         send(port, f"SELECT {db}", *(("PERSIST", key) for key in keys))

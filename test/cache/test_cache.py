@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Caches from outside: every node returns the newest value, whoever wrote it, and whatever happens
-to the others."""
+"""The coherent cache: every node returns the newest value, whichever node wrote it, and even if
+other nodes fail."""
 import subprocess
 import threading
 import time
@@ -118,7 +118,7 @@ def test_the_python_client_knows_every_verb(shared):
 
 def test_values_end_with_their_ttl_at_every_node(shared):
     each = caches_of_each_node(shared)
-    begun = time.monotonic()  # the time of life begins while the call is under way
+    begun = time.monotonic()  # the TTL starts during the call
     each[0].put("short", "1", ttl=1.5)
     end = time.monotonic() + 1.5
     while time.monotonic() < end and all(cache.get("short") == b"1" for cache in each):
@@ -224,8 +224,8 @@ def test_older_clients_find_their_two_calls(shared):
 
 
 class Watched:
-    """Keys that are counted up, and readers at each node: who reads a smaller number than was
-    acknowledged before has read a stale value."""
+    """Increments keys while a reader runs at each node. A read is stale if it returns less than a
+    value that was acknowledged before it began."""
 
     def __init__(self, cluster):
         self.stop = threading.Event()

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Regions of the cache whose values are not in the log: in memory alone, in a real Redis server,
-and saved later."""
+"""Cache regions whose values are not in the Raft log: memory only, backed by a real Redis, or
+written behind."""
 import shutil
 import socketserver
 import subprocess
@@ -13,13 +13,12 @@ import redis
 from cluster import GROUPS, Cluster, free_port
 from locking import nodes_of, quorate
 
-# One program is the server and its checkers, by the name that it is called by. Debian's redis-tools
-# has it.
+# The checker in Debian's redis-tools is the Redis server, if it is called by that name.
 REDIS = shutil.which("redis-check-rdb")
 
 
-# A leader that another one replaces takes values with it that are in memory alone. So this cluster
-# elects no other one where the machine pauses for a moment.
+# A leader change loses the values that are only in memory. These timeouts prevent an election when
+# the machine stalls briefly.
 CALM = {"consensus.election_timeout_min": "2s", "consensus.election_timeout_max": "3s"}
 
 
@@ -40,7 +39,7 @@ def each_node(cluster, name):
 
 
 class RedisServer:
-    """A server that can be killed and started again, with what it had written to its log."""
+    """A Redis server that can be killed, and recovers from its append-only file on restart."""
 
     def __init__(self, directory):
         self.directory, self.port, self.process = directory, free_port(), None
@@ -123,7 +122,7 @@ def test_a_lost_leader_takes_its_values_with_it_but_brings_back_no_old_ones(tmp_
                     try:
                         cache.put("count", str(number))
                     except quorate.Error:
-                        continue  # of unknown outcome, perhaps: it is older than what follows
+                        continue  # the outcome may be unknown, but later writes supersede it
                     acknowledged[0] = number
 
         def read(node):
@@ -249,7 +248,7 @@ def test_a_leader_that_hands_its_groups_over_saves_what_is_left(shared):
         assert answer.ok, answer
         eventually(lambda: shared.leader(group) is not leader)
     assert cache.get_many(values) == values
-    shared.wait_settled()  # the leaders go back
+    shared.wait_settled()  # leaders move back to their preferred nodes
 
 
 def test_wrong_settings_are_refused(shared):
@@ -259,7 +258,7 @@ def test_wrong_settings_are_refused(shared):
         with pytest.raises(quorate.Error):
             cache.configure(**settings)
     with pytest.raises(quorate.Error):
-        cache.put("a", "1")  # none of them made the region
+        cache.put("a", "1")  # none of the rejected calls has created the region
 
 
 def test_a_redis_server_that_refuses_the_password_is_not_stormed(shared):

@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The C++ client against processes that die by kill -9: its example moves money between accounts by
-transactions and watches that; it ends with 0 only if each move was done once and heard of once. And
-where it meets the Python one."""
+"""The C++ client while nodes are killed, and its interoperation with the Python client.
+
+The example program transfers money between accounts in transactions, and watches the accounts. It
+exits with 0 only if each transfer was applied once and observed once.
+"""
 import pathlib
 import subprocess
 import time
@@ -32,7 +34,7 @@ def move_money(cluster, seconds):
                           text=True) as process:
         kills = 0
         while time.monotonic() < end - 2:
-            # Which group the accounts are in is not known here, so each leads once.
+            # The group of the accounts is unknown here, so kill the leader of each group in turn.
             victim = cluster.leader(group=1 + kills % 4)
             victim.kill()
             kills += 1
@@ -47,7 +49,7 @@ def move_money(cluster, seconds):
 
 def test_each_move_is_done_and_heard_of_once_while_leaders_are_killed(cluster, rounds):
     seconds, kills = rounds(SECONDS, quick=4), min(2, rounds(2))
-    while move_money(cluster, seconds) < kills:  # nodes take long to come back on a slow machine
+    while move_money(cluster, seconds) < kills:  # nodes restart slowly on a slow machine
         seconds *= 2
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The Python client for asyncio: the same verbs as its twin, and what only tasks can do to it."""
+"""The asyncio client has the same methods as the blocking one, and handles cancellation."""
 import asyncio
 import inspect
 import json
@@ -37,7 +37,7 @@ def verbs(kind):
             if not name.startswith("_")}
 
 
-# What the parts of the client need of each other, and its users do not.
+# Methods that the parts of the client call on each other, and that users do not need.
 INTERNAL = {"Held": {"covers", "learn_token", "learn_grant", "learn_held"},
             "LockSession": {"forget", "interrupt", "watch_call"}}
 
@@ -80,7 +80,7 @@ def test_keys(shared):
 
 
 def test_tasks_share_a_client_also_if_some_are_cancelled(shared):
-    """The response to a call that was cancelled must not be that of the next one."""
+    """The response to a cancelled call must not be delivered to the next call."""
     async def work():
         async with connect(shared) as db:
             await db.put_many({f"task/{number}": str(number) for number in range(8)})
@@ -262,6 +262,7 @@ def test_both_twins_speak_tls_and_say_who_they_are(directory, tmp_path):
         with quorate.Client(address, timeout=5, **certs) as db:
             with pytest.raises(quorate.Unauthenticated):
                 db.get("tls")
-        with quorate.Client(address, tls=True, timeout=5) as db:  # not an authority of the system's
+        # The system does not trust the test's CA.
+        with quorate.Client(address, tls=True, timeout=5) as db:
             with pytest.raises(quorate.Unauthenticated, match="certificate"):
                 db.get("tls")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The Python client: every verb of it, and what it does while nodes die."""
+"""The Python client: every method, and its behaviour while nodes fail."""
 import ast
 import json
 import os
@@ -168,7 +168,7 @@ def test_what_a_node_took_before_it_died_has_an_unknown_outcome():
                     asked += link.recv(65536)
                 if number == b"1":
                     link.sendall(b'HTTP/1.1 200 OK\r\nContent-Length: 13\r\n\r\n{"version":1}')
-            listener.close()  # the connection that was kept breaks, and there is no other
+            listener.close()  # the pooled connection breaks, and no new one can be opened
 
     node = threading.Thread(target=serve)
     node.start()
@@ -190,7 +190,7 @@ def test_reads_may_be_bounded(shared):
 
 
 def together(number, work):
-    """Runs work(0), work(1), ... in threads; raises what one of them raised."""
+    """Runs work(0), work(1), ... in threads, and re-raises an exception from any of them."""
     failures = []
 
     def run(each):
@@ -220,12 +220,12 @@ def test_threads_share_a_client_and_see_only_their_own_responses(shared):
 
 
 class Interrupted(BaseException):
-    """As Ctrl-C is, or the time limit of a job framework."""
+    """Like KeyboardInterrupt, or the timeout of a job framework."""
 
 
 @pytest.fixture
 def alarm():
-    """Interrupts what the main thread does after so many seconds."""
+    """Provides a function that interrupts the main thread after a number of seconds."""
     def interrupt(*_):
         raise Interrupted
 
@@ -263,7 +263,8 @@ def test_a_child_process_does_not_use_its_parents_connections(shared):
         child = os.fork()
         name = "parent" if child else "child"
         try:
-            # Responses that get mixed up mostly break the connections, and the calls are repeated.
+            # Mixed-up responses would usually just break the connection and cause a retry, so check
+            # the pool.
             kept = 0 if child else len(db._transport._idle)  # pylint: disable=protected-access
             wrong = kept + sum(db.get(f"fork/{name}").text != name for _ in range(50))
         except BaseException:  # pylint: disable=broad-except
@@ -323,7 +324,7 @@ def test_a_deposed_leader_changes_nothing(shared):
         with pytest.raises(quorate.PreconditionFailed):
             db.put("fences/k", "late", fence=fence)
         end = time.monotonic() + 30
-        while election.is_leader:  # the session learns of it with its next renewal
+        while election.is_leader:  # the session notices at its next renewal
             assert time.monotonic() < end
             time.sleep(0.05)
         with pytest.raises(quorate.LeaseLost, match="took the lock"):
@@ -344,7 +345,7 @@ def test_a_lock_that_was_released_is_no_fence(shared):
 
 
 def test_a_lock_session_keeps_threads_from_sharing_its_locks(shared):
-    """For the cluster they would be one owner, who may enter again what he holds."""
+    """The cluster would treat both threads as one owner, and locks are reentrant."""
     with quorate.LockSession(nodes_of(shared), timeout=30) as session:
         inside, refused = [], threading.Event()
 
@@ -360,7 +361,7 @@ def test_a_lock_session_keeps_threads_from_sharing_its_locks(shared):
         with pytest.raises(RuntimeError, match="session of its own"):
             together(2, lock)
         assert len(inside) == 1
-        with session.acquire("threads/lock"):  # the other thread is done: all is free again
+        with session.acquire("threads/lock"):  # the other thread has released its locks
             pass
 
 

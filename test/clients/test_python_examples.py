@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The examples of the Python client run, and their types are right, as are those of the package."""
+"""The examples of the Python client run, and both they and the package pass the type check."""
 import asyncio
 import itertools
 import os
@@ -35,12 +35,12 @@ def start(cluster, program, *arguments):
 
 
 def interruptible():
-    """Also where the tests run in the background, for which a shell ignores interrupts."""
+    """Restores SIGINT, which a shell ignores if it runs the tests in the background."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def test_types(tmp_path):
-    """--strict, for the examples and the package; and a mistake in a program is found."""
+    """mypy --strict accepts the examples and the package, and finds a mistake in a program."""
     wrong = tmp_path / "wrong.py"
     wrong.write_text('import quorate\nprint(quorate.Client(tokn="x").put("a", "b", if_new=True))\n')
     done = subprocess.run([sys.executable, "-m", "mypy", "--strict", "--cache-dir", tmp_path,
@@ -52,13 +52,13 @@ def test_types(tmp_path):
 
 
 def test_the_code_of_the_readme_runs(shared, monkeypatch, tmp_path):
-    """All blocks in their order, except that of tasks, which needs a worker."""
+    """Runs all code blocks in order, except the one for tasks, which needs a worker."""
     async def first_change(*arguments):
         async for change in watch_async(*arguments):
             yield change
             return
 
-    watch, watch_async = quorate.Client.watch, aio.Client.watch  # they have no end
+    watch, watch_async = quorate.Client.watch, aio.Client.watch  # real watches never end
     monkeypatch.setattr(quorate.Client, "watch", lambda *given: itertools.islice(watch(*given), 1))
     monkeypatch.setattr(aio.Client, "watch", first_change)
     page = re.sub(r"127\.0\.0\.1:800(\d)", lambda port: nodes_of(shared)[int(port[1]) - 1],
@@ -81,7 +81,8 @@ def test_sessions(shared, monkeypatch):
         assert web.get("/me").json() == {"user": "ada"}
         assert web.post("/logout").status_code == 200
         assert web.get("/me").status_code == 401
-        # All at once: on a slow machine, requests in a row would come no faster than their tokens.
+        # Send them concurrently: on a slow machine, the bucket would refill between sequential
+        # requests.
         with ThreadPoolExecutor(20) as threads:
             responses = list(threads.map(web.get, ["/me"] * 100))
         refused = [response for response in responses if response.status_code == 429]
@@ -115,7 +116,7 @@ def test_thumbnails(shared):
 
 
 def test_cron(shared):
-    """Two of them: one leads, and the other takes over when it dies."""
+    """Runs two instances. One leads, and the other takes over when the leader is killed."""
     first = start(shared, "cron.py", "0.1")
     assert [first.stdout.readline() for _ in range(3)][2] == "report 1\n"
     second = start(shared, "cron.py", "0.1")

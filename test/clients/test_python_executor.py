@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The Executor, judged by the tests that CPython has for its own executors.
+"""Runs CPython's own executor tests against quorate.Executor.
 
 They are part of a Python that is built from source, and of Debian's libpython3.11-testsuite.
 """
@@ -39,7 +39,7 @@ def mixin_of(name):
 def shared(tmp_path_factory):
     with Cluster(tmp_path_factory.mktemp("executor") / "cluster", settings=STEADY) as made:
         with worker_of(made.start(), "--pickle", "--cpu", str(WORKERS)):
-            with quorate.Executor(nodes_of(made)) as executor:  # the tests have limits on time
+            with quorate.Executor(nodes_of(made)) as executor:  # these tests have time limits
                 list(executor.map(lambda name: mixin_of(name) and None, [*MIXINS] * WORKERS))
             yield made
 

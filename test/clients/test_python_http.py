@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the Python client reads of HTTP, from whole responses to single bytes; no server needed."""
+"""The HTTP parser and the retry logic of the Python client, tested without a server."""
 import json
 import types
 
@@ -70,7 +70,7 @@ def test_threads_that_find_a_node_gone_move_on_together():
     first, second, third = nodes = [Node("a", port) for port in (1, 2, 3)]
     route = Route(nodes)
     route.leave(first)
-    route.leave(first)           # another thread, which was as slow to find out
+    route.leave(first)  # another thread reports the same failure later
     assert route.node == second
     route.leave(second)
     assert route.node == third
@@ -79,8 +79,8 @@ def test_threads_that_find_a_node_gone_move_on_together():
 
 
 def tries(monkeypatch, timeout, outcome_of, oversleeps=0.0):
-    """Repeats a write on a simulated clock until it raises. `outcome_of` takes the time that a try
-    may take, and returns how long it took and its outcome."""
+    """Retries a write on a simulated clock until it raises. `outcome_of` takes the timeout of an
+    attempt, and returns its duration and outcome."""
     now = [0.0]
     monkeypatch.setattr(calls, "time", types.SimpleNamespace(monotonic=lambda: now[0]))
     settings = calls.Settings(["127.0.0.1:1"], {})
@@ -94,7 +94,7 @@ def tries(monkeypatch, timeout, outcome_of, oversleeps=0.0):
 
 
 def full(patience):
-    """A node that needs 50 ms to refuse."""
+    """Simulates a node that takes 50 ms to reject a request."""
     if patience < 0.05:
         return patience, calls.Lost(True, "no response", silent=True)
     error = {"code": "resource_exhausted", "message": "the queue is full", "retry": "safe"}

@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The Python client refuses what it was not built for, and never returns a plausible result.
+"""The Python client rejects invalid arguments and unsupported use instead of returning a plausible
+result.
 
-The tests of arguments follow the type hints, so they also cover a method that is added later."""
+The argument tests are generated from the type hints, so they also cover methods added later.
+"""
 import asyncio
 import collections.abc
 import contextlib
@@ -21,7 +23,7 @@ from quorate import aio, calls, streams, types, work  # found by locking  # isor
 WRONG = {int: [1.9, True, "1", float("nan")],
          float: ["1", "10m", True, float("nan"), float("inf"), 10 ** 400],
          list: ["ab", b"ab"]}
-# Good arguments, by the name of their parameter.
+# Valid arguments, by parameter name.
 GOOD = {"key": "k", "name": "n", "value": "1", "body": "1", "keys": ["k"], "names": ["n"],
         "messages": ["1"], "items": {"k": "1"}, "prefix": "k", "index": "i", "field": "f",
         "script": "SELECT 1", "worker": "w", "verb": "ack", "works": [], "loader": lambda: "1"}
@@ -36,7 +38,7 @@ def nodes(tmp_path_factory):
 
 @pytest.fixture
 def finish():
-    """Runs the result of a method of either client to its end."""
+    """Provides a function that drives the result of a blocking or async method to completion."""
     async def run(result):
         if inspect.isawaitable(result):
             return await result
@@ -78,7 +80,7 @@ def kind_of(hint):
 
 
 def wrong_calls(function):
-    """Yields a parameter, and arguments of which only that one is wrong."""
+    """Yields each parameter, with arguments in which only that parameter is invalid."""
     known = {**vars(typing_extensions), "Future": quorate.Future}
     hints = typing.get_type_hints(function.__init__ if inspect.isclass(function) else function,
                                   localns=known)
@@ -100,7 +102,7 @@ def wrong_calls(function):
 
 
 def accepted(function, use):
-    """The wrong calls of a function that are not refused."""
+    """Returns the invalid calls that the function did not reject."""
     found = []
     for name, arguments in wrong_calls(function):
         try:

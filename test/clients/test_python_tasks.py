@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Python tasks: child processes that cannot hurt each other, futures, and the Executor."""
+"""Python tasks: isolation between child processes, futures, and the Executor."""
 import asyncio
 import concurrent.futures
 import datetime
@@ -308,7 +308,7 @@ def test_a_call_that_no_worker_can_run_says_why_and_can_be_cancelled(executor, c
 
 
 def test_a_python_worker_leaves_commands_to_others(shared, executor):
-    assert double.submit(1).result(WITHIN) == 2  # the worker is there
+    assert double.submit(1).result(WITHIN) == 2  # the worker has started
     with quorate.Tasks(nodes_of(shared), timeout=60) as tasks:
         run = tasks.run("command")
         run.submit(quorate.command("true"), last=True)

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The Python client against docs/openapi.json: it requests each route, or a reason says why not.
+"""The Python client must request every route of docs/openapi.json, unless a reason is listed.
 
-A new route fails this test until a scene uses it or WITHOUT_SCENE names it."""
+A new route fails this test until a scene uses it or WITHOUT_SCENE names it.
+"""
 import asyncio
 import fnmatch
 import json
@@ -149,7 +150,7 @@ def runs(_, nodes):
 
 
 def jobs(db, nodes):
-    """No worker runs them. test_stream_python.py has a savepoint of a job that runs."""
+    """No worker runs these jobs. test_stream_python.py takes a savepoint of a running job."""
     with streams.SubmittedJob("sales", nodes, pool="mine") as job:
         job.submit("SELECT 1")
         job.rescale(3)

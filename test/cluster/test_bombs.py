@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Small requests that ask for a lot of work or memory, by every verb that can carry them, from one
-client and from crowds.
+"""Amplification attacks ("bombs"): small requests that cause much work or memory use.
 
-Any client with the right to one key may send them: the other clients must hardly notice, no leader
-may change for it, and the memory of the nodes stays bounded."""
+Any client with access to one key can send them, alone or over many connections. Other clients must
+barely be delayed, no leader may change, and the memory of the nodes must stay bounded.
+"""
 import contextlib
 import gzip
 import json
@@ -21,18 +21,18 @@ from stopwatch import Stopwatch, slowness
 from test_overload import changes_of_leaders, command
 
 BIG = 8 << 20
-# What the nodes may use with a few large values, their history, and 256 MiB of unread responses for
-# each protocol. Each bomb took several times as much.
+# The memory limit allows for a few large values, their history, and 256 MiB of unread responses per
+# protocol. Without protection, each bomb needs several times as much.
 RESIDENT_MAX = 2_000 << 20
-# What other clients may wait, in seconds. QUORATE_IDLE says that the machine does nothing else, not
-# even other tests; then the bound is what users are promised.
+# The maximum latency of other clients, in seconds. QUORATE_IDLE declares that the machine runs
+# nothing else, not even other tests; then the documented limit applies.
 WAIT_MAX = 0.1 if "QUORATE_IDLE" in os.environ else 1.0
-# Other work of the machine may delay a single measurement. A node that is too slow always is.
+# Other load may spoil one measurement, but a node that is too slow fails all of them.
 MEASUREMENTS = 3
-# After a pause of a second, nodes take each other for gone: what they had under way is unknown, and
-# others may lead. Then the machine is to blame, and not the bomb.
+# After a stall of one second, nodes consider each other dead: pending requests get unknown
+# outcomes, and leaders may change. Such a measurement says nothing about the bomb.
 PAUSE_MAX = 0.7
-# Longer than the default one, so that the test holds on a machine that does other work as well.
+# Longer election timeouts than the default, so that the test passes on a busy machine.
 CALM = {"consensus.election_timeout_min": "5s", "consensus.election_timeout_max": "8s"}
 SECONDS = 2
 
@@ -48,7 +48,7 @@ def most_resident(node):
 
 
 def longest_wait(cluster, during):
-    """Of any other client while something is done, and for a while after it."""
+    """Returns the highest latency of other clients while `during` runs, and shortly afterwards."""
     with Bystanders(cluster.running()) as clients:
         until = time.monotonic() + SECONDS
         during(cluster)
@@ -65,7 +65,7 @@ def connect_http(node):
 
 
 def resp(node, *commands, lines=1):
-    """The first bytes of the answers; the connection ends."""
+    """Sends the commands, returns the first bytes of the replies, and closes the connection."""
     with connect(node) as link:
         link.sendall(b"".join(command(*words) for words in commands))
         text = b""
@@ -83,7 +83,7 @@ def request(method, path, body=b"", headers=()):
 
 
 def post(node, path, body):
-    """Packed, so that a few bytes carry it."""
+    """Compresses the body, so that the request is small."""
     with connect_http(node) as link:
         link.sendall(request("POST", path, gzip.compress(body.encode()),
                              ["Content-Encoding: gzip", "Connection: close"]))
@@ -143,12 +143,12 @@ def in_a_txn(*operations):
 
 
 def apart(first, second):
-    """Neighbours are one change; these never are."""
+    """Returns writes that cannot be merged into one change, as adjacent ones are."""
     return [each for pair in zip(first, second) for each in pair]
 
 
 COPIES = [("COPY", "{t}big", f"{{t}}copy{at}") for at in range(600)]
-FEW_COPIES = COPIES[:2]  # as many as may be
+FEW_COPIES = COPIES[:2]  # the most that are allowed
 RANGES = [("SETRANGE", "{t}big", "0", "x")] * 1000
 APPENDS = [("APPEND", "{t}small", "x")] * 1000
 FIELDS = ["f"] * 10_000
@@ -157,7 +157,7 @@ HTTP_APPENDS = [{"op": "append", "key": "{t}small", "value": "x"}] * 1000
 
 
 def pipelined(words):
-    """One connection to each node sends it again and again, without waiting for responses."""
+    """One connection per node sends the command repeatedly, without waiting for responses."""
     def send(cluster):
         links = [connect(node) for node in cluster.running()]
         for link in links:
@@ -172,7 +172,7 @@ def pipelined(words):
 
 
 def unread(open_link, message):
-    """One connection to each node asks for more than it will ever read."""
+    """One connection per node requests much data, and never reads the responses."""
     def send(cluster):
         links = [open_link(node) for node in cluster.running()]
         for link in links:
@@ -184,7 +184,7 @@ def unread(open_link, message):
 
 
 def cached(region, *settings):
-    """A short request for one value, many times over."""
+    """A short request that reads one value many times."""
     def send(cluster):
         node = cluster.running()[0]
         assert resp(node, ("CACHE.SET", region, *settings),
@@ -196,7 +196,7 @@ def cached(region, *settings):
 
 
 def hashed(*words):
-    """A short request for one field, many times over."""
+    """A short request that reads one hash field many times."""
     def send(cluster):
         resp(cluster.running()[0], ("HSET", "{t}hash", "f", "x" * (BIG // 9)))
         for node in cluster.running():
@@ -205,26 +205,26 @@ def hashed(*words):
 
 
 def compared(cluster):
-    """A pattern that begins to match at each byte of a long name."""
+    """A pattern that matches partially at every offset of a long name."""
     resp(cluster.running()[0], ("HSET", "{t}names", "a" * (BIG // 9), ""))
     for node in cluster.running():
         assert resp(node, ("HSCAN", "{t}names", "0", "MATCH", "*" + "a" * 250 + "b"), lines=4) \
             == b"*2\r\n$1\r\n0\r\n*0\r\n"
 
 
-# ---- a crowd ------------------------------------------------------------------------------------
+# ---- many clients --------------------------------------------------------------------------------
 
 class Asker:
-    """One of many ordinary clients. It may be refused, but it must know what became of its request.
-    """
+    """One of many ordinary clients. Its request may be rejected, but must have a known outcome."""
 
     def __init__(self, open_link, node, message):
         self.link, self.head = open_link(node), b""
-        with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # it is refused early
+        # The node may reject it early.
+        with contextlib.suppress(BrokenPipeError, ConnectionResetError):
             self.link.sendall(message)
 
     def take(self, buffer):
-        """Whether the response is complete: then the node ends the connection."""
+        """Returns whether the response is complete, which the node signals by closing."""
         try:
             size = self.link.recv_into(buffer)
         except ConnectionResetError:
@@ -242,7 +242,7 @@ class Asker:
 
 
 def crowd(open_link, message, clients=30, rounds=2):
-    """Many clients of each node send it, each again as soon as it has the response."""
+    """Many clients per node send the message, and repeat it as soon as they have a response."""
     def send(cluster):
         buffer = bytearray(1 << 20)
         left = [node for node in cluster.running() for _ in range(clients)] * rounds
@@ -300,7 +300,7 @@ def watch_resp(node):
     return link
 
 
-# ---- what is unpacked and parsed ----------------------------------------------------------------
+# ---- decompression and parsing -------------------------------------------------------------------
 
 def zeros(path, name):
     def send(cluster):
@@ -324,7 +324,7 @@ def submit(client, run, tasks):
 
 
 def idle_workers(cluster):
-    """Each wait of a worker is compared with the needs of all tasks."""
+    """Each waiting worker is matched against the requirements of all tasks."""
     node = cluster.running()[0]
     client = node.client(30)
     run = f"needs{time.monotonic_ns()}"
@@ -337,12 +337,12 @@ def idle_workers(cluster):
     time.sleep(SECONDS)
     for link in links:
         link.close()
-    # The next measurement needs room: a pool has a limit for different needs.
+    # Make room for the next measurement: a pool limits the number of distinct requirements.
     assert client.post(f"/v1/runs/{run}/cancel", {}).ok
 
 
 def many_followers(cluster):
-    """All tasks of a run wait for the same thousand."""
+    """All tasks of a run depend on the same thousand tasks."""
     client = cluster.running()[0].client(30)
     run = f"first{time.monotonic_ns()}"
     submit(client, run, [{"name": "t"} for _ in range(1_000)])
@@ -353,7 +353,7 @@ def many_followers(cluster):
 
 
 def cancelled_runs(cluster):
-    """The end of each run is a thousand steps."""
+    """Cancelling each run takes a thousand steps."""
     client = cluster.running()[0].client(30)
     runs = [f"run{time.monotonic_ns()}-{at}" for at in range(30)]
     for run in runs * 3:
@@ -409,7 +409,7 @@ KINDS = {
 
 @pytest.fixture(scope="module")
 def bombed(tmp_path_factory):
-    """One cluster for all kinds, as it would have to bear them."""
+    """One cluster receives all kinds of bombs, as it would in production."""
     with Cluster(tmp_path_factory.mktemp("bombs") / "cluster", settings=CALM) as made:
         yield made.start().wait_settled()
 
@@ -424,8 +424,8 @@ def calm_cluster(bombed, request):
 
 
 def disturbance(cluster, bomb):
-    """How long others wait, in seconds of a machine that does nothing else."""
-    slow = slowness()  # before the bomb, so that its own load is no excuse
+    """Returns the latency of other clients in seconds, scaled to an idle machine."""
+    slow = slowness()  # measured first, to exclude the load of the bomb itself
     changes = changes_of_leaders(cluster)
     wait = longest_wait(cluster, bomb) / slow
     assert changes_of_leaders(cluster) == changes, "the bomb ended a leadership"
@@ -433,7 +433,7 @@ def disturbance(cluster, bomb):
 
 
 def measure(cluster, bomb):
-    """The same; more than may be if the machine stood still meanwhile."""
+    """Like disturbance(), but returns a value above the limit if the machine stalled."""
     with Stopwatch() as watch:
         try:
             return disturbance(cluster, bomb)
@@ -489,7 +489,7 @@ def test_a_node_serves_after_a_bomb_and_its_memory_is_bounded(directory, kind):
 
 
 def test_a_pipeline_may_copy_more_than_a_transaction(steady):
-    """On the way to another node a pipeline becomes one transaction, which nobody asked for."""
+    """A forwarded pipeline travels as one transaction, but must not get its limits."""
     assert resp(steady.running()[0], ("SET", "{t}big", "x" * BIG)) == b"+OK\r\n"
     copies = [("COPY", "{t}big", f"{{t}}{at}", "REPLACE") for at in range(14)]
     for node in steady.running():

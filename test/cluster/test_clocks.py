@@ -1,7 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Nodes that start while their machines' clocks are wrong: nothing is done twice, and keys live as
-long as they should.
-"""
+"""Nodes that start with wrong clocks: no request is applied twice, and keys expire on time."""
 import time
 
 import pytest
@@ -15,7 +13,7 @@ HOUR = 3600
 
 @pytest.fixture
 def start(directory, keep):
-    """Makes a cluster of so many nodes; returns it and the machine of each node by its number."""
+    """Provides a function that starts n nodes, and returns the cluster and each node's Machine."""
     made = []
 
     def make(count):
@@ -30,8 +28,8 @@ def start(directory, keep):
 
 
 def repeat_all(node, keys):
-    """Sends increments and messages, each under its idempotency key, as if it were for the first
-    time. Returns what each counter and each queue holds then."""
+    """Sends increments and messages with their idempotency keys, as if for the first time. Returns
+    the resulting contents of each counter and queue."""
     client = node.client(30)
     for i in range(keys):
         key = {"Idempotency-Key": f"key-{i}"}
@@ -76,7 +74,7 @@ def keys_there(node, keys):
 
 
 def test_keys_end_in_time_though_the_clock_of_one_node_is_ahead(start):
-    """Whether that node leads when they are written, or begins to lead later."""
+    """Covers both cases: that node leads when the keys are written, or becomes leader later."""
     cluster, of = start(3)
     of[1].set_clock_ahead(HOUR)
     cluster.start()
@@ -95,7 +93,7 @@ def test_keys_end_in_time_though_the_clock_of_one_node_is_ahead(start):
     assert keys_there(cluster.nodes[2], short) == []
     assert keys_there(cluster.nodes[2], long) == long
 
-    # The node comes back, still wrong, and takes over.
+    # The node restarts, still with a wrong clock, and takes over.
     cluster.nodes[1].start()
     cluster.wait_healthy()
     cluster.nodes[2].kill()

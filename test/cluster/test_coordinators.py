@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Mistakes that redundant coordinators of tests are known to make, one test for each."""
+"""One test for each common bug of replicated task coordinators."""
 import pytest
 
 from client import Lost, NotSent
@@ -10,7 +10,7 @@ def submit(client, name):
 
 
 def names_at(node):
-    """What this node has, even if it is behind."""
+    """Reads the local state of this node, even if it is stale."""
     client = node.client(10)
     try:
         answer = client.get("/v1/runs/r/tasks?limit=10000&consistency=eventual")
@@ -29,7 +29,7 @@ def group_of_runs(cluster):
 
 
 def test_a_node_that_was_far_behind_loses_nothing_when_the_leader_dies(cluster):
-    """The leader must not count entries towards a majority that it has not sent yet."""
+    """The leader must not count unsent entries towards a majority."""
     group = group_of_runs(cluster)
     leader = cluster.leader(group)
     behind, other = [node for node in cluster.running() if node is not leader]
@@ -63,7 +63,7 @@ def test_a_minority_accepts_nothing(cluster):
 
 
 def test_a_registered_worker_outlives_the_leader(cluster):
-    """It is in the log, so the next leader knows it and gives it tasks."""
+    """The registration is in the log, so the next leader knows the worker and gives it tasks."""
     leader = cluster.leader(group_of_runs(cluster))
     client = leader.client(10)
     assert client.call("PUT", "/v1/workers/w", '{"lease": "1h", "labels": ["gpu"]}').ok
@@ -98,7 +98,7 @@ def test_a_worker_taken_for_dead_and_its_successor_count_once(steady):
 
 
 def test_no_node_shows_what_was_not_agreed(cluster):
-    """State comes from the log alone: each node has a beginning of the same list."""
+    """State comes only from the log, so each node has a prefix of the same list."""
     group = group_of_runs(cluster)
     client = cluster.running()[0].client(30)
     for number in range(60):

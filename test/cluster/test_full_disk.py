@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A disk that is full: the node that has it ends, and says why; the others go on; and with room
-again it comes back, started by whoever looks after it.
-"""
+"""A node with a full disk exits and says why. The others continue, and the node recovers when it is
+restarted with free space."""
 import itertools
 import os
 import pathlib
@@ -19,7 +18,7 @@ DISK = "24m"
 
 @pytest.fixture
 def small_disks(tmp_path):
-    """File systems in memory, one for each node; only root can mount them."""
+    """One tmpfs for each node. Mounting them requires root."""
     places = [tmp_path / f"disk{number}" for number in (1, 2, 3)]
     mounted = []
     for place in places:
@@ -37,7 +36,7 @@ def small_disks(tmp_path):
 
 
 def fill(place):
-    """Takes all that is left; returns the file to remove."""
+    """Fills the disk, and returns the file that takes up the space."""
     ballast = pathlib.Path(place) / "ballast"
     descriptor = os.open(ballast, os.O_WRONLY | os.O_CREAT)
     try:
@@ -58,7 +57,7 @@ def small_cluster(directory, disks):
 
 
 def exhaust(cluster, nodes):
-    """Writes beyond the reserves of the logs, until the nodes with full disks have ended."""
+    """Writes more than the logs have preallocated, until the nodes with full disks have exited."""
     client = cluster.nodes[1].client(5)
     numbers = itertools.count()
 
@@ -68,7 +67,7 @@ def exhaust(cluster, nodes):
         try:
             client.put(f"/v1/kv/large-{next(numbers)}?timeout=1s", bytes(1 << 20))
         except (NotSent, Lost):
-            pass  # it has ended, or the others have
+            pass  # this node or the majority has exited
         return "they go on with full disks"
     cluster.wait(look)
     client.close()
@@ -78,7 +77,7 @@ def exhaust(cluster, nodes):
 
 
 def start_failed(cluster):
-    """As a supervisor does."""
+    """Restarts the nodes that have exited, as a supervisor would."""
     for node in cluster.nodes.values():
         if not node.running:
             assert node.process.returncode == 1, node.log_text()[-1000:]
@@ -109,7 +108,7 @@ def test_a_cluster_whose_disks_are_all_full_comes_back_when_there_is_room(direct
             load.wait_acknowledged(20)
             ballasts = [fill(place) for place in small_disks]
             exhaust(cluster, cluster.nodes.values())
-            for _ in range(3):  # whatever a start does on a full disk, it harms nothing
+            for _ in range(3):  # starting on a full disk may fail, but must not damage data
                 start_failed(cluster)
                 time.sleep(1)
             for ballast in ballasts:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The judge is judged: good histories pass, bad ones do not."""
+"""Tests the linearizability checker: it accepts valid histories and rejects invalid ones."""
 import random
 
 import pytest
@@ -65,7 +65,7 @@ def test_keys_are_judged_one_by_one():
 
 
 def real_register(seed, count, clients=6):
-    """A history made by a register: each operation takes effect at a moment within its time."""
+    """Generates a valid history: each operation takes effect between its start and its end."""
     prng = random.Random(seed)
     free = [0.0] * clients
     planned = []

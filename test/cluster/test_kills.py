@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Processes that die by kill -9, under load: nothing acknowledged is lost, nothing goes back, and
-the cluster is whole by itself once they run again.
-"""
+"""kill -9 under load: no acknowledged write is lost, no read goes back in time, and the cluster
+recovers by itself when the nodes restart."""
 import time
 
 import pytest
@@ -53,6 +52,6 @@ def test_the_client_writes_again_soon_after_the_leader_is_killed(cluster, timed)
     begin = time.monotonic()
     for i in range(16):  # a key in every group, most likely
         assert client.insist("PUT", f"/v1/kv/after-{i}", "x").ok
-    # Elections take 150 to 300 ms; the bound is what a busy machine may add.
+    # Elections take 150 to 300 ms. The limit allows for a busy machine.
     assert not timed or time.monotonic() - begin < 10
     client.close()

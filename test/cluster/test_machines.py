@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Machines whose clock is set while they run, and machines whose disk is slow."""
+"""Nodes whose wall clock jumps while they run, and nodes with a slow disk."""
 import time
 
 import pytest
@@ -36,8 +36,8 @@ def behind_ms(node):
 
 
 class Lifetime:
-    """A key that ends. On a machine of any speed: what a read found is held against when it was
-    asked and answered, not against when the test meant to ask."""
+    """A key with a TTL. Each read is checked against the actual times of its request and response,
+    so the test works on a machine of any speed."""
 
     def __init__(self, client, key, seconds):
         self.client, self.key, self.seconds = client, key, seconds
@@ -46,7 +46,7 @@ class Lifetime:
         self.latest = time.monotonic() + seconds
 
     def lives(self):
-        """Whether it does, which may be an eighth wrong, and by how long answers took to come."""
+        """Returns whether the key exists. The TTL may be off by an eighth, plus the latencies."""
         asked = time.monotonic()
         status = self.client.get(f"/v1/kv/{self.key}").status
         answered = time.monotonic()
@@ -59,7 +59,7 @@ class Lifetime:
 
 
 def notice(cluster, of, ahead):
-    """All clocks are set, and each node has seen that its own was."""
+    """Sets all clocks, and waits until each node has detected its jump."""
     for machine in of.values():
         machine.set_clock_ahead(ahead)
     for node in cluster.nodes.values():
@@ -75,7 +75,7 @@ def test_a_clock_that_is_set_ends_no_lifetime_early_and_none_much_too_late(machi
         for seconds in (4, 16, 64):
             keys = [Lifetime(client, f"clock-{seconds}-{i}", seconds) for i in range(8)]
             begun = time.monotonic()
-            for key in keys:  # of all groups
+            for key in keys:  # in all groups
                 assert client.put(f"/v1/kv/{key.key}-long?ttl=1h", "long").ok
             notice(cluster, of, ahead)
             load.wait_acknowledged(50)
@@ -85,7 +85,7 @@ def test_a_clock_that_is_set_ends_no_lifetime_early_and_none_much_too_late(machi
                 assert HOUR - passed * 9 / 8 - 1 < left <= HOUR
             if all([key.lives() for key in keys]):
                 break
-            notice(cluster, of, 0)  # too slow for so short a life: nothing was seen of its end
+            notice(cluster, of, 0)  # the machine was too slow to observe the expiry
         while any([key.lives() for key in keys]):
             time.sleep(0.02)
         load.wait_acknowledged(50)
@@ -102,8 +102,8 @@ def put_takes(cluster):
 @on_both_engines
 @pytest.mark.parametrize("who", ["leader", "follower"])
 def test_a_disk_whose_syncs_take_a_tenth_of_a_second(machines, who):
-    """Where the loop waits for each of them (plain), others take over: it takes longer than an
-    election time-out allows."""
+    """With the plain storage engine, each sync blocks the loop. That exceeds the election timeout,
+    so other nodes take over."""
     cluster, of = machines
     with Load(cluster) as load:
         load.wait_acknowledged(20)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Nodes that come, go, and take each other's place while clients write."""
+"""Adds, removes and replaces nodes while clients write."""
 import collections
 import shutil
 import socket
@@ -15,14 +15,14 @@ from load import Load
 
 
 def ask(cluster, method, path, body=None):
-    """A change of members, asked of any node; it may be told to wait a little."""
+    """Requests a membership change from any node, and retries if that is temporarily rejected."""
     last = []
 
     def look():
         client = cluster.running()[0].client(30)
         try:
             last[:] = [client.post(path, body) if method == "POST" else client.call(method, path)]
-        except (NotSent, Lost) as error:  # each of these may be asked again
+        except (NotSent, Lost) as error:  # all these requests are idempotent
             return f"{method} {path}: {error}"
         finally:
             client.close()
@@ -32,7 +32,7 @@ def ask(cluster, method, path, body=None):
 
 
 def remove(cluster, number):
-    """As a person does it: say so, wait until it is done, stop the process."""
+    """Removes a node as an operator would: request it, wait for completion, stop the process."""
     ask(cluster, "DELETE", f"/cluster/nodes/{number}")
     wait_removed(cluster, number)
 
@@ -67,8 +67,8 @@ def test_a_node_is_added_and_removed_again_under_load(cluster, rounds):
 
 
 def replace(cluster, old, new):
-    """The new node is announced and given the old one's share before it starts: one that starts
-    first has taken a share of its own."""
+    """Adds the new node and assigns it the old one's replicas before starting it. If it started
+    first, it would get its own share of replicas."""
     node = cluster.prepare(new)
     ask(cluster, "POST", "/cluster/nodes", {"id": new, "raft": f"{node.host}:{node.raft}",
                                             "http": f"127.0.0.1:{node.http}"})
@@ -151,7 +151,7 @@ def test_a_lost_directory_and_a_node_that_was_away_make_no_majority(cluster):
     with Load(cluster) as load:
         load.wait_acknowledged(50)
         away.kill()
-        load.wait_acknowledged(100)  # these are on the other two alone
+        load.wait_acknowledged(100)  # only the other two nodes have these writes
         keeper.kill()
         lost.kill()
         shutil.rmtree(lost.data)
@@ -167,19 +167,20 @@ def test_a_lost_directory_and_a_node_that_was_away_make_no_majority(cluster):
 
 @pytest.mark.soak
 def test_a_join_is_not_reported_as_an_outage(directory):
-    """A node whose replica has moved away hears no leader of that group, and must not say so."""
+    """A node whose replica has moved away gets no heartbeats from that group, but must not report
+    the group as leaderless."""
     with Cluster(directory) as cluster:
         cluster.start()
         cluster.join(4)
-        # Looks in a row are counted, a tenth of a second apart. A clock would also count for how
-        # long the machine stood still.
+        # Count consecutive polls, 0.1 s apart. A clock would also count the time that the machine
+        # stalled.
         leaderless, longest = collections.Counter(), 0
         for _ in range(150):
             for group in cluster.nodes[1].status()["groups"]:
                 leaderless[group["id"]] = 0 if group["leader"] else leaderless[group["id"]] + 1
             longest = max(longest, *leaderless.values())
             time.sleep(0.1)
-        assert longest < 20  # an election, on a busy machine
+        assert longest < 20  # allows for an election on a busy machine
 
 
 def test_a_node_that_has_joined_knows_its_cluster_when_it_starts_again(directory, keep):
@@ -246,7 +247,7 @@ def test_a_node_dies_while_it_is_being_added(cluster):
 
 
 def test_a_change_that_nobody_confirms_is_said_to_be_possible_yet():
-    """As where a majority is gone: one node takes it, and nobody answers."""
+    """Simulates a lost majority: one node accepts the request, but no response arrives."""
     listener = socket.create_server(("127.0.0.1", 0))
     port = listener.getsockname()[1]
 
@@ -266,7 +267,7 @@ def test_a_change_that_nobody_confirms_is_said_to_be_possible_yet():
 
 
 def test_the_command_line_changes_members(cluster):
-    """As the help texts say it: announce, replace, start; then leaders, placement, removal."""
+    """Follows the help texts: announce, replace and start; then leaders, placement and removal."""
     def say(*words):
         asked = ",".join(f"127.0.0.1:{n.http}" for n in cluster.running())
         done = subprocess.run([BINARY, "cluster", *words, "--node", asked, "--timeout", "60"],

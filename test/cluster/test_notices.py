@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Clients that wait at a node without a replica of their group are woken, and cost little."""
+"""Blocked clients are woken promptly and cheaply, even at a node without a replica of their
+group."""
 import concurrent.futures
 import itertools
 import json
@@ -12,14 +13,15 @@ import redis
 
 from cluster import Cluster
 
-# Without a notice, a node asks once a second. Each round then takes the rest of that second.
+# Without a notification, a node polls once per second, so each round would take the rest of that
+# second.
 QUIET, PROMPT = 0.3, 0.35
 READS_PER_SECOND = 60
 
 
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory):
-    """Each group is on one of the two nodes, so the other one has to ask."""
+    """Each group has a replica on only one of the two nodes, so the other must forward requests."""
     with Cluster(tmp_path_factory.mktemp("pair"), 2, {"cluster.replication": 1}) as cluster:
         yield cluster.start()
 
@@ -103,7 +105,8 @@ def reads_served(cluster):
 @pytest.mark.parametrize("number", [1, 2])
 def test_clients_that_wait_are_woken_by_the_change_and_cause_few_reads(pair, number):
     def is_prompt(calls):
-        seconds_until_woken(pool, *calls)  # the first round begins anywhere in the second
+        # The first round is not aligned with the polling interval.
+        seconds_until_woken(pool, *calls)
         return any(seconds_until_woken(pool, *calls) < PROMPT for _ in range(8))
 
     clients = {kind.__name__: kind(pair.nodes[number], kind.__name__) for kind in KINDS}

@@ -29,7 +29,7 @@ def test_a_node_that_lost_its_data_is_ready_only_when_the_next_one_may_stop(clus
     three.kill()
     shutil.rmtree(three.data)
     three.start()
-    while not three.ready():  # without a pause, to catch the first moment
+    while not three.ready():  # no sleep, to catch the instant when it becomes ready
         assert three.running
     two.kill()
     assert client.insist("PUT", "/v1/kv/after", "x").ok, "nodes 1 and 3 are a majority"
@@ -150,7 +150,7 @@ def test_a_client_does_not_wander_into_another_cluster(directory):
             ours.wait(lambda: tried(client))
             mine.kill()
             assert tried(client)
-            # The worker comes, and is turned away.
+            # The worker connects, and is rejected.
             other.wait(lambda: "" if re.search(r'status="5xx"\} [1-9]\d',
                                                foreign.client().get("/metrics").body.decode())
                        else "nobody has come")
@@ -162,7 +162,7 @@ def test_a_client_does_not_wander_into_another_cluster(directory):
 
 
 def tried(client):
-    """The error of a write, or an empty text."""
+    """Tries a write, and returns its error or ""."""
     try:
         client.put("k", "v")
         return ""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""More at once than the machine or the network can do: answers take longer, and that is all."""
+"""Overload of the CPU or the network must only increase latency, and not cause failures."""
 import re
 import selectors
 import socket
@@ -16,7 +16,7 @@ from network import Network
 from stopwatch import slowness
 
 CLIENTS = 500
-COMMANDS = 250  # of each client, sent at once
+COMMANDS = 250  # per client, in one pipeline
 ROUNDS = 5
 SECONDS = 90
 
@@ -26,7 +26,7 @@ GREAT_SECONDS = 10
 
 
 def changes_of_leaders(cluster):
-    """As each node has seen them."""
+    """Returns the leader changes that the nodes have observed."""
     total = 0
     for node in cluster.nodes.values():
         page = node.client(30).get("/metrics").body.decode()
@@ -40,7 +40,7 @@ def command(*words):
 
 
 class Crowd:
-    """Clients that each send all their commands, and again when all are answered."""
+    """Clients that each send a whole pipeline, and repeat it when all responses have arrived."""
 
     def __init__(self, port, clients=CLIENTS):
         self.selector = selectors.DefaultSelector()
@@ -78,7 +78,7 @@ class Crowd:
 
 
 class Passer:
-    """Somebody who asks for little, again and again, while the crowd is there."""
+    """A client that keeps sending small requests while the crowd is running."""
 
     def __init__(self, port, crowd):
         self.client = socket.create_connection(("127.0.0.1", port), timeout=SECONDS)
@@ -101,7 +101,8 @@ class Passer:
 
 
 def under_load(cluster):
-    """Changes of leaders, and what nine in ten small questions took at most, in rounds."""
+    """Returns the leader changes, and the 90th percentile latency of small requests as a fraction
+    of one round of the crowd."""
     before = changes_of_leaders(cluster)
     crowd = Crowd(cluster.nodes[1].resp)
     passer = Passer(cluster.nodes[1].resp, crowd)
@@ -113,7 +114,7 @@ def under_load(cluster):
 
 
 def patience():
-    """Elections wait for longer than usual by as much as other work slows the machine down."""
+    """Scales the election timeouts by the factor by which other load slows the machine down."""
     factor = slowness()
     return {f"consensus.election_timeout_{name}": f"{round(usual * factor)}ms"
             for name, usual in (("min", 150), ("max", 300))}
@@ -128,9 +129,9 @@ def patient_cluster(directory, keep):
 
 @pytest.mark.soak
 def test_a_hundred_thousand_commands_at_once_hold_up_neither_leaders_nor_others(patient_cluster):
-    """A node that takes in all that has come, before it says a word to anybody, loses a dozen
-    leaders each time, and others wait for a fifth of a round. One that does not loses them only if
-    the machine stood still, which it does not do three times in a row."""
+    """A node that read all pending input before sending anything would lose a dozen leaders in each
+    run, and delay other clients by a fifth of a round. A correct node loses leaders only if the
+    machine stalls, which does not happen three times in a row."""
     cluster = patient_cluster.wait_settled()
     attempts = []
     for _ in range(3):
@@ -144,7 +145,7 @@ def test_a_hundred_thousand_commands_at_once_hold_up_neither_leaders_nor_others(
 
 @pytest.fixture
 def slow_cluster(directory, keep):
-    """On a network of 100 Mbit/s, on which a great value takes a tenth of a second."""
+    """A cluster on a 100 Mbit/s network, where sending a large value takes 0.1 s."""
     with Network(3) as network:
         for number in (1, 2, 3):
             made = subprocess.run(
@@ -176,7 +177,7 @@ def test_great_values_from_many_clients_end_no_leadership(slow_cluster):
                 if client.put(f"/v1/kv/great-{number}", MEGABYTE).ok:
                     written.append(number)
             except Lost:
-                pass  # it waited for its turn for too long
+                pass  # the request timed out in the queue
 
     threads = [threading.Thread(target=put, args=(number,)) for number in range(GREAT_CLIENTS)]
     for thread in threads:
@@ -185,14 +186,14 @@ def test_great_values_from_many_clients_end_no_leadership(slow_cluster):
         thread.join()
     after = terms(slow_cluster)
     elections = sum(after[group] - before[group] for group in after)
-    # Heartbeats that wait behind the values make some thirty. Balance may move a leader or two.
+    # Heartbeats queued behind the values would cause about 30 elections. Balancing may cause a few.
     assert elections <= 5
     assert len(written) > GREAT_CLIENTS
     slow_cluster.wait_healthy()
 
 
 def test_a_crowd_and_large_values_all_get_their_responses(steady):
-    """A small share of both loads, with no limit for latency or elections."""
+    """A smaller version of both loads, without limits on latency or elections."""
     crowd = Crowd(steady.nodes[1].resp, clients=40)
 
     def put(number):

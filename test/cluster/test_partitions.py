@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Nodes that run but do not hear each other. Clients can reach all of them all the time, so a node
-that is cut off is asked too, and must not answer with what it cannot know.
-"""
+"""Network partitions. Clients can always reach all nodes, so an isolated node also receives
+requests, and must not return stale data."""
 import os
 import pathlib
 import subprocess
@@ -60,14 +59,15 @@ def test_a_follower_is_cut_off_and_comes_back_without_an_election_storm(cluster,
         away = term(follower)
         time.sleep(3 * CUT)
         load.wait_acknowledged(10)
-        # Pre-vote: who is away does not raise its term at each of some twenty elections (but at one
-        # that it was told to hold just before), so the leader of the others need not fall.
+        # With pre-vote, an isolated node does not raise its term at each of about 20 election
+        # timeouts, so it cannot depose the leader on its return. A leadership transfer just before
+        # the cut may raise it once.
         assert term(follower) <= away + 1
         before = term(cluster.leader())
         network.heal()
         load.wait_acknowledged(20)
     cluster.wait_healthy()
-    # Balance and a busy machine may move leaders a few times.
+    # Balancing and a busy machine may move leaders a few times.
     assert term(cluster.leader()) <= before + 8
     load.verify()
 
@@ -94,8 +94,8 @@ def test_no_majority_anywhere_acknowledges_nothing(cluster, network):
 
 @pytest.mark.parametrize("way", ["out", "in"])
 def test_a_leader_is_cut_off_one_way(cluster, network, rounds, way):
-    """It hears and is not heard, or is heard and does not hear: either way others must take over,
-    or it must give up by itself."""
+    """The leader can only receive, or only send. In both cases the others must elect a new leader,
+    or it must step down."""
     with Load(cluster) as load:
         for _ in range(rounds(2)):
             load.wait_acknowledged(20)
@@ -112,7 +112,7 @@ def test_a_leader_is_cut_off_one_way(cluster, network, rounds, way):
 
 
 def test_a_ring_with_a_gap_goes_on(cluster, network):
-    """Two nodes do not hear each other, and the third hears both."""
+    """Two nodes cannot reach each other, but the third reaches both."""
     with Load(cluster) as load:
         for gap in [(1, 2), (2, 3), (1, 3)]:
             load.wait_acknowledged(20)
@@ -152,7 +152,7 @@ def test_a_partition_and_a_kill_at_once(cluster, network):
     load.verify()
 
 
-# Says who it is and when it is there, again and again; TERM ends it as it does anyone.
+# A script that keeps recording its token and the time. SIGTERM ends it normally.
 GUARDED = r"""
 import os, sys, time
 token = os.environ["QUORATE_LOCK_TOKEN"]
@@ -165,7 +165,7 @@ with open(sys.argv[1], "a", buffering=1) as seen:
 
 
 def guarded(node, seen, lasts):
-    """`quorate lock` on the machine of this node, which knows no other."""
+    """Runs `quorate lock` in this node's namespace, with only this node's address."""
     command = ["ip", "netns", "exec", node.namespace, BINARY, "lock", "cut", "--lease", "3s",
                "--grace", "500ms", "--wait", "60s", "--node", f"127.0.0.1:{node.http}", "--",
                sys.executable, "-c", GUARDED, str(seen), str(lasts)]
@@ -173,7 +173,7 @@ def guarded(node, seen, lasts):
 
 
 def stamps_of(seen):
-    """When each token was used, in the order of the tokens."""
+    """Returns the times at which each token was used, ordered by token."""
     times = {}
     for line in seen.read_text().splitlines():
         token, at = line.split()
@@ -184,7 +184,7 @@ def stamps_of(seen):
 @pytest.mark.parametrize("leads", [True, False])
 def test_who_holds_a_lock_and_is_cut_off_has_stopped_before_another_begins(cluster, network, leads,
                                                                           tmp_path):
-    """The machine of the holder, with the only node that it knows, is cut off from the others."""
+    """The lock holder and the only node that it knows are partitioned from the others."""
     seen = pathlib.Path(tmp_path) / "seen"
     client = cluster.nodes[1].client(10)
     group = int(client.insist("GET", "/v1/locks:stats").headers["Quorate-Group"])

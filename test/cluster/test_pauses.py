@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Processes that stand still for longer than a lease lasts, and wake up without knowing it."""
+"""Processes that are suspended for longer than a lease, and resume without noticing."""
 import threading
 import time
 
@@ -26,7 +26,8 @@ def test_paused_for_longer_than_its_lease(cluster, rounds, who):
 
 
 def test_a_leader_that_wakes_up_does_not_read_what_it_knew(cluster, rounds):
-    """The sharpest case of a lease: the read is in the old leader's socket while it sleeps."""
+    """The hardest case for a lease: the read is already in the old leader's socket when it
+    resumes."""
     for i in range(rounds(5, quick=2)):
         key = f"/v1/kv/sleeper-{i}"
         leader = cluster.leader()

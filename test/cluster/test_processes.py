@@ -20,7 +20,8 @@ def children(node):
 
 
 def wait_until_spread(cluster, processes):
-    """All processes are members, and no group needs any one machine."""
+    """Waits until all processes are members, and every group can survive the loss of one
+    machine."""
     wanted = {number + 1000 * at for number in cluster.nodes for at in range(processes)}
 
     def look():
@@ -70,7 +71,7 @@ def test_a_process_starts_again_and_a_machine_can_be_lost(directory):
 
 def runs(pid):
     try:
-        return pathlib.Path(f"/proc/{pid}/cmdline").read_bytes() != b""  # a zombie has none
+        return pathlib.Path(f"/proc/{pid}/cmdline").read_bytes() != b""  # empty for a zombie
     except OSError:
         return False
 
@@ -91,7 +92,7 @@ def test_clients_need_not_know_which_process_they_reach(directory):
             for key in keys:
                 client.set(key, 1)
         cursor, seen = None, set()
-        while cursor != 0:  # as a pool does: each page on another connection
+        while cursor != 0:  # like a connection pool: each page uses another connection
             with redis.Redis(port=node.resp, socket_timeout=60) as client:
                 cursor, page = client.scan(cursor or 0, count=5)
             seen.update(page)

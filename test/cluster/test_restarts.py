@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Restarts as a person does them: one node after the other, by SIGTERM, while clients go on."""
+"""Rolling restarts with SIGTERM, while clients continue."""
 import http.client
 import re
 import shutil
@@ -40,7 +40,7 @@ def test_a_graceful_stop_loses_nothing_and_ends_with_0(cluster):
 
 
 def test_a_stopping_leader_hands_over(cluster, timed):
-    """With nobody dead, nobody has to wait for an election to time out."""
+    """A graceful stop transfers leadership, so no client waits for an election timeout."""
     leader = cluster.leader()
     client = next(n for n in cluster.running() if n is not leader).client(30)
     begin = time.monotonic()
@@ -51,7 +51,7 @@ def test_a_stopping_leader_hands_over(cluster, timed):
 
 
 def test_a_second_signal_stops_a_node_at_once(cluster):
-    """After the first one it waits for its requests, and this one gets no majority."""
+    """After the first signal, the node waits for a pending request that cannot reach a majority."""
     leader = cluster.leader()
     for node in cluster.followers():
         node.pause()
@@ -65,7 +65,8 @@ def test_a_second_signal_stops_a_node_at_once(cluster):
 
 
 def test_a_cluster_comes_back_where_all_nodes_have_moved(cluster):
-    """Their configurations know where to; the map that each finds in its log does not."""
+    """The configuration files have the new addresses, but the cluster map in the log has the old
+    ones."""
     client = cluster.nodes[1].client()
     assert client.insist("PUT", "/v1/kv/before", "x").ok
     client.close()
@@ -106,7 +107,7 @@ def test_a_node_of_its_own_comes_back_with_its_data(directory):
 
 
 class OneMachine(Network):
-    """All nodes are in one namespace, and hear each other at an address that is no loopback."""
+    """All nodes share one namespace, and reach each other at an address other than loopback."""
 
     def __init__(self):
         super().__init__(1)
@@ -120,7 +121,7 @@ class OneMachine(Network):
 
 
 def test_a_node_that_began_alone_is_rebuilt_by_those_that_joined_later(directory):
-    """Its configuration still says that it is the first one of a new cluster."""
+    """Its configuration still declares it the first node of a new cluster."""
     with OneMachine() as machine, Cluster(directory, count=1, network=machine) as cluster:
         cluster.start()
         first = cluster.nodes[1]
@@ -141,13 +142,13 @@ def test_a_node_that_began_alone_is_rebuilt_by_those_that_joined_later(directory
 
 
 @pytest.mark.parametrize("count, settings", [
-    # The history of changes makes the state larger than this log, so the share must be small.
+    # The change history makes the state larger than this log, so the ratio must be small.
     pytest.param(200_000, {"storage.snapshot_log_bytes": "1MiB",
                            "storage.snapshot_state_percent": 10}, id="short_log"),
     pytest.param(2_000_000, {}, id="defaults", marks=pytest.mark.soak)])
 def test_small_commands_become_a_snapshot_before_they_are_long_to_replay(directory, count,
                                                                         settings):
-    """Two million of them are less than the log that a snapshot is otherwise made for."""
+    """Two million small commands are below the log size that otherwise triggers a snapshot."""
     with Cluster(directory, count=1, settings=settings) as cluster:
         cluster.start()
         node = cluster.nodes[1]
@@ -166,7 +167,7 @@ def test_small_commands_become_a_snapshot_before_they_are_long_to_replay(directo
 
 @pytest.mark.soak
 def test_an_election_takes_no_node_out_of_service(cluster):
-    for attempt in range(4):  # a busy machine may elect for longer than it is let pass
+    for attempt in range(4):  # on a busy machine, an election may exceed the grace period
         leader = cluster.leader()
         others = [n for n in cluster.running() if n is not leader]
         before = [n.log_text().count(" unready ") for n in others]

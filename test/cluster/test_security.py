@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Getting in without, with wrong, and with too little right; with Python's own TLS and HTTP."""
+"""Access with missing, wrong and insufficient credentials, using Python's own TLS and HTTP."""
 import base64
 import http.client
 import json
@@ -45,7 +45,7 @@ def root_token(tmp_path):
 
 
 def ask(node, method, path, body=None, **how):
-    """The status and the body of one request; None for each if TLS refused."""
+    """Returns the status and body of one request, or None for both if the TLS handshake failed."""
     headers, context = how.get("headers"), how.get("context")
     if context is None:
         link = http.client.HTTPConnection("127.0.0.1", node.http, timeout=20)
@@ -84,7 +84,7 @@ def trusting(authority, certificate=None):
 
 
 def in_the_clear(node):
-    """Told at once what is wrong, and nothing else."""
+    """A client without TLS immediately gets an error that says so, and nothing else."""
     status, body = ask(node, "GET", "/v1/kv/a")
     assert status == 400 and b"speaks TLS" in body, (status, body)
     done = quorate("kv", "get", "a", "--node", f"127.0.0.1:{node.http}")
@@ -95,7 +95,7 @@ def in_the_clear(node):
 
 
 def resp_asks(node, authority, certificate=None, tries=3):
-    """What the Redis port answers to somebody with this certificate."""
+    """Returns the response of the Redis port to a client with this certificate."""
     shown = {} if certificate is None else {"ssl_certfile": certificate / "client-ops.pem",
                                             "ssl_keyfile": certificate / "client-ops.key"}
     with redis.Redis(port=node.resp, socket_timeout=20, ssl=True, ssl_ca_certs=authority / "ca.pem",
@@ -122,7 +122,7 @@ def hello(sender):
 
 
 def calls(node, greeting, authority=None, certificate=None, patience=2):
-    """What the node says to it: more than a greeting, or all until it hangs up or is silent."""
+    """Returns what the node sends: more than its greeting, or all data until close or timeout."""
     link = socket.create_connection(("127.0.0.1", node.raft), 20)
     said = b""
     try:
@@ -145,7 +145,8 @@ def calls(node, greeting, authority=None, certificate=None, patience=2):
 
 
 def check_who_may_call(node, ours, other):
-    """Only a node, and only as itself: whoever gets in there needs no password any more."""
+    """Only a node may connect, and only under its own identity: the peer port checks no
+    passwords."""
     greeting = hello(4)
     said = calls(node, greeting, ours, ours / "node-4", patience=20)
     assert len(said) > len(greeting), f"a node hears more than a greeting: {said!r}"
@@ -220,7 +221,7 @@ def revoke_and_look_back(first, last, token):
 
 
 def asks_in_one_breath(node):
-    """Who says who they are and asks at once is not turned away while the password is looked at."""
+    """A command pipelined after AUTH must not be rejected while the password is being verified."""
     with socket.create_connection(("127.0.0.1", node.resp), 20) as link:
         link.sendall(f'AUTH ada "{PASSWORD}"\r\nKV.USE default\r\nGET app/1\r\nGET b\r\n'.encode())
         said = b""
@@ -230,7 +231,7 @@ def asks_in_one_breath(node):
 
 
 def says(node, *commands):
-    """The answer of the Redis port to the last of these, sent one after the other."""
+    """Sends the commands to the Redis port one by one, and returns the last reply."""
     with socket.create_connection(("127.0.0.1", node.resp), 20) as link:
         told = link.makefile("rb")
         for words in commands:
@@ -243,7 +244,7 @@ def says(node, *commands):
 
 
 def check_redis_port(node, token):
-    """Without, with wrong, and with too little right."""
+    """Tries missing, wrong and insufficient credentials."""
     asks_in_one_breath(node)
     sends_much_as_a_stranger(node)
     ada, ci = ("AUTH", "ada", PASSWORD), ("AUTH", token)
@@ -278,14 +279,14 @@ def check_redis_port(node, token):
 
 
 def sends_much_as_a_stranger(node):
-    """It is told before the body is there."""
+    """An unauthenticated client is rejected before its body has arrived."""
     with socket.create_connection(("127.0.0.1", node.http), 20) as link:
         link.sendall(b"PUT /v1/kv/app/1 HTTP/1.1\r\nHost: a\r\nContent-Length: 16000000\r\n\r\n")
         assert link.recv(4096).startswith(b"HTTP/1.1 401 ")
 
 
 def rows_of_queues(sender):
-    """As below; the sender may write what begins with jobs/, and nothing else."""
+    """More rows for the table below. The sender may only write names that begin with jobs/."""
     return (
         ("nobody sends", "POST", "/v1/queues/jobs/a/messages", "x", {}, 401),
         ("a sender sends", "POST", "/v1/queues/jobs/a/messages", "x", sender, 200),
@@ -400,7 +401,7 @@ def test_open_connections_lose_the_rights_of_their_user(directory, root_token, c
             assert ask(node, "DELETE", "/access/users/ada", headers=root)[0] == 200
         else:
             set_user(*{"password": (PASSWORD + "2", "app/"), "grants": (PASSWORD, "b/")}[change])
-        time.sleep(1.1)  # rights are at most a second old
+        time.sleep(1.1)  # permissions are cached for at most a second
 
         idle.write(b"SET app/1 x\r\n")
         assert idle.readline().startswith(b"-NO")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Two processes with one node number: somebody copied a configuration to a second machine."""
+"""Two processes with the same node id, as when a configuration is copied to a second machine."""
 import time
 
 from client import Lost, NotSent
@@ -10,7 +10,7 @@ TRIES_FOR = 6.0
 
 
 def copy_of(cluster, number):
-    """The same settings, but for ports and the data directory, which is its own and empty."""
+    """Returns a node with the same settings, but with other ports and an empty data directory."""
     copied = Node(number, cluster.directory / "copy")
     born = {"nodes": [node.address for node in cluster.nodes.values()], "groups": GROUPS}
     copied.configure(born, cluster.settings)

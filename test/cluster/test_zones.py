@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Zones that fail, nodes that stay dead, and a minority that goes on reading."""
+"""Zone failures, nodes that stay down, and reads in a minority partition."""
 import re
 import subprocess
 
@@ -80,7 +80,7 @@ def test_leaders_move_to_the_first_preferred_zone_that_is_alive(directory):
     def led_by(*numbers):
         return lambda status: {group["leader"] for group in status["groups"][1:]} == set(numbers)
 
-    def prefer(zones):  # a node tells its zone a moment after it is ready
+    def prefer(zones):  # a node reports its zone shortly after it is ready
         cluster.wait(lambda: quorate(cluster.nodes[1], "cluster", "leaders", zones).stderr)
 
     with Cluster(directory, settings=in_zones("abc")) as cluster:
@@ -108,7 +108,7 @@ def test_others_take_over_from_a_dead_node_until_it_returns(directory):
             wait_for_status(cluster, lambda status: all(
                 sorted(each) == [1, 2, 3] for each in voters(status)))
             wait_for_line(cluster, cluster.nodes[1], "node 4 was dead for long")
-            cluster.nodes[3].kill()  # which half of the groups would not have survived
+            cluster.nodes[3].kill()  # half of the groups would otherwise lose their majority
             load.wait_acknowledged(20)
             cluster.nodes[3].start()
             cluster.nodes[4].start()

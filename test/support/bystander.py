@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What other clients notice: how long they wait for a small write while a test does something.
+"""Measures how long other clients wait for a small write while a test loads the cluster.
 
-They are a process of their own, so that nothing which the test does in Python counts as a wait."""
+The clients run in a separate process, so that the test's own Python code cannot delay them.
+"""
 import json
 import select
 import socket
@@ -14,9 +15,9 @@ PATIENCE = 60
 
 
 class Bystanders:
-    """A context: one client at each node writes a small key, again and again. Afterwards `longest`
-    is the longest wait of any of them in seconds. Their keys are in the group of the tag {t}: who
-    shares a group with a heavy command waits longest."""
+    """A context manager that runs one client per node, each writing a small key in a loop.
+    Afterwards, `longest` is the highest latency in seconds. The keys have the hash tag {t}, because
+    clients that share a Raft group with an expensive command wait longest."""
 
     def __init__(self, nodes):
         ports = [str(node.http) for node in nodes]
@@ -53,7 +54,7 @@ class _Client:
         return time.monotonic() - self.begun
 
     def take(self):
-        """Whether the response is whole. Any failure counts as the longest wait that there is."""
+        """Returns whether the response is complete. A failure counts as the maximum latency."""
         piece = self.link.recv(1 << 16)
         assert piece, "the node hung up"
         self.received += piece
@@ -87,7 +88,7 @@ def main(ports):
             time.sleep(PAUSE)
         for client in answered:
             client.send()
-    # Who still waits has waited at least as long as this.
+    # A request that is still pending counts with the time that it has waited so far.
     print(json.dumps([{"longest": max(each.longest, each.wait()), "count": each.count}
                       for each in clients.values()]))
 

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""HTTP to one node, over a connection that is kept. Knows what an error says about a retry."""
+"""An HTTP client for one node. It keeps its connection open and follows the retry hints of
+errors."""
 import http.client
 import json
 import socket
@@ -8,11 +9,11 @@ import uuid
 
 
 class NotSent(Exception):
-    """Nobody was there: nothing can have happened."""
+    """The connection could not be opened, so the request had no effect."""
 
 
 class Lost(Exception):
-    """The answer did not come: it may have happened."""
+    """No response arrived, so the request may or may not have taken effect."""
 
 
 class Answer:
@@ -28,18 +29,18 @@ class Answer:
 
     @property
     def retry(self):
-        """What the server says about trying again: "no", "safe" or "with_key"."""
+        """Returns the server's retry hint: "no", "safe" or "with_key"."""
         try:
             return self.json()["error"]["retry"]
         except (ValueError, KeyError, TypeError):
-            return "with_key"  # no answer of the server's own; be careful
+            return "with_key"  # not an error body of Quorate, so assume an unknown outcome
 
     def __repr__(self):
         return f"{self.status} {self.body[:300]!r}"
 
 
 class Client:
-    """`open_socket` makes the sockets, so that a test may put them into a namespace."""
+    """`open_socket` creates the sockets, so that a test can put them into a network namespace."""
 
     def __init__(self, port, timeout=5.0, open_socket=socket.create_connection):
         self.port, self.timeout, self._open = port, timeout, open_socket
@@ -76,8 +77,8 @@ class Client:
         return answer
 
     def insist(self, method, path, body=None, within=60.0):
-        """As an application calls: again, under one Idempotency-Key, for as long as the answer (or
-        that there is none) says that another try may help. The answer that ended it."""
+        """Retries with the same Idempotency-Key while the response is lost or allows a retry, as an
+        application would. Returns the last response."""
         headers = {"Idempotency-Key": uuid.uuid4().hex}
         deadline = time.monotonic() + within
         while True:

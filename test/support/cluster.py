@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Clusters of real processes: begun, stopped, killed and paused one by one, and looked at from
-outside. Each node has a directory with its configuration, its data and its log; a node speaks only
-on loopback, or inside a namespace that the test made.
+"""Clusters of real server processes, which tests can start, stop, kill, pause and inspect.
+
+Each node has a directory with its configuration, data and log. Nodes listen only on loopback, or
+inside a network namespace that the test has created.
 """
 import json
 import os
@@ -18,19 +19,19 @@ from client import Client, Lost, NotSent
 BINARY = os.environ.get("QUORATE_BINARY") or str(
     pathlib.Path(__file__).resolve().parents[2] / "build/release/quorate")
 GROUPS = 4
-# Bounds, not expectations: a cluster is well within a second or two, a busy machine takes longer.
+# Generous timeouts for a busy machine. A cluster is normally healthy within two seconds.
 HEALTHY_WITHIN = 60.0
 STOP_WITHIN = 30.0
 LOG_TAIL_LINES = 60
 # Settings of every cluster, unless its test gives others. conftest.py adds those of the gate.
 SETTINGS = {}
-# For clusters whose tests send each request only once: no election interrupts one if a busy machine
-# does not run a leader for a moment.
+# For tests that never retry a request. The long timeouts prevent an election when a busy machine
+# briefly deschedules a leader.
 STEADY = {"consensus.election_timeout_min": "1500ms", "consensus.election_timeout_max": "2s"}
 
-# Below the ports that the kernel gives to outgoing connections, so that a restarted node finds its
-# own port free; and away from the default ports, on which somebody may run a cluster. Each of the
-# processes that pytest-xdist runs side by side has ports of its own.
+# Test ports are below the kernel's ephemeral range, so that a restarted node finds its port free.
+# They also avoid the default ports, on which a developer may run a cluster. Each pytest-xdist
+# process has its own range.
 _PROCESSES = max(8, int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1")))
 _PORTS_EACH = 20_000 // _PROCESSES
 _process = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0")[2:]) % _PROCESSES
@@ -61,8 +62,8 @@ class Node:
         self.data = pathlib.Path(data) if data else self.directory / "data"
         self.log = self.directory / "log"
         self.http, self.raft, self.resp = free_port(), free_port(), free_port()
-        self.environment = {}  # added to that of the test
-        self.wrapper = []  # a program that becomes the node, with its arguments
+        self.environment = {}  # added to the test's environment
+        self.wrapper = []  # a command prefix that must exec the server
         self.process = None
         self.paused = False
 
@@ -71,7 +72,8 @@ class Node:
         return f"{self.number}={self.host}:{self.raft},http=127.0.0.1:{self.http}"
 
     def configure(self, cluster, settings):
-        """Writes the configuration. `cluster`: the lines of its section, born or joining."""
+        """Writes the configuration file. `cluster` has the settings that create or join a
+        cluster."""
         sections = {"": {"node": self.number, "data": str(self.data)},
                     "http": {"listen": f"127.0.0.1:{self.http}"},
                     "resp": {"listen": f"127.0.0.1:{self.resp}"},
@@ -91,7 +93,8 @@ class Node:
 
     def start(self):
         assert not self.running
-        # The kernel ends the node if the test dies. All wrappers become the node: one process.
+        # The kernel kills the node if the test dies. Each wrapper calls exec, so the pid stays the
+        # same.
         command = ["setpriv", "--pdeathsig", "KILL", *self.wrapper, BINARY, "server", "--config",
                    str(self.directory / "quorate.conf")]
         if self.namespace:
@@ -104,14 +107,14 @@ class Node:
         self.paused = False
 
     def kill(self):
-        """As when the machine's power button is held, but for what the page cache keeps."""
+        """Sends SIGKILL. Unlike a power failure, this preserves writes in the page cache."""
         if self.process is not None:
             self.process.kill()
             self.process.wait(STOP_WITHIN)
             self.paused = False
 
     def stop(self):
-        """As a supervisor stops it; the exit code."""
+        """Stops the node gracefully, as a supervisor would, and returns its exit code."""
         self.process.send_signal(signal.SIGTERM)
         return self.process.wait(STOP_WITHIN)
 
@@ -130,7 +133,7 @@ class Node:
         return Client(self.http, timeout)
 
     def status(self, timeout=5.0):
-        """What GET /cluster/status says, or None."""
+        """Returns the response to GET /cluster/status, or None."""
         client = self.client(timeout)
         try:
             answer = client.get("/cluster/status")
@@ -154,13 +157,13 @@ class Node:
 
 
 class Cluster:
-    """Nodes 1 to n, and those that join later. A context: nothing outlives it."""
+    """Nodes 1 to n, and those that join later. A context manager that stops them all on exit."""
 
     def __init__(self, directory, count=3, settings=None, network=None, data=None):
         """A setting may be a function, which gets the number of each node."""
         self.directory, self.network = pathlib.Path(directory), network
         self.settings = dict(settings or {})
-        self.keeps = False  # the directory, because the test failed
+        self.keeps = False  # whether to keep the directory, because the test failed
         self.nodes = {}
         for number in range(1, count + 1):
             self._make(number, (data or {}).get(number))
@@ -170,7 +173,8 @@ class Cluster:
             node.configure(born, self.settings)
 
     def _make(self, number, data=None):
-        # The further processes of a node take the ports after its own, which only it may have.
+        # The additional processes of a node use the ports after its own, so it needs its own
+        # address.
         alone = f"127.0.1.{number}" if "processes" in self.settings else "127.0.0.1"
         host = self.network.host(number) if self.network else alone
         namespace = self.network.namespace(number) if self.network else None
@@ -184,20 +188,20 @@ class Cluster:
         return self
 
     def prepare(self, number):
-        """A new node with its configuration, not started yet."""
+        """Creates and configures a new node without starting it."""
         known = [f"127.0.0.1:{n.http}" for n in self.running()]
         node = self._make(number)
         node.configure({"join": known}, self.settings)
         return node
 
     def join(self, number):
-        """Starts a new node, which announces itself to those that run."""
+        """Starts a new node, which joins the running ones."""
         node = self.prepare(number)
         node.start()
         return node
 
     def forget(self, number):
-        """A node that belongs no more: its process and its directory are gone."""
+        """Stops a node that is no longer a member, and deletes its directory."""
         node = self.nodes.pop(number)
         node.kill()
         shutil.rmtree(node.directory)
@@ -224,7 +228,7 @@ class Cluster:
         return [n for n in self.nodes.values() if n.running and not n.paused]
 
     def leader(self, group=1, within=HEALTHY_WITHIN):
-        """The node that leads a group, as the nodes see it themselves."""
+        """Returns the leader of a group, as reported by the nodes."""
         found = []
 
         def look():
@@ -238,8 +242,9 @@ class Cluster:
         return found[0]
 
     def wait_settled(self, within=HEALTHY_WITHIN):
-        """Until leaders have stayed where they are for longer than they pause between moves: three
-        seconds. Looks are counted, since nobody moves while the machine stands still."""
+        """Waits until no leader has moved for three seconds, which is longer than the pause between
+        balancing moves. It counts polls instead of time, because no leader moves while the machine
+        stalls."""
         deadline, seen, looks = time.monotonic() + within, None, 0
         while time.monotonic() < deadline:
             leaders = [self.leader(group).number for group in range(1, GROUPS + 1)]
@@ -254,7 +259,7 @@ class Cluster:
         return [n for n in self.running() if n is not leader]
 
     def wait(self, look, within=HEALTHY_WITHIN):
-        """Until look() finds nothing to complain of."""
+        """Polls until look() returns no complaint."""
         deadline = time.monotonic() + within
         while complaint := look():
             if time.monotonic() > deadline:
@@ -262,14 +267,14 @@ class Cluster:
             time.sleep(0.1)
 
     def wait_healthy(self, within=HEALTHY_WITHIN, voters=None):
-        """Every node is up and ready; all agree on members and leaders; all replicas are equal."""
+        """Waits until all nodes are ready and agree on members and leaders, and all replicas are
+        equal."""
         self.wait(lambda: self.complaint(voters), within)
 
     def wait_caught_up(self, within=HEALTHY_WITHIN):
-        """As wait_healthy, for a cluster that clients write to: then no look at its nodes, one
-        after the other, finds them at the same entry. Once all is well otherwise, each replica has
-        to come to the newest entry that any of them had then, however fast the clients and however
-        slow the looks."""
+        """Like wait_healthy(), for a cluster under write load, whose replicas are never observed at
+        the same index. Once the cluster is otherwise healthy, each replica must reach the highest
+        index that any replica had applied at that time."""
         goal = {}
 
         def look():
@@ -283,8 +288,8 @@ class Cluster:
         self.wait(look, within)
 
     def complaint(self, voters=None, reached=None):
-        """What is wrong with the cluster now, or "". Given `reached`, it takes what each replica of
-        each group has applied, and replicas need not be equal: only those at one entry are."""
+        """Returns what is wrong with the cluster, or "". If `reached` is given, it receives the
+        applied index of every replica, and only replicas at the same index must be equal."""
         statuses = {}
         for node in self.running():
             status = node.status()
@@ -324,7 +329,7 @@ def _group_complaint(group, statuses, voters):
             return f"node {number} says that {row['leader']} leads, not {leaders[0]}"
         if row["damaged"]:
             return f"node {number} has a damaged log"
-    # Whoever votes for the meta group or not, every node follows it as a learner.
+    # Every node that is not a voter of the meta group follows it as a learner.
     members = replicas[leaders[0]]
     everybody = sorted(members["voters"] + members["learners"])
     if everybody != sorted(replicas) or (voters and sorted(members["voters"]) != sorted(voters)):

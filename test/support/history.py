@@ -1,19 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What clients asked and were told, and whether one register per key could have said it.
+"""Records the operations of clients, and checks that they are linearizable.
 
-A history is a list of operations on registers: who, when it began, when its answer came, and what
-the answer was. An operation whose answer never came may have happened at any time after it began,
-or never. The check looks for an order of the operations that agrees with real time and with every
-answer (Wing and Gong's search, with the states already tried remembered). Keys are independent of
-each other, so each is checked by itself.
+A history is a list of reads and writes of registers, each with its client, start time, end time and
+result. An operation without a response may have taken effect at any time after its start, or never.
+The checker searches for an order that agrees with real time and with every result (the algorithm of
+Wing and Gong, with a cache of visited states). Keys are independent, so each is checked separately.
 """
 import math
 import threading
 import time
 from dataclasses import dataclass
 
-UNKNOWN = math.inf  # the end of an operation whose answer never came
-STEPS_MAX = 2_000_000  # of one key's search; beyond it the history is too tangled to judge
+UNKNOWN = math.inf  # the end time of an operation without a response
+STEPS_MAX = 2_000_000  # per key; a longer search is abandoned
 
 
 @dataclass(frozen=True)
@@ -21,9 +20,9 @@ class Operation:
     client: int
     kind: str  # "write" or "read"
     key: str
-    value: object  # what was written, or what was read; None: no value
+    value: object  # the value written or read; None if the key was absent
     begin: float
-    end: float  # UNKNOWN if the answer never came
+    end: float  # UNKNOWN if no response arrived
 
     def __str__(self):
         end = "never" if self.end == UNKNOWN else f"{self.end:.6f}"
@@ -32,7 +31,7 @@ class Operation:
 
 
 class History:
-    """Filled by many threads; the clock is one for all, so real time is known exactly."""
+    """Filled by many threads. They share one clock, so the real-time order is exact."""
 
     def __init__(self):
         self._lock = threading.Lock()
@@ -43,7 +42,7 @@ class History:
         return time.monotonic()
 
     def add(self, operation):
-        # A read without an answer says nothing.
+        # A read without a response does not constrain the order.
         if operation.kind == "read" and operation.end == UNKNOWN:
             return
         with self._lock:
@@ -60,7 +59,7 @@ class History:
         return sum(o.end == UNKNOWN for o in self.operations())
 
     def check(self):
-        """The keys whose operations no register could have answered so; empty if all is well."""
+        """Returns the keys whose operations are not linearizable."""
         keys = {}
         for operation in self.operations():
             keys.setdefault(operation.key, []).append(operation)
@@ -68,24 +67,25 @@ class History:
 
 
 def linearizable(operations, initial=None):
-    """Whether one register, which holds `initial` at first, could have given these answers."""
+    """Returns whether a register that starts with `initial` could have produced these results."""
     return _Search(_without_idle_unknowns(operations), initial).run()
 
 
 def _without_idle_unknowns(operations):
-    # A write without an answer whose value nobody read may as well never have happened.
+    # A write without a response can be ignored if no read returned its value.
     read = {o.value for o in operations if o.kind == "read"}
     return [o for o in operations if o.end != UNKNOWN or o.value in read]
 
 
 class _Search:
-    """Depth-first over "which operation took effect next", over a list of begins and ends."""
+    """A depth-first search that picks, at each step, the operation that takes effect next."""
 
     def __init__(self, operations, initial):
         self.operations = sorted(operations, key=lambda o: o.begin)
         self.state = initial
         self.done = 0  # a bit per operation
-        # An operation may come next if it began before the first end of those not yet done.
+        # An operation may come next if it started before the earliest end of all remaining
+        # operations.
         self.by_end = sorted(range(len(self.operations)), key=lambda i: self.operations[i].end)
 
     def run(self):

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Clients as an application would write them: any node, kept connections, and a retry with the same
-Idempotency-Key when an answer is lost. All that they were told goes into a history.
+"""A client load that records a history for the linearizability check.
 
-Each client also adds to counters. A retry that was applied twice, or an acknowledged addition that
-was lost, shows in the sum.
+Like an application, each client uses any node, keeps its connection open, and retries with the same
+Idempotency-Key when a response is lost. It also increments counters, whose sums reveal a retry that
+was applied twice or an acknowledged increment that was lost.
 """
 import itertools
 import random
@@ -16,19 +16,19 @@ from history import UNKNOWN, History, Operation
 
 ATTEMPTS_MAX = 4
 REQUEST_TIMEOUT = 3.0
-PAUSE_BETWEEN = 0.01  # a client's own pace: the faults are what is tested, not the speed
+PAUSE_BETWEEN = 0.01  # these tests check fault tolerance, not throughput
 PAUSE_AFTER_FAILURE = 0.05
 
 
 class Counter:
-    """Additions of one client to one counter: at least and at most so many took effect."""
+    """Lower and upper bounds for the increments that one client has applied to one counter."""
 
     def __init__(self, key):
         self.key, self.sure, self.unsure = key, 0, 0
 
 
 class Load:
-    """with Load(cluster) as load: ... break things ...; then load.verify()."""
+    """Usage: `with Load(cluster) as load:` inject faults, and then call load.verify()."""
 
     def __init__(self, cluster, clients=6, keys=12, seed=None):
         self.cluster = cluster
@@ -60,7 +60,8 @@ class Load:
         assert not self._errors, self._errors
 
     def wait_acknowledged(self, more, within=60.0):
-        """Until `more` further writes were acknowledged: the cluster serves."""
+        """Waits for `more` additional acknowledged writes, which shows that the cluster is
+        available."""
         goal = self.history.acknowledged("write") + more
         deadline = time.monotonic() + within
         while self.history.acknowledged("write") < goal:
@@ -78,7 +79,7 @@ class Load:
         return f"v{next(self._values)}"
 
     def verify(self):
-        """Reads everything from every node, then judges all that was ever answered."""
+        """Reads all keys from every node, and then checks the whole history."""
         assert not self._threads[0].is_alive(), "stop() first"
         worker = _Worker(self, 1_000)
         for node in self.cluster.running():
@@ -100,7 +101,7 @@ class Load:
 
 
 class _Worker:
-    """One client. Goes to another node when its node fails it."""
+    """One client. It switches to another node when a request fails."""
 
     def __init__(self, load, number):
         self._load, self._number = load, number
@@ -170,7 +171,7 @@ class _Worker:
         counter.unsure += outcome == "unknown"
 
     def _change(self, method, path, body):
-        """ "done", "nothing" or "unknown", after a few attempts under one key."""
+        """Tries a few times with one idempotency key. Returns "done", "nothing" or "unknown"."""
         headers = {"Idempotency-Key": uuid.uuid4().hex}
         outcome = "nothing"
         for _ in range(ATTEMPTS_MAX):
@@ -190,7 +191,7 @@ class _Worker:
         return outcome
 
     def _once(self, method, path, body, headers, strict=False):
-        """One request. On failure the next goes to another node; None if there was no answer."""
+        """Sends one request. Returns None without a response. A failure switches the node."""
         if self._target is None:
             nodes = self._targets or list(self._load.cluster.nodes.values())
             self._target = self._prng.choice(nodes)

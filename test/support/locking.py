@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the tests of locks share: the Python client, and the command line against a cluster."""
+"""Helpers for the lock tests: the Python client, and the command line for a given cluster."""
 import pathlib
 import subprocess
 import sys
@@ -19,7 +19,7 @@ def nodes_of(cluster):
 
 
 def command_of(cluster, *words):
-    """quorate lock WORDS, with the nodes to ask before the "--"."""
+    """Returns the command `quorate lock WORDS`, with the node addresses inserted before "--"."""
     command = [BINARY, "lock", *words]
     at = command.index("--") if "--" in command else len(command)
     command[at:at] = ["--node", ",".join(nodes_of(cluster))]

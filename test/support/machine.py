@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a test does to the machine of one node: its wall clock, how long its disk takes to sync, and
-how long it has slept.
-A shim before the C library does it (shims/machine.c), for that process alone.
+"""Simulates a wrong wall clock, a slow disk or a system suspend for a single process.
+
+A preloaded library (shims/machine.c) intercepts the calls to the C library.
 """
 import functools
 import mmap
@@ -36,8 +36,8 @@ def build(directory):
 
 
 class Machine:
-    """The machine of one node, or of another process that has a directory and an environment.
-    Before: it is not started yet."""
+    """The simulated machine of a node, or of another process with a directory and an environment.
+    REQUIRES: the process has not been started."""
 
     def __init__(self, node, shim):
         path = node.directory / "machine"
@@ -53,9 +53,9 @@ class Machine:
         self.control[8:16] = struct.pack("<q", int(seconds * 1_000_000))
 
     def sleep(self, seconds):
-        """It has slept so long by now, and its clocks tell it as Linux does."""
+        """Sets the total time spent in suspend. The clocks report it as they do on Linux."""
         self.control[16:24] = struct.pack("<q", int(seconds * 1_000_000))
 
     def make_syncs_fail(self, fail=True):
-        """Those by fsync(), which nodes use for directories alone."""
+        """Makes fsync() fail. Nodes call it only for directories."""
         self.control[24:32] = struct.pack("<q", int(fail))

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A small network of namespaces, made by the test and removed after it.
+"""A virtual network of Linux namespaces, for tests of network partitions.
 
-Each node has a namespace of its own, with a cable to a switch, which has one too; nothing of the
-machine's own network is touched. A cable is cut by a wrong Ethernet address of the peer in one's
-own table: what is sent goes to nobody, without an error, one way. Cut in both tables, it is a
-partition.
+Each node has its own namespace, connected to a bridge in another one. The host's network is not
+touched. To cut a link in one direction, the sender gets a wrong Ethernet address for its peer, so
+packets are dropped silently. Cutting both directions makes a partition.
 
-A client of a node is inside the node's namespace, and reaches it over its loopback whatever is cut.
+A client connects from inside the namespace of its node, so it reaches that node over loopback
+regardless of any partition.
 """
 import ctypes
 import itertools
@@ -34,11 +34,12 @@ def _enter(descriptor):
 
 
 def open_socket_in(namespace):
-    """Connects as socket.create_connection does, from inside a namespace.
+    """Returns a function like socket.create_connection() that connects from inside a namespace.
 
-    The namespace is the thread's, for a moment; a socket stays where it was made."""
+    The calling thread enters the namespace briefly. A socket stays in the one that created it.
+    """
     def connect(address, timeout):
-        # Opened before it leaves: the path then names the namespace in which the thread is.
+        # Open this first: the path always refers to the thread's current namespace.
         home = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
         there = os.open(f"/run/netns/{namespace}", os.O_RDONLY)
         try:
@@ -52,7 +53,7 @@ def open_socket_in(namespace):
 
 
 class Network:
-    """`count` namespaces that see each other. A context: they are gone after it."""
+    """`count` connected namespaces. A context manager that deletes them on exit."""
 
     def __init__(self, count):
         self.count = count
@@ -116,11 +117,11 @@ class Network:
             ethernet, "nud", "permanent", "dev", "eth0")
 
     def drop(self, source, target):
-        """What `source` sends to `target` is lost; the other way it still arrives."""
+        """Drops all packets from `source` to `target`, but not those in the other direction."""
         self._point(source, target, NOBODY)
 
     def split(self, *sides):
-        """Those of different sides do not hear each other."""
+        """Drops all packets between nodes on different sides."""
         for side in sides:
             for source in side:
                 for target in range(1, self.count + 1):

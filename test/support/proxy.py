@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Servers between a client and a node, which do what a node does too rarely for a test."""
+"""Proxies between a client and a node. They inject failures that real nodes produce too rarely."""
 import http.client
 import http.server
 import itertools
@@ -13,7 +13,7 @@ import uuid
 
 
 class Proxy:
-    """Passes each request on, while it `works`; else it refuses them. A context."""
+    """Forwards requests while `works` is set, and rejects them otherwise. A context manager."""
 
     def __init__(self, node):
         class Handler(http.server.BaseHTTPRequestHandler):
@@ -39,7 +39,7 @@ class Proxy:
 
         class Server(http.server.ThreadingHTTPServer):
             def handle_error(self, *_):
-                """A client that has gone is what these tests are about."""
+                """Ignores the error, since these tests expect clients to disconnect."""
 
         proxy = self
         self.node, self.works = node, True
@@ -54,7 +54,7 @@ class Proxy:
         self.close()
 
     def close(self):
-        """New connections are refused, and requests over old ones, too."""
+        """Rejects new connections, and also requests on existing ones."""
         self.works = False
         self._server.shutdown()
         self._server.server_close()
@@ -79,17 +79,20 @@ class Proxy:
 
 
 class ForgetfulProxy(Proxy):
-    """If a lock is not granted at once, the connection of its client breaks, and the wait goes on.
-    The client repeats its request, but the key is forgotten: a request that says how old it is gets
-    refused, and another one is done again. If the client looks what became of its wait, the answer
-    is late, and often the lock was granted since. `keeps`: for so long each release takes. The
-    response to every third one is lost in the same way."""
+    """Simulates lost responses whose idempotency keys have expired by the time of the retry.
+
+    If a lock is not granted at once, the proxy closes the client's connection while the wait
+    continues on the server. A retry that states its age is rejected, and any other retry is
+    executed again. If the client queries the state of its wait, the response is delayed, so the
+    lock has often been granted meanwhile. Each release takes `keeps` seconds, and every third one
+    loses its response in the same way.
+    """
 
     def __init__(self, node, at_once=0.1, keeps=0.0):
         super().__init__(node)
         self.at_once, self.keeps = at_once, keeps
         self.forgotten, self.refused = set(), 0
-        self.releases = itertools.count(1)  # whose next() is safe in threads
+        self.releases = itertools.count(1)  # next() on it is thread-safe
 
     def serve(self, client, body):
         headers = dict(client.headers)
@@ -114,7 +117,7 @@ class ForgetfulProxy(Proxy):
             return
         connection = self.send(client, body, headers)
         while not select.select([connection.sock], [], [], self.at_once)[0]:
-            # Only the key of a request that was done can be forgotten.
+            # An idempotency key can only expire if its request was executed.
             if self.is_waiting(json.loads(body)["owner"]):
                 self.forget(client, key)
                 break
@@ -129,7 +132,8 @@ class ForgetfulProxy(Proxy):
         client.connection.shutdown(socket.SHUT_RDWR)
 
     def grow_old(self, owner, waited):
-        """Waits a while for the end of the wait that an answer describes, if it does."""
+        """If the response describes a pending wait, delays it for a while so that the wait can
+        end."""
         end = time.monotonic() + 0.2
         while waited and self.is_waiting(owner) and time.monotonic() < end:
             time.sleep(0.002)
@@ -144,7 +148,7 @@ class ForgetfulProxy(Proxy):
 
 
 class ForgetfulRedisProxy(ForgetfulProxy):
-    """The same for the Redis protocol, in which the C++ library sends LOCK.CALL."""
+    """A ForgetfulProxy for the Redis protocol, over which the C++ client sends LOCK.CALL."""
 
     def take(self, client):
         words = read_resp(client.rfile)[1]
@@ -182,7 +186,7 @@ class ForgetfulRedisProxy(ForgetfulProxy):
 
 
 def read_resp(file):
-    """Returns the bytes of one command or reply, and the texts in it."""
+    """Returns the raw bytes of one command or reply, and the strings in it."""
     raw, texts = file.readline(), []
     size = int(raw[1:]) if raw[:1] in (b"*", b"$") else -1
     if raw[:1] == b"$" and size >= 0:

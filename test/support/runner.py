@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Calls of `quorate test` in a folder of their own, and what came of them."""
+"""Runs `quorate test` in a temporary project, and parses its results."""
 import json
 import os
 import subprocess
@@ -8,9 +8,9 @@ from cluster import BINARY
 
 
 class Project:
-    """A folder with tests; earlier runs in it are remembered in a cache of its own."""
+    """A folder with tests. It has its own cache for the history of earlier runs."""
 
-    patience = 300  # seconds for one call
+    patience = 300  # timeout of one call, in seconds
 
     def __init__(self, folder):
         self.folder = folder
@@ -30,7 +30,7 @@ class Project:
                               check=False)
 
     def run(self, *words, code=None):
-        """The results by the name of the test, as the JSON report has them."""
+        """Returns the results of the JSON report, indexed by test name."""
         report = self.folder / "report.jsonl"
         at = words.index("--") if "--" in words else len(words)
         done = self.last = self.call(*words[:at], "--json", report, *words[at:])

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""For bounds of seconds: what other work of the machine adds to them."""
+"""Measures how much other load on the machine slows a test down, so that time limits can allow for
+it."""
 import threading
 import time
 
@@ -7,8 +8,8 @@ TICK = 0.01
 
 
 class Stopwatch:
-    """A context. `seconds` grows with the time that passes, but hardly while the machine has no
-    time for a thread that wants to run for a moment. `pause`: the longest time that it had none."""
+    """A context manager that measures elapsed time. `seconds` mostly excludes the periods in which
+    the machine did not schedule a runnable thread. `pause` is the longest such period."""
 
     def __init__(self):
         self.seconds, self.pause = 0.0, 0.0
@@ -33,7 +34,7 @@ class Stopwatch:
 
 
 def slowness():
-    """How many times longer a bit of work takes here than on a machine that does nothing else."""
+    """Returns how many times longer a short computation takes now than on an idle machine."""
     worst = 1.0
     for _ in range(20):
         begun, worked = time.monotonic(), time.thread_time()

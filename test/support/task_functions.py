@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Functions that misbehave in every way, and a process of `python -m quorate.worker` with them."""
+"""Task functions that misbehave in various ways, and a `python -m quorate.worker` that runs
+them."""
 import asyncio
 import contextlib
 import ctypes
@@ -73,7 +74,7 @@ def crash(how):
 
 @quorate.task
 def hold_the_interpreter(seconds, pids=None):
-    """First starts a process that tries to escape: an orphan in a session of its own."""
+    """Holds the GIL. First starts an orphan in its own session, which tries to escape cleanup."""
     if pids:
         escaped = subprocess.check_output(
             "env -i setsid sleep 600 >/dev/null 2>&1 & echo $!", shell=True, text=True)
@@ -84,7 +85,7 @@ def hold_the_interpreter(seconds, pids=None):
 
 
 class Declined(Exception):
-    """Its constructor does not take its own args, like those of many libraries."""
+    """Like many library exceptions, it cannot be reconstructed from its `args`."""
 
     def __init__(self, card, code):
         super().__init__(f"{card} was declined")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Processes of `quorate worker`, and commands that use them."""
+"""Starts `quorate worker` processes, and runs commands on them."""
 import json
 import os
 import pathlib
@@ -18,7 +18,7 @@ def nodes_of(cluster):
 
 
 class Worker:
-    """One worker with a directory of its own; it may be started again after its end."""
+    """One worker with its own directory. It can be restarted after it has exited."""
 
     def __init__(self, cluster, directory, name, *flags):
         self.name, self.directory = name, pathlib.Path(directory)
@@ -41,13 +41,13 @@ class Worker:
             self.process.wait(ENDS_WITHIN)
 
     def stop(self):
-        """As a supervisor stops it; the exit code."""
+        """Stops the worker gracefully, as a supervisor would, and returns its exit code."""
         self.process.send_signal(signal.SIGTERM)
         return self.process.wait(ENDS_WITHIN)
 
 
 class Fleet:
-    """Workers of one cluster. A context: nothing outlives it."""
+    """The workers of one cluster. A context manager that stops them all on exit."""
 
     def __init__(self, cluster, directory, count=2, *flags):
         self.cluster, self.directory = cluster, pathlib.Path(directory)
@@ -57,7 +57,7 @@ class Fleet:
         self.environment = {**os.environ, "QUORATE_NODES": nodes_of(cluster)}
 
     def __enter__(self):
-        # The killed workers of an earlier test stay listed, and get tasks, until their leases end.
+        # Workers that an earlier test killed stay listed, and get tasks, until their leases expire.
         earlier = self.instances()
         for worker in self.workers:
             worker.start()
@@ -71,7 +71,7 @@ class Fleet:
                 print(f"---- {worker.name}\n" + worker.log.read_text(errors="replace")[-4000:])
 
     def hide(self, folder):
-        """The workers will see this folder empty, as on another machine."""
+        """Makes this folder appear empty to the workers, as if they ran on another machine."""
         rights = [] if os.geteuid() == 0 else ["--map-root-user"]
         for worker in self.workers:
             worker.command = ["unshare", *rights, "--mount", "sh", "-c",
@@ -84,7 +84,7 @@ class Fleet:
             return json.load(answer)
 
     def ended_tasks(self):
-        """Of all runs; 0 while no node responds."""
+        """Returns the number of finished tasks of all runs, or 0 if no node responds."""
         try:
             runs = self.get("/v1/runs")["runs"]
         except OSError:
@@ -113,12 +113,12 @@ class Fleet:
 
 
 def processes_with(text):
-    """Numbers of the processes whose command line contains a text."""
+    """Returns the pids of the processes whose command line contains `text`."""
     found = []
     for entry in pathlib.Path("/proc").iterdir():
         try:
             if entry.name.isdigit() and text in (entry / "cmdline").read_text():
                 found.append(int(entry.name))
-        except OSError:  # it has ended
+        except OSError:  # the process has exited
             continue
     return found
