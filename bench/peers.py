@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Fetches current versions of Redis and etcd, once, and prints their folders as a PATH.
+"""Downloads current versions of Redis and etcd once, and prints their folders as a PATH.
 
-Debian 12 has Redis 7.0 and etcd 3.4. If a tool for the download is missing, a bench uses the peer
-in PATH, and prints its version.
+Debian 12 has only Redis 7.0 and etcd 3.4. If a download tool is missing, the benches use the server
+that is in PATH, and print its version.
 """
 import os
 import pathlib
@@ -15,8 +15,8 @@ CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / "
                      "quorate/peers")
 VERSIONS = {"redis": "8.8.0", "etcd": "3.6.18"}
 ETCD = "go.etcd.io/etcd/server/v3"
-# The tool that is needed, and the command that puts the program into bin/. `go install` refuses
-# etcd's module, because that replaces others.
+# The required tool, and the command that installs the program into bin/. `go install` rejects
+# etcd's module, because it has replace directives.
 RECIPES = {
     "redis": ("micromamba", "micromamba create -q -y -p ./env -c conda-forge redis-server={0} && "
                             "mkdir bin && ln -s ../env/bin/redis-server bin/"),

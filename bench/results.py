@@ -24,7 +24,7 @@ BINARY = os.environ.get("QUORATE_BINARY") or ROOT / "build/release/quorate"
 RESULTS, README = ROOT / "bench/results.json", ROOT / "README.md"
 PLOT = ROOT / "docs/images/comparisons.svg"
 TABLE = re.compile(r"(?<=<!-- \./dev bench results writes this -->\n).*?(?=<!-- end -->)", re.S)
-# The rows of each bench: what is measured, and the peer.
+# The rows of each bench: what is measured, and the system that it is compared with.
 ROWS = {
     "redis": {"set": ("SET, 50 clients", "one Redis {redis}"),
               "get": ("GET, 50 clients", "one Redis {redis}"),
@@ -132,7 +132,7 @@ def table_of(results):
 
 
 def plot_of(results):
-    """A line for the range of each ratio and a dot for its median, on a logarithmic scale."""
+    """Plots the range of each ratio as a line and its median as a dot, on a logarithmic scale."""
     rows = results["rows"]
     every = [1, *(ratio for row in rows for ratio in ratios(row))]
     first, last = math.floor(math.log2(min(every)) - 0.1), math.ceil(math.log2(max(every)) + 0.1)
@@ -159,7 +159,8 @@ def plot_of(results):
 
 
 def pages():
-    """The files that follow from the results. Without results, the README has no figures."""
+    """Returns the files generated from the results. Without results, the README shows no
+    numbers."""
     if not RESULTS.exists():
         return {README: TABLE.sub("", README.read_text())}
     results = json.loads(RESULTS.read_text())

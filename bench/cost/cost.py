@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""./dev bench cost: the instructions and allocations that one node needs for a request.
+"""./dev bench cost: counts the instructions and allocations that one node needs per request.
 
-The node runs under callgrind, which counts what is executed in user space, so other load changes
-the figures only a little. One client sends each request after the response to the last.
-The run fails if a figure is more than 5 % above its value in bench/cost/cost.json.
+The node runs under callgrind, which counts user-space instructions, so other load barely affects
+the results. One client sends one request at a time. The run fails if a result is more than 5 %
+above its value in bench/cost/cost.json.
 """
 import argparse
 import collections
@@ -27,33 +27,33 @@ from redis_servers import connect  # noqa: E402
 
 COMMITTED = ROOT / "bench/cost/cost.json"
 GROWTH_MAX = 1.05
-ROUNDS = 3  # the cheapest one counts: a timer or a snapshot only ever adds work
+ROUNDS = 3  # the minimum counts, since timers and snapshots only add work
 VALUE = "v" * 100
 BULK_KEYS = 500
 PIPELINE = 16
 ALLOCATORS = {"malloc", "calloc", "realloc", "aligned_alloc", "posix_memalign"}
-# These run by the clock, so a slower machine would count more of them for each request.
+# These functions run periodically, so a slower machine would count more calls per request.
 PERIODIC = ["quorate::server::Console::publish*", "quorate::server::Console::sample*",
             "quorate::server::Assembly::watch*", "quorate::node::Node::tick*"]
-# Each timer also costs a turn of the loop. So there are few heartbeats, and the next file of the
-# log is soon ready.
+# Each timer costs a loop iteration. These settings make heartbeats rare, and let the node finish
+# preparing the next log segment early.
 SETTINGS = {"loop.spin": "0us", "storage.engine": "plain", "storage.segment_bytes": "4MiB",
             "consensus.election_timeout_min": "4s", "consensus.election_timeout_max": "5s",
             "consensus.heartbeat_interval": "500ms", "consensus.lease": "3s"}
-# A node that finds the next request before it sleeps needs fewer instructions for it. The pause
-# makes it sleep each time.
+# A request costs fewer instructions if it arrives before the node sleeps. This pause makes the node
+# sleep every time.
 PAUSE = 0.001
 
 
 class Requests:
-    """Each method is one row. It fails unless the node has done the work."""
+    """Each method sends the request of one row, and fails unless the node has executed it."""
 
     def __init__(self, node):
         self.redis = connect(node.resp)
         self.http = socket.create_connection(("127.0.0.1", node.http), timeout=60)
 
     def call(self, method, path, body):
-        """Head and body go in one write. The node would else read them in one or two, by chance."""
+        """Sends headers and body in one write, so that the node always needs exactly one read."""
         text = body if body is VALUE else json.dumps(body)
         self.http.sendall(f"{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nAccept-Encoding: "
                           f"identity\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode())
@@ -106,7 +106,7 @@ class Requests:
         assert said["fates"] == ["counted"]
 
 
-# `parts`: a figure is divided by it.
+# The measured cost is divided by `parts`.
 Row = collections.namedtuple("Row", "about requests parts", defaults=(300, 1))
 ROWS = {
     "set": Row("SET of 100 bytes"),
@@ -123,10 +123,10 @@ ROWS = {
 
 
 def read_profile(path):
-    """Returns the instructions and the allocations in a file of callgrind.
+    """Returns the numbers of instructions and allocations in a callgrind output file.
 
-    Its counts of calls include those of the PERIODIC functions, but its counts of instructions do
-    not. So an allocation is an execution of the first instruction of an allocator.
+    Its call counts include the PERIODIC functions, but its instruction counts do not. Allocations
+    are therefore counted as executions of the first instruction of an allocator.
     """
     text = path.read_text(errors="replace")
     entries = {address for name, address in
@@ -173,7 +173,7 @@ def measure_all(names, folder):
 
 
 def report(figures, committed):
-    """Prints the table. Returns the figures that have grown too much."""
+    """Prints the table, and returns the results that exceed their limit."""
     grown = []
     print(f"{'':36}{'instructions':>21}{'allocations':>21}")
     for name, row in figures.items():
@@ -181,7 +181,7 @@ def report(figures, committed):
         for figure, value in row.items():
             before = committed.get(name, {}).get(figure)
             line += f"{value:13,.1f} " + (f"({value / before:4.2f}) " if before else " " * 7)
-            # The allocations of timers are a fraction of one for each request.
+            # Timers add a fraction of an allocation to each request.
             if before is not None and value > before * GROWTH_MAX + 0.5:
                 grown.append(f"{name}: {value:,} {figure} instead of {before:,}")
         print(line)

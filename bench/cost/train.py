@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""The load from which the compiler learns which code is hot, for ./dev build optimized.
+"""The training load for profile-guided optimization (./dev build optimized).
 
 It uses each service on one node and on three. A node writes its profile when it exits.
 """

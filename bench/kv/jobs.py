@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""./dev bench jobs: jobs a second of BullMQ and Sidekiq, from the first enqueue to the last run.
+"""./dev bench jobs: jobs per second of BullMQ and Sidekiq, from the first enqueue to the last run.
 
-Four producers and two workers use the leader of three nodes, and by turns one Redis with
-appendfsync always. The bar is 0.6, times the ratio of SET if that is below 1.
+Four producers and two workers alternate between the leader of three nodes and one Redis with
+appendfsync always. The target ratio is 0.6, multiplied by the ratio for SET if that is below 1.
 """
 import argparse
 import contextlib
@@ -27,7 +27,7 @@ LINE = b"job-%07d\n"
 
 
 class Jobs:
-    """The processes of one framework at one server. Each job appends its line to a file."""
+    """The processes of one framework against one server. Each job appends a line to a file."""
 
     def __init__(self, program, port):
         self.program, self.count = program, 0
@@ -38,7 +38,7 @@ class Jobs:
                           for _ in range(PRODUCERS)]
 
     def per_second(self, jobs):
-        """A job that is refused, lost or run twice ends the bench."""
+        """Returns the throughput. The bench fails if a job is rejected, lost or run twice."""
         first, self.count = self.count, self.count + jobs
         begun = time.monotonic()
         for number, producer in enumerate(self.producers):  # the lines must fit into the pipes
@@ -64,7 +64,7 @@ def compare(name, directory, ports, options):
             (folder := directory / f"{name}-{port}").mkdir()
             sides.append(Jobs(stack.enter_context(Program(FRAMEWORKS[name](), folder)), port))
         for side in sides:
-            side.per_second(jobs // 2)  # the processes start
+            side.per_second(jobs // 2)  # warm-up
         rates = [[side.per_second(jobs) for side in sides] for _ in range(rounds)]
     return [statistics.median(each) for each in zip(*rates)]
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Apache Flink on this machine: a cluster of one slot, as the peer of a bench."""
+"""Runs a local Apache Flink cluster with one task slot, for comparison in the benches."""
 import json
 import os
 import pathlib
@@ -15,7 +15,7 @@ from cluster import free_port
 ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
 FETCHED = pathlib.Path(os.environ.get("QUORATE_FLINK") or ROOT / "build/flink")
 VERSION = "2.3.0"
-# The package lacks them: the connector, and what the SQL client is made of.
+# Libraries that the Python package lacks: the Kafka connector and the parts of the SQL client.
 JARS = ("flink-sql-connector-kafka:5.0.0-2.2", f"flink-sql-gateway:{VERSION}",
         f"flink-sql-gateway-api:{VERSION}")
 CLASSES = "org.apache.flink"
@@ -42,11 +42,11 @@ OPENED = ("lang", "lang.reflect", "net", "io", "nio", "text", "time", "util", "u
 
 
 class Missing(Exception):
-    """Flink cannot run here; the text says what it lacks."""
+    """Flink cannot run on this machine. The message says what is missing."""
 
 
 def fetch():
-    """The Python package has the libraries of a cluster: 330 MB, fetched once."""
+    """Downloads Flink's Python package (330 MB) once. It has the libraries of a cluster."""
     home = FETCHED / "pyflink"
     lacking = [tool for tool in ("java", "mvn") if shutil.which(tool) is None]
     if lacking:
@@ -156,7 +156,7 @@ class Flink:
         self.log.close()
 
     def processor_time(self):
-        """Of the process that runs the jobs, in seconds."""
+        """Returns the CPU seconds of the process that runs the jobs."""
         fields = pathlib.Path(f"/proc/{self.worker.pid}/stat").read_text().rsplit(")", 1)[1].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 

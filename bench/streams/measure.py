@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""./dev bench streams: the figures of the stream engine, beside Apache Flink in the same run.
+"""./dev bench streams: measures the stream engine, and Apache Flink in the same run.
 
-Rates are rows per second of processor time, of all threads, so that other programs on the machine
-change them little. Latencies need a machine that has nothing else to do.
+Rates are rows per CPU second, summed over all threads, so other load barely affects them. Latencies
+need an idle machine.
 """
 import argparse
 import json
@@ -88,7 +88,7 @@ INSERT INTO totals """
 
 
 class Report:
-    """The same form as that of the other benches: bench/common/report.h."""
+    """Writes the same report format as the other benches; see bench/common/report.h."""
 
     def __init__(self, only):
         self.only = only
@@ -105,8 +105,8 @@ class Report:
         return any(one.startswith(tuple(self.only.split(","))) for one in ids)
 
     def add(self, name, value, target, what, proof):
-        """`target` is the unit and the bar. `proof` is a plural, how many of these things were
-        found, and how many are expected."""
+        """`target` is the unit and the target value. `proof` shows that the work was done: a plural
+        noun, the number found, and the number expected."""
         unit, bar = target
         things, found, expected = proof
         if found != expected or expected == 0:
@@ -127,7 +127,7 @@ class Report:
 
 
 def engine(directory, command, *scripts, options=()):
-    """Runs the engine over texts and files, and returns what it printed."""
+    """Runs the engine on SQL strings and files, and returns its output."""
     paths = []
     for number, script in enumerate(scripts):
         if isinstance(script, str):
@@ -160,9 +160,9 @@ def kept(directory, interval):
 
 
 def measure_kafka(report, directory, events, runs):
-    """Both engines read the same topics of JSON, and write nowhere."""
+    """Both engines read the same JSON topics, and discard their output."""
     with kafka_broker.Broker(directory / "kafka") as broker:
-        jobs = {}  # for Flink, with the rows that each reads
+        jobs = {}  # Flink's jobs, each with the number of rows that it reads
         if report.wants("kafka_q0", "kafka_q5", "flink_q0", "flink_q5"):
             measure_nexmark(report, directory, broker, events, runs)
             table = FLINK_TABLE.format(brokers=broker.address)
@@ -191,7 +191,7 @@ def measure_nexmark(report, directory, broker, events, runs):
 
 
 def measure_sums(report, directory, broker, events):
-    """Returns the same job for Flink, which may gather changes for a second, as we do."""
+    """Returns the same job for Flink, which may batch changes for a second, as Quorate does."""
     broker.create("orders")
     keys = min(events // 2, 1_000_000)
     table = f"""CREATE TABLE orders (customer BIGINT, amount BIGINT)
@@ -210,7 +210,7 @@ def measure_sums(report, directory, broker, events):
 def measure_flink(report, directory, jobs, runs):
     try:
         with flink.Flink(directory / "flink") as cluster:
-            cluster.run(next(iter(jobs.values()))[0])  # so that its virtual machine is warm
+            cluster.run(next(iter(jobs.values()))[0])  # warms up the JVM
             for query, (job, rows) in [*jobs.items()] * runs:
                 before = cluster.finished_jobs()
                 report.add(f"flink_{query}", rows / cluster.run(job), (RATE, None),
@@ -222,7 +222,7 @@ def measure_flink(report, directory, jobs, runs):
 
 
 def measure_memory(report, directory, events):
-    """Returns how many rows a second went through, by the clock."""
+    """Returns the throughput in rows per second of wall time."""
     text = engine(directory, "bench", bids(events), QUERIES / "q5.sql",
                   options=kept(directory, 200))
     report.add("memory_q5", figure(text.split("without them")[-1], "rows per processor second"),
@@ -232,7 +232,7 @@ def measure_memory(report, directory, events):
 
 
 def measure_latency(report, directory, rate, seconds):
-    """Under the conditions of Hazelcast Jet's published figures, and with the keys of Nexmark."""
+    """Uses the conditions of Hazelcast Jet's published benchmark, with the keys of Nexmark."""
     tables = {
         "latency": (AUCTIONS.format(rows=rate * seconds, rate=rate), rate * seconds,
                     f"q5 over 10,000 auctions, {rate:,} bids a second, half of what it can"),
@@ -270,7 +270,7 @@ INSERT INTO last SELECT n FROM numbers;
 
 
 def measure_kills(report, directory, kills):
-    """How long the results of a job in a cluster of three nodes stand still."""
+    """Measures how long a job on three nodes produces no results after a kill."""
     (directory / "beats.sql").write_text(BEATS)
     (directory / "cluster").mkdir()
     gaps, went_on = [], 0
@@ -314,7 +314,7 @@ SELECT sum(cost(item, n)) AS total FROM t;
 
 
 def measure_python(report, directory, rows):
-    """The time is that of the engine and of Python together, with their start."""
+    """The time includes both the engine and Python, and their startup."""
     job = streams.Job("steps")
     events = job.source("t", {"n": int, "kind": str, "text": str}, connector="generator", rows=rows,
                         values="n, 'kind ' || n % 10, repeat('x', 80) || n")
@@ -336,12 +336,12 @@ TOTALS = """
 CREATE TABLE orders (customer BIGINT, amount BIGINT) WITH (connector = 'queue', queue = '{name}');
 CREATE TABLE {name} (customer BIGINT, total BIGINT) WITH (connector = 'keys', value = 'total');
 INSERT INTO {name} """ + SUMS
-CUSTOMERS = 100  # each batch has an order of each
+CUSTOMERS = 100  # each batch has one order per customer
 BATCHES_PER_SECOND = 100
 
 
 def delays_of(queue, total, batches):
-    """For each batch, the seconds from when it was due until total() includes it."""
+    """Returns, for each batch, the seconds from its scheduled time until total() includes it."""
     orders = [json.dumps({"customer": one, "amount": 1}) for one in range(CUSTOMERS)]
     queue.send_many(orders)
     wait_until(lambda: total() == 1)
@@ -366,7 +366,7 @@ def delays_of(queue, total, batches):
 
 
 def measure_freshness(report, directory, batches):
-    """From a queue to keys, in a cluster of three nodes."""
+    """Measures the latency from a queue to keys, in a cluster of three nodes."""
     (directory / "totals").mkdir()
     with Cluster(directory / "totals") as cluster, Workers(cluster.start(), directory) as workers:
         workers.start()
@@ -416,7 +416,7 @@ def measure_all(report, directory, options):
         measure_kills(report, directory, sized(5, 5, 1))
     latency = report.wants("latency_p99", "latency_p999", "latency_new_p99", "latency_new_p999")
     if latency or report.wants("memory_q5"):
-        rate = measure_memory(report, directory, events * 5) // 100 * 50  # whole fifties of events
+        rate = measure_memory(report, directory, events * 5) // 100 * 50  # a multiple of 50 events
     if latency:
         measure_latency(report, directory, sized(rate, rate, 1_000), sized(30, 12, 1))
     if report.wants("checkpoint", "checkpoint_pause") and sized(True, False, False):

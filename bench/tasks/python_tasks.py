@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""./dev bench python: what a Python task costs that does nothing, from submit to result.
+"""./dev bench python: the cost of an empty Python task, from submit to result.
 
-Three nodes sync every write, and one worker has two processes. A ProcessPoolExecutor in the same
-run shows what this machine needs for a call that is neither replicated nor stored, and two puts
-what its disk and network need.
+Three nodes sync every write, and one worker has two processes. The same run has two baselines: a
+ProcessPoolExecutor, whose calls are neither replicated nor stored, and two puts, which show the
+cost of the disk and the network.
 """
 import argparse
 import concurrent.futures
@@ -34,12 +34,12 @@ named = quorate.task(same)
 
 
 def processor_seconds(roots):
-    """Of these processes and all their living descendants."""
+    """Returns the CPU seconds of these processes and all their running descendants."""
     rows = {}
     for stat in pathlib.Path("/proc").glob("[0-9]*/stat"):
         try:
             fields = stat.read_text().rpartition(")")[2].split()
-        except OSError:  # it has ended
+        except OSError:  # the process has exited
             continue
         rows[int(stat.parent.name)] = int(fields[1]), int(fields[11]) + int(fields[12])
     family = set(roots)
@@ -49,7 +49,7 @@ def processor_seconds(roots):
 
 
 def measure(executor, function, count):
-    assert list(executor.map(function, range(20))) == list(range(20))  # the processes start
+    assert list(executor.map(function, range(20))) == list(range(20))  # warm-up
     millis, used = [], processor_seconds([os.getpid()])
     for number in range(count):
         begun = time.perf_counter()
@@ -64,7 +64,7 @@ def measure(executor, function, count):
 
 
 class Puts(concurrent.futures.Executor):
-    """Two writes, one after the other: the least that a task needs, for itself and its result."""
+    """Two sequential writes: the minimum for storing a task and its result."""
 
     def __init__(self, client):
         self._client = client

@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Locks, queues and the cache by the calls of older services, in the mix that they were measured
-with: 60 % pairs of lock and unlock, 30 % messages, 10 % cached values.
+"""A Locust load that uses locks, queues and the cache through the API of older services.
+
+The mix is the one that those services were measured with: 60 % lock and unlock pairs, 30 % messages
+and 10 % cached values. Each user always connects to the same host.
 
     pip install locust
     locust -f bench/cluster/locust/locustfile.py --headless -u 50 -r 50 -t 30s \\
         --host http://127.0.0.1:8001,http://127.0.0.1:8002,http://127.0.0.1:8003
-
-Each user stays at one of the hosts."""
+"""
 import itertools
 import random
 
@@ -50,4 +51,4 @@ class Client(HttpUser):
         key = f"key-{random.randrange(KEYS)}"
         with self.client.get(f"/cache/{key}", name="/cache/", catch_response=True) as response:
             if response.status_code == 404:
-                response.success()  # nobody has written the key yet
+                response.success()  # the key has not been written yet
