@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Configures a preset and builds targets in it, with progress and the time left.
+"""Configures a preset and builds targets in it, showing progress and the remaining time.
 
-Two builds must not use one folder at the same time, so each takes a lock. A build in the
-background has a low priority and could hold that lock for very long. It therefore stops when
-another build waits, and continues afterwards.
+Two builds must not use one folder at the same time, so each takes a lock. A background build has a
+low priority and could hold that lock for very long. It therefore stops when another build is
+waiting, and resumes afterwards.
 """
 import argparse
 import fcntl
@@ -19,7 +19,8 @@ import time
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 MARK = "ninja finished: "
-# The cost of an object file is estimated as this plus the bytes of our files that it includes.
+# The estimated cost of an object file is this constant plus the size of the project files that it
+# includes.
 OBJECT_BYTES = 64_000
 SECONDS_BETWEEN_LINES = 20  # if the output is not a terminal
 
@@ -41,7 +42,8 @@ def try_lock(file):
 
 
 class Turn:
-    """The right to use a build folder. All foreground builds hold `wanted` as a shared lock."""
+    """The lock on a build folder. Foreground builds also hold a shared lock on `wanted`, which
+    tells a background build to yield."""
 
     def __init__(self, folder, in_background):
         folder.mkdir(parents=True, exist_ok=True)
@@ -91,7 +93,7 @@ def lines_of(command, turn):
                 return
         raise Interrupted
     finally:
-        # Ninja stops its compilers and removes their incomplete files. The lock must outlast that.
+        # Ninja stops its compilers and removes incomplete files. Keep the lock until it has exited.
         process.terminate()
         process.communicate()
 
@@ -109,7 +111,7 @@ def quietly(command, turn):
 
 
 def configure(folder, duckdb, turn):
-    """Ninja notices most changes by itself, but not a new preset or prefix of DuckDB."""
+    """Runs CMake if needed. Ninja detects most changes, but not a new preset or DuckDB prefix."""
     stamp = folder / "dev.configured"
     before = stamp.read_text() if stamp.exists() else ""
     previous = before.partition("\n")[0]
@@ -126,7 +128,7 @@ def configure(folder, duckdb, turn):
 
 @functools.cache
 def read_source(path):
-    """Returns the size of a file, and those of our files that it includes."""
+    """Returns the size of a file, and the project files that it includes."""
     text = path.read_text(errors="replace") if path.is_file() else ""
     places = (path.parent, ROOT / "src", ROOT / "clients/cpp", ROOT)
     candidates = [place / name for name in re.findall(r'^#include "(.*)"', text, re.MULTILINE)
@@ -144,7 +146,7 @@ def cost_of(source):
 
 
 def plan(folder, targets, turn):
-    """Returns the estimated cost of each compilation that is due, by Ninja's description of it."""
+    """Returns the estimated cost of each pending compilation, indexed by Ninja's description."""
     # A dry run of build.ninja itself would end with the step that checks CMake's globs.
     (folder / "plan.ninja").write_text("include build.ninja\n")
     lines = quietly(["ninja", "-C", folder, "-f", "plan.ninja", "-n", *targets], turn)
@@ -169,7 +171,7 @@ class Progress:
                 f"({self.count - len(self.pending)} of {self.count})")
         if share < 0.03 or not self.pending or now - self.begin < 5:
             return text
-        # The time counts down between two results, but not to zero: the estimate may be too low.
+        # The estimate counts down between results, but never reaches zero, since it may be too low.
         left = (self.advanced - self.begin) * (1 - share) / share
         return f"{text}, about {in_words(max(left - (now - self.advanced), left / 2, 1))} left"
 

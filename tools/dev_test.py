@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""./dev and its tools, in a small repository. Ninja is real; the other programs are stand-ins."""
+"""Tests ./dev and its tools in a small repository. Ninja is real; the other programs are stubs."""
 import os
 import pathlib
 import shutil
@@ -36,7 +36,7 @@ build service_queue_test: compile
 build tests: phony quorate quorate-sim quorate-stream service_queue_test
 build build.ninja: phony
 """
-# It stands for quorate, quorate-sim and pytest. X.out is what X prints before it fails.
+# A stub for quorate, quorate-sim and pytest. If X.out exists, program X prints it and fails.
 PROGRAM = """
 name="${0##*/}"
 echo "$name $*" >>"$TREE/calls"

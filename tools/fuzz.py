@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the targets of build/fuzz/quorate-fuzz, and reports what they found and reached."""
+"""Runs the targets of build/fuzz/quorate-fuzz, and reports their failures and coverage."""
 import argparse
 import collections
 import concurrent.futures
@@ -14,7 +14,7 @@ import sys
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 BUILD = ROOT / "build" / "fuzz"
 PROGRAM = BUILD / "quorate-fuzz"
-# One input may take so long under the sanitizers, on a busy machine.
+# The timeout for one input. It allows for the sanitizers and a busy machine.
 SECONDS_FOR_INPUT = 30
 
 Run = collections.namedtuple("Run", "ok output processor_seconds")
@@ -40,7 +40,7 @@ def corpus_of(target):
 
 
 def fuzz(target, seconds):
-    """Prints one line, or what was found. Returns whether all went well."""
+    """Runs one target and prints its result. Returns whether it found no failure."""
     found = BUILD / f"found-{target}"
     found.unlink(missing_ok=True)
     done = start(target, corpus_of(target), f"-max_total_time={seconds}", "-max_len=1500",

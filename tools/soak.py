@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs everything that searches or measures, until the time is over.
+"""Runs all randomized tests, long tests and measurements, up to a time limit.
 
-The parts run one after the other, the cheap ones first. With time left, those that take a seed run
-again and again with fresh seeds. The exit code is 1 if a part failed, or if none finished.
+The parts run one after the other, the cheap ones first. If time is left, those that take a seed are
+repeated with new seeds. The exit code is 1 if a part failed, or if none finished.
 """
 import argparse
 import collections
@@ -22,8 +22,9 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 SECONDS_TO_STOP = 15  # from the interrupt until processes are killed
 PR_SET_CHILD_SUBREAPER = 36
 
-# Each part is a shell command. `failure` finds single failures in its output, and `repeat` is the
-# command for one of them. Without a match, the command of the part repeats the failure.
+# Each part is a shell command. The regular expression `failure` finds individual failures in its
+# output, and `repeat` is the command that reproduces one. Without a match, the report shows
+# `command`.
 Part = collections.namedtuple("Part", "about command failure repeat", defaults=(None, None))
 UNIT_TEST = r"^(?:FAILED +|(?:FAIL|CRASH|TIMEOUT) | *\d+/\d+ Test +#\d+: (?=.*\*\*\*[FET]))(\S+)"
 BENCHES = "core kv redis jobs lock queue cache tasks embedded redundancy python"
@@ -89,7 +90,7 @@ def children():
 
 
 def reap():
-    """Collects the children that have ended. Returns their exit codes by process id."""
+    """Reaps the children that have exited. Returns their exit codes by process id."""
     ended = {}
     try:
         while (child := os.waitpid(-1, os.WNOHANG))[0]:
@@ -100,7 +101,7 @@ def reap():
 
 
 def kill_descendants():
-    """This process adopts all orphans below it, even those that have a session of their own."""
+    """This process is a subreaper, so it inherits all orphans, even those in their own session."""
     while pids := children():
         for pid in pids:
             os.kill(pid, signal.SIGKILL)
@@ -122,7 +123,7 @@ class Soak:
         return time.monotonic() >= self.end
 
     def execute(self, command, log):
-        """Returns the exit code, or None if the time was over first."""
+        """Returns the exit code, or None if the time limit was reached first."""
         with open(log, "w") as output:
             process = subprocess.Popen(["bash", "-c", command], cwd=ROOT, stdin=subprocess.DEVNULL,
                                        stdout=output, stderr=output, start_new_session=True)
@@ -181,7 +182,7 @@ class Soak:
         return "".join([*lines, f"  log:    {run.log}\n"]) if lines else ""
 
     def report(self):
-        """Prints the last lines, and returns how many parts have each result."""
+        """Prints the summary, and returns the number of parts with each result."""
         print(f"\n==== soak: the logs are in {self.folder}")
         for name in self.parts:
             runs = [run for run in self.runs if run.name == name]
@@ -205,7 +206,7 @@ def parse_arguments():
     parser.add_argument("--minutes", type=float, default=60, metavar="N", help="default: 60")
     parser.add_argument("--complete", action="store_true",
                         help="also fail if the time is too short for a part")
-    parser.add_argument("--spent", type=int, default=0, help=argparse.SUPPRESS)  # on the set-up
+    parser.add_argument("--spent", type=int, default=0, help=argparse.SUPPRESS)  # seconds of set-up
     arguments = parser.parse_intermixed_args()
     for name in arguments.parts:
         if name not in PARTS:
