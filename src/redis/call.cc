@@ -287,10 +287,10 @@ void Call::pause() {
     require(session.store == nullptr, kTooManySteps);
     end_like(Outcome::kTooLong);
   }
-  breathe_prepaid(kStepsPerYield);
+  maybe_yield_prepaid(kStepsPerYield);
 }
 
-void Call::breathe_prepaid(uint64_t steps) {
+void Call::maybe_yield_prepaid(uint64_t steps) {
   prepaid_steps_ += steps;
   if (prepaid_steps_ >= kStepsPerYield) {
     prepaid_steps_ = 0;
@@ -395,7 +395,7 @@ void Call::copy(Address source, Address target) {
     return put(target, {.value = value, .expires = key.expires});
   }
   Collection from(*this, source, key.type);
-  Collection to(*this, target, key.type, Collection::kAnew);
+  Collection to(*this, target, key.type, Collection::kReplace);
   const Rows rows = to.rows("");
   for (Rows::Cursor at = from.rows("").first(); at.valid(); at.next()) {
     rows.put(at.name(), at.value());

@@ -202,7 +202,7 @@ class Call {
   void maybe_yield_for(size_t bytes) { maybe_yield(1 + bytes / 256); }
   // Like maybe_yield(), for work that was charged in advance because its exact amount may differ
   // between replicas.
-  void breathe_prepaid(uint64_t steps);
+  void maybe_yield_prepaid(uint64_t steps);
   // Charges temporary memory, until deallocate() or the end of the command.
   void allocate(uint64_t bytes);
   void deallocate(uint64_t bytes) { session.temporary_bytes -= bytes; }

@@ -80,7 +80,7 @@ std::string meta_rows_prefix(uint32_t keyspace) {
 
 Collection::Collection(Call& call, Address at, Type type, Open open)
     : call_(call), at_(at), type_(type) {
-  const Key key = open == kAnew ? Key() : call.find(at);
+  const Key key = open == kReplace ? Key() : call.find(at);
   if (key.found) {
     Call::require(key.type == type, kWrongType);
     Head head;

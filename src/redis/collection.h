@@ -4,7 +4,7 @@
 //
 // A collection holds a copy of its head (the value of its key), which only save() writes back. So a
 // command must not open one key twice if it changes either object. The exception is an object that
-// is opened with kAnew.
+// is opened with kReplace.
 #pragma once
 
 #include <cstdint>
@@ -88,7 +88,7 @@ class Collection {
  public:
   enum Open : uint8_t {
     kAsItIs,  // fails if the key has another type; a missing key is an empty collection
-    kAnew,    // starts empty and without TTL; save() replaces the key of any type
+    kReplace,    // starts empty and without TTL; save() replaces the key of any type
   };
   // The key's name must outlive the object.
   Collection(Call& call, Address at, Type type, Open open = kAsItIs);

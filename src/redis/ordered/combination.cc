@@ -85,7 +85,7 @@ Combination::Combination(Call& call, Kind kind) : call_(call), kind_(kind) {
   if (kind != kDifference) {
     call.maybe_yield(sources_.size() * std::bit_width(sources_.size()));
     std::ranges::stable_sort(sources_, [&call](const Source& a, const Source& b) {
-      call.breathe_prepaid(1);
+      call.maybe_yield_prepaid(1);
       return a.count < b.count;
     });
   }
@@ -183,7 +183,7 @@ void Combination::run() {
   if (!stores_) {
     return write_sorted();
   }
-  SortedSet result(call_, call_[1], Collection::kAnew);
+  SortedSet result(call_, call_[1], Collection::kReplace);
   search([&](Scored scored) {
     result.put(scored);
     return true;

@@ -287,7 +287,7 @@ void Search::store(const Hits& hits) const {
 
 // _GEOSTORE key event [score member ...]
 void geostore(Call& call) {
-  SortedSet result(call, call[1], Collection::kAnew);
+  SortedSet result(call, call[1], Collection::kReplace);
   for (size_t at = 3; at < call.size(); at += 2) {
     result.put({call[at + 1], score_at(call, at)}, result.score_of(call[at + 1]));
   }

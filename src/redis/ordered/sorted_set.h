@@ -70,7 +70,7 @@ class MemberList {
   const bool with_scores_;
 };
 
-// Replaces a key by a set that was opened with kAnew, and replies with its size.
+// Replaces a key by a set that was opened with kReplace, and replies with its size.
 void store_result(Call& call, SortedSet& result, std::string_view event);
 
 // These are ZUNION, ZINTER and ZDIFF, each also with STORE, and ZINTERCARD.

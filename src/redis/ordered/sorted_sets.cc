@@ -227,7 +227,7 @@ void select_range(Call& call, RangeOptions options) {
             std::min(span.count - offset, static_cast<uint64_t>(options.limit))};
   }
   if (stores) {
-    SortedSet result(call, call[1], Collection::kAnew);
+    SortedSet result(call, call[1], Collection::kReplace);
     walk_members(set, *options.from, span, [&](Scored scored) { result.put(scored); });
     return store_result(call, result, call.command.name);
   }

@@ -73,7 +73,7 @@ bool delete_key(Call& call, std::string_view key);
 bool expire_key(Call& call, std::string_view key, Stamp expires);
 bool persist_key(Call& call, std::string_view key);
 void save_changed(Call& call, Collection& collection, Event event, std::string_view name);
-// Saves a collection that was opened with kAnew, and replies with its count.
+// Saves a collection that was opened with kReplace, and replies with its count.
 void save_result(Call& call, Collection& result, Event event, std::string_view name);
 
 }  // namespace quorate::redis::plain

@@ -160,7 +160,7 @@ void tell_combined(Call& call) {
 
 template <Combine kCombine>
 void store_combined(Call& call) {
-  Set result(call, call[1], Set::kAnew);
+  Set result(call, call[1], Set::kReplace);
   kCombine(call, call.arguments.subspan(2), [&](std::string_view row) { return result.add(row); });
   save_result(call, result, Event::kSet, call.command.name);
 }

@@ -166,7 +166,7 @@ class Sort {
   }
 
   [[nodiscard]] bool is_less(const Item& a, const Item& b) const {
-    call_.breathe_prepaid(a.steps_to_compare());
+    call_.maybe_yield_prepaid(a.steps_to_compare());
     if (is_alpha_ && by_.has_value()) {
       return a.text < b.text;
     }
@@ -183,7 +183,7 @@ class Sort {
   }
 
   void store(std::span<const Item> page) {
-    Collection list(call_, *target_, Type::kList, Collection::kAnew);
+    Collection list(call_, *target_, Type::kList, Collection::kReplace);
     for (const Item& item : page) {
       for (const std::string_view pattern : gets_) {
         std::string position;
