@@ -28,6 +28,7 @@ constexpr size_t kHeaderBytes = 16;
 constexpr size_t kDenseBytes = kHeaderBytes + kRegisters * 6 / 8;
 constexpr size_t kSparseBytesMax = 3'000;
 constexpr uint8_t kSparseRankMax = 32;
+// The cost of one pass over all registers.
 constexpr uint64_t kStepsPerSketch = 512;
 
 // MurmurHash64A with Redis's seed.
@@ -104,9 +105,7 @@ class Sketch {
     call.maybe_yield(kStepsPerSketch);
     if (is_dense(key)) {
       is_dense_ = true;
-      for (size_t index = 0; index < kRegisters; ++index) {
-        raise({index, dense_rank(key.value, index)});
-      }
+      merge_dense(key.value.substr(kHeaderBytes));
     } else if (key.found) {
       merge_sparse(Reader(key.value.substr(kHeaderBytes)));
     }
@@ -118,7 +117,8 @@ class Sketch {
     return std::exchange(rank, std::max(rank, wanted.rank)) < wanted.rank;
   }
 
-  [[nodiscard]] int64_t count() const {
+  [[nodiscard]] int64_t count(Call& call) const {
+    call.maybe_yield(kStepsPerSketch);
     std::array<uint32_t, 64> histogram{};
     for (const uint8_t rank : ranks_) {
       ++histogram[rank];
@@ -126,19 +126,34 @@ class Sketch {
     return estimate_count(std::span(histogram).first(kRankMax + 1), kRegisters);
   }
 
-  [[nodiscard]] std::string value() const {
+  [[nodiscard]] std::string value(Call& call) const {
+    call.maybe_yield(kStepsPerSketch);
     std::string bytes = "HYLL\1";
     bytes.resize(kHeaderBytes);
     if (is_dense_ || !append_sparse(bytes)) {
       bytes.assign("HYLL").resize(kDenseBytes);
-      for (size_t index = 0; index < kRegisters; ++index) {
-        raise_dense(bytes, {index, ranks_[index]});
+      for (size_t index = 0; index < kRegisters; index += 4) {
+        const uint32_t four = ranks_[index] | ranks_[index + 1] << 6 | ranks_[index + 2] << 12 |
+                              ranks_[index + 3] << 18;
+        std::memcpy(&bytes[offset_of(index)], &four, 3);
       }
     }
     return bytes;
   }
 
  private:
+  void merge_dense(std::string_view registers) {
+    uint8_t* rank = ranks_.data();
+    for (size_t at = 0; at < registers.size(); at += 3, rank += 4) {
+      const auto byte = [&](size_t offset) { return static_cast<uint8_t>(registers[at + offset]); };
+      const uint32_t four = byte(0) | byte(1) << 8 | byte(2) << 16;
+      rank[0] = std::max<uint8_t>(rank[0], four & 63);
+      rank[1] = std::max<uint8_t>(rank[1], four >> 6 & 63);
+      rank[2] = std::max<uint8_t>(rank[2], four >> 12 & 63);
+      rank[3] = std::max<uint8_t>(rank[3], four >> 18 & 63);
+    }
+  }
+
   void merge_sparse(Reader reader) {
     constexpr char kCorrupted[] = "INVALIDOBJ Corrupted HLL object detected";
     size_t at = 0;
@@ -194,7 +209,7 @@ void pfadd(Call& call) {
     has_changed |= dense.empty() ? sketch.raise(wanted) : raise_dense(dense, wanted);
   }
   if (has_changed) {
-    put_sketch(call, dense.empty() ? sketch.value() : std::move(dense), key.expires);
+    put_sketch(call, dense.empty() ? sketch.value(call) : std::move(dense), key.expires);
   }
   call.reply.integer(has_changed);
 }
@@ -207,10 +222,10 @@ Sketch merge_all(Call& call) {
   return sketch;
 }
 
-void pfcount(Call& call) { call.reply.integer(merge_all(call).count()); }
+void pfcount(Call& call) { call.reply.integer(merge_all(call).count(call)); }
 
 void pfmerge(Call& call) {
-  std::string value = merge_all(call).value();
+  std::string value = merge_all(call).value(call);
   put_sketch(call, std::move(value), call.find(call[1]).expires);
   call.reply.ok();
 }
