@@ -248,7 +248,7 @@ Child::~Child() {
 }
 
 std::optional<std::string_view> Child::read(int descriptor) {
-  static std::array<char, kReadBytes> buffer;
+  thread_local std::array<char, kReadBytes> buffer;
   const ssize_t count = ::read(descriptor, buffer.data(), buffer.size());
   if (count < 0 && (errno == EAGAIN || errno == EINTR)) {
     return std::nullopt;

@@ -86,7 +86,7 @@ class Child {
     (stream == Stream::kOutput ? output_ : error_output_).close();
   }
   // Reads without blocking. Returns nullopt if no bytes are available, and an empty view at EOF.
-  // The view points into a static buffer, so it is valid only until the next call. Not thread-safe.
+  // The view points into a buffer of the calling thread, so it is valid only until its next call.
   [[nodiscard]] static std::optional<std::string_view> read(int descriptor);
 
   // Signals the process group. SIGKILL also reaches descendants that have left the group, such as
