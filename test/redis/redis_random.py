@@ -2,7 +2,8 @@
 """Sends the same random commands to Redis and to Quorate. It compares their replies, and at
 intervals their notifications and all their keys.
 
-    PYTHONPATH=test/support python test/redis/redis_random.py SEED COUNT [--family NAME]... [--port PORT]
+    PYTHONPATH=test/support python test/redis/redis_random.py SEED COUNT [--family NAME]...
+        [--port PORT]
 
 Each module redis_families*.py has FAMILIES, and CONTENTS with the steps that read a key of each
 type. A family has pools of words and a list of steps. A step is a template, or a pair of a template
