@@ -77,7 +77,11 @@ void gather(Proposer& proposer, Checked<Verb> query, const ReadOptions& options,
 template <class T>
 bool decode_part(const std::string& bytes, T& part, Status& failure) {
   Result<T> answer = result_of<T>({}, bytes);
-  answer.ok() ? void(part = std::move(*answer)) : void(failure = answer.status());
+  if (answer.ok()) {
+    part = std::move(*answer);
+  } else {
+    failure = answer.status();
+  }
   return answer.ok();
 }
 

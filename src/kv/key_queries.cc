@@ -131,7 +131,11 @@ Answer KeyQueries::answer(const Scan& scan, Stamp now) const {
       bytes += item.key.size() + item.value.size() + kItemOverheadBytes;
       page.items.push_back(item);
     }
-    scan.backwards ? at.previous() : at.next();
+    if (scan.backwards) {
+      at.previous();
+    } else {
+      at.next();
+    }
   }
   page.resume = {};
   return page;
@@ -324,7 +328,11 @@ Answer KeyQueries::answer(const Find& query, Stamp now) const {
       bytes += hit.place.size() + hit.item.value.size();
       hits.hits.push_back(hit);
     }
-    query.backwards ? at.previous() : at.next();
+    if (query.backwards) {
+      at.previous();
+    } else {
+      at.next();
+    }
   }
   hits.resume = {};
   return hits;

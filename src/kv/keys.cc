@@ -293,7 +293,11 @@ bool Keys::derive(std::string_view key, std::string_view record, int64_t sign) {
     return false;
   }
   const auto derive_end = [&](Stamp end) {
-    sign > 0 ? set_due(key, Stamp::never(), end) : set_due(key, end, Stamp::never());
+    if (sign > 0) {
+      set_due(key, Stamp::never(), end);
+    } else {
+      set_due(key, end, Stamp::never());
+    }
   };
   if (parts.kind >= RecordKind::kRow) {
     return rows_.derive(key, record, sign);

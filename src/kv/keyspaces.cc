@@ -389,7 +389,11 @@ void Keyspaces::drop(const std::string& name, Done<Keyspace> done) {
   }
   find(name, [this, shared](const Status& status, const Keyspace& found) {
     if (!status.ok() || found.settings.stage == KeyspaceSettings::Stage::kDropping) {
-      status.ok() ? finish_drop(found, shared) : (*shared)(status, {});
+      if (status.ok()) {
+        finish_drop(found, shared);
+      } else {
+        (*shared)(status, {});
+      }
       return;
     }
     // A cache region may have values of the keyspace in memory, which it would serve and save.

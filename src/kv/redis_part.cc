@@ -176,12 +176,20 @@ Answer RedisPart::run(const Run& command, const ApplyContext& context) {
     session.effects = &effects_;
   }
   // A transaction is one change for the quota, and each command of a pipeline is one.
-  is_atomic ? store.begin() : undo_.begin();
+  if (is_atomic) {
+    store.begin();
+  } else {
+    undo_.begin();
+  }
   Result<Ran> ran = perform(command, session);
   keys_.add_steps(session.steps);
   Status refusal = ran.status();
   if (ran.ok() && ran->end == Ran::End::kDone) {
-    is_atomic ? void(refusal = store.commit()) : undo_.end();
+    if (is_atomic) {
+      refusal = store.commit();
+    } else {
+      undo_.end();
+    }
     if (refusal.ok()) {
       return std::move(*ran);
     }

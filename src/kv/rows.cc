@@ -66,14 +66,22 @@ bool Rows::derive(std::string_view key, std::string_view record, int64_t sign) {
     if (!parse_unacked_pop(record, unacked) || key != unacked_pop_key(unacked.pop_id)) {
       return false;
     }
-    sign > 0 ? unacked_pops_.add(unacked.end, key) : unacked_pops_.remove(unacked.end, key);
+    if (sign > 0) {
+      unacked_pops_.add(unacked.end, key);
+    } else {
+      unacked_pops_.remove(unacked.end, key);
+    }
   } else if (is_subscription(key)) {
     if (key.size() < kMetaKindAt + sizeof(uint64_t)) {
       return false;
     }
     const auto listener = listeners_.try_emplace(redis::listener_of(key)).first;
     auto& [rows, subscribed_at] = listener->second;
-    sign > 0 ? (void)rows.emplace(key) : (void)rows.erase(rows.find(key));
+    if (sign > 0) {
+      (void)rows.emplace(key);
+    } else {
+      (void)rows.erase(rows.find(key));
+    }
     if (sign > 0) {
       subscribed_at = log_.at();
     } else if (rows.empty()) {
@@ -83,7 +91,11 @@ bool Rows::derive(std::string_view key, std::string_view record, int64_t sign) {
              key.substr(kMetaKindAt + 1) == redis::kPolicySetting && record != "noeviction") {
     const KeyspaceId keyspace(
         static_cast<uint32_t>(redis::read_big_endian(key.substr(2), sizeof(uint32_t))));
-    sign > 0 ? eviction_.add_policy(keyspace, record) : eviction_.remove_policy(keyspace);
+    if (sign > 0) {
+      eviction_.add_policy(keyspace, record);
+    } else {
+      eviction_.remove_policy(keyspace);
+    }
   }
   return true;
 }

@@ -80,7 +80,11 @@ bool State::apply_quickly(std::string_view bytes, const ApplyContext& context,
   const Status refusal =
       begin(context) ? key_commands_.put(put, context, written) : Status(Reason::kOverloaded);
   if (answer != nullptr) {
-    refusal.ok() ? kv::encode(written, *answer) : encode_status(refusal, *answer);
+    if (refusal.ok()) {
+      kv::encode(written, *answer);
+    } else {
+      encode_status(refusal, *answer);
+    }
   }
   return true;
 }

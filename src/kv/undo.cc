@@ -32,7 +32,11 @@ void Undo::undo(Yielder* yielder) {
     const bool is_derived = (!place.found() || keys_.derive(old.key, table_.record(place), -1)) &&
                             (!old.record.has_value() || keys_.derive(old.key, *old.record, 1));
     ASSERT(is_derived, "the machine has written both records");
-    old.record.has_value() ? table_.put(place, {*old.record, {}}) : table_.erase(place);
+    if (old.record.has_value()) {
+      table_.put(place, {*old.record, {}});
+    } else {
+      table_.erase(place);
+    }
     if (yielder != nullptr && journal_.size() % kUndoStepsPerYield == kUndoStepsPerYield - 1) {
       (void)yielder->maybe_yield();
     }

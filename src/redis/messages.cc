@@ -127,7 +127,11 @@ void set_subscribers(Call& call) {
   append_big_endian(listener, name);
   std::string value;
   Writer(value).varint(std::min<uint64_t>(count, UINT32_MAX));
-  count == 0 ? rows.erase(name) : rows.put(name, value);
+  if (count == 0) {
+    rows.erase(name);
+  } else {
+    rows.put(name, value);
+  }
   call.reply.integer(static_cast<int64_t>(call.session.view.revision()));
 }
 

@@ -70,7 +70,11 @@ class Rig {
   std::string operator()(std::string_view line) {
     std::vector<std::string> words(1);
     for (const char letter : line) {
-      letter == ' ' ? (void)words.emplace_back() : words.back().push_back(letter);
+      if (letter == ' ') {
+        (void)words.emplace_back();
+      } else {
+        words.back().push_back(letter);
+      }
     }
     return shown(run(words));
   }

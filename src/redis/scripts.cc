@@ -411,7 +411,11 @@ void describe_library(const Texts& words, bool with_code, Reply& reply) {
     reply.map(3);
     reply.field("name", words[at]);
     reply.bulk("description");
-    words[at + 2].empty() ? reply.null() : reply.bulk(words[at + 2].substr(1));
+    if (words[at + 2].empty()) {
+      reply.null();
+    } else {
+      reply.bulk(words[at + 2].substr(1));
+    }
     reply.bulk("flags");
     const auto has = [&](std::string_view flag) {
       return (words[at + 1][0] & script_flag(flag)) != 0;

@@ -11,7 +11,11 @@ namespace {
 
 void ping(Call& call) {
   Call::require(call.size() <= 2, wrong_arity("ping"));
-  call.size() == 1 ? call.reply.simple("PONG") : call.reply.bulk(call[1]);
+  if (call.size() == 1) {
+    call.reply.simple("PONG");
+  } else {
+    call.reply.bulk(call[1]);
+  }
 }
 
 void echo(Call& call) { call.reply.bulk(call[1]); }

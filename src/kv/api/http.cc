@@ -355,10 +355,14 @@ Status serve(const std::shared_ptr<BoundRoute>& route, const Request& request,
   RETURN_IF_ERROR(check_query(request, route->text.parameters));
   RETURN_IF_ERROR(check_no_body(request, route->text));
   if (const auto name = argument(request, "keyspace", "Quorate-Keyspace")) {
-    route->keyspaces.resolve(
-        std::string(*name), [route, responder](const Status& found, kv::KeyspaceId keyspace) {
-          found.ok() ? run_route(keyspace, *route, responder) : responder.fail(found);
-        });
+    route->keyspaces.resolve(std::string(*name),
+                             [route, responder](const Status& found, kv::KeyspaceId keyspace) {
+                               if (found.ok()) {
+                                 run_route(keyspace, *route, responder);
+                               } else {
+                                 responder.fail(found);
+                               }
+                             });
   } else {
     run_route({}, *route, responder);
   }

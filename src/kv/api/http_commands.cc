@@ -75,8 +75,11 @@ struct Browsing {
     read_by_commands(
         api, api.group_of(keyspace, paging.key), run_in(keyspace, command), options,
         [self = *this](const Result<kv::Ran>& ran, const state::Origin& origin) mutable {
-          ran.ok() ? self.handle_replies(ran->replies, origin)
-                   : fail_from(self.responder, ran.status(), origin);
+          if (ran.ok()) {
+            self.handle_replies(ran->replies, origin);
+          } else {
+            fail_from(self.responder, ran.status(), origin);
+          }
         });
   }
 
@@ -229,8 +232,11 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
                                             const state::Origin& origin) {
       self->handle_replies(ran, origin);
     };
-    changes_ ? api_.run(group, run, writing_, done)
-             : read_by_commands(api_, group, run, reading_, done);
+    if (changes_) {
+      api_.run(group, run, writing_, done);
+    } else {
+      read_by_commands(api_, group, run, reading_, done);
+    }
   }
 
   void handle_replies(const Result<kv::Ran>& ran, const state::Origin& origin) {
@@ -290,8 +296,8 @@ Status KvRows::browse(const Asked& asked, const kv::Item& item, const Responder&
   RETURN_IF_ERROR(read.status());
   const uint64_t fitting = 1 + kRepliesBytes / (1 + item.value_bytes / (1 + item.count));
   const kv::Paging paging{item.type, request.parameter("key"),
-                      std::string(request.query_value("cursor").value_or("")),
-                      std::min({limit, fitting, kElementsMax})};
+                          std::string(request.query_value("cursor").value_or("")),
+                          std::min({limit, fitting, kElementsMax})};
   if (limit == 0 || !paging.has_valid_cursor()) {
     return Status(Code::kInvalidArgument,
                   limit == 0 ? "'limit' must be at least 1"

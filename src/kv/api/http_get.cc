@@ -90,10 +90,11 @@ Status KvRows::get(const Asked& asked, const Responder& responder) {
   api_.get(
       get, options,
       [this, responder, get, options](const Result<kv::Found>& found, const state::Origin& origin) {
-        found.status().reason() == Reason::kWrongType
-            ? get_any(get, options, responder)
-            : send_item(get, responder, found.status(), found.ok() ? found->item : kv::Item(),
-                        origin);
+        if (found.status().reason() == Reason::kWrongType) {
+          get_any(get, options, responder);
+        } else {
+          send_item(get, responder, found.status(), found.ok() ? found->item : kv::Item(), origin);
+        }
       });
   return Status::success();
 }

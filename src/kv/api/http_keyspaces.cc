@@ -30,7 +30,11 @@ std::string_view stage_name(kv::KeyspaceSettings::Stage stage) {
 }
 
 void write_quota(std::string_view name, uint64_t quota, JsonWriter& json) {
-  quota == 0 ? json.key(name).null() : json.field(name, quota);
+  if (quota == 0) {
+    json.key(name).null();
+  } else {
+    json.field(name, quota);
+  }
 }
 
 // Without braces.
@@ -112,7 +116,11 @@ Status change(const Rows& rows, const Request& request, const Responder& respond
 Status drop(const Rows& rows, const Request& request, const Responder& responder) {
   rows.keyspaces.drop(request.parameter("name"),
                       [responder](const Status& status, const kv::Keyspace&) {
-                        status.ok() ? responder.send({.body = "{}\n"}) : responder.fail(status);
+                        if (status.ok()) {
+                          responder.send({.body = "{}\n"});
+                        } else {
+                          responder.fail(status);
+                        }
                       });
   return Status::success();
 }

@@ -65,7 +65,11 @@ void push_aggregate(lua_State* lua, const Part& part, std::string_view& bytes, i
       lua_rawseti(lua, -2, at);
       continue;
     }
-    part.kind == '%' ? push_reply(lua, bytes, protocol) : lua_pushboolean(lua, 1);
+    if (part.kind == '%') {
+      push_reply(lua, bytes, protocol);
+    } else {
+      lua_pushboolean(lua, 1);
+    }
     lua_rawset(lua, -3);
   }
   if (part.kind != '*') {
@@ -152,7 +156,11 @@ class ResultWriter {
     } else if (push_field(lua_, table, "double") == LUA_TNUMBER) {
       reply_.number(Digits(lua_tonumber(lua_, -1), 17).view());
     } else if (push_field(lua_, table, "big_number") == LUA_TSTRING) {
-      is_resp3 ? reply_.simple(line()) : reply_.bulk(line());
+      if (is_resp3) {
+        reply_.simple(line());
+      } else {
+        reply_.bulk(line());
+      }
       reply_.out().replace(begin, is_resp3, is_resp3, '(');
     } else if (push_field(lua_, table, "verbatim_string") == LUA_TTABLE &&
                push_field(lua_, lua_gettop(lua_), "format") == LUA_TSTRING &&
@@ -198,8 +206,11 @@ class ResultWriter {
       lua_pushvalue(lua_, -1);
       lua_rawseti(lua_, table + 1, count + 1);
     }
-    is_map ? reply_.map(static_cast<size_t>(count / 2))
-           : reply_.set(static_cast<size_t>(count / 2));
+    if (is_map) {
+      reply_.map(static_cast<size_t>(count / 2));
+    } else {
+      reply_.set(static_cast<size_t>(count / 2));
+    }
     for (int at = 1; at <= count; at += is_map ? 1 : 2) {
       lua_rawgeti(lua_, table + 1, at);
       write(depth + 1);

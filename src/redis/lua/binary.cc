@@ -86,8 +86,11 @@ void pack_table(lua_State* lua, Text& text, int depth) {
     length = std::max(length, key >= 1 && std::floor(key) == key ? key : HUGE_VAL);
   }
   const bool is_array = length == count;
-  count < 16 ? text.add(static_cast<char>((is_array ? 0x90 : 0x80) + count))
-             : pack_head(text, static_cast<uint64_t>(count), is_array ? 0xdc : 0xde, 2);
+  if (count < 16) {
+    text.add(static_cast<char>((is_array ? 0x90 : 0x80) + count));
+  } else {
+    pack_head(text, static_cast<uint64_t>(count), is_array ? 0xdc : 0xde, 2);
+  }
   if (is_array) {
     for (int at = 1; at <= count; ++at) {
       lua_rawgeti(lua, -1, at);
@@ -107,8 +110,11 @@ void pack_value(lua_State* lua, Text& text, int depth) {
   const int type = lua_type(lua, -1);
   if (type == LUA_TSTRING) {
     const std::string_view bytes = text_at(lua, -1);
-    bytes.size() < 32 ? text.add(static_cast<char>(0xa0 + bytes.size()))
-                      : pack_head(text, bytes.size(), 0xd9, 1);
+    if (bytes.size() < 32) {
+      text.add(static_cast<char>(0xa0 + bytes.size()));
+    } else {
+      pack_head(text, bytes.size(), 0xd9, 1);
+    }
     text.add(bytes);
   } else if (type == LUA_TNUMBER) {
     pack_number(text, lua_tonumber(lua, -1));
@@ -148,7 +154,11 @@ struct Unpacker {
   void push_table(uint64_t count, bool is_array, int depth) {
     lua_newtable(lua);
     for (uint64_t at = 1; at <= count; ++at) {
-      is_array ? lua_pushnumber(lua, static_cast<double>(at)) : push_value(depth + 1);
+      if (is_array) {
+        lua_pushnumber(lua, static_cast<double>(at));
+      } else {
+        push_value(depth + 1);
+      }
       push_value(depth + 1);
       lua_rawset(lua, -3);
     }
@@ -168,7 +178,11 @@ struct Unpacker {
     } else if (code < 0xc0) {
       push_text(lua, read_bytes(code & 0x1f));
     } else if (code == 0xc0 || code == 0xc2 || code == 0xc3) {
-      code == 0xc0 ? lua_pushnil(lua) : lua_pushboolean(lua, code - 0xc2);
+      if (code == 0xc0) {
+        lua_pushnil(lua);
+      } else {
+        lua_pushboolean(lua, code - 0xc2);
+      }
     } else if (code == 0xca || code == 0xcb) {
       const int size = 4 << (code - 0xca);
       lua_pushnumber(lua, fraction_of(number(size), size));

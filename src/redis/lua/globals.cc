@@ -68,7 +68,11 @@ bool unwrap(lua_State* lua) {
   lua_pushvalue(lua, 1);
   lua_rawget(lua, LUA_REGISTRYINDEX);
   const bool is_proxy = lua_istable(lua, -1);
-  is_proxy ? lua_replace(lua, 1) : lua_pop(lua, 1);
+  if (is_proxy) {
+    lua_replace(lua, 1);
+  } else {
+    lua_pop(lua, 1);
+  }
   return is_proxy;
 }
 
@@ -146,7 +150,11 @@ int call_protected(lua_State* lua) {
   const bool is_ok = lua_pcall(lua, lua_gettop(lua) - 1, LUA_MULTRET, 0) == 0;
   luaL_checkstack(lua, 2, "too many results");
   if (!is_ok && lua_istable(lua, 1)) {
-    push_field(lua, 1, "err") == LUA_TSTRING ? lua_replace(lua, 1) : lua_pop(lua, 1);
+    if (push_field(lua, 1, "err") == LUA_TSTRING) {
+      lua_replace(lua, 1);
+    } else {
+      lua_pop(lua, 1);
+    }
   }
   lua_pushboolean(lua, is_ok);
   lua_insert(lua, 1);

@@ -230,8 +230,11 @@ class JsonReader {
     }
     char* end = nullptr;
     lua_pushnumber(lua_, std::strtod(at_, &end));
-    end == at_ ? found(kWrong, "invalid number")
-               : found(kScalar, "T_NUMBER", static_cast<size_t>(end - at_));
+    if (end == at_) {
+      found(kWrong, "invalid number");
+    } else {
+      found(kScalar, "T_NUMBER", static_cast<size_t>(end - at_));
+    }
   }
 
   void read_string() {

@@ -105,7 +105,11 @@ int run_job(lua_State* lua) {
   const bool is_script = invocation.function.empty();
   lua_pushcfunction(lua, describe_error);
   const int handler = lua_gettop(lua);
-  is_script ? (void)push_script(lua) : push_callback(lua, invocation);
+  if (is_script) {
+    (void)push_script(lua);
+  } else {
+    push_callback(lua, invocation);
+  }
   for (const auto& [name, words] :
        {std::pair{"KEYS", invocation.keys}, {"ARGV", invocation.arguments}}) {
     push_words(lua, words);

@@ -43,7 +43,11 @@ void Sandbox::enter(Job& job, lua_CFunction body) {
     clear(job.call.session.yielder);
   }
   if (!has_returned) {
-    outcome_ == Outcome::kDone ? Call::fail(error_) : Call::end_like(outcome_);
+    if (outcome_ == Outcome::kDone) {
+      Call::fail(error_);
+    } else {
+      Call::end_like(outcome_);
+    }
   }
   Call::require(status == 0, error);
 }

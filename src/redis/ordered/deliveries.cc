@@ -151,7 +151,11 @@ bool Reading::serve_group(Stream& stream, EntryId after) const {
     return false;
   }
   write_key(stream.key());
-  after == kGreatestId ? deliver_new(stream, group) : deliver_again(stream, group, after);
+  if (after == kGreatestId) {
+    deliver_new(stream, group);
+  } else {
+    deliver_again(stream, group, after);
+  }
   stream.save_changes();
   return true;
 }
@@ -210,7 +214,11 @@ void write_pending_summary(Call& call, const Group& group) {
   write_count(call, group.pending.size());
   for (const End end : {End::kFirst, End::kLast}) {
     const Rows::Cursor at = at_end(group.pending, end);
-    at.valid() ? reply.bulk(EntryId::of_row(at.name()).text()) : reply.null();
+    if (at.valid()) {
+      reply.bulk(EntryId::of_row(at.name()).text());
+    } else {
+      reply.null();
+    }
   }
   const Reply::Mark mark = reply.mark();
   size_t consumers = 0;
@@ -221,7 +229,11 @@ void write_pending_summary(Call& call, const Group& group) {
       ++consumers;
     }
   }
-  consumers > 0 ? reply.array_since(mark, consumers) : reply.null_array();
+  if (consumers > 0) {
+    reply.array_since(mark, consumers);
+  } else {
+    reply.null_array();
+  }
 }
 
 // The state of an XCLAIM or XAUTOCLAIM, which transfers pending entries to a consumer.
@@ -290,8 +302,11 @@ void Claim::write(const std::vector<EntryId>& ids, bool with_fields) const {
   call.reply.array(ids.size());
   for (const EntryId id : ids) {
     call.maybe_yield();
-    with_fields ? stream.write_entry(id.row(), stream.entries.find(id.row()).value())
-                : call.reply.bulk(id.text());
+    if (with_fields) {
+      stream.write_entry(id.row(), stream.entries.find(id.row()).value());
+    } else {
+      call.reply.bulk(id.text());
+    }
   }
 }
 

@@ -55,7 +55,11 @@ void geopos(Call& call) {
   call.reply.array(call.size() - 2);
   for (const std::string_view member : call.arguments.subspan(2)) {
     const std::optional<Score> score = set.score_of(member);
-    score.has_value() ? write_place(call.reply, Place::of(*score)) : call.reply.null_array();
+    if (score.has_value()) {
+      write_place(call.reply, Place::of(*score));
+    } else {
+      call.reply.null_array();
+    }
   }
 }
 
@@ -64,7 +68,11 @@ void geohash(Call& call) {
   call.reply.array(call.size() - 2);
   for (const std::string_view member : call.arguments.subspan(2)) {
     const std::optional<Score> score = set.score_of(member);
-    score.has_value() ? call.reply.bulk(Place::of(*score).geohash()) : call.reply.null();
+    if (score.has_value()) {
+      call.reply.bulk(Place::of(*score).geohash());
+    } else {
+      call.reply.null();
+    }
   }
 }
 

@@ -120,7 +120,11 @@ void lpop(Call& call) {
   }
   List list(call, call[1]);
   if (!list.found()) {
-    pop.count.has_value() ? call.reply.null_array() : call.reply.null();
+    if (pop.count.has_value()) {
+      call.reply.null_array();
+    } else {
+      call.reply.null();
+    }
   } else if (pop.count == 0) {
     call.reply.array(0);
   } else {
@@ -237,7 +241,11 @@ void linsert(Call& call) {
   if (side == End::kLast) {
     at.next();
   }
-  at.valid() ? list.insert_before(at, call[4]) : list.push(End::kLast, call.arguments.subspan(4));
+  if (at.valid()) {
+    list.insert_before(at, call[4]);
+  } else {
+    list.push(End::kLast, call.arguments.subspan(4));
+  }
   finish(call, list, Event::kList, "linsert");
   write_count(call, list.count);
 }

@@ -73,7 +73,11 @@ void Addition::run(Call& call, std::span<const Scored> added) const {
   if (!increments) {
     return write_count(call, counts_changes ? changes : set.count - count_before);
   }
-  result.has_value() ? call.reply.number(result->text()) : call.reply.null();
+  if (result.has_value()) {
+    call.reply.number(result->text());
+  } else {
+    call.reply.null();
+  }
 }
 
 void MemberList::write(Scored scored) const {

@@ -69,7 +69,11 @@ void zscore(Call& call) {
   const SortedSet set(call, call[1]);
   for (const std::string_view member : call.arguments.subspan(2)) {
     const std::optional<Score> score = set.score_of(member);
-    score.has_value() ? call.reply.number(score->text()) : call.reply.null();
+    if (score.has_value()) {
+      call.reply.number(score->text());
+    } else {
+      call.reply.null();
+    }
   }
 }
 

@@ -301,10 +301,18 @@ void write_rows(Call& call, const Rows& rows, uint64_t max, const auto& write) {
 void write_progress(Call& call, const Group& group) {
   call.reply.field("last-delivered-id", group.last_id.text());
   call.reply.bulk("entries-read");
-  group.read == Stream::kUnknown ? call.reply.null() : write_count(call, group.read);
+  if (group.read == Stream::kUnknown) {
+    call.reply.null();
+  } else {
+    write_count(call, group.read);
+  }
   call.reply.bulk("lag");
   const std::optional<uint64_t> lag = group.lag();
-  lag.has_value() ? write_count(call, *lag) : call.reply.null();
+  if (lag.has_value()) {
+    write_count(call, *lag);
+  } else {
+    call.reply.null();
+  }
 }
 
 // Writes two fields on the pending entries of a group, or of one of its consumers.
@@ -373,7 +381,11 @@ void xinfo_stream(Call& call) {
   for (const End end : {End::kFirst, End::kLast}) {
     reply.bulk(end == End::kFirst ? "first-entry" : "last-entry");
     const Rows::Cursor at = at_end(stream.entries, end);
-    at.valid() ? stream.write_entry(at.name(), at.value()) : reply.null();
+    if (at.valid()) {
+      stream.write_entry(at.name(), at.value());
+    } else {
+      reply.null();
+    }
   }
 }
 

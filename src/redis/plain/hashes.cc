@@ -18,11 +18,19 @@ void hset(Call& call) {
     added += hash.put(call[at], call[at + 1]);
   }
   save_changed(call, hash, Event::kHash, "hset");
-  kCounts ? call.reply.integer(added) : call.reply.ok();
+  if (kCounts) {
+    call.reply.integer(added);
+  } else {
+    call.reply.ok();
+  }
 }
 
 void hsetnx(Call& call) {
-  Hash(call, call[1]).find(call[2]).has_value() ? call.reply.integer(0) : hset<true>(call);
+  if (Hash(call, call[1]).find(call[2]).has_value()) {
+    call.reply.integer(0);
+  } else {
+    hset<true>(call);
+  }
 }
 
 void hdel(Call& call) {
@@ -126,7 +134,11 @@ void hrandfield(Call& call) {
       call.reply.array(2);
     }
     hash.visit_at(rank, [&](auto name, auto value) {
-      with_values ? call.reply.field(name, value) : call.reply.bulk(name);
+      if (with_values) {
+        call.reply.field(name, value);
+      } else {
+        call.reply.bulk(name);
+      }
     });
   }
 }

@@ -83,7 +83,11 @@ void rename_key(Call& call) {
     call.notify(Event::kGeneric, "rename_from", call[1]);
     call.notify(Event::kGeneric, "rename_to", call[2]);
   }
-  kReplaces ? call.reply.ok() : call.reply.integer(moves);
+  if (kReplaces) {
+    call.reply.ok();
+  } else {
+    call.reply.integer(moves);
+  }
 }
 
 void move_key(Call& call) {
@@ -147,11 +151,19 @@ std::string_view encoding_of(Call& call, std::string_view name, const Key& key) 
 
 void object_encoding(Call& call) {
   const Key key = call.find(call.address(call[2]), true);
-  key.found ? call.reply.bulk(encoding_of(call, call[2], key)) : call.reply.null();
+  if (key.found) {
+    call.reply.bulk(encoding_of(call, call[2], key));
+  } else {
+    call.reply.null();
+  }
 }
 
 void object_refcount(Call& call) {
-  call.find(call[2]).found ? call.reply.integer(1) : call.reply.null();
+  if (call.find(call[2]).found) {
+    call.reply.integer(1);
+  } else {
+    call.reply.null();
+  }
 }
 
 void object_idletime(Call& call) {

@@ -81,7 +81,11 @@ std::string add_decimal(Call& call, Value value, std::string_view delta, std::st
 }
 
 void tell_value(Reply& reply, Value value) {
-  value.has_value() ? reply.bulk(*value) : reply.null();
+  if (value.has_value()) {
+    reply.bulk(*value);
+  } else {
+    reply.null();
+  }
 }
 
 std::string grown(Call& call, std::string_view value, uint64_t size) {

@@ -62,7 +62,11 @@ class Sort {
     const int64_t begin = std::clamp<int64_t>(offset_, 0, std::ssize(items_));
     const int64_t rest = std::ssize(items_) - begin;
     const auto page = std::span(items_).subspan(begin, limit_ < 0 ? rest : std::min(limit_, rest));
-    target_.has_value() ? store(page) : tell(page);
+    if (target_.has_value()) {
+      store(page);
+    } else {
+      tell(page);
+    }
   }
 
  private:

@@ -67,7 +67,11 @@ void set(Call& call) {
   if (options.with_old) {
     tell_value(call.reply, value_of(old));
   } else {
-    is_refused ? call.reply.null() : call.reply.ok();
+    if (is_refused) {
+      call.reply.null();
+    } else {
+      call.reply.ok();
+    }
   }
   if (!is_refused) {
     set_string(call, call[1], call[2], options.has_no_time ? old.expires : expires);
@@ -132,7 +136,11 @@ void mset(Call& call) {
   for (size_t at = 1; at < call.size(); at += 2) {
     set_string(call, call[at], call[at + 1]);
   }
-  kIfAbsent ? call.reply.integer(1) : call.reply.ok();
+  if (kIfAbsent) {
+    call.reply.integer(1);
+  } else {
+    call.reply.ok();
+  }
 }
 
 // ---- numbers ------------------------------------------------------------------------------------
