@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// The answers of the key-value machine; their bytes follow from their declarations
+// The answers of the key-value state machine. Their encoding is derived from their fields()
 // (verb/bytes.h).
 //
-// Inside the machine, the views of an answer point into its table; after decoding, into the given
-// bytes.
+// Inside the state machine, the views of an answer point into the table. After decoding, they point
+// into the encoded bytes.
 #pragma once
 
 #include <cstdint>
@@ -29,7 +29,7 @@ struct Written {  // put, append, set_range
   Revision revision = {};
   uint64_t version = 0;
   uint64_t value_bytes = 0;
-  Item previous = {};  // if asked for and there was one
+  Item previous = {};  // set if requested and the key existed
   static void fields(auto& self, auto& io) {
     io("revision", self.revision);
     io("version", self.version);
@@ -54,7 +54,7 @@ struct Removed {  // delete, delete_many, delete_range
 };
 
 struct Touched {       // touch, touch_many
-  uint64_t count = 0;  // keys that end as asked; not those that never did, of a persist
+  uint64_t count = 0;  // keys updated; persist skips those without a TTL
   Stamp expires = Stamp::never();
   static void fields(auto& self, auto& io) {
     io("count", self.count);
@@ -85,7 +85,7 @@ struct Stored {  // put_many
   bool operator==(const Stored&) const = default;
 };
 
-struct Items {  // get_many: in the order of the question, absent ones not found()
+struct Items {  // get_many: in request order; found() is false for absent keys
   std::vector<Item> items = {};
   static void fields(auto& self, auto& io) { io("items", self.items); }
   bool operator==(const Items&) const = default;
@@ -93,7 +93,7 @@ struct Items {  // get_many: in the order of the question, absent ones not found
 
 struct Page {  // scan
   std::vector<Item> items = {};
-  std::string_view resume = {};  // the last key looked at: go on behind it; empty: this is all
+  std::string_view resume = {};  // last key scanned, to continue after; empty on the last page
   Revision revision = {};        // of the group when the page was made
   static void fields(auto& self, auto& io) {
     io("items", self.items);
@@ -106,20 +106,20 @@ struct Page {  // scan
 struct Ran {  // run
   enum class End : uint8_t {
     kDone = 0,
-    kBlocked = 1,  // the reply is the one for the end of the wait
-    // A query ends in these ways. The commands without a reply must be sent as a command, ...
-    kWrites = 2,
-    kTooLong = 3,  // ... or as one that is tried
+    kBlocked = 1,  // the client must block; the reply is the one to send on timeout
+                   // Only for queries. The commands that have no reply yet must be sent again:
+    kWrites = 2,   // through the log
+    kTooLong = 3,  // for speculative execution
   };
   End end = End::kDone;
   bool held = true;                  // the conditions held
-  redis::Db db = 0;                  // that is selected afterwards
+  redis::Db db = 0;                  // database selected after the Run
   Revision revision = {};            // of the group, afterwards
   std::string_view replies = {};     // in RESP
   std::vector<uint64_t> sizes = {};  // of the reply of each command that has run
   bool has_unacked_pop = false;      // see Run::pop_id
-  uint64_t timeout_millis = 0;       // of kBlocked; 0: for ever
-  std::string_view again = {};       // of kBlocked: the encoded command to repeat; empty: the same
+  uint64_t timeout_millis = 0;       // for kBlocked; 0 means no timeout
+  std::string_view again = {};       // for kBlocked: the command to retry; empty if unchanged
   static void fields(auto& self, auto& io) {
     io("end", self.end);
     io("held", self.held);
@@ -139,18 +139,18 @@ struct Ran {  // run
 using OpAnswer = std::variant<Status, Found, Written, Removed, Touched, Counted>;
 
 struct TxnDone {
-  bool held = false;  // the compares held: `then` was done
+  bool held = false;  // all compares were true, so `then` ran
   Revision revision = {};
   std::vector<OpAnswer> answers = {};
 };
 
-// The answer to a Request (commands.h). It is decoded from the replies of a Run, and has no bytes.
+// The answer to a Request (commands.h). It is built from the replies of a Run and never encoded.
 using RequestAnswer = std::variant<Status, Found, Written, Removed, Touched, Counted, TxnDone>;
 
 struct Rated {  // rate_limit
   bool allowed = false;
-  uint64_t tokens_left = 0;   // whole ones
-  Duration retry_after = {};  // until the cost would be there; zero if allowed
+  uint64_t tokens_left = 0;   // whole tokens
+  Duration retry_after = {};  // until enough tokens are available; zero if allowed
   Duration full_after = {};   // until the bucket is full
   static void fields(auto& self, auto& io) {
     io("allowed", self.allowed);
@@ -161,14 +161,14 @@ struct Rated {  // rate_limit
   bool operator==(const Rated&) const = default;
 };
 
-// A refusal, or one kind per verb.
+// An error, or the answer type of a verb.
 using Answer = std::variant<Status, Found, Written, Removed, Stored, Items, Page, Rated, ChangeList,
                             Usage, Expired, Settled, Dumped, Hits, IndexList, Ran, Trailed>;
 
 void encode(const Answer& answer, std::string& out);
 // For the hot path: writes the same bytes without the variant.
 void encode(const Written& written, std::string& out);
-// A Status in the result is the refusal, or kCorrupted if the bytes are no answer.
+// Returns the encoded answer or error, or kCorrupted if the bytes cannot be decoded.
 [[nodiscard]] Answer decode_answer(std::string_view bytes);
 
 }  // namespace quorate::kv

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Operations that span groups: they are split by group, and joined when the last group has
-// answered.
+// The parts of Api that are not inline: operations that span groups (split by group, and merged
+// when the last group has answered), the mapping of keys to groups, and the access checks and
+// submission of Redis commands.
 #include "kv/api.h"
 
 #include <algorithm>
@@ -52,7 +53,7 @@ struct GatherPart {
   GroupId group;
 };
 
-// The share of one group in a request that was checked as a whole.
+// Wraps one group's share of a request that has already been checked as a whole.
 template <class Verb>
 Checked<Verb> part_of(const Verb& part) {
   return Checked<Verb>::of(part).value();  // a part is within the limits of the whole
@@ -73,7 +74,7 @@ void gather(Proposer& proposer, Checked<Verb> query, const ReadOptions& options,
                all, part.at);
 }
 
-// Decodes the answer of one part; a refusal becomes the failure of the whole.
+// Decodes the answer of one group. An error is stored in `failure` and fails the whole request.
 template <class T>
 bool decode_part(const std::string& bytes, T& part, Status& failure) {
   Result<T> answer = result_of<T>({}, bytes);
@@ -121,8 +122,8 @@ struct PageShape {
   std::string_view Each::*place;
 };
 
-// The merged page ends at the first group whose page ends, because later entries of that group are
-// unknown; the rest is for the next page.
+// Merges one page from each group. The result stops at the earliest resume position of any group,
+// because that group's later entries are unknown. The rest is fetched again for the next page.
 template <class Whole, class Each>
 Whole merge_pages(const PageBounds& bounds, std::vector<Whole> pages,
                   PageShape<Whole, Each> shape) {
@@ -193,7 +194,7 @@ void join_index(const IndexList::Index& part, IndexList& list) {
   }
 }
 
-// The tag in a prefix decides the slot of every key that begins with it.
+// True if the prefix contains a complete hash tag, so that all keys with it share one slot.
 bool has_whole_tag(std::string_view prefix) {
   const size_t open = prefix.find('{');
   const size_t close = open == std::string_view::npos ? open : prefix.find('}', open + 1);
@@ -202,8 +203,8 @@ bool has_whole_tag(std::string_view prefix) {
 
 }  // namespace
 
-// A command that was split. If only some parts succeeded, that is an outcome of its own, since
-// neither "nothing happened" nor "it was done" is true.
+// Collects the answers of a command that was split by group. Partial success is reported
+// explicitly, since the command has neither failed without effect nor completed.
 template <class Verb>
 struct Api::Join {
   using T = typename Verb::Answer;
@@ -223,7 +224,8 @@ struct Api::Join {
       return;
     }
     if (!failure.ok() && succeeded > 0 && !std::is_same_v<Verb, Stats>) {
-      // A permanent refusal would also meet a retry, but the other parts may still succeed.
+      // A permanent error keeps its code, since a retry would fail again. After any other error, a
+      // retry can complete the batch.
       const bool is_final = row_of(failure.code()).retry == Retry::kNo;
       failure = is_final ? failure.saying(failure.message() + "; the other parts were done")
                          : recoded(failure, Code::kUnknownOutcome,
@@ -274,7 +276,7 @@ bool Api::shrinks(GroupId group, Checked<Put> command) {
   return before.found() && command->value.size() <= before.value_bytes;
 }
 
-// The caller has just found that this replica may be read.
+// True if the local replica has the routing epoch. REQUIRES: the local replica may be read.
 bool Api::is_current_here(GroupId group, const Routing& routing) {
   const Hosted* const owner =
       proposer_.read_here(group, routing.owner, {Consistency::kEventual, {}}).machine;
@@ -398,7 +400,7 @@ void Api::get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetM
       (void)decode_part(it.answers[at], by_group[groups[at]], it.failure);
     }
     Items items;
-    size_t bytes = 0;  // each group kept to the limit; so must all of them together
+    size_t bytes = 0;  // the response limit also applies to the sum of all groups
     for (const auto& [group, number] : places) {
       if (it.failure.ok() && number >= by_group[group].items.size()) {
         it.failure = Status(Code::kCorrupted, "an answer with too few items");
@@ -413,6 +415,7 @@ void Api::get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetM
     }
     done(whole_or(it.failure, std::move(items)), it.origin);
   };
+  // Called when the answers grow too large. Values cannot be dropped, so the request fails.
   all->merge = [](Gathered& it) {
     it.failure = Status(Code::kTooLarge, kTooManyBytes);
     std::vector<std::string>(it.answers.size()).swap(it.answers);
@@ -596,7 +599,7 @@ std::vector<GroupId> Api::groups_of(KeyspaceId keyspace, const Range& range) con
   return groups;
 }
 
-// The part of the Api for the commands of Redis: their rights, and their way to a group.
+// ---- Redis commands -----------------------------------------------------------------------------
 
 Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Command& command,
                    redis::Arguments arguments) {
@@ -617,7 +620,7 @@ Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Comma
       return not_permitted(*caller, command.name, use.key);
     }
   }
-  // Every command needs some grant in the keyspace. A right to a key has already shown one.
+  // Every command needs some grant in the keyspace. A successful key check has already proved one.
   const bool is_stranger =
       std::ranges::all_of(uses, [](const redis::KeyUse& use) { return use.rights == 0; }) &&
       caller->grants_in(place).empty();
@@ -643,7 +646,7 @@ redis::Access Api::access_of(const Caller* caller, KeyspaceId keyspace, uint16_t
       access.grants.push_back({grant->prefix, grant->rights});
     }
   } else if (access.is_limited && caller->may(rights::kRead, place, "")) {
-    access.grants.push_back({"", rights::kRead});  // SORT asks for it
+    access.grants.push_back({"", rights::kRead});  // SORT checks for read access to all keys
   }
   return access;
 }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Api: the typed interface to the keys of a cluster, for edges and embedded nodes.
+// Api: the typed interface to the keys of a cluster, for protocol frontends and embedded nodes.
 //
-// It finds the group of a key, encodes, proposes or reads, decodes, and returns every failure, of a
-// machine or of the environment, in the result. Commands on one key take any callable
+// Api routes a request to the key's group, proposes or reads it, and decodes the answer. All errors
+// are reported through the result. Commands on one key take any callable
 //
 //   done(const Result<T>& answer, const Origin&)       T: the answer of the verb
 //
@@ -35,25 +35,25 @@
 namespace quorate::kv {
 
 struct WriteOptions {
-  SessionId session = {};  // kOwnSession: the node makes retries safe, within one group
-  CommandKey key = {};     // the other way to make a retry safe; also over several groups
+  SessionId session = {};  // kOwnSession: the node deduplicates retries within a group
+  CommandKey key = {};     // idempotency key; unlike a session, it works across groups
   Duration timeout = Duration::seconds(10);
-  Fence fence = {};                // viewed until the verb returns; for what Fenced::Op can be
-  const Caller* caller = nullptr;  // asked before the verb returns; null: may do everything
-  Routing routing = {};  // of the cache, which may keep the values of a keyspace elsewhere
+  Fence fence = {};                // must be valid until the call returns; see kMayBeFenced
+  const Caller* caller = nullptr;  // checked before the call returns; null has all rights
+  Routing routing = {};            // set by the cache, which may own the values of a keyspace
 };
 
-// The domain of the fences with which the cache saves its values. Only a routed write may have it.
+// The fence domain that the cache uses to save its values. Only routed writes may use it.
 inline constexpr DomainId kCacheFences{UINT32_MAX};
 
 struct ReadOptions {
   ReadMode mode = {};
   Duration timeout = Duration::seconds(10);
-  const Caller* caller = nullptr;  // as of WriteOptions
-  Routing routing = {};            // likewise
+  const Caller* caller = nullptr;  // see WriteOptions
+  Routing routing = {};            // see WriteOptions
 };
 
-// Decodes the answer of a group; also handles bytes that are another verb's answer.
+// Decodes the answer of a group. Returns kCorrupted if it is not of type T.
 template <class T>
 [[nodiscard]] Result<T> result_of(const Status& status, std::string_view bytes) {
   if (!status.ok()) {
@@ -116,12 +116,12 @@ class Api {
 
   // --- Commands of Redis ---------------------------------------------------------------------
 
-  // Checks the rights for the keys of one command, and refuses internal ones. REQUIRES: the
-  // arguments have its arity.
+  // Checks the caller's rights for the keys of a command, and rejects internal commands.
+  // REQUIRES: the arguments match the command's arity.
   [[nodiscard]] static Status permit(const Caller* caller, KeyspaceId keyspace,
                                      const redis::Command& command, redis::Arguments arguments);
-  // The rights and the partition for a Run in the group of this slot; it has views of the caller.
-  // Only a tried Run needs the grants.
+  // The rights and slot range for a Run in the group of `slot`. The result points into `caller`.
+  // Only a speculative Run needs the grants.
   [[nodiscard]] redis::Access access_of(const Caller* caller, KeyspaceId keyspace, uint16_t slot,
                                         bool with_grants) const;
   // These check no rights, except those for a fence.
@@ -136,9 +136,9 @@ class Api {
 
   // --- Several keys --------------------------------------------------------------------------
 
-  // Sends one command per group. A batch that spans groups is not atomic: if a part of it failed,
-  // the status is unknown_outcome, and a retry with the same key completes it. Sessions belong to
-  // one group, so such a batch takes a key; if_all_absent and a fence are refused for it.
+  // Sends one command per group. A batch that spans groups is not atomic: after a partial failure
+  // the status is unknown_outcome, and a retry with the same idempotency key completes it. Such a
+  // batch must not use a session, if_all_absent or a fence, which all belong to one group.
   void put_many(const PutMany& command, const WriteOptions& options, DoneOf<PutMany> done);
   void delete_many(const DeleteMany& command, const WriteOptions& options, DoneOf<DeleteMany> done);
   void touch_many(const TouchMany& command, const WriteOptions& options, DoneOf<TouchMany> done);
@@ -150,8 +150,8 @@ class Api {
 
   // The items are in the order of the request, over all groups.
   void get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetMany> done);
-  // Returns one page in the order of keys, over all groups. Each group's part shows another moment,
-  // and the revision of the page is zero if there are several.
+  // Returns one page in key order, merged from all groups. Each group is read at a different time,
+  // so the page's revision is zero if there are several.
   void scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done);
   // Returns sums over all groups; the revisions are zero.
   void stats(const Stats& query, const ReadOptions& options, DoneOf<Stats> done);
@@ -198,8 +198,8 @@ class Api {
   [[nodiscard]] Proposer& proposer() { return proposer_; }
 
  private:
-  // Checks the rights and the limits. A request that fails gets its response here, and no result.
-  // All functions that route or send a request take only this result.
+  // Checks rights and limits. On failure, calls `done` with the error and returns nullopt. Routing
+  // and sending take a Checked<V>, so this step cannot be skipped.
   template <class V, class F>
   [[nodiscard]] static std::optional<Checked<V>> admit(const V& verb, const Caller* caller,
                                                        F& done) {
@@ -241,7 +241,7 @@ class Api {
         !shrinks(group, checked)) {
       return done(Result<typename V::Answer>(Status(Reason::kShortOfMemory)), Origin{});
     }
-    std::string body = std::exchange(scratch_, {});  // a callback may come back in meanwhile
+    std::string body = std::exchange(scratch_, {});  // a callback may reenter this function
     body.clear();
     begin_routed(options.routing, body);
     if (!options.fence.none()) {
@@ -258,7 +258,7 @@ class Api {
     send<typename V::Answer>(group, {body, level}, options, std::forward<F>(done));
     scratch_ = std::move(body);
   }
-  // True if the command replaces a value by one that is no longer, as far as this node knows.
+  // True if the new value is no larger than the one in the local replica.
   [[nodiscard]] bool shrinks(GroupId group, Checked<Put> command);
   [[nodiscard]] static bool shrinks(GroupId, const auto&) { return false; }
   [[nodiscard]] bool is_current_here(GroupId group, const Routing& routing);
@@ -335,7 +335,7 @@ class Api {
   Proposer& proposer_;
   std::map<KeyspaceId, std::vector<GroupId>> partitions_;
   GroupId home_;         // the only group of the default keyspace; none: it has several
-  std::string scratch_;  // a body in the making, kept for its capacity
+  std::string scratch_;  // encoding buffer, reused to avoid allocations
 };
 
 }  // namespace quorate::kv

@@ -108,7 +108,7 @@ struct DeleteRange {
   static constexpr Rule kLimit = {.example = "1000"};
   KeyspaceId keyspace = {};
   Range range = {};
-  uint64_t limit = 0;     // 0: the greatest batch
+  uint64_t limit = 0;     // 0 means the maximum batch size
   bool is_flush = false;  // FLUSHDB and FLUSHALL send no keyspace notifications, as in Redis
   void need(auto& needs) const { needs.range(rights::kWrite, keyspace, range.begin, range.end); }
   static void fields(auto& self, auto& io) {
@@ -121,11 +121,11 @@ struct DeleteRange {
 };
 
 struct Compare {
-  // The last one: Item::ends().
+  // kEnds compares the expiry time; see Item::ends().
   enum class What : uint8_t { kVersion = 0, kCreated = 1, kModified = 2, kValue = 3, kEnds = 4 };
   enum class Relation : uint8_t { kEqual = 0, kNotEqual = 1, kLess = 2, kGreater = 3 };
   std::string_view key = {};
-  What what = What::kVersion;  // of an absent key all numbers are 0, and a value equals nothing
+  What what = What::kVersion;  // for an absent key, numbers are 0 and no value is equal
   Relation relation = Relation::kEqual;
   uint64_t number = 0;
   std::string_view value = {};
@@ -142,9 +142,9 @@ struct Compare {
   bool operator==(const Compare&) const = default;
 };
 
-// All compares hold: `then` is done, else `otherwise`; in order, with nothing in between. An
-// operation that is refused changes nothing; those before and after it stand. As in a MULTI, the
-// whole transaction is undone if an operation meets a quota, a unique index or a size limit.
+// Runs `then` if all compares are true, and `otherwise` if not, in order and in isolation. An
+// operation that fails changes nothing and does not affect the others. As with MULTI, the whole
+// transaction is undone if an operation violates a quota, a unique index or a size limit.
 struct Txn {
   using Answer = TxnDone;
   static constexpr Verb kVerb = {"transact", "Do several operations at once."};
@@ -176,13 +176,13 @@ struct Txn {
 inline constexpr Rule kNotDefault = {.min = 1, .max = limits::kKeyspacesMax};
 inline constexpr Rule kSettingsRevision = {.min = 1};
 
-// SetKeyspace tells a group the settings of a keyspace. `share` is its part of the quota.
+// Sends a group the settings of a keyspace. The limits are this group's share of the quota.
 struct SetKeyspace {
   using Answer = Settled;
   KeyspaceId keyspace = {};
   uint64_t revision = 0;   // of the settings; an older one changes nothing
-  uint64_t keys_max = 0;   // 0: as many as fit
-  uint64_t bytes_max = 0;  // of keys and values; 0: as many as fit
+  uint64_t keys_max = 0;   // 0 means no quota
+  uint64_t bytes_max = 0;  // of keys and values; 0 means no quota
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("revision", self.revision);
@@ -192,11 +192,11 @@ struct SetKeyspace {
   bool operator==(const SetKeyspace&) const = default;
 };
 
-// From which size on the values of a keyspace are kept packed, as far as that saves an eighth.
+// Sets the size from which values are compressed, provided that compression saves an eighth.
 struct SetCompression {
   using Answer = Settled;
   KeyspaceId keyspace = {};
-  uint64_t revision = 0;  // as of SetKeyspace, but counted by itself; from 1
+  uint64_t revision = 0;  // like SetKeyspace::revision, but tracked separately; starts at 1
   uint64_t above = 0;     // bytes; 0: never
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
@@ -206,8 +206,8 @@ struct SetCompression {
   bool operator==(const SetCompression&) const = default;
 };
 
-// Refuses every later write and removes all that is there, step by step. For good: a number is
-// never used again.
+// Rejects all later writes to the keyspace, and removes its data incrementally. This is permanent:
+// keyspace numbers are never reused.
 struct DropKeyspace {
   using Answer = Settled;
   KeyspaceId keyspace = {};
@@ -215,8 +215,8 @@ struct DropKeyspace {
   bool operator==(const DropKeyspace&) const = default;
 };
 
-// An index over the keys whose values are JSON texts with a scalar at `path`. Already_exists if
-// there is another one of that name.
+// Creates an index over the keys whose values are JSON with a scalar at `path`. Fails with
+// already_exists if a different index has that name.
 struct CreateIndex {
   using Answer = Settled;
   using Response = ChangedResponse;
@@ -248,7 +248,7 @@ struct CreateIndex {
   bool operator==(const CreateIndex&) const = default;
 };
 
-// At once for who asks it, step by step in memory.
+// Queries stop seeing the index at once; its entries are removed incrementally.
 struct DropIndex {
   using Answer = Settled;
   using Response = ChangedResponse;
@@ -268,7 +268,7 @@ struct DropIndex {
   bool operator==(const DropIndex&) const = default;
 };
 
-// Does at most `limit` steps of the work that other commands left behind; proposed by the leader.
+// Does at most `limit` steps of background work on keyspaces and indexes; proposed by the leader.
 struct Cleanup {
   using Answer = Settled;
   uint64_t limit = 0;
@@ -276,7 +276,7 @@ struct Cleanup {
   bool operator==(const Cleanup&) const = default;
 };
 
-// Removes what has ended by `through`; proposed by the leader.
+// Removes records that have expired by `through`; proposed by the leader.
 struct ExpireDue {
   using Answer = Expired;
   Stamp through = {};

@@ -4,10 +4,10 @@
 // The revision grows by one with each change of a key's value or expiry, of a row, of a keyspace's
 // settings and of its indexes, and with each message. It is the only state besides the table.
 //
-// Messages have a second history, so that no amount of other changes displaces them. The first one
-// only has an empty change in the place of each.
+// Pub/sub messages have a second history, so that key changes cannot displace them. The main
+// history has an empty placeholder for each message.
 //
-//   1. Outside a trial, history().end() is revision().
+//   1. Outside speculative execution, history().end() equals revision().
 #pragma once
 
 #include <cstdint>
@@ -27,7 +27,7 @@ class ChangeLog {
   explicit ChangeLog(size_t history_bytes_max = limits::kKvHistoryBytesMax)
       : history_(history_bytes_max), messages_(history_bytes_max) {}
 
-  // The following changes belong to another entry of the log, or to another command.
+  // Mark the start of a log entry, and of a command within it.
   void begin_entry() { history_.begin_entry(); }
   void begin_command(Stamp at) {
     at_ = at;
@@ -53,7 +53,7 @@ class ChangeLog {
     append({.keyspace = keyspace, .change = change, .expires = expires});
   }
   void bump_wake_count() { ++wake_count_; }
-  // The changes of a trial get revisions, but stay out of the history. They must be undone.
+  // Speculative changes get revisions but stay out of the history. The caller must undo them.
   void set_speculating(bool is_speculating) { is_speculating_ = is_speculating; }
   void return_to(const Mark& mark) {
     revision_ = mark.revision;
@@ -74,7 +74,7 @@ class ChangeLog {
   [[nodiscard]] const History& messages() const { return messages_; }
   // The time of the current command.
   [[nodiscard]] Stamp at() const { return at_; }
-  // Grows with each message, and each change that a blocked client may wait for. It is not state.
+  // Grows with each message and each change that may unblock a client. It is not replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
   [[nodiscard]] bool is_speculating() const { return is_speculating_; }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The bytes of verbs and answers, the limits that involve several fields, and ranges of keys and
+// The encoding of verbs and answers, checks that involve several fields, and ranges of keys and
 // values.
 #include "kv/commands.h"
 
@@ -32,7 +32,7 @@ bool all_commands(std::string_view commands, Accepts&& accepts) {
   return reader.done();
 }
 
-// A value in the order of an index; empty if it was not given.
+// Encodes a value in index order (ordered.h). Returns an empty string if it was not given.
 Result<std::string> ordered(const std::optional<std::string_view>& value, const char* name) {
   std::string bytes;
   if (value.has_value() && !append_ordered(parse_scalar(*value), bytes)) {
@@ -117,7 +117,7 @@ FieldError SetRange::error() const {
              : too_large("a value must have at most 8 MiB");
 }
 
-// Each command checks its own words when it runs.
+// The arguments of each Redis command are validated when it runs.
 FieldError Run::error() const {
   return commands.size() + otherwise.size() + answer.size() <= limits::kRequestBytesMax
              ? FieldError()
@@ -218,7 +218,7 @@ Range range_behind(const Range& range, std::string_view last, bool backwards, st
   if (backwards) {
     return {range.begin, kept};
   }
-  kept.push_back('\0');  // the least key that is greater
+  kept.push_back('\0');  // the smallest key after `last`
   return {kept, range.end};
 }
 

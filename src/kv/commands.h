@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands of the key-value machine. Bytes, limits and rights follow from their declarations
-// (verb/rules.h says how), and so do their HTTP routes and their flags (form.h).
+// The commands of the key-value state machine. Their encoding, limits and rights are derived from
+// their declarations (verb/rules.h), and so are their HTTP routes and CLI flags (form.h).
 //
-// The position in the variant below is in the bytes, so alternatives are only ever added at the
-// end. Everything decoded is a view of the bytes given. decode_... also checks the limits, so the
-// machine need not ask.
+// A command's position in the variant below is its tag on disk, so new commands must be appended.
+// Decoded commands point into the input bytes. Decoding also checks the limits, so the state
+// machine does not check them again.
 //
-// A keyspace is a number here; its name is the catalogue's. 0 is the default keyspace.
+// Keyspaces are identified by number, and 0 is the default keyspace. The catalogue has the names.
 #pragma once
 
 #include <cstdint>
@@ -26,9 +26,9 @@
 
 namespace quorate::kv {
 
-// Does what a holder of a lock asks for, unless a later holder has written to this keyspace, in
-// this group (fence.h): precondition_failed. From then on earlier ones are refused, also if the
-// command itself is.
+// A command guarded by a fencing token (fence.h). It fails with precondition_failed if a later
+// holder of the lock has written to this keyspace in this group. Otherwise the token is recorded,
+// even if the command itself fails, and older tokens are rejected from then on.
 struct Fenced {
   // These are the first alternatives of Command, so that a command's own bytes may follow the
   // fence.
@@ -46,8 +46,8 @@ using Command = std::variant<Put, PutMany, DeleteRange, Run, RateLimit, ExpireDu
                              DropKeyspace, Cleanup, SetCompression, CreateIndex, DropIndex, Fenced,
                              Release, Sweep, Forget, Evict>;
 
-// The writes that clients request, but the machine does not know. The Api sends each of them as a
-// Run of Redis commands (operations.h).
+// Writes that have no command of their own in the state machine. Api sends each as a Run of Redis
+// commands (operations.h).
 using Request =
     std::variant<Delete, Touch, Increment, Append, SetRange, DeleteMany, TouchMany, Txn>;
 
@@ -57,7 +57,7 @@ template <class Verb>
 inline constexpr bool kMayBeFenced =
     std::is_constructible_v<Fenced::Op, const Verb&> || kIsRequest<Verb>;
 
-// The format level that a release must know to read the bytes (machine.h).
+// Appends the command. Returns the format level that is needed to decode it (machine.h).
 uint8_t encode(const Command& command, std::string& out);
 // The same bytes for the hot path, without the variant.
 uint8_t encode(const Put& put, std::string& out);
@@ -65,10 +65,10 @@ uint8_t encode(const Run& run, std::string& out);
 void encode(const Query& query, std::string& out);
 void encode(const Get& get, std::string& out);
 
-// Appends what stands before the bytes of a Fenced::Op; the same bytes as of a Fenced with it.
+// Appends the prefix of a Fenced. Appending an encoded Fenced::Op completes it.
 void begin_fenced(const Fence& fence, std::string& out);
 
-// kCorrupted if the bytes are no command; another code if they are one over the limits.
+// Returns kCorrupted for malformed bytes, and another error for a command that exceeds a limit.
 [[nodiscard]] Result<Command> decode_command(std::string_view bytes);
 [[nodiscard]] Result<Query> decode_query(std::string_view bytes);
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// How long a key lives, and what must hold before it is written.
+// The TTL of a key, and the conditions of a conditional write.
 #pragma once
 
 #include <array>
@@ -13,7 +13,7 @@
 
 namespace quorate::kv {
 
-// How long a key shall live, from the stamp of the command that says so.
+// The expiry that a write requests. A TTL counts from the timestamp of the command.
 class Lifetime {
  public:
   enum class Kind : uint8_t { kForever = 0, kKeep = 1, kFor = 2, kUntil = 3 };
@@ -30,7 +30,7 @@ class Lifetime {
 
   [[nodiscard]] constexpr Kind kind() const { return kind_; }
   [[nodiscard]] constexpr int64_t micros() const { return micros_; }
-  // When it ends if it begins at `at` and would have ended at `current`.
+  // The resulting expiry time, for a command at `at` and a key that now expires at `current`.
   [[nodiscard]] Stamp end(Stamp at, Stamp current) const;
   static void fields(auto& self, auto& io) {
     io("kind", self.kind_);
@@ -50,7 +50,7 @@ class Lifetime {
   int64_t micros_ = 0;
 };
 
-// Clients give a lifetime as "ttl". The rule of the field says what they may give instead (form.h).
+// Clients pass a Lifetime as "ttl". The field's rule selects the alternative to "ttl" (form.h).
 inline constexpr Rule kTtlOrKeep = {.text = "Keep the expiry as it is."};
 inline constexpr Rule kTtlOrPersist = {.text = "Remove the expiry."};
 inline constexpr Rule kTtlOrTime = {.text = "When the key expires, in milliseconds since 1970."};

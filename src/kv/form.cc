@@ -33,7 +33,7 @@ bool takes_sign(std::string_view field) { return field == "by"; }
 // ---- plain fields -------------------------------------------------------------------------------
 
 void Form::read_field(Field field, std::string_view& text) {
-  // A value may be empty, but a client must say so.
+  // A value may be empty, but the client must pass it explicitly.
   field.is_required =
       field.rule.min > 0 || &field.rule == &kNewValue || &field.rule == &CreateIndex::kField;
   if (!field.rule.internal) {

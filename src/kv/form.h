@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Form: reads a verb on keys in the form in which HTTP and the command line give it.
+// Form: reads a key-value verb from the parameters of an HTTP request or a command line.
 //
-// It walks the declared fields, as FieldInput does for other services (verb/form.h). Some parts of
-// these verbs have another form for clients than in the bytes, and that form is written here, once
-// for all verbs:
+// It visits the declared fields, as FieldInput does for other services (verb/form.h). Clients spell
+// some fields differently from the encoding. That mapping is defined here for all verbs:
 //
 //   Lifetime      ttl; or keep_ttl, persist or expires_at_ms
 //   Condition     one of if_absent, if_present, if_version, if_modified, if_value
@@ -23,13 +22,13 @@
 
 namespace quorate::kv {
 
-// Holds the bytes that a verb views and its request does not have. It allocates nothing while it
-// is empty.
+// Owns the computed strings that a verb points to, such as the end of a prefix range. It allocates
+// nothing while empty.
 using Texts = std::forward_list<std::string>;
 
 class Form {
  public:
-  // Mistakes are noted at the source. It and the texts must outlive the verbs that are read.
+  // Errors are reported to `source`. `source` and `texts` must outlive the verbs that are read.
   Form(FieldSource& source, KeyspaceId keyspace, Texts& texts)
       : source_(source), keyspace_(keyspace), texts_(texts) {}
 
@@ -71,7 +70,7 @@ class Form {
   FieldSource& source_;
   const KeyspaceId keyspace_;
   Texts& texts_;
-  bool has_empty_end_ = false;  // in a Range, that looks like no end
+  bool has_empty_end_ = false;  // "end" was given but empty, which a Range would take as unbounded
 };
 
 // The types of fields that FieldType does not tell apart. A name has the same meaning in all verbs.

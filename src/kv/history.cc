@@ -18,13 +18,13 @@ constexpr uint8_t kPreviousIsPacked = 4;
 constexpr uint8_t kEnds = 8;
 constexpr uint8_t kBegins = 16;
 constexpr unsigned kTypeShift = 5;
-// In the byte of the kind: the number of revisions that are left out before the change follows.
+// Flag in the kind byte: a varint follows with the number of revisions skipped before this change.
 constexpr uint8_t kSkips = 128;
 
-// All of an entry but its strings: a tag, its kind, numbers, and an end.
+// The maximum size of an entry without its strings: tag, kind, varints and expiry time.
 constexpr size_t kFieldsBytesMax = 2 + 9 * 10 + sizeof(uint64_t);
 
-// Writes where there is room for whatever comes.
+// A writer without bounds checks. The caller must have reserved enough space.
 class Pen {
  public:
   explicit Pen(char* at) : at_(at) {}
@@ -79,8 +79,8 @@ char* History::Bytes::open_end(size_t room) {
   return data_.get() + size_;
 }
 
-// A change without its revision, which follows from its place in the block; and with its distance
-// in time from the one before.
+// Encodes a change. Its revision is implied by its position in the block, and its time is stored as
+// a delta from the previous change.
 void History::write(const Entry& entry, bool begins, uint64_t skipped, Stamp before, Bytes& out) {
   const Change& change = entry.change;
   const bool has_end = entry.expires != Stamp::never();
@@ -185,7 +185,7 @@ History::Mark History::mark() const {
           blocks_.empty() ? 0 : blocks_.back().counted, begins_};
 }
 
-// The block that was the last one may have been dropped meanwhile.
+// make_room() may have dropped the block that was last when the mark was taken.
 void History::return_to(const Mark& mark) {
   while (!blocks_.empty() && end_ > mark.end) {
     Block& block = blocks_.back();

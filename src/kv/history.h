@@ -6,13 +6,13 @@
 // replica begins with an empty history at the revision of its snapshot, and answers requests for
 // older changes with "compacted".
 //
-// A reader that has read everything must always find the next command's changes here, however large
-// they are, because no write may end a watch. So one command counts for kCommandCountedMax at most,
-// and the newest commands stay, whatever their size. The memory is then limited by kBytesMax:
+// No write may end a watch, so an up-to-date reader must find the next command's changes here,
+// however large they are. One command therefore counts as at most kCommandCountedMax bytes, which
+// keeps the newest commands. The real memory is limited by kBytesMax, enough for one command:
 //
-//   values    <= 16 MiB   the request that brought them
-//   previous  <= 1 MiB    kPreviousBytesMax; further ones of the same entry are left out
-//   keys      <= 40 MiB   10,000 that a range deletes, without their values before
+//   values    <= 16 MiB   the size limit of a request
+//   previous  <= 1 MiB    kPreviousBytesMax; further previous values of the entry are omitted
+//   keys      <= 40 MiB   10,000 keys deleted by a range, without their previous values
 //
 // Only a transaction can write more, by copying large values or appending to several of them, up to
 // limits::kKvWorkBytesMax. Then its first changes are dropped, and begin() shows that.
@@ -34,9 +34,8 @@
 
 namespace quorate::kv {
 
-// The remaining room for keys and values in a page. The first item always fits, however large it
-// is, so that a reader always advances. Nothing is added to a large one, because an answer has to
-// fit into a frame between nodes.
+// The remaining room for keys and values in a page. The first item always fits, so that a reader
+// always advances. An oversized item is alone in its page, which must fit into one network frame.
 class PageRoom {
  public:
   // 0 means the largest page.
@@ -56,13 +55,12 @@ class PageRoom {
 
 class History {
  public:
-  // The limit of the bytes that one command counts for, so that a certain number of the newest
-  // commands always stay.
+  // One command counts as at most this many bytes, so that the newest commands are always kept.
   static constexpr size_t kCommandCountedMax = limits::kKvHistoryBytesMax / 16;
-  // The previous values of the commands of one entry are kept up to this size. To copy a long value
-  // once more into fresh memory takes as long as the rest of the command.
+  // Previous values are kept up to this size per log entry. Copying a large value into fresh memory
+  // takes as long as the rest of the command.
   static constexpr size_t kPreviousBytesMax = 1024 * 1024;
-  // All that is kept, counted or not: the greatest command fits.
+  // The hard limit on stored bytes, counted or not. The largest command fits.
   static constexpr size_t kBytesMax = 6 * limits::kValueBytesMax;
 
   explicit History(size_t counted_max = limits::kKvHistoryBytesMax) : counted_max_(counted_max) {}
@@ -78,15 +76,15 @@ class History {
     Sizes packed = {};
     Stamp at = {};                   // when it was done
     Stamp expires = Stamp::never();  // of a put or a touch
-    bool begins = false;             // the first change of its command; told by visit()
+    bool begins = false;             // first change of its command; set by visit()
   };
-  // The following changes belong to another entry of the log, or to another command.
+  // Mark the start of a log entry, and of a command within it.
   void begin_entry() { previous_left_ = kPreviousBytesMax; }
   void begin_command() {
     countable_left_ = kCommandCountedMax;
     begins_ = true;
   }
-  // REQUIRES: revisions grow. They may leave out the changes that this history is not for.
+  // REQUIRES: revisions increase. Gaps are allowed, for changes that belong to another history.
   void append(const Entry& entry);
   // A position to which the history can return, if a command is undone.
   struct Mark {
@@ -116,7 +114,7 @@ class History {
   // Decompresses the values of an entry; the result is valid as long as `unpacked`.
   static void open(Entry& entry, std::deque<std::string>& unpacked);
 
-  // For a caller that will append soon, in two steps.
+  // Prefetch for an upcoming append(): first the last block, then the end of its bytes.
   void prefetch_block() const {
     if (!blocks_.empty()) {
       fetch_ahead(&blocks_.back());
@@ -139,7 +137,7 @@ class History {
     explicit Bytes(size_t capacity)
         : data_(std::make_unique_for_overwrite<char[]>(capacity)), capacity_(capacity) {}
     [[nodiscard]] std::string_view view() const { return {data_.get(), size_}; }
-    // open_end() returns the end, with room for so many more bytes; close_end() sets the new end.
+    // open_end() returns the end, with space for `room` more bytes; close_end() sets the new end.
     [[nodiscard]] char* open_end(size_t room);
     void close_end(const char* end) { size_ = static_cast<size_t>(end - data_.get()); }
 
@@ -149,8 +147,8 @@ class History {
     size_t capacity_;
   };
   struct Block {
-    Revision before;  // the change before the first of the block
-    Stamp begin;      // its time
+    Revision before;  // revision before the block's first change
+    Stamp begin;      // time of the block's first change
     Bytes bytes;
     size_t counted = 0;
   };
@@ -169,7 +167,7 @@ class History {
   // values.
   size_t countable_left_ = kCommandCountedMax;
   size_t previous_left_ = kPreviousBytesMax;
-  bool begins_ = true;  // it has changed nothing yet
+  bool begins_ = true;  // the current command has no change yet
   Revision begin_;
   Revision end_;
   Stamp last_;  // of the change at end_

@@ -14,7 +14,7 @@ namespace {
 
 int64_t has_end(Stamp expires) { return expires == Stamp::never() ? 0 : 1; }
 
-// The share of a key in the size of its keyspace, or with a sign of -1 its negative.
+// A key's contribution to the usage of its keyspace, multiplied by `sign`.
 Amount amount_of(std::string_view name, const KeyRecord& record, int64_t sign) {
   return {sign, sign * static_cast<int64_t>(name.size() + record.item.value_bytes),
           sign * record.saved(), sign * has_end(record.item.expires)};
@@ -76,7 +76,7 @@ void Keys::find(KeyHandle& handle, Stamp at) {
   }
 }
 
-// Returns true if the table has a record for the spot, perhaps an expired one.
+// Returns true if the table has a record for the key, even an expired one.
 bool Keys::locate(KeyHandle& handle) {
   handle.place = table_.locate(handle.key.view());
   if (!handle.place.found()) {
@@ -118,7 +118,7 @@ Status Keys::check_write(const KeyHandle& handle, std::string_view value, Stamp 
 
 // ---- writing ------------------------------------------------------------------------------------
 
-// All that needs the old value comes before table_.put(), which may move or overwrite it.
+// Every use of the old value must precede table_.put(), which may move or overwrite it.
 void Keys::write(KeyHandle& handle, std::string_view value, Stamp expires, redis::Type type) {
   const Item& before = handle.item;
   const bool is_string = type == redis::Type::kString;
@@ -193,7 +193,7 @@ void Keys::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
   const redis::Head head = head_of(handle);
   const bool was_string = !handle.item.is_collection();
   if (handle.item.type == redis::Type::kStream) {
-    log_.bump_wake_count();  // a reader of a group that is gone must stop waiting
+    log_.bump_wake_count();  // XREADGROUP clients must unblock when their stream is deleted
   }
   work_ += handle.stored.size() / kRemovedPerWork;
   log_.append({.keyspace = handle.keyspace,
@@ -286,7 +286,7 @@ void Keys::set_due(std::string_view table_key, Stamp before, Stamp after) {
 
 // ---- derived data -------------------------------------------------------------------------------
 
-// The records of keyspaces and the definitions of indexes are never taken away.
+// Keyspace records and index definitions are never subtracted, because Undo does not cover them.
 bool Keys::derive(std::string_view key, std::string_view record, int64_t sign) {
   TableKeyParts parts;
   if (!parse_key(key, parts)) {

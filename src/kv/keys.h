@@ -24,10 +24,10 @@
 
 namespace quorate::kv {
 
-// The cost of a byte relative to one that is copied: if it is compressed; if a command of many
-// writes stores it in a value that is too large for that (table and history allocate new memory);
-// if an index parses it for its field. kRemovedPerWork is the number of removed bytes that cost
-// as much as a copied one.
+// Work per byte, relative to copying it. kPackingWork: compressing it. kLargeWork: storing it in a
+// batch, as part of a value too large to compress (table and history allocate new memory).
+// kIndexingWork: parsing it for an index. kRemovedPerWork is the number of removed bytes that cost
+// as much as one copied byte.
 inline constexpr uint64_t kPackingWork = 3;
 inline constexpr uint64_t kLargeWork = 4;
 inline constexpr uint64_t kIndexingWork = 2;
@@ -35,7 +35,8 @@ inline constexpr uint64_t kRemovedPerWork = 8;
 // The work that takes as long as a step of a Redis command.
 inline constexpr uint64_t kWorkPerStep = 64;
 
-// A key and its record; an expired key has none. A compressed value is empty until open().
+// A key with its record and its position in the table. An expired key has no record. A compressed
+// value is empty until Keys::open().
 struct KeyHandle : KeyRecord {
   KeyHandle(KeyspaceId space, std::string_view called)
       : keyspace(space), name(called), key(space, RecordKind::kKey, called) {}
@@ -63,20 +64,21 @@ class Keys {
       : table_(table), log_(log), rows_(rows), spaces_(spaces), indexes_(indexes) {}
   void set_publisher(Publisher* publisher) { publisher_ = publisher; }
 
-  // Begins a command. Returns false if the commands of its entry have used up their work.
+  // Begins a command. Returns false if the current log entry has used up its work limit.
   [[nodiscard]] bool begin(const ApplyContext& context);
   // The next command counts as the first one of its entry.
   void end_entry() { entry_ = {}; }
   void add_steps(uint64_t steps) { steps_ += steps; }
 
-  // Fills the spot for a write. open() adds the value if it is compressed.
+  // find() looks the key up for a write, and removes it if it has expired. open() decompresses its
+  // value.
   void find(KeyHandle& handle, Stamp at);
   void open(KeyHandle& handle);
-  // REQUIRES: `value` does not point into the table. After: the spot has the previous version and
-  // times of the key, and its views and its place are invalid.
+  // Afterwards the handle still has the key's previous version and times, but its views and place
+  // are invalid. REQUIRES: `value` does not point into the table.
   void write(KeyHandle& handle, std::string_view value, Stamp expires,
              redis::Type type = redis::Type::kString);
-  // REQUIRES: the key is found. After: the spot is empty.
+  // Leaves the handle empty. REQUIRES: the key exists.
   void remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows = false);
   // Sets the expiry time. REQUIRES: the key is found, and the time is in the future.
   void touch(KeyHandle& handle, Stamp expires);
@@ -93,8 +95,8 @@ class Keys {
     }
   }
 
-  // Adds what follows from any record to the derived data of all parts, or with a sign of -1 takes
-  // it away. Returns false if the machine would not have written the record.
+  // Adds a record's contribution to the derived data of all parts, or subtracts it if `sign` is -1.
+  // Used by restore and by Undo. Returns false if the record is malformed.
   [[nodiscard]] bool derive(std::string_view key, std::string_view record, int64_t sign);
   // Clears the derived data of all parts.
   void clear();
@@ -135,7 +137,7 @@ class Keys {
   Spaces& spaces_;
   SecondaryIndexes& indexes_;
   Publisher* publisher_ = nullptr;
-  Index entry_;  // that the current command came with
+  Index entry_;  // log index of the current command
   uint64_t work_ = 0;
   uint64_t steps_ = 0;
   std::string stored_;  // the value of the current write, if it is compressed or copied

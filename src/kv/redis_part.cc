@@ -1,5 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands of Redis in the machine: as reads, from the log, and in a trial.
+// RedisPart and RedisStore. This file runs Redis commands (as reads, from the log, and
+// speculatively on the leader), implements the store that they work on, and does the leader's
+// background work: sweeping garbage, returning unacknowledged pops, removing dead listeners and
+// evicting keys.
 #include "kv/redis_part.h"
 
 #include <algorithm>
@@ -17,20 +20,21 @@
 namespace quorate::kv {
 namespace {
 
-// A pipeline ends behind the command whose reply passes this.
+// A pipeline ends after the command that takes its replies beyond this size.
 constexpr size_t kPipelineReplyBytes = 1024 * 1024;
-// Effects and replies go into one command of the log.
+// The effects and replies of a speculative Run must fit into one command of the log.
 constexpr size_t kSpeculationBytesMax = limits::kRequestBytesMax - 256 * 1024;
 // A buffer that has grown beyond this is not kept for the next command.
 constexpr size_t kKeptBufferBytes = 2 * kPipelineReplyBytes;
-// A pipeline goes on in another Run after so much work, so that its node can refuse it.
+// After this much work, the rest of a pipeline needs a new Run, which the node may reject.
 constexpr uint64_t kPipelineWorkBytes = limits::kValueBytesMax;
-// A pipeline ends, and an entry takes no further Run, after the budget's steps divided by these.
+// Fractions of the budget's steps. A pipeline ends at the first; at the second, the remaining Runs
+// of the log entry are rejected.
 constexpr uint64_t kPipelineStepsDivisor = 64;
 constexpr uint64_t kEntryStepsDivisor = 16;
 // The cost of one change of the table, including its undo.
 constexpr uint64_t kStepsPerChange = 10;
-// The memory for a record besides its bytes. The real number differs between replicas.
+// Nominal memory overhead of a record. The real overhead differs between replicas.
 constexpr uint64_t kRecordOverheadBytes = 32;
 
 void reuse(std::string& buffer) {
@@ -40,8 +44,8 @@ void reuse(std::string& buffer) {
   }
 }
 
-// A trial skips the commands whose derived data it could not restore. The effects that come behind
-// one of them then meet another digest, and are tried again.
+// Speculative execution skips the commands whose derived data Undo cannot restore. Effects that
+// follow such a command in the log then find a different digest, and are rejected and retried.
 bool can_be_undone(const Command& command) {
   return !std::holds_alternative<SetKeyspace>(command) &&
          !std::holds_alternative<SetCompression>(command) &&
@@ -53,7 +57,7 @@ bool can_be_undone(const Command& command) {
 
 Answer answer_of(Result<Ran> ran) { return ran.ok() ? Answer(std::move(*ran)) : ran.status(); }
 
-// Stops a script whose effects do not fit into the log, besides what the node's Breath stops.
+// Wraps the node's Yielder, and also stops a script whose effects no longer fit into the log.
 class SpeculationYielder final : public Yielder {
  public:
   SpeculationYielder(Yielder* outer, const std::string& effects)
@@ -67,9 +71,9 @@ class SpeculationYielder final : public Yielder {
   const std::string& effects_;
 };
 
-// True if a watched key that was absent may have been written since. The state has no trace of a
-// key that was removed again, but the history of changes has. If that does not reach back far
-// enough, the transaction fails, and its client tries again.
+// True if a WATCHed key that was absent may have been created and deleted since. The table has no
+// trace of such a key, but the history has. If the history does not reach back far enough, the
+// transaction fails and the client retries.
 bool may_have_come_and_gone(const Run& run, const History& history) {
   std::map<std::pair<KeyspaceId, std::string_view>, Revision> absent;
   Revision first = history.end();
@@ -89,7 +93,7 @@ bool may_have_come_and_gone(const Run& run, const History& history) {
   bool is_found = false;
   history.visit(first, [&](const History::Entry& entry) {
     const auto watched = absent.find({entry.keyspace, entry.change.key});
-    // An expiry proves nothing: the key may have been overdue when it was watched.
+    // An expiry is ignored: the key may already have been past its TTL when it was watched.
     const Change::Kind kind = entry.change.kind;
     is_found = (kind == Change::Kind::kPut || kind == Change::Kind::kDelete) &&
                watched != absent.end() && entry.change.revision > watched->second;
@@ -104,6 +108,7 @@ Effort RedisPart::effort_of(std::string_view command) {
   const size_t position =
       command.size() < 2 ? 0 : static_cast<uint8_t>(command.front()) & verb_tag::kPositionMask;
   if (position == position_of<Run, Command>()) {
+    // The byte after the tag is Run::is_speculative, so the command need not be decoded.
     return command[1] != 0 ? Effort::kSpeculative : Effort::kLong;
   }
   if (position == position_of<Fenced, Command>()) {
@@ -175,7 +180,7 @@ Answer RedisPart::run(const Run& command, const ApplyContext& context) {
     session.interpreter = interpreter_.get();
     session.effects = &effects_;
   }
-  // A transaction is one change for the quota, and each command of a pipeline is one.
+  // The quota is checked once for a whole transaction, but for each command of a pipeline.
   if (is_atomic) {
     store.begin();
   } else {
@@ -248,7 +253,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
     return Status(Code::kTooLarge, "the conditions compare more than 64 MiB of compressed values");
   }
   session.steps += decompressed_bytes / kWorkPerStep;
-  // Replicas have different histories, so a command that all of them apply must not read it.
+  // Histories differ between replicas, so only reads and speculative execution may consult them.
   const bool is_only_here = session.store == nullptr || session.effects != nullptr;
   Ran ran{.held = conditions_hold(run, session.now) &&
                   !(is_only_here && may_have_come_and_gone(run, keys_.log().history()))};
@@ -307,7 +312,8 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   return ran;
 }
 
-// Only when a tried command has ended is it known whether its effects and its reply fit.
+// Runs the command in words_. The size of a speculative command's effects and reply is only known
+// afterwards, so the command is undone if they turn out too large for the log.
 redis::Outcome RedisPart::step(redis::Session& session, redis::Reply& reply) {
   if (session.effects == nullptr) {
     return redis::execute(session, words_, reply);
@@ -329,12 +335,14 @@ redis::Outcome RedisPart::step(redis::Session& session, redis::Reply& reply) {
   return redis::Outcome::kStopped;
 }
 
+// Applies the effects of a speculative execution. They are only valid for the state and the
+// timestamp with which the leader computed them.
 Answer RedisPart::replay(const Run& effects, const ApplyContext& context) {
   const bool is_same = effects.digest == keys_.digest() && effects.at == context.at;
   if (!is_same) {
     return Status(Code::kUnavailable, "another command came between the trial and the log");
   }
-  RedisStore store(*this, effects.keyspace, context.at);  // the trial has checked the quota
+  RedisStore store(*this, effects.keyspace, context.at);  // the leader has checked the quota
   redis::Session session{.view = store,
                          .store = &store,
                          .access = effects.access,
@@ -356,7 +364,7 @@ void RedisPart::run_quietly(redis::Session& session, std::string_view commands) 
   keys_.add_steps(session.steps);
 }
 
-// ---- trials -------------------------------------------------------------------------------------
+// ---- speculative execution ----------------------------------------------------------------------
 
 void RedisPart::begin_speculation() {
   ASSERT(undo_.is_idle());
@@ -369,6 +377,7 @@ void RedisPart::speculate(std::string_view bytes, const ApplyContext& context,
                           const std::function<Answer(const Command&)>& apply) {
   const Result<Command> command = decode_command(bytes);
   if (effort_of(bytes) != Effort::kSpeculative) {
+    // An ordinary command of the batch is applied too, so that later commands see its changes.
     if (command.ok() && can_be_undone(*command)) {
       (void)apply(*command);
     }
@@ -399,7 +408,7 @@ void RedisPart::end_speculation(Yielder* yielder) {
   yielder_ = yielder;
   undo_.undo(yielder_);
   log_.set_speculating(false);
-  keys_.end_entry();  // so that the work of the trial does not count for the entry
+  keys_.end_entry();  // speculative work must not count against the entry's limit
 }
 
 // ---- the store ----------------------------------------------------------------------------------
@@ -509,8 +518,8 @@ uint64_t RedisStore::table_memory_bytes() const {
   return keys_.table().bytes() + keys_.table().size() * kRecordOverheadBytes;
 }
 
-// Only the sum of a script or a transaction counts. If one of its commands were refused, a job
-// could be popped from one list and not pushed to the other.
+// The quota applies to the net growth of a whole script or transaction. If a single command were
+// rejected, a job could be popped from one list and never pushed to the other.
 Status RedisStore::commit() {
   if (depth_ == 1 && run_ != nullptr) {
     RETURN_IF_ERROR(check_growth());
@@ -530,7 +539,7 @@ Status RedisStore::check_growth() const {
   if (const bool has_more_keys = used.keys > used_before_.keys; has_more_keys || bytes > 0) {
     RETURN_IF_ERROR(keys_.spaces().check_room(parent_, has_more_keys ? 1 : 0, bytes, true));
   }
-  // A pop makes the table larger by its hold, and must be possible in a full group.
+  // A pop adds the record of an unacknowledged pop, but must still succeed in a full group.
   if (!part_.has_unacked_pop_ &&
       keys_.table().bytes() > std::max(table_bytes_before_, limits::kKvBytesMax)) {
     return group_is_full();
@@ -538,12 +547,12 @@ Status RedisStore::check_growth() const {
   return Status::success();
 }
 
-// The work that the commands of Redis leave to the leader: rows of removed collections, holds that
-// were not released, subscriptions of dead nodes, and keys beyond a quota.
+// The leader's background work: rows of deleted collections, pops that were never acknowledged,
+// subscriptions of dead nodes, and keys beyond a quota.
 namespace {
 
 constexpr Duration kUnackedPopTimeout = Duration::seconds(10);
-// The leader compares so many keys for each that it evicts.
+// Number of keys that the leader samples for each key that it evicts.
 constexpr uint64_t kSamples = 5;
 
 }  // namespace
@@ -552,7 +561,7 @@ Answer RedisPart::run(const Sweep& command, const ApplyContext&) {
   return Settled{rows_.sweep(std::min<uint64_t>(command.limit, limits::kExpireItemsMax))};
 }
 
-// ---- holds --------------------------------------------------------------------------------------
+// ---- unacknowledged pops ------------------------------------------------------------------------
 
 void RedisPart::add_unacked_pop(const Run& run, redis::Db db, std::string_view command) {
   if (redis::setting_of(RedisStore(*this, run.keyspace, {}), redis::kPopsSetting) == "once") {
@@ -567,7 +576,7 @@ Answer RedisPart::run(const Release& command, const ApplyContext& context) {
   std::string record;
   for (const std::string_view pop_id : command.pop_ids) {
     if (command.gives_back && is_entry_full()) {
-      break;  // the leader gives the other holds back when they expire
+      break;  // the leader returns the remaining pops when they time out
     }
     Rows::UnackedPop unacked;
     if (rows_.remove_unacked_pop(pop_id, record, unacked) && command.gives_back &&
@@ -578,8 +587,8 @@ Answer RedisPart::run(const Release& command, const ApplyContext& context) {
   return Settled{command.pop_ids.size()};
 }
 
-// An element is lost if its key has got another type meanwhile, as it would have been in the list.
-// A quota does not stop it.
+// Pushes an unacknowledged element back, ignoring the quota. If its key has been overwritten with
+// another type, the element is lost, just as if it had stayed in the list.
 void RedisPart::give_back(const Rows::UnackedPop& unacked, const ApplyContext& context) {
   if (keys_.spaces().check_room(unacked.keyspace, 0, 0).code() == Code::kNotFound) {
     return;  // the keyspace was dropped
@@ -617,7 +626,7 @@ uint64_t RedisPart::publish(redis::Event event, std::string_view name, const Key
 
 // ---- eviction -----------------------------------------------------------------------------------
 
-// A key that was written since the leader chose it goes, too: a cache may lose any key.
+// A key is evicted even if it was written after the leader chose it: a cache may lose any key.
 Answer RedisPart::run(const Evict& command, const ApplyContext& context) {
   Settled settled;
   for (const std::string_view key : command.keys) {
@@ -640,8 +649,9 @@ bool RedisPart::must_evict(KeyspaceId parent) const {
          keys_.spaces().is_over_quota(parent, used);
 }
 
-// Takes the database of a random key, and the worst of some samples from it. The choice is not
-// state: only this replica knows which keys it has served.
+// Returns an encoded Evict command, or an empty string. Picks a database with a probability
+// proportional to its keys, then repeatedly takes the best victim of a random sample. The choice
+// goes through the log, because access times are local to this replica.
 std::string RedisPart::choose_victims(KeyspaceId parent, Stamp now) const {
   const std::string& policy = rows_.eviction().policies().at(parent);
   const bool is_volatile = policy.starts_with("volatile");
@@ -658,7 +668,7 @@ std::string RedisPart::choose_victims(KeyspaceId parent, Stamp now) const {
   }
   const TableKey begin(evict.keyspace, RecordKind::kKey, {});
   const std::string end = prefix_end(begin.view());
-  // If few keys expire, a sample may have none.
+  // The attempts are bounded: under a volatile policy, a sample may contain no key with a TTL.
   for (size_t left = limits::kExpireItemsMax;
        left > 0 && keys_.spaces().is_over_quota(parent, used); --left) {
     std::tuple<int64_t, std::string_view, uint64_t> worst{INT64_MAX, {}, 0};
@@ -688,10 +698,10 @@ std::string RedisPart::choose_victims(KeyspaceId parent, Stamp now) const {
   return bytes;
 }
 
-// ---- what is due --------------------------------------------------------------------------------
+// ---- scheduling of background work --------------------------------------------------------------
 
-// Only the leader's heartbeats tell when a listener is due, so due_step() is asked while one
-// exists.
+// A listener's deadline depends on heartbeats, which only the leader sees. So work counts as due,
+// and due_step() is called, as long as any listener exists.
 Stamp RedisPart::next_due() const {
   const bool has_work = rows_.has_garbage() || !rows_.listeners().empty() ||
                         std::ranges::any_of(rows_.eviction().policies(), [this](const auto& it) {

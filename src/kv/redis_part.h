@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// RedisPart: runs the commands of Redis, from the log, as reads and in trials; and the chores that
-// they leave to the leader: garbage, holds, listeners and eviction. RedisStore: one keyspace as
-// those commands see it.
+// RedisPart: runs Redis commands from the log, as reads and speculatively. It also does the
+// leader's background work: garbage, unacknowledged pops, dead listeners and eviction. RedisStore:
+// one keyspace as Redis commands see it.
 //
-// It has no state of the machine: that is in Keys and Rows. It owns the interpreter, and the
-// buffers that its answers point to.
+// The replicated state is in Keys and Rows. RedisPart only owns the Lua interpreter and the buffers
+// that its answers point into.
 //
 //   1. An atomic Run, and each command of any other Run, stays within the budget or is undone.
 //   2. A pipeline ends early, and the later Runs of an entry are refused as overloaded, once they
@@ -41,7 +41,7 @@ class RedisPart final : private Keys::Publisher {
   }
 
   // ---- commands ---------------------------------------------------------------------------------
-  // See State for these and the trials.
+  // These implement the corresponding methods of State.
   [[nodiscard]] static Effort effort_of(std::string_view command);
   [[nodiscard]] redis::Outcome read(const Run& run, redis::Arguments words, Stamp now,
                                     redis::Reply& reply);
@@ -53,13 +53,13 @@ class RedisPart final : private Keys::Publisher {
                  const std::function<Answer(const Command&)>& apply);
   void end_speculation(Yielder* yielder);
 
-  // ---- chores -----------------------------------------------------------------------------------
+  // ---- background work --------------------------------------------------------------------------
   [[nodiscard]] Answer run(const Release& command, const ApplyContext& context);
   [[nodiscard]] Answer run(const Sweep& command, const ApplyContext& context);
   [[nodiscard]] Answer run(const Forget& command, const ApplyContext& context);
   [[nodiscard]] Answer run(const Evict& command, const ApplyContext& context);
   [[nodiscard]] Stamp next_due() const;
-  // `sweep_items` is the size of a step that erases garbage.
+  // `sweep_items` limits the rows that one Sweep command erases.
   [[nodiscard]] DueStep due_step(Stamp now, const Heard& heard, uint64_t sweep_items) const;
 
   [[nodiscard]] size_t memory_bytes() const {
@@ -69,7 +69,7 @@ class RedisPart final : private Keys::Publisher {
  private:
   friend class RedisStore;
 
-  // Fails if an atomic Run has met a limit; the caller undoes it.
+  // Runs the commands of a Run. Fails if an atomic Run exceeds a limit; the caller must undo it.
   [[nodiscard]] Result<Ran> perform(const Run& run, redis::Session& session);
   [[nodiscard]] bool is_entry_full() const;
   [[nodiscard]] uint64_t decompressed_by_compares(const Run& run, Stamp now) const;
@@ -93,19 +93,19 @@ class RedisPart final : private Keys::Publisher {
   std::unique_ptr<redis::Interpreter> interpreter_;
 
   Yielder* yielder_ = nullptr;    // of the current command
-  bool has_unacked_pop_ = false;  // the current command
+  bool has_unacked_pop_ = false;  // the current Run has recorded an unacknowledged pop
   std::vector<std::string_view> words_;
   std::string replies_;
   std::string again_;
-  std::string effects_;  // of the current tried command ...
-  uint64_t digest_ = 0;  // ... and the state that it met
-  std::string copied_;   // a value that may have been a view of the table
+  std::string effects_;  // effects of the current speculative Run
+  uint64_t digest_ = 0;  // digest of the state before that Run
+  std::string copied_;   // copy of a value that may have pointed into the table
   std::string unpacked_;
 };
 
 class RedisStore final : public redis::Store {
  public:
-  // A store without `run` holds nothing, and has no quota.
+  // Without `run`, the store records no unacknowledged pops and enforces no quota.
   RedisStore(RedisPart& part, KeyspaceId parent, Stamp now, const Run* run = nullptr)
       : part_(part), keys_(part.keys_), parent_(parent), now_(now), run_(run) {}
 
@@ -129,7 +129,7 @@ class RedisStore final : public redis::Store {
   [[nodiscard]] Cost collect_cost() override;
 
  private:
-  // A spot that keeps its name when the table changes.
+  // A KeyHandle that owns its name, so that the name stays valid when the table changes.
   struct OwnKeyHandle : KeyHandle {
     OwnKeyHandle(RedisStore& store, redis::Address at);
   };
@@ -138,7 +138,7 @@ class RedisStore final : public redis::Store {
     return run_ != nullptr && (keys_.spaces().has_any_quota() || run_->must_not_grow);
   }
   [[nodiscard]] Status check_growth() const;
-  // Only the differences between two results of these have a meaning.
+  // Running totals; only the difference between two calls is meaningful.
   [[nodiscard]] uint64_t work() const;
   [[nodiscard]] uint64_t table_memory_bytes() const;
 
@@ -147,8 +147,8 @@ class RedisStore final : public redis::Store {
   const KeyspaceId parent_;
   const Stamp now_;
   const Run* const run_;
-  size_t depth_ = 0;    // of the changes that have begun
-  Amount used_before_;  // the outermost one; only if has_quota()
+  size_t depth_ = 0;    // nesting depth of begin()
+  Amount used_before_;  // usage at the outermost begin(); set only if has_quota()
   uint64_t table_bytes_before_ = 0;
   uint64_t table_memory_bytes_before_ = 0;
   uint64_t journal_bytes_before_ = 0;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs that carry commands of Redis (redis/README.md), and those that tidy up after them.
+// The verbs that carry Redis commands (redis/README.md), and those for their background work.
 //
-// They are internal: the code that sends a Run has checked the rights for the keys of its commands.
+// All are internal. The sender of a Run must have checked the rights for the keys of its commands.
 #pragma once
 
 #include <cstdint>
@@ -13,8 +13,8 @@
 
 namespace quorate::kv {
 
-// The databases 1 to 15 of the default keyspace are the last keyspaces. They live in its groups,
-// and share its rights, quota, scripts and channels.
+// Redis databases 1 to 15 use the highest keyspace numbers. They live in the groups of the default
+// keyspace, and share its rights, quota, scripts and channels.
 inline constexpr uint32_t kBeforeDatabases = limits::kKeyspacesMax + 1 - redis::kDatabases;
 [[nodiscard]] constexpr KeyspaceId keyspace_of(KeyspaceId parent, redis::Db db) {
   return db == 0 ? parent : KeyspaceId(kBeforeDatabases + db);
@@ -31,21 +31,22 @@ inline constexpr Rule kDbNumber = {.max = redis::kDatabases - 1};
 inline constexpr Rule kPopId = {.max = 32};
 inline constexpr Rule kPopIds = {.max = limits::kExpireItemsMax, .each = &kPopId};
 
-// One command, a transaction, or the commands of a pipeline, with nothing between them.
+// One Redis command, a transaction or a pipeline. No other command runs between its commands.
 struct Run {
   using Answer = Ran;
   enum class Kind : uint8_t {
     kPipeline = 0,  // may end after any command but the first, if the replies have become large
     kAtomic = 1,
-    kBlocking = 2,  // one command, which may ask to wait
-    kEffects = 3,   // of a trial: see below
+    kBlocking = 2,  // one command, which may block its client
+    kEffects = 3,   // the changes that a speculative execution produced
   };
   struct Watched {
     redis::Db db = 0;
     std::string_view key = {};
     Revision modified = {};  // zero: it was absent
-    uint64_t ends = 0;       // Item::ends()
+    uint64_t ends = 0;       // zero if the key was absent
     Revision since = {};     // of the group, when the key was absent
+                             // Revision of the group when an absent key was watched.
     static void fields(auto& self, auto& io) {
       io("db", self.db, kDbNumber);
       io("key", self.key, kKeyName);
@@ -55,25 +56,26 @@ struct Run {
     }
     bool operator==(const Watched&) const = default;
   };
-  // It has a command with the flag kSpeculative, or is a read that was too long.
+  // Set if a command has the flag kSpeculative, or if a read exceeded the step limit of queries.
   bool is_speculative = false;
   Kind kind = Kind::kPipeline;
   KeyspaceId keyspace = {};
   redis::Db db = 0;
   bool is_resp3 = false;
-  uint64_t seed = 0;               // of the chance of reads
+  uint64_t seed = 0;               // for reads with random results
   std::string_view commands = {};  // see redis::append_command()
   redis::Access access = {};
-  // The client's node is short of memory, so a tried command is undone if it has added data.
+  // The client's node is short of memory, so a speculative command is undone if it adds data.
   bool must_not_grow = false;
-  // An atomic Run does `otherwise` unless all of these hold.
+  // An atomic Run executes `otherwise` in place of `commands` unless all these conditions hold.
   std::vector<Watched> watched = {};
   std::vector<Compare> compares = {};
   std::string_view otherwise = {};
-  // A blocking Run names its connection. What it pops is held until Release, or the next pop.
+  // Identifies the connection and the pop of a blocking Run. The popped element is kept as an
+  // unacknowledged pop until a Release or the connection's next pop.
   std::string_view pop_id = {};
-  // Effects run only if they meet the state and the stamp of their trial, and have this
-  // answer.
+  // For kEffects: the digest and timestamp of the speculative execution, which must match when the
+  // effects are applied, and the encoded answer for the client.
   uint64_t digest = 0;
   Stamp at = {};
   std::string_view answer = {};
@@ -109,7 +111,8 @@ struct Run {
   bool operator==(const Run&) const = default;
 };
 
-// Ends the holds of connections: their clients have the responses, or will never get them.
+// Ends unacknowledged pops. With `gives_back` the elements are pushed back, because the clients
+// will never receive them; otherwise the pops are acknowledged.
 struct Release {
   using Answer = Settled;
   std::vector<std::string_view> pop_ids = {};
@@ -129,8 +132,8 @@ struct Sweep {
   bool operator==(const Sweep&) const = default;
 };
 
-// Removes subscriptions of a listener (redis/messages.h). The leader proposes it when it has had no
-// Listen for kListenerSilenceMax.
+// Removes the subscriptions of a listener (redis/messages.h). The leader proposes it after
+// kListenerSilenceMax without a Listen heartbeat.
 struct Forget {
   using Answer = Settled;
   uint64_t listener = 0;
@@ -139,7 +142,7 @@ struct Forget {
 };
 inline constexpr Duration kListenerSilenceMax = Duration::seconds(10);
 
-// The heartbeat of a listener. The steps of its answer are the subscriptions that the group knows.
+// The heartbeat of a listener. Settled::steps returns its number of subscriptions in the group.
 struct Listen {
   using Answer = Settled;
   uint64_t listener = 0;
@@ -147,7 +150,7 @@ struct Listen {
   bool operator==(const Listen&) const = default;
 };
 
-// Removes keys of a keyspace that is over its quota; the leader chooses them, and proposes it.
+// Evicts keys from a keyspace that is over its quota. The leader chooses the keys.
 struct Evict {
   using Answer = Settled;
   KeyspaceId keyspace = {};
@@ -159,7 +162,7 @@ struct Evict {
   bool operator==(const Evict&) const = default;
 };
 
-// A Run that is a query changes nothing: see Ran::End.
+// A Run that is sent as a query stops before its first write; see Ran::End.
 using Query =
     std::variant<Get, GetMany, Scan, Changes, Stats, Dump, Find, Indexes, Run, Trail, Listen>;
 

@@ -12,9 +12,9 @@ namespace {
 
 constexpr char kGarbage[] = {static_cast<char>(RecordKind::kChore), 'g', 0};
 constexpr char kUnackedPopPrefix[] = {static_cast<char>(RecordKind::kChore), 'h', 0};
-// The rows of a smaller collection are erased with its key.
+// This many rows of a collection are erased together with its key; the rest become garbage.
 constexpr uint64_t kRowsErasedAtOnce = 16;
-// A holder is a connection, and the number of its pop.
+// A pop id consists of this many bytes for the connection, followed by the number of the pop.
 constexpr size_t kConnectionBytes = 16;
 constexpr size_t kUseSlots = 1 << 20;
 constexpr size_t kMetaKindAt = 2 + sizeof(uint32_t);
@@ -152,7 +152,7 @@ uint64_t Rows::sweep(uint64_t max) {
   return max - left;
 }
 
-// ---- holds and listeners ------------------------------------------------------------------------
+// ---- unacknowledged pops and listeners ----------------------------------------------------------
 
 void Rows::add_unacked_pop(const UnackedPop& unacked) {
   std::string record;

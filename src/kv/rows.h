@@ -1,15 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-// Rows: the records that the commands of Redis have besides keys: the rows of collections and
-// shelves (redis/store.h), and chores. Eviction: the keyspaces that may lose keys, by a setting on
-// their shelves, and the times at which keys were used.
+// Rows: the records that Redis commands keep besides keys: rows of collections, meta rows
+// (redis/store.h), and chores, which record pending background work. Eviction: the eviction
+// policies of keyspaces, and the approximate access times of keys.
 //
-//   chore  = garbage or hold
-//   garbage: its name is 'g' and the prefix of rows that belong to no key; it has no bytes
-//   hold:    its name is 'h' and the connection; end stamp, keyspace varint, db u8, holder bytes,
-//            the command that puts back what was popped
+// A chore is one of:
+//   garbage             name:  'g', the prefix of rows that belong to no key
+//                       value: empty
+//   unacknowledged pop  name:  'h', the connection
+//                       value: deadline stamp, keyspace varint, db u8, pop id bytes, the command
+//                              that pushes the element back
 //
-//   1. The rows of each id belong to one key, or are garbage.
-//   2. All members but the times of use and of subscriptions follow from the table.
+//   1. The rows of each collection id belong to exactly one key, or are garbage.
+//   2. All members are derived from the table, except the times of access and of subscription.
 #pragma once
 
 #include <cstdint>
@@ -26,7 +28,7 @@
 
 namespace quorate::kv {
 
-// True for the table key of a row that belongs to a running node, and so in no backup.
+// True for the table key of a subscription. These belong to running nodes, so backups omit them.
 [[nodiscard]] bool is_subscription(std::string_view table_key);
 
 class Eviction {
@@ -34,7 +36,7 @@ class Eviction {
   void add_policy(KeyspaceId keyspace, std::string_view policy);
   void remove_policy(KeyspaceId keyspace) { policies_.erase(keyspace); }
   void clear() { policies_.clear(); }
-  // Reads use keys, too. The times are not state: only this replica knows which keys it has served.
+  // Records a read or write of a key, for LRU eviction. Access times are local to this replica.
   void note_use(std::string_view table_key, Stamp now) const {
     if (!used_at_.empty()) {
       used_at_[slot_of(table_key)] = tick_of(now);
@@ -42,7 +44,7 @@ class Eviction {
   }
 
   [[nodiscard]] const std::map<KeyspaceId, std::string>& policies() const { return policies_; }
-  // True if the leader may make room in a keyspace with so many keys that expire.
+  // True if the policy allows evicting from the keyspace, in which `expiring` keys have a TTL.
   [[nodiscard]] bool may_evict(KeyspaceId keyspace, int64_t expiring) const;
   // The time since the last use of a key, in steps of 4 ms. REQUIRES: there is a policy.
   [[nodiscard]] uint32_t age_of(std::string_view table_key, Stamp now) const {
@@ -57,7 +59,7 @@ class Eviction {
   }
 
   std::map<KeyspaceId, std::string> policies_;  // of the keyspaces that evict
-  mutable std::vector<uint32_t> used_at_;       // by the hash of a key; empty until a policy comes
+  mutable std::vector<uint32_t> used_at_;       // indexed by key hash; empty until a policy is set
 };
 
 class Rows {
@@ -72,21 +74,21 @@ class Rows {
   };
   struct Listener {
     std::set<std::string, std::less<>> rows;  // the table keys of its subscriptions
-    Stamp subscribed_at;                      // a subscription is a sign of life
+    Stamp subscribed_at;                      // a new subscription counts as a heartbeat
   };
 
   Rows(Table& table, const ChangeLog& log) : table_(table), log_(log) {}
 
   void put(const Table::Place& place, std::string_view record);
   void erase(const Table::Place& place);
-  // The rows of a small collection are erased at once. Others become garbage, like shelves.
+  // Erases the rows of a deleted collection. Beyond the first few, they are left to sweep().
   void drop(const redis::Head& head);
   void drop_meta_rows(KeyspaceId keyspace);
-  // Erases garbage in at most so many steps, and returns their number.
+  // Erases garbage in at most `max` steps. Returns the number of steps taken.
   [[nodiscard]] uint64_t sweep(uint64_t max);
-  // Replaces the hold of the same connection.
+  // Replaces any earlier unacknowledged pop of the same connection.
   void add_unacked_pop(const UnackedPop& unacked);
-  // Erases the hold of a holder; returns false if it has none. `unacked` views `record`.
+  // Erases the pop with this id, or returns false if there is none. `unacked` points into `record`.
   [[nodiscard]] bool remove_unacked_pop(std::string_view pop_id, std::string& record,
                                         UnackedPop& unacked);
   // Erases up to kExpireItemsMax subscriptions, and returns their number.
@@ -97,7 +99,7 @@ class Rows {
 
   [[nodiscard]] bool has_garbage() const { return garbage_ > 0; }
   [[nodiscard]] Stamp next_pop_expiry() const { return unacked_pops_.next(); }
-  // The holders of up to kExpireItemsMax holds that have expired.
+  // The ids of up to kExpireItemsMax unacknowledged pops that have timed out.
   [[nodiscard]] std::vector<std::string_view> expired_pop_ids(Stamp now) const;
   [[nodiscard]] const std::map<uint64_t, Listener>& listeners() const { return listeners_; }
   [[nodiscard]] uint64_t subscriptions_of(uint64_t listener) const;
@@ -111,7 +113,7 @@ class Rows {
   void put(std::string_view key, std::string_view record) { put(table_.locate(key), record); }
   void erase(std::string_view key) { erase(table_.locate(key)); }
   void drop_prefix(const std::string& prefix, uint64_t at_once);
-  // Returns true if none is left.
+  // Erases rows for at most `left` steps. Returns true if no row with the prefix remains.
   [[nodiscard]] bool erase_rows(std::string_view prefix, uint64_t& left);
 
   Table& table_;

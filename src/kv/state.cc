@@ -27,7 +27,8 @@ State::State(const Options& options)
 
 State::~State() = default;
 
-// A command that is refused here may be repeated at once: it then comes with another entry.
+// Returns false if the log entry has used up its work limit. The command may be retried at once,
+// because the retry comes in another entry.
 bool State::begin(const ApplyContext& context) {
   if (!keys_.begin(context)) {
     return false;
@@ -47,7 +48,7 @@ Answer State::run(const V& command, const ApplyContext& context) {
   } else if constexpr (std::is_same_v<V, RateLimit>) {
     return take_tokens(keys_, command, context.at);
   } else if constexpr (std::is_same_v<V, Run> || std::is_same_v<V, Release>) {
-    // These may pause, so their work does not block the loop and does not count.
+    // These commands may yield, so their work does not block the event loop and is not counted.
     const uint64_t work = table_.work();
     Answer answer = redis_->run(command, context);
     paused_work_ += table_.work() - work;
@@ -68,8 +69,8 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
   return std::visit([&](const auto& fields) { return run(fields, context); }, command);
 }
 
-// A Put is applied without the variants of all commands, because creating, moving and destroying
-// those costs as much as the table.
+// A Put bypasses the Command and Answer variants, because constructing, moving and destroying them
+// costs as much as the update of the table.
 bool State::apply_quickly(std::string_view bytes, const ApplyContext& context,
                           std::string* answer) {
   Put put;
@@ -135,7 +136,7 @@ bool State::has_subject(std::string_view subject) const {
   return read_whole(subject, listener) && rows_.subscriptions_of(listener) > 0;
 }
 
-// ---- what is due --------------------------------------------------------------------------------
+// ---- scheduling of background work --------------------------------------------------------------
 
 Stamp State::next_due() const {
   constexpr Stamp kLatest = Stamp::from_micros(INT64_MAX / 1'000);
@@ -144,7 +145,7 @@ Stamp State::next_due() const {
   return next == Stamp::never() ? next : std::min(next, kLatest);
 }
 
-// Expiry comes first, because it has a promised time; all other work is only due soon.
+// Expiry comes first, because it has a deadline and the other background work has none.
 DueStep State::due_step(Stamp now, const Heard& heard) const {
   DueStep step;
   if (keys_.next_expiry() <= now) {
@@ -172,7 +173,7 @@ std::string State::due_command(Stamp now) const {
   return bytes;
 }
 
-// ---- ahead of apply() ---------------------------------------------------------------------------
+// ---- prefetching --------------------------------------------------------------------------------
 
 void State::prefetch_self(int step) const {
   if (step == 0) {

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// State: the key-value machine of one group.
+// State: the key-value state machine of one Raft group.
 //
-// All records are in one Table (record.h), so that snapshot and digest cover all of them. Besides
-// the table there is one number, the revision. State owns the parts below and hands each verb to
-// its part. A part knows only parts in lower rows:
+// All records are in one Table (record.h), so that snapshot and digest cover all of them. The only
+// other state is the revision. State owns the parts below and dispatches each verb to one of them.
+// A part depends only on parts in lower rows:
 //
-//   KeyCommands   KeyspaceCommands   KeyQueries   RedisPart      the verbs
-//   Undo                                                         takes changes back
-//   Keys                                                         changes keys, and expires them
+//   KeyCommands   KeyspaceCommands   KeyQueries   RedisPart      execute the verbs
+//   Undo                                                         rolls changes back
+//   Keys                                                         changes and expires keys
 //   Spaces   SecondaryIndexes                                    sizes and quotas; indexes
-//   Rows                                                         collections, holds, listeners
+//   Rows                                                         collections, pops, listeners
 //   Table    ChangeLog                                           records; revision and history
 //
 //   1. No write makes a keyspace larger than its quota, unless it evicts keys, and none changes a
@@ -49,9 +49,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   struct Options {
     uint64_t hash_seed = 0;  // of the table; see Table
     size_t history_bytes_max = limits::kKvHistoryBytesMax;
-    // The size of one step that builds, clears or drops, when the leader requests it.
+    // Items per background command that builds or clears an index, or erases dropped data.
     uint64_t cleanup_items = limits::kExpireItemsMax;
-    // Called at the first script that this replica tries. Without it, scripts are refused.
+    // Called when this replica first executes speculatively. If null, scripts are rejected.
     std::unique_ptr<redis::Interpreter> (*make_interpreter)() = nullptr;
     redis::Budget budget = {};  // must be the same on all replicas
   };
@@ -59,7 +59,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   explicit State(const Options& options);
   ~State() override;
 
-  // REQUIRES: the command passed check(). The answer's views are good until the next apply().
+  // REQUIRES: the command passed check(). The answer's views are valid until the next apply().
   [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
   // Decodes, applies and encodes a Put, which is the most frequent command. See Quick in
   // registry.h.
@@ -71,7 +71,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void speculate(std::string_view command, const ApplyContext& context, SpeculationResult& result);
   void end_speculation(Yielder* yielder);
   void prefetch_self(int step) const;
-  // For a Put.
+  // Prefetches the table slot for a Put, and returns a hint for prefetch_more().
   [[nodiscard]] uint64_t prefetch(std::string_view bytes) const;
   void prefetch_more(uint64_t hint) const { table_.prefetch_entry(hint); }
   // REQUIRES: the query passed check().
@@ -93,15 +93,14 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Revision revision() const { return log_.revision(); }
   [[nodiscard]] const History& history() const { return log_.history(); }
   [[nodiscard]] const History& messages() const { return log_.messages(); }
-  // The usage of one keyspace: the same as the answer to Stats, without the values of the whole
-  // group.
+  // The usage of one keyspace, as in the answer to Stats but without the group's revisions.
   [[nodiscard]] Usage usage(KeyspaceId keyspace) const { return spaces_.usage(keyspace); }
   // The number of keys and bytes in all keyspaces.
   [[nodiscard]] Usage usage() const { return spaces_.usage(); }
   // True if the keyspace was dropped and its last key is gone.
   [[nodiscard]] bool is_removed(KeyspaceId keyspace) const { return queries_.is_removed(keyspace); }
 
-  // At most the year 2262, or never, so that the time from now until then fits into a Duration.
+  // When background work is next due. Capped at the year 2262, so that the wait fits a Duration.
   [[nodiscard]] Stamp next_due() const;
   [[nodiscard]] DueStep due_step(Stamp now, const Heard& heard) const;
   [[nodiscard]] std::string due_command(Stamp now) const;
@@ -142,8 +141,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   KeyspaceCommands keyspace_commands_{keys_, log_, rows_, spaces_, indexes_};
   KeyQueries queries_{keys_};
   std::unique_ptr<RedisPart> redis_;
-  uint64_t paused_work_ = 0;  // of the table, in commands that may pause
-  uint64_t cleanup_items_;    // not state: what the command says counts
+  uint64_t paused_work_ = 0;  // table work done by commands that may yield
+  uint64_t cleanup_items_;    // not replicated: each command carries its own limit
 };
 
 static_assert(Machine<State>);

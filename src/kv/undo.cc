@@ -25,7 +25,7 @@ void Undo::end() {
 
 void Undo::undo(Yielder* yielder) {
   const Mark mark = marks_.back();
-  table_.set_journal(nullptr);  // putting a record back is no change to remember
+  table_.set_journal(nullptr);  // the rollback itself must not be journaled
   for (; journal_.size() > mark.journal; journal_.remove_last()) {
     const Journal::Old old = journal_.last();
     const Table::Place place = table_.locate(old.key);
@@ -38,6 +38,7 @@ void Undo::undo(Yielder* yielder) {
       table_.erase(place);
     }
     if (yielder != nullptr && journal_.size() % kUndoStepsPerYield == kUndoStepsPerYield - 1) {
+      // A request to stop is ignored, because a rollback must run to completion.
       (void)yielder->maybe_yield();
     }
   }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Undo: takes back the changes of a command, a transaction or a trial. It puts the old records back
-// into the table, and with them the derived data, the revision and the history.
+// Undo: rolls back a command, a transaction or a speculative execution. It restores the old records
+// of the table, and with them the derived data, the revision and the history.
 //
-// The settings of keyspaces and the definitions of indexes must not change meanwhile.
+// Keyspace settings and index definitions cannot be rolled back, and must not change after begin().
 //
 //   1. The journal has the table's changes since the outermost mark; without a mark it is empty.
 #pragma once
@@ -20,10 +20,10 @@ class Undo {
  public:
   Undo(Table& table, ChangeLog& log, Keys& keys) : table_(table), log_(log), keys_(keys) {}
 
-  // The changes since begin() are kept by end(), or undone. These calls may be nested.
+  // begin() sets a savepoint; end() keeps the changes since then. Savepoints may be nested.
   void begin();
   void end();
-  // Without a breath it does not pause.
+  // Rolls back to the last savepoint and removes it. Never yields if `yielder` is null.
   void undo(Yielder* yielder);
 
   [[nodiscard]] bool is_idle() const { return marks_.empty() && journal_.size() == 0; }
