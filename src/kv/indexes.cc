@@ -16,9 +16,10 @@ namespace {
 
 using Stage = IndexStage;
 
-// While an index is built, so many bytes of a value count as a step of their own.
+// While an index is built, each this many bytes of a value cost one extra step.
 constexpr uint64_t kBytesPerStep = 1'024;
 
+// True if writes must keep the entries of the index up to date.
 bool is_kept(Stage stage) {
   return (stage == Stage::kBuilding && !MUTANT(index_builds_without_writers)) ||
          stage == Stage::kReady;
@@ -94,7 +95,7 @@ std::vector<KeyspaceId> SecondaryIndexes::keyspaces() const {
   return all;
 }
 
-// ---- with each change of a key -----------------------------------------------------------------
+// ---- maintenance on writes ---------------------------------------------------------------------
 
 uint64_t SecondaryIndexes::plan(KeyspaceId keyspace, std::string_view key, std::string_view before,
                                 std::string_view after) {
@@ -233,7 +234,7 @@ bool SecondaryIndexes::drop(const DropIndex& command) {
 
 void SecondaryIndexes::drop_all(KeyspaceId keyspace) {
   for (Index& index : changeable(keyspace)) {
-    index.record.stage = Stage::kDropping;  // no key takes care of its entries any more
+    index.record.stage = Stage::kDropping;  // writes no longer maintain its entries
     put_definition(keyspace, index);
   }
 }
@@ -254,9 +255,9 @@ void SecondaryIndexes::put_definition(KeyspaceId keyspace, const Index& index) {
   table_.put(definition_key(keyspace, index.name), encode_index(index.record));
 }
 
-// ---- by steps ----------------------------------------------------------------------------------
+// ---- incremental build and removal -------------------------------------------------------------
 
-// An index whose building finds a value twice is cleared, and stays as a failed one.
+// A unique index whose build finds a duplicate is cleared, and then remains in the stage kFailed.
 bool SecondaryIndexes::maintain(KeyspaceId keyspace, Stamp at, uint64_t& left) {
   for (size_t number = 0; number < of(keyspace).size();) {
     Index& index = changeable(keyspace)[number];
@@ -314,7 +315,7 @@ bool SecondaryIndexes::build(KeyspaceId keyspace, Index& index, Stamp at, uint64
   return index.record.stage != Stage::kBuilding;
 }
 
-// Removes the entries of a dropped index. Returns true once none is left.
+// Removes the entries of a dropped or failed index. Returns true once none is left.
 bool SecondaryIndexes::clear_entries(KeyspaceId keyspace, Index& index, uint64_t& left) {
   const std::string prefix = entry_prefix(keyspace, index.record.number);
   for (; index.entries > 0; --left) {
@@ -329,7 +330,7 @@ bool SecondaryIndexes::clear_entries(KeyspaceId keyspace, Index& index, uint64_t
     --index.entries;
   }
   if (index.record.stage == Stage::kClearing) {
-    index.record.stage = Stage::kFailed;  // its cursor names the key that was one too many
+    index.record.stage = Stage::kFailed;  // the cursor names the key with the duplicate value
     put_definition(keyspace, index);
   }
   return true;
@@ -364,7 +365,7 @@ bool SecondaryIndexes::derive(const TableKeyParts& parts, std::string_view recor
       return true;
     }
   }
-  return is_dropped;  // its records are erased in the order of the table
+  return is_dropped;  // a dropped keyspace erases definitions before their entries
 }
 
 void SecondaryIndexes::check_invariants(KeyspaceId keyspace) const {
@@ -372,7 +373,7 @@ void SecondaryIndexes::check_invariants(KeyspaceId keyspace) const {
   for (const Index& index : of(keyspace)) {
     const std::string prefix = entry_prefix(keyspace, index.record.number);
     std::set<std::string> expected;
-    std::set<std::string> due;  // those that the building has passed
+    std::set<std::string> due;  // entries that the build must already have added
     for (Table::Cursor at = table_.at_or_after(begin.view());
          at.valid() && at.key().starts_with(begin.prefix()); at.next()) {
       std::string unpacked;

@@ -2,13 +2,13 @@
 // SecondaryIndexes: the indexes of all keyspaces of a group. Their entries follow every change of a
 // key, and they are built and removed in steps.
 //
-// An entry is a record of its own without bytes: (number of the index, value in order, key). It is
-// written together with the change of the key, whatever stage the building has reached. So the
-// steps that build only add missing entries and need no lock against writers.
+// An entry is a record with an empty value, whose key is (index number, encoded value, key). Every
+// write updates its entries at once, even while the index is being built. So the build only adds
+// missing entries and needs no lock against writers.
 //
 //   1. A ready index has an entry for each key that has a value for it, and no other entries.
-//   2. An index is known exactly as long as its definition is in the table. A replica that restores
-//      the table between two steps knows no more than that, and must decide alike.
+//   2. An index is in memory exactly while its definition is in the table, so that a replica that
+//      restores a snapshot between two steps behaves like the others.
 #pragma once
 
 #include <cstdint>
@@ -29,7 +29,7 @@ class SecondaryIndexes {
   struct Index {
     std::string name;
     IndexRecord record;
-    uint64_t entries = 0;  // derived
+    uint64_t entries = 0;  // derived from the table
   };
 
   explicit SecondaryIndexes(Table& table) : table_(table) {}
@@ -38,14 +38,16 @@ class SecondaryIndexes {
   [[nodiscard]] Result<bool> create(const CreateIndex& command, bool has_keys);
   // Returns false if there is no such index, or it is being dropped already.
   [[nodiscard]] bool drop(const DropIndex& command);
-  // For a dropped keyspace, whose records the caller erases. It passes each key to forget().
+  // drop_all() stops maintaining the indexes of a dropped keyspace. The caller then erases their
+  // records, and passes each erased table key to forget().
   void drop_all(KeyspaceId keyspace);
   void forget(KeyspaceId keyspace, std::string_view table_key);
   // Builds and clears for at most `left` steps. Returns true if the keyspace has no work left.
   [[nodiscard]] bool maintain(KeyspaceId keyspace, Stamp at, uint64_t& left);
 
-  // A key changes between these two calls, because its old value may be a view of the table. The
-  // value of an absent key or a collection is empty. plan() returns the bytes that it has parsed.
+  // Call plan() before changing a key and write_planned() afterwards, because `before` may point
+  // into the table. An absent key or a collection has an empty value. plan() returns the number of
+  // bytes parsed.
   [[nodiscard]] uint64_t plan(KeyspaceId keyspace, std::string_view key, std::string_view before,
                               std::string_view after);
   void write_planned();
@@ -58,11 +60,11 @@ class SecondaryIndexes {
   [[nodiscard]] bool empty() const { return indexes_.empty(); }
   // The indexes of a keyspace, in the order of their names.
   [[nodiscard]] std::span<const Index> of(KeyspaceId keyspace) const;
-  // Refuses an index that cannot answer a query.
+  // Fails if the index does not exist, is still being built, or has failed.
   [[nodiscard]] Result<const Index*> find_ready(KeyspaceId keyspace, std::string_view name) const;
   [[nodiscard]] bool has_work(KeyspaceId keyspace) const;
   [[nodiscard]] std::vector<KeyspaceId> keyspaces() const;
-  // Refuses a value that another key has in a unique index.
+  // Fails if another key has the same value in a unique index.
   [[nodiscard]] Status check_unique(KeyspaceId keyspace, std::string_view key,
                                     std::string_view value, Stamp at) const;
   [[nodiscard]] Status check_unique(const PutMany& command, Stamp at) const;

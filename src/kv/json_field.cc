@@ -19,7 +19,7 @@ int hex_value(char c) {
   return lower >= 'a' && lower <= 'f' ? lower - 'a' + 10 : -1;
 }
 
-// REQUIRES: four hex digits stand at `at`.
+// REQUIRES: `text` has four hex digits at `at`.
 uint32_t code_unit(std::string_view text, size_t at) {
   uint32_t unit = 0;
   for (size_t end = at + 4; at < end; ++at) {
@@ -28,8 +28,8 @@ uint32_t code_unit(std::string_view text, size_t at) {
   return unit;
 }
 
-// Walks a JSON text once. Every function stands at the first byte of what it reads and leaves
-// behind the last; false: this is no JSON.
+// A single-pass, recursive-descent JSON parser. Each method starts at the first byte of its
+// element, consumes the element, and returns false if it is not valid JSON.
 class Walk {
  public:
   explicit Walk(std::string_view json) : left_(json) {}
@@ -43,7 +43,7 @@ class Walk {
     return left_.empty();
   }
   [[nodiscard]] JsonScalar found() const { return found_; }
-  // A scalar that is the whole text.
+  // Parses a text that consists of one scalar.
   bool run_scalar() {
     skip_blanks();
     is_wanted_ = true;
@@ -55,7 +55,7 @@ class Walk {
   }
 
  private:
-  // `path` is what is left of it, if the value lies on it.
+  // If `is_on_path`, `path` is the remainder of the path below this value.
   bool value(std::string_view path, bool is_on_path, size_t depth) {
     if (left_.empty() || depth > limits::kJsonDepthMax) {
       return false;
@@ -88,6 +88,7 @@ class Walk {
       }
       const bool is_it = !path.empty() && is_named(key, name);
       if (is_it) {
+        // If a name occurs twice, the last occurrence wins.
         found_ = {};
       }
       skip_blanks();
@@ -165,7 +166,7 @@ class Walk {
     return true;
   }
 
-  // The length of the escape at `at`, 0 if it is none.
+  // The length of the escape sequence at `at`, or 0 if it is invalid.
   [[nodiscard]] size_t escape(size_t at) const {
     const char c = at + 1 < left_.size() ? left_[at + 1] : '\0';
     if (c != 'u') {
@@ -235,7 +236,7 @@ class Walk {
 
   std::string_view left_;
   JsonScalar found_;
-  bool is_wanted_ = false;  // the scalar that comes is the one at the path
+  bool is_wanted_ = false;  // the next scalar is the one at the path
 };
 
 void append_utf8(uint32_t point, std::string& out) {
@@ -259,7 +260,7 @@ void append_utf8(uint32_t point, std::string& out) {
   }
 }
 
-// Reads \uXXXX, or two of them that are one character, at `at`; returns where it ends.
+// Decodes \uXXXX or a surrogate pair at `at`. Returns the position after it.
 size_t append_escaped(std::string_view text, size_t at, std::string& out) {
   constexpr uint32_t kReplacement = 0xfffd;
   const uint32_t unit = code_unit(text, at + 2);

@@ -36,7 +36,7 @@ Status KeyCommands::put(const Put& command, const ApplyContext& context, Written
   return Status::success();
 }
 
-// Finds a key for a write with a condition. A compressed value is only opened if it is needed.
+// Finds a key for a conditional write. A compressed value is only decompressed if it is needed.
 inline Status KeyCommands::find_if(KeyHandle& handle, const Condition& condition,
                                    bool with_previous, Stamp at) {
   keys_.find(handle, at);
@@ -50,7 +50,7 @@ inline Status KeyCommands::find_if(KeyHandle& handle, const Condition& condition
                                                   : condition.check(handle.item.as_redis_key());
 }
 
-// Sends the notifications that a SET of Redis would send.
+// Writes the key, and sends the same keyspace notifications as a Redis SET.
 inline void KeyCommands::write(KeyHandle& handle, std::string_view value, const Lifetime& lifetime,
                                Stamp at) {
   keys_.write(handle, value, lifetime.end(at, handle.item.expires));
@@ -71,7 +71,7 @@ inline void KeyCommands::write(KeyHandle& handle, std::string_view value, const 
 Answer KeyCommands::run(const PutMany& command, const ApplyContext& context) {
   RETURN_IF_ERROR(check_work(command, context.at));
   RETURN_IF_ERROR(check_many(command, context.at));
-  // Each key is in memory that no other one has touched, so several are prefetched at a time.
+  // Each key is a cache miss, so prefetch the hash slot kFar keys ahead and the entry kNear ahead.
   constexpr size_t kFar = 8;
   constexpr size_t kNear = 4;
   std::array<uint64_t, kFar> hashes{};
@@ -99,7 +99,8 @@ Status KeyCommands::check_many(const PutMany& command, Stamp at) {
   int64_t bytes = 0;
   const bool is_limited = keys_.spaces().has_quota(command.keyspace);
   const bool surely_fits = keys_.table().bytes() + limits::kRequestBytesMax <= limits::kKvBytesMax;
-  // Without a condition or a limit nearby, all keys count as new, which saves their lookups.
+  // Without a condition, a quota or a nearly full table, count all keys as new and skip the
+  // lookups.
   const bool needs_lookup = command.if_all_absent || is_limited || !surely_fits;
   std::set<std::string_view> seen;
   for (size_t at_item = command.items.size(); at_item > 0; --at_item) {
@@ -204,9 +205,8 @@ Answer KeyCommands::run(const ExpireDue& command, const ApplyContext& context) {
   return expired;
 }
 
-// The conditions that guard a command: the compares of a transaction, and fences. The mark of a
-// fence is a record beside the keys that it guards, one per lock and keyspace. So it is part of
-// snapshot and digest, and expires like other records.
+// Guards of commands: the compares of a transaction, and fences. A fence mark is a record of the
+// table, one per lock and keyspace. So it is part of snapshot and digest, and expires like a key.
 namespace {
 
 template <class T>
@@ -266,12 +266,11 @@ Status pass_fence(Keys& keys, KeyspaceId keyspace, const Fence& fence, Stamp at)
   return Status::success();
 }
 
-// Token buckets, which a keyspace has besides its keys.
-//
-// Buckets count in integers: a token is a million micro-tokens, and the remainder of a refill's
-// division is carried over. So a bucket that is used a million times a second gains exactly as much
-// as one that is used once. A refused request changes nothing: the refill counts from the last
-// grant.
+// ---- token buckets ------------------------------------------------------------------------------
+// Buckets use integer arithmetic: a token is a million micro-tokens, and the remainder of a
+// refill's division is carried over. So a bucket that is used a million times a second gains
+// exactly as much as one that is used once. A denied request changes nothing; the refill counts
+// from the last grant.
 namespace {
 
 using Wide = unsigned __int128;
@@ -298,7 +297,7 @@ void refill(Bucket& bucket, const RateLimit& command, Stamp at) {
   bucket.remainder = sum >= full ? 0 : static_cast<uint64_t>(gained % period);
 }
 
-// The time until the bucket holds so much, rounded up.
+// The time until the bucket holds `micro_tokens`, rounded up.
 Duration wait_for(const Bucket& bucket, const RateLimit& command, uint64_t micro_tokens) {
   if (bucket.micro_tokens >= micro_tokens) {
     return {};
@@ -339,6 +338,7 @@ Answer take_tokens(Keys& keys, const RateLimit& command, Stamp at) {
   if (!rated.allowed || cost == 0 || MUTANT(bucket_forgets)) {
     return rated;
   }
+  // A full bucket is equivalent to an absent one, so the record can expire once it is full.
   bucket.end = rounded_up(at + rated.full_after);
   keys.put_expiring(place, encode_bucket(bucket), place.found() ? before.end : Stamp::never(),
                     bucket.end);

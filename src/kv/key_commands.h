@@ -19,7 +19,7 @@ class KeyCommands {
  public:
   explicit KeyCommands(Keys& keys) : keys_(keys) {}
 
-  // Ends the validity of the answers so far.
+  // Begins a command, and invalidates the views of earlier answers.
   void begin() {
     if (!previous_.empty()) {
       std::string().swap(previous_);
@@ -43,11 +43,12 @@ class KeyCommands {
   [[nodiscard]] Revision revision() const { return keys_.log().revision(); }
 
   Keys& keys_;
-  std::string previous_;  // the value that the current Put has replaced, if it returns that
+  std::string previous_;  // the replaced value, if the current Put returns it
 };
 
+// Evaluates one compare of a transaction.
 [[nodiscard]] bool holds(const Keys& keys, const Compare& compare, KeyspaceId keyspace, Stamp at);
-// Records the token of a fence, or refuses it because a later one was there.
+// Records a fencing token. Fails if a larger token of the same lock was recorded before.
 [[nodiscard]] Status pass_fence(Keys& keys, KeyspaceId keyspace, const Fence& fence, Stamp at);
 [[nodiscard]] Answer take_tokens(Keys& keys, const RateLimit& command, Stamp at);
 

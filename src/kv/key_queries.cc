@@ -13,15 +13,16 @@
 namespace quorate::kv {
 namespace {
 
-constexpr size_t kItemOverheadBytes = 32;  // numbers of an item in an answer
-constexpr size_t kUnpackedMax = 1;         // that get() leaves for who still reads the last
+constexpr size_t kItemOverheadBytes = 32;  // estimated size of an item's numeric fields
+constexpr size_t kUnpackedMax = 1;         // earlier decompressed values that get() keeps valid
 
 bool is_of_row(const Change& change) {
   return change.kind == Change::Kind::kRow || change.kind == Change::Kind::kUnrow;
 }
 
-// Takes from a change what the reader of a trail does not need; returns false if that is all. An
-// archive gets an empty message in place of messages and subscriptions, so that it sees no gap.
+// Strips the parts of a change that the reader of a Trail does not need. Returns false if the
+// change is to be skipped. An archive gets empty placeholders for messages and subscriptions, so
+// that its revisions have no gaps.
 bool trim_for(const Trail& query, History::Entry& entry) {
   Change& change = entry.change;
   const bool is_row = is_of_row(change);
@@ -102,7 +103,7 @@ Answer KeyQueries::answer(const Scan& scan, Stamp now) const {
   const uint64_t bytes_max = bounded(scan.bytes_max, limits::kScanBytesMax);
   Page page;
   page.revision = revision();
-  // The random key may have expired. Those are few, because they are removed soon.
+  // A random pick may hit an expired key. That is rare, so retry a few times, then scan.
   constexpr uint64_t kTries = 16;
   for (uint64_t attempted = 0; scan.random != 0 && attempted < kTries; ++attempted) {
     const Table::Cursor any =
@@ -226,8 +227,8 @@ bool KeyQueries::dump_changes(Stamp now, uint64_t bytes_max, Dumped& dumped) con
   return fitted;
 }
 
-// A page has the changes since the page before, and then the next keys. So all pages together give
-// the state at the revision of the last one, although the table changes between them.
+// Each page has the changes since the previous page, followed by the next keys. So all pages
+// together give the state at the revision of the last page, although writes continue meanwhile.
 Answer KeyQueries::answer(const Dump& query, Stamp now) const {
   Dumped dumped;
   dumped.after = query.after;
@@ -241,7 +242,7 @@ Answer KeyQueries::answer(const Dump& query, Stamp now) const {
   if (!dump_changes(now, query.bytes_max, dumped) || query.is_done) {
     return dumped;
   }
-  PageRoom room(query.bytes_max);  // of its own, so that many changes do not hold up the keys
+  PageRoom room(query.bytes_max);  // a separate limit, so that changes cannot starve the keys
   size_t scanned = 0;
   Table::Cursor at =
       query.is_behind ? keys_.table().at_or_after(query.after) : keys_.table().first();

@@ -19,7 +19,7 @@ class KeyQueries {
  public:
   explicit KeyQueries(const Keys& keys) : keys_(keys) {}
 
-  // Ends the validity of the values that were decompressed so far.
+  // Begins a query, and invalidates the values decompressed for earlier ones.
   void begin() const { unpacked_.clear(); }
   Answer answer(const Get& query, Stamp now) const;
   Answer answer(const GetMany& query, Stamp now) const;
@@ -36,7 +36,7 @@ class KeyQueries {
   [[nodiscard]] bool is_removed(KeyspaceId keyspace) const;
 
  private:
-  // Converts a record for an answer.
+  // Converts a record to an Item, decompressing the value if it is wanted.
   [[nodiscard]] Item shown(const KeyRecord& record, bool with_value) const;
   [[nodiscard]] Item dumped_item(const KeyRecord& record) const;
   [[nodiscard]] bool dump_changes(Stamp now, uint64_t bytes_max, Dumped& dumped) const;

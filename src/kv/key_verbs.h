@@ -75,7 +75,7 @@ struct Delete {
   bool operator==(const Delete&) const = default;
 };
 
-// Sets when a key ends; leaves its value, version and revisions as they are.
+// Changes the expiry of a key, but not its value, version or revisions.
 struct Touch {
   using Answer = Touched;
   static constexpr Verb kVerb = {.name = "touch",
@@ -95,7 +95,7 @@ struct Touch {
           "if_ending, if it has one; if_later or if_sooner, if the new one is later or sooner."};
   KeyspaceId keyspace = {};
   std::string_view key = {};
-  Lifetime lifetime = {};  // for ever: persist
+  Lifetime lifetime = {};  // the default removes the TTL, like PERSIST
   When when = When::kAlways;
   static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
@@ -149,7 +149,7 @@ struct Append {
   bool operator==(const Append&) const = default;
 };
 
-// Overwrites a part of the value; what lies between its end and the offset becomes zeros.
+// Overwrites a part of the value. A gap between the old end and the offset is filled with zeros.
 struct SetRange {
   using Answer = Written;
   using Response = SizeResponse;
@@ -174,8 +174,8 @@ struct SetRange {
   bool operator==(const SetRange&) const = default;
 };
 
-// Takes `cost` tokens from a bucket that holds at most `burst` and gains `tokens` per `period`, if
-// so many are there. An absent bucket is full.
+// Takes `cost` tokens, if available, from a bucket that holds at most `burst` and gains `tokens`
+// per `period`. A bucket that does not exist yet is full.
 struct RateLimit {
   using Answer = Rated;
   static constexpr Verb kVerb = {.name = "rate_limit",

@@ -8,8 +8,8 @@
 
 namespace quorate::kv {
 
-// The same settings may come repeatedly and late, because a client repeats them until every group
-// has answered.
+// Settings may arrive twice or out of order, because clients resend them until every group has
+// answered. Their revision identifies stale ones.
 Answer KeyspaceCommands::run(const SetKeyspace& command, const ApplyContext&) {
   RETURN_IF_ERROR(spaces_.check_lives(command.keyspace));
   SpaceRecord record = spaces_.record(command.keyspace);
@@ -41,8 +41,8 @@ Answer KeyspaceCommands::store_settings(KeyspaceId keyspace, const SpaceRecord& 
   return Settled{1};
 }
 
-// The record of a dropped keyspace stays for ever: a few bytes that refuse writes which were still
-// on their way.
+// The record of a dropped keyspace stays as a permanent tombstone, which rejects writes that were
+// still in flight.
 Answer KeyspaceCommands::run(const DropKeyspace& command, const ApplyContext&) {
   SpaceRecord record = spaces_.record(command.keyspace);
   if (record.fate != SpaceRecord::Fate::kLives) {
@@ -83,7 +83,7 @@ Answer KeyspaceCommands::run(const DropIndex& command, const ApplyContext&) {
   return Settled{1};
 }
 
-// ---- by steps -----------------------------------------------------------------------------------
+// ---- incremental cleanup ------------------------------------------------------------------------
 
 Answer KeyspaceCommands::run(const Cleanup& command, const ApplyContext& context) {
   const uint64_t max = std::min<uint64_t>(command.limit, limits::kExpireItemsMax);
@@ -122,7 +122,7 @@ bool KeyspaceCommands::clean_up_dropped(KeyspaceId keyspace, uint64_t& left) {
     }
   }
   if (left == 0) {
-    return false;  // the record below is a step of its own
+    return false;  // updating the record below counts as a step
   }
   --left;
   SpaceRecord record = spaces_.record(keyspace);

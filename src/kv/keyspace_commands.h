@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// KeyspaceCommands: the commands on whole keyspaces: settings, indexes and removal. Long work is
-// left to Tend, which the leader proposes until none is left. None of them can be undone.
+// KeyspaceCommands: changes the settings and indexes of keyspaces, and drops keyspaces. Long work
+// is done incrementally by Cleanup commands, which the leader proposes until none is left. Undo
+// cannot roll back any of these commands.
 //
-//   1. needs_cleanup_ has exactly the keyspaces that are being removed, or have an index with work
-//   left.
+//   1. needs_cleanup_ has exactly the keyspaces that are being removed or have unfinished index
+//      work.
 #pragma once
 
 #include <cstdint>
@@ -27,7 +28,7 @@ class KeyspaceCommands {
   Answer run(const CreateIndex& command, const ApplyContext& context);
   Answer run(const DropIndex& command, const ApplyContext& context);
   Answer run(const Cleanup& command, const ApplyContext& context);
-  // Must be called when the other parts were cleared or restored.
+  // Must be called after the other parts have been cleared or restored.
   void find_work() { needs_cleanup_ = with_work(); }
 
   [[nodiscard]] bool has_work() const { return !needs_cleanup_.empty(); }

@@ -12,7 +12,7 @@
 namespace quorate::kv {
 namespace {
 
-constexpr uint8_t kSettingsVersion = 2;  // 1 said nothing of compression
+constexpr uint8_t kSettingsVersion = 2;  // version 1 lacks compress_above
 
 Status no_such(const std::string& name) {
   return Status(Code::kNotFound, "there is no keyspace '" + name + "'");
@@ -86,7 +86,7 @@ meta::ChangeObject change_of(const Keyspace& keyspace) {
   return change;
 }
 
-// The object of an answer, as a keyspace.
+// Converts the catalogue object in an answer to a Keyspace.
 Result<Keyspace> catalogued(const meta::Answer& answer) {
   RETURN_IF_ERROR(answer);
   const auto* found = std::get_if<meta::ObjectFound>(&*answer);
@@ -222,6 +222,7 @@ void Keyspaces::list(const std::string& after, uint32_t limit, Done<List> done, 
           return;
         }
         List list{.keyspaces = {}, .more = found->more};
+        // The default keyspace may be missing from the catalogue. Insert it at its sorted position.
         bool has_default = after >= kDefaultKeyspace;
         for (const meta::Object& object : found->objects) {
           if (!has_default && object.name >= kDefaultKeyspace) {
@@ -264,7 +265,7 @@ void Keyspaces::create(const Creation& creation, Done<Keyspace> done) {
     create_object(creation, shared);
     return;
   }
-  // Another client began to drop it and did not finish.
+  // Finish the drop that another client began.
   drop(creation.name, [this, creation, shared](const Status& status, const Keyspace&) {
     if (status.ok() || status.code() == Code::kNotFound) {
       create_object(creation, shared);
@@ -324,7 +325,7 @@ void Keyspaces::write_down(const Keyspace& keyspace, const KeyspaceSettings& set
       done(written.status(), {});
     }
   };
-  if (keyspace.object == 0) {  // the default one stands in the catalogue once it has settings
+  if (keyspace.object == 0) {  // the default keyspace is catalogued on its first change
     meta_.apply(meta::CreateObject{ServiceId::kKv, keyspace.name, 1, encode(settings)},
                 std::move(finish));
     return;
@@ -368,7 +369,7 @@ void Keyspaces::finish_settling(const Keyspace& keyspace, const Shared& done) {
                  (*done)(status, ready);
                  return;
                }
-               // Another client was faster, with the same settings or with newer ones.
+               // Another client updated the catalogue first, with the same or newer settings.
                find(name,
                     [done](const Status& found, const Keyspace& now) { (*done)(found, now); });
              });
@@ -396,7 +397,7 @@ void Keyspaces::drop(const std::string& name, Done<Keyspace> done) {
       }
       return;
     }
-    // A cache region may have values of the keyspace in memory, which it would serve and save.
+    // A cache region would keep serving and saving its values, so it must be removed first.
     meta_.query(meta::GetObject{ServiceId::kCache, found.name}, {},
                 [this, found, shared](const meta::Answer& region, const Origin&) {
                   if (region.status().code() == Code::kNotFound) {
@@ -435,8 +436,7 @@ void Keyspaces::finish_drop(const Keyspace& keyspace, const Shared& done) {
   });
 }
 
-// In every group that holds a part of it; the answer is the first failure, if any. Each of these
-// commands may be repeated.
+// Sends an idempotent command to every group of the keyspace. Reports the first failure, if any.
 void Keyspaces::tell_groups(const Keyspace& keyspace, const Command& command,
                             UniqueFunction<void(const Status&)> done) {
   struct Join {

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 // Keyspaces: finds keyspaces by their names, and creates, changes and drops them.
 //
-// The catalogue (meta group) has the names; the groups have quotas and keys. No commit covers both,
-// so a change needs several steps, each of which any client may repeat:
+// The catalogue (meta group) has the names, and the data groups have quotas and keys. No atomic
+// commit covers both, so a change takes several idempotent steps, which any client may repeat:
 //
 //   create, change    catalogue: settling -> every group: set_keyspace, set_compression ->
 //                     catalogue: ready
 //   drop              catalogue: dropping -> every group: drop_keyspace -> catalogue: gone
 //
-// A keyspace that is still settling is finished before it is used, so that no write comes before
-// its quota; one that is being dropped does not exist for clients. Everything runs on one loop,
-// like Api.
+// A client that finds a keyspace "settling" completes the steps before using it, so that no write
+// precedes its quota. A keyspace that is being dropped is invisible to clients. Everything runs on
+// one event loop, like Api.
 #pragma once
 
 #include <functional>
@@ -29,11 +29,11 @@
 
 namespace quorate::kv {
 
-// It always exists: its keys live in the group of their slot, whatever the number of groups.
+// The default keyspace always exists. Its keys are spread over all groups by slot.
 inline constexpr std::string_view kDefaultKeyspace = Caller::kDefaultScopeName;
 
-// Redis's databases 1 to 15 are the keyspaces "db1" to "db15". They always exist, stand in no
-// catalogue, and have the settings of the default keyspace, which is database 0.
+// Redis databases 1 to 15 are the keyspaces "db1" to "db15". They always exist, are not in the
+// catalogue, and share the settings of the default keyspace, which is database 0.
 [[nodiscard]] std::string name_of_database(uint32_t number);
 // Returns 0 for any other name.
 [[nodiscard]] redis::Db database_named(std::string_view name);
@@ -55,7 +55,7 @@ struct KeyspaceSettings {
 struct Keyspace {
   std::string name;
   KeyspaceId id = {};
-  uint64_t object = 0;                   // its number in the catalogue; 0: it does not stand there
+  uint64_t object = 0;                   // id in the catalogue; 0 if not catalogued
   std::vector<GroupId> partitions = {};  // the group of each; empty: every group, by slot
   KeyspaceSettings settings = {};
   Stamp created_at = {};
@@ -69,7 +69,7 @@ class Keyspaces {
   template <class T>
   using Done = UniqueFunction<void(const Status&, const T&)>;
 
-  // A setting without a value stays the same.
+  // Requested settings. An unset field leaves its setting unchanged.
   struct Wishes {
     std::optional<uint64_t> keys_max = {};
     std::optional<uint64_t> bytes_max = {};
@@ -79,7 +79,7 @@ class Keyspaces {
     std::string name;
     uint32_t partitions = 1;
     Wishes wishes = {};
-    CommandKey key = {};  // so that a repetition is not told that it exists
+    CommandKey key = {};  // idempotency key, so that a retry does not get already_exists
   };
   struct List {
     std::vector<Keyspace> keyspaces = {};
@@ -90,10 +90,10 @@ class Keyspaces {
   Keyspaces(const Keyspaces&) = delete;
   Keyspaces& operator=(const Keyspaces&) = delete;
 
-  // For every request: uses this node's copy of the catalogue if it has the keyspace, otherwise
-  // asks the meta group. The Api knows the keyspace's groups afterwards.
+  // Maps a name to a keyspace id, and registers the keyspace's groups with the Api. This runs for
+  // every request, so it tries the local copy of the catalogue before asking the meta group.
   void resolve(const std::string& name, Done<KeyspaceId> done);
-  // Returns the present state in the catalogue.
+  // Reads the current state of the keyspace from the catalogue.
   void find(const std::string& name, Done<Keyspace> done);
   // Returns the keyspaces in the order of their names, including the default one, but no
   // other database.

@@ -11,7 +11,7 @@
 namespace quorate::kv {
 namespace {
 
-// The words of one command, and the digits of its numbers.
+// Builds one Redis command, and owns the text of its numeric arguments.
 class CommandBuilder {
  public:
   CommandBuilder(std::initializer_list<std::string_view> words) : words_(words) {}
@@ -161,7 +161,7 @@ void Operations::add(const Txn& txn) {
   }
 }
 
-// A batch has one command for each key, because the work of a Run is checked between its commands.
+// A batch uses one command per key, because a Run's work limit is only checked between commands.
 void Operations::add(const DeleteMany& request) {
   decoder_.shape_ = Decoder::Shape::kDeleteMany;
   for (const std::string_view key : request.keys) {
@@ -226,7 +226,7 @@ RequestAnswer Operations::Decoder::decode(const Ran& ran) const {
   return std::visit([](const auto& answer) { return RequestAnswer(answer); }, done.answers.front());
 }
 
-// The initializers of a braced list are evaluated in their order.
+// This relies on the initializers of a braced list being evaluated from left to right.
 OpAnswer Operations::Decoder::decode_reply(Kind kind, std::string_view reply) {
   if (reply.starts_with('-')) {
     return redis::parse_error(reply.substr(1, reply.find('\r') - 1));

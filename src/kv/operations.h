@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Operations: translates the requests of HTTP and the embedded API into rows of the Redis command
-// table (redis/plain/kv.cc), and the replies of those rows into typed answers.
+// Operations: translates requests of HTTP and the embedded API into Redis commands
+// (redis/plain/kv.cc), and their replies into typed answers.
 //
 // A request is a declared verb, so its fields, limits and rights are checked like those of any
 // other. But it never enters the log: the Api sends a Run in its place.
@@ -19,10 +19,10 @@ namespace quorate::kv {
 // A Request as a Run.
 class Operations {
  public:
-  // Turns the answer of the Run into that of the request. It has no views of the request.
+  // Converts the answer of the Run to that of the request. A Decoder may outlive the request.
   class Decoder {
    public:
-    // The result has views of `ran`.
+    // The result points into `ran`.
     [[nodiscard]] RequestAnswer decode(const Ran& ran) const;
 
    private:
@@ -38,12 +38,12 @@ class Operations {
     std::vector<Kind> otherwise_;
   };
 
-  // The request must have passed check(), and the bytes that it views must outlive this object.
+  // REQUIRES: the request passed check(), and the bytes that it points to outlive this object.
   explicit Operations(const Request& request);
   Operations(const Operations&) = delete;
   Operations& operator=(const Operations&) = delete;
 
-  // The Run has views of this object.
+  // The Run points into this object.
   [[nodiscard]] const Run& run() const { return run_; }
   [[nodiscard]] const Decoder& decoder() const { return decoder_; }
 

@@ -29,7 +29,7 @@ struct Number {
   int64_t exponent = 0;  // 0.DDD * 10^exponent
 };
 
-// REQUIRES: `text` is a JSON number. False if the exponent is out of reach.
+// Returns false if the exponent is out of range. REQUIRES: `text` is a JSON number.
 bool take_apart(std::string_view text, Number& number) {
   number.is_negative = text.front() == '-';
   text.remove_prefix(number.is_negative ? 1 : 0);
@@ -40,7 +40,7 @@ bool take_apart(std::string_view text, Number& number) {
     power.remove_prefix(power.front() == '+' ? 1 : 0);
     const auto [end, error] = std::from_chars(power.data(), power.data() + power.size(), exponent);
     if (error != std::errc() || end != power.data() + power.size()) {
-      exponent = kExponentMax * 1'000'000;  // of zero it does not matter
+      exponent = kExponentMax * 1'000'000;  // out of range, unless the mantissa is zero
     }
   }
   const std::string_view mantissa = text.substr(0, mark);
@@ -87,7 +87,7 @@ bool append_number(std::string_view text, std::string& out) {
 
 bool append_string(std::string_view text, std::string& out) {
   if (text.size() > 6 * limits::kKvIndexedBytesMax) {
-    return false;  // no escape makes it fit
+    return false;  // too long even if it consists of \uXXXX escapes
   }
   out.push_back(kString);
   for (const char byte : unescape(text)) {

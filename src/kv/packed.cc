@@ -16,10 +16,10 @@ constexpr size_t kMatchBytesMin = 4;
 constexpr size_t kDistanceMax = 0xffff;
 constexpr size_t kLastLiterals = 5;
 constexpr size_t kLastMatchBefore = 12;
-constexpr size_t kInToken = 15;  // from here on a count goes on behind the token
+constexpr size_t kInToken = 15;  // counts from this value up continue in extra bytes
 constexpr unsigned kTableBitsMin = 8;
 constexpr unsigned kTableBitsMax = 13;
-// After so many literals in a row the search takes larger steps, to skip data that does not repeat.
+// The search step grows by one per 2^kSkipShift literals, to skip incompressible data quickly.
 constexpr unsigned kSkipShift = 6;
 
 uint32_t word_at(std::string_view bytes, size_t at) {
@@ -59,7 +59,7 @@ class Encoder {
   size_t find(size_t at) {
     const uint32_t word = word_at(value_, at);
     uint32_t& place = seen_[(word * 2'654'435'761u) >> (32 - bits_)];
-    const uint32_t before = place;  // one more than the place; 0: none
+    const uint32_t before = place;  // position + 1; 0 means empty
     place = static_cast<uint32_t>(at) + 1;
     const bool fits =
         before != 0 && at - (before - 1) <= kDistanceMax && word_at(value_, before - 1) == word;
@@ -104,7 +104,7 @@ class Encoder {
 
   std::string_view value_;
   std::string& out_;
-  size_t begin_ = 0;  // of the literals that are not written yet
+  size_t begin_ = 0;  // start of the pending literals
   unsigned bits_;
   std::array<uint32_t, size_t{1} << kTableBitsMax> seen_;
 };
@@ -132,7 +132,7 @@ class Decoder {
         return false;
       }
     }
-    return false;  // a block ends with literals, if only with none of them
+    return false;  // a block must end with a literal run, even an empty one
   }
 
  private:
@@ -144,7 +144,7 @@ class Decoder {
     return byte;
   }
 
-  // More than `left()` is too much in any case, so the sum stops there.
+  // Reads the extra bytes of a count. Stops early once the count exceeds the size of the output.
   size_t read_more(size_t count) {
     if (count < kInToken) {
       return count;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A key as answers show it, and the answers that are lists: changes, indexes, and pages for
-// backups.
+// Item, the form in which answers return a key, and the answers that are lists: changes, indexes,
+// and pages for backups.
 #pragma once
 
 #include <array>
@@ -21,21 +21,21 @@ using KeyspaceId = Strong<struct KeyspaceTag, uint32_t>;
 inline constexpr Rule kNotForClients = {.internal = true};
 inline constexpr Rule kExpiry = {.left = "ttl"};
 
-// A key with its value and what is known about it.
+// A key with its value and metadata.
 struct Item {
-  std::string_view key = {};    // empty where the question named it
-  std::string_view value = {};  // empty where it was not asked for
-  uint64_t version = 0;         // changes since it was created; 0: there is no such key
+  std::string_view key = {};    // empty if the request named the key
+  std::string_view value = {};  // empty unless requested
+  uint64_t version = 0;         // writes since creation; 0 if the key does not exist
   Revision created = {};
   Revision modified = {};
   Stamp expires = Stamp::never();
-  uint64_t value_bytes = 0;  // of a collection: with all its rows
+  uint64_t value_bytes = 0;  // for a collection, includes all its rows
   // A collection has no value, except in a Dump, where that is its head.
   redis::Type type = redis::Type::kString;
-  uint64_t count = 0;  // of its elements
+  uint64_t count = 0;  // elements of a collection
   [[nodiscard]] bool is_collection() const { return type != redis::Type::kString; }
   [[nodiscard]] bool found() const { return version != 0; }
-  // In microseconds of the wall; 0: never, or there is no such key.
+  // The expiry time in Unix microseconds; 0 if the key has no TTL or does not exist.
   [[nodiscard]] uint64_t ends() const {
     return !found() || expires == Stamp::never() ? 0 : static_cast<uint64_t>(expires.micros());
   }
@@ -67,13 +67,13 @@ struct Item {
 };
 
 struct Change {
-  // Watchers hear of the first three; the others change no value.
+  // Watchers receive only the first three kinds.
   enum class Kind : uint8_t {
     kPut = 0,
     kDelete = 1,
     kExpire = 2,
-    kTouch = 3,   // the key ends at another time
-    kSettle = 4,  // of the keyspace, as the next three: it has settings of the revision `version`
+    kTouch = 3,   // the expiry time changed
+    kSettle = 4,  // keyspace settings changed; `version` is their revision
     kDrop = 5,
     kIndex = 6,  // `key` is the name of an index, `value` its path, `version` 1 if it is unique
     kUnindex = 7,
@@ -89,11 +89,11 @@ struct Change {
   std::string_view value = {};
   uint64_t version = 0;  // of a put or a touch
   std::string_view previous = {};
-  bool had_previous = false;  // and it was a string
+  bool had_previous = false;  // true only if the previous value was a string
   // The type that a put has written. A collection has no value, except in a Trail, where that is
   // its head.
   redis::Type type = redis::Type::kString;
-  uint64_t count = 0;  // of its elements
+  uint64_t count = 0;  // elements of a collection
   static void fields(auto& self, auto& io) {
     io("kind", self.kind);
     io("revision", self.revision);
@@ -112,7 +112,7 @@ struct Change {
 
 struct ChangeList {
   std::vector<Change> changes = {};
-  Revision through = {};    // everything up to here was looked at: go on after it
+  Revision through = {};    // last revision examined; continue after it
   Revision revision = {};   // of the group
   bool is_dropped = false;  // the keyspace is gone, and nothing will follow
   static void fields(auto& self, auto& io) {
@@ -129,12 +129,12 @@ struct Usage {  // stats
   static constexpr Rule kBytes = {.view = "bytes"};
   uint64_t keys = 0;
   uint64_t bytes = 0;     // of keys and values
-  uint64_t expiring = 0;  // keys with an end
+  uint64_t expiring = 0;  // keys with a TTL
   Revision revision = {};
-  Revision history_begin = {};  // changes after this one can still be asked for
+  Revision history_begin = {};  // changes after this revision are available
   uint64_t keys_max = 0;        // of the quota; 0: none
   uint64_t bytes_max = 0;
-  uint64_t saved_bytes = 0;  // by compression: `bytes` counts values as they were given
+  uint64_t saved_bytes = 0;  // by compression; `bytes` counts uncompressed sizes
   static void fields(auto& self, auto& io) {
     io("keys", self.keys, kKeys);
     io("bytes", self.bytes, kBytes);
@@ -154,8 +154,8 @@ struct Expired {
   bool operator==(const Expired&) const = default;
 };
 
-struct Settled {       // set_keyspace, drop_keyspace, tend
-  uint64_t steps = 0;  // that were done
+struct Settled {       // administrative and background commands
+  uint64_t steps = 0;  // steps performed; 0 if nothing changed
   static void fields(auto& self, auto& io) { io("steps", self.steps); }
   bool operator==(const Settled&) const = default;
 };
@@ -163,8 +163,8 @@ struct Settled {       // set_keyspace, drop_keyspace, tend
 enum class IndexStage : uint8_t {
   kBuilding = 0,
   kReady = 1,
-  kClearing = 2,  // it was found to be not unique, and its entries go
-  kFailed = 3,    // none is left
+  kClearing = 2,  // the build found a duplicate; entries are being removed
+  kFailed = 3,    // the build found a duplicate; all entries are removed
   kDropping = 4,
 };
 
@@ -191,7 +191,7 @@ struct IndexList {  // indexes
   bool operator==(const IndexList&) const = default;
 };
 
-// An item found by a value, and its place in the index: the value in order, then the key.
+// An item found through an index. `place` is its position there: the encoded value, then the key.
 struct Hit {
   std::string_view place = {};
   Item item = {};  // without its key
@@ -205,7 +205,7 @@ struct Hit {
 
 struct Hits {  // find
   std::vector<Hit> hits = {};
-  std::string_view resume = {};  // as of Page, a place
+  std::string_view resume = {};  // a Hit::place; see Page::resume
   Revision revision = {};
   static void fields(auto& self, auto& io) {
     io("hits", self.hits);
@@ -219,7 +219,7 @@ struct Dumped {  // dump
   struct Entry {
     KeyspaceId keyspace = {};
     std::string_view key = {};
-    Item item = {};       // not found(): it is there no more
+    Item item = {};       // found() is false if the key was deleted
     bool is_row = false;  // then `key` is its table key (redis/store.h), and the item has its value
     static void fields(auto& self, auto& io) {
       io("keyspace", self.keyspace);
@@ -230,11 +230,11 @@ struct Dumped {  // dump
     bool operator==(const Entry&) const = default;
   };
   std::vector<Entry> entries = {};
-  std::string_view after = {};  // where to go on, and
-  bool is_done = false;         // whether all keys were given
-  Revision since = {};          // the changes up to here are in
-  Revision revision = {};       // complete if done and since == revision
-  Stamp at = {};                // when the question was answered
+  std::string_view after = {};  // table key to continue after
+  bool is_done = false;         // all keys have been returned
+  Revision since = {};          // changes up to this revision are included
+  Revision revision = {};       // the dump is complete if is_done and since == revision
+  Stamp at = {};                // time of the query
   static void fields(auto& self, auto& io) {
     io("entries", self.entries);
     io("after", self.after);
@@ -249,10 +249,10 @@ struct Dumped {  // dump
 struct Trailed {  // trail
   struct Entry {
     KeyspaceId keyspace = {};
-    Change change = {};  // without what was there before
-    Stamp at = {};       // when it was done
+    Change change = {};  // without the previous value
+    Stamp at = {};       // time of the change
     Stamp expires = Stamp::never();
-    bool has_more = false;  // the next change is of the same command
+    bool has_more = false;  // the next change belongs to the same command
     static void fields(auto& self, auto& io) {
       io("keyspace", self.keyspace);
       io("change", self.change);
@@ -263,9 +263,9 @@ struct Trailed {  // trail
     bool operator==(const Entry&) const = default;
   };
   std::vector<Entry> entries = {};
-  Revision through = {};   // go on after it
+  Revision through = {};   // revision to continue after
   Revision revision = {};  // of the group
-  Stamp at = {};           // when the question was answered
+  Stamp at = {};           // time of the query
   static void fields(auto& self, auto& io) {
     io("entries", self.entries);
     io("through", self.through);

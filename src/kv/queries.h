@@ -33,7 +33,7 @@ inline constexpr Rule kKeyNames = {.min = 1,
                                    .resource = Resource::kName,
                                    .each = &kKeyName};
 inline constexpr Rule kKeyPrefix = {.max = limits::kKeyBytesMax};
-inline constexpr Rule kRangeBound = {.max = limits::kKeyBytesMax + 1};  // just behind a key
+inline constexpr Rule kRangeBound = {.max = limits::kKeyBytesMax + 1};  // allows a key's successor
 inline constexpr Rule kIndexName = {.min = 1, .max = limits::kNameBytesMax, .example = R"("ages")"};
 inline constexpr Rule kTablePlace = {.max = limits::kRedisMemberBytesMax + 128};
 // Clients give the opposite of such a field, "keys_only" (form.h).
@@ -53,7 +53,7 @@ struct Range {
   bool operator==(const Range&) const = default;
 };
 
-// With the value, it refuses a collection (Reason::kWrongType).
+// Fails with Reason::kWrongType if the value of a collection is requested.
 struct Get {
   using Answer = Found;
   static constexpr Verb kVerb = {"get", "Get a key.", rights::kRead};
@@ -102,15 +102,15 @@ struct Scan {
       .rights = rights::kRead,
       .http = "POST /v1/kv:scan",
       .details = "A response is one page; its field resume leads to the next one."};
-  // More JSON would block the loop, and so all other clients. A page has at least one item.
+  // Encoding a larger page as JSON would block the event loop. A page has at least one item.
   static constexpr Rule kPageBytes = {.preset = 1 << 20, .internal = true};
   KeyspaceId keyspace = {};
   Range range = {};
   bool backwards = false;
   bool with_values = true;
-  uint64_t limit = 0;      // keys; 0: the greatest page
-  uint64_t bytes_max = 0;  // of the answer; 0: the greatest page
-  // If not 0, the answer has one random key of the range, each with the same probability, and
+  uint64_t limit = 0;      // keys; 0 means the maximum
+  uint64_t bytes_max = 0;  // of the answer; 0 means the maximum
+  // If nonzero, this is a random seed: the answer has one key of the range, chosen uniformly, and
   // cannot be resumed.
   uint64_t random = 0;
   void need(auto& needs) const { needs.range(rights::kRead, keyspace, range.begin, range.end); }
@@ -137,7 +137,7 @@ struct Changes {
   std::string_view prefix = {};
   Revision after = {};
   uint64_t limit = 0;
-  uint64_t bytes_max = 0;  // of keys and values; 0: the greatest page. One change always fits
+  uint64_t bytes_max = 0;  // of keys and values; 0 means the maximum. One change always fits
   void need(auto& needs) const { needs.range(rights::kRead, keyspace, prefix, prefix_end(prefix)); }
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
@@ -163,17 +163,17 @@ struct Stats {
   bool operator==(const Stats&) const = default;
 };
 
-// One page of a backup of a whole group: first the changes after `since`, with their present
-// values, then, if all of those fitted, the keys after `after`, a table key. A caller that repeats
-// the query with the positions of the answer, until it is complete, has the state of the group at
-// the answer's revision.
+// Reads one page of a backup of a whole group: first the changes after `since`, with current
+// values, and then, if those fit, the keys after the table key `after`. Repeating the query with
+// the positions of each answer, until the dump is complete, yields the group's state at the last
+// answer's revision.
 struct Dump {
   using Answer = Dumped;
   std::string_view after = {};
-  bool is_behind = false;  // the keys up to `after` are known already
-  bool is_done = false;    // all keys are; only changes are of interest
-  Revision since = {};     // with is_behind
-  uint64_t bytes_max = 0;  // as of Changes
+  bool is_behind = false;  // not the first page: keys up to `after` were returned
+  bool is_done = false;    // all keys were returned; only changes are needed
+  Revision since = {};     // used only if is_behind
+  uint64_t bytes_max = 0;  // see Changes
   static void fields(auto& self, auto& io) {
     io("after", self.after, kTablePlace);
     io("is_behind", self.is_behind);
@@ -189,11 +189,11 @@ struct Dump {
 struct Trail {
   using Answer = Trailed;
   Revision after = {};
-  uint64_t limit = 0;      // changes; 0: the greatest page
-  uint64_t bytes_max = 0;  // as of Changes
-  // For the Redis clients of a node instead: changes of keys without their values, ...
+  uint64_t limit = 0;      // changes; 0 means the maximum
+  uint64_t bytes_max = 0;  // see Changes
+  // Returns the feed for a node's Redis clients instead: messages, and key changes without values.
   bool is_feed = false;
-  // ... or, with both flags, the changes of ChangeLog::messages().
+  // Together with is_feed: reads only ChangeLog::messages().
   bool only_messages = false;
   static void fields(auto& self, auto& io) {
     io("after", self.after);
@@ -205,8 +205,8 @@ struct Trail {
   bool operator==(const Trail&) const = default;
 };
 
-// The keys of an index whose place p (value in order, key) is begin <= p < end, in that order.
-// Bounds are encoded by kv/ordered.h, and may be incremented by prefix_end().
+// Returns the keys whose position p in an index (encoded value, key) has begin <= p < end, in index
+// order. Bounds are encoded by kv/ordered.h, and may be incremented by prefix_end().
 struct Find {
   using Answer = Hits;
   using Response = PageResponse;
@@ -225,10 +225,10 @@ struct Find {
   std::string_view index = {};
   std::string_view begin = {};
   std::string_view end = {};    // empty: the end of the index
-  std::string_view after = {};  // where the page before ended; empty: the first page
+  std::string_view after = {};  // end of the previous page; empty for the first page
   bool backwards = false;
   bool with_values = true;
-  uint64_t limit = 0;  // as of Scan
+  uint64_t limit = 0;  // see Scan
   uint64_t bytes_max = 0;
   void need(auto& needs) const { needs.range(rights::kRead, keyspace, "", ""); }
   static void fields(auto& self, auto& io) {

@@ -1,23 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
-// The bytes of the records in the machine's table.
+// The encoding of the records in the key-value table.
 //
 //   table key = (keyspace number * 8 + kind) varint, name        kind: 0 key, 1 bucket, 2 space,
 //                                                                3 index, 4 row, 5 chore
 //   key       = flags u8, modified varint, modified - created varint, version varint,
-//               [end stamp, if flag 1], [value bytes varint, if flag 2], value; packed if flag 2
-//               (kv/packed.h). The flags from 4 on are its type; the value of a collection
-//               is its head
-//   row       = see redis/store.h; like chores, the rows of all keyspaces are in keyspace 0
+//               [expiry stamp, if flag 1], [value bytes varint, if flag 2], value. With flag 2 the
+//               value is compressed (kv/packed.h). The bits from 2 up hold the type; the value of
+//               a collection is its head.
+//   row       = see redis/store.h. Rows and chores of all keyspaces are stored under keyspace 0.
 //   chore     = see kv/rows.h
-//   bucket    = end stamp, filled at stamp, micro-tokens varint, remainder varint
-//   space     = fate u8 (0 lives, 1 is being removed, 2 removed; 4 more if the last two are there),
-//               revision varint, greatest keys varint, greatest bytes varint, [revision of the
-//               compression varint, least bytes of a packed value varint]; its name is "quota"
-//   fence     = the mark of a lock (verb/fence.h), of kind 2; its name is 0x00, the mark's
-//   index     = number varint, stage u8, unique u8, path bytes, cursor bytes; its name is 0x00, the
-//               name of the index
-//   entry     = no bytes; its name is 0x01, number of the index u16 big-endian, value in order
-//               (kv/ordered.h), key
+//   bucket    = expiry stamp, refill stamp, micro-tokens varint, remainder varint
+//   space     = fate u8 (0 live, 1 being removed, 2 removed; plus 4 if the optional fields follow),
+//               revision varint, key quota varint, byte quota varint, [compression revision
+//               varint, compression threshold varint]. Name: "quota".
+//   fence     = a fence mark (verb/fence.h), of kind 2. Name: 0x00, name of the mark.
+//   index     = number varint, stage u8, unique u8, path bytes, cursor bytes. Name: 0x00, name of
+//               the index.
+//   entry     = empty. Name: 0x01, index number u16 big-endian, encoded value (kv/ordered.h), key.
 //
 // A varint is prefix-free, so the keys of one keyspace are adjacent, in the order of their names.
 #pragma once
@@ -88,8 +87,8 @@ struct TableKeyParts {
   std::string_view name = {};
 };
 
-// The functions parse_... take bytes of an image, which are not verified yet: they return false if
-// no State wrote them.
+// The parse_* functions take unverified bytes from a snapshot, and return false if they are
+// malformed.
 [[nodiscard]] inline bool parse_key(std::string_view key, TableKeyParts& parts) {
   Reader reader(key);
   const uint64_t prefix = reader.varint();
@@ -162,8 +161,8 @@ class KeyHeader {
 
 // The decoded record of a key.
 struct KeyRecord {
-  Item item = {};                // without key; without value if that is packed, or a head
-  std::string_view stored = {};  // the value as it lies in the record
+  Item item = {};                // no key; no value if compressed or a collection
+  std::string_view stored = {};  // the value as stored: compressed, or a head
   bool is_packed = false;
   // The bytes that compression has saved.
   [[nodiscard]] int64_t saved() const {
@@ -239,7 +238,7 @@ struct KeyRecord {
   return item;
 }
 
-// The head of a key, without its fields; that of a string has no rows.
+// The head of a collection, without its fields. A string yields an empty head with id 0.
 [[nodiscard]] inline redis::Head head_of(const KeyRecord& record) {
   redis::Head head;
   const bool is_valid = !record.item.is_collection() || redis::parse_head(record.stored, head);
@@ -249,7 +248,7 @@ struct KeyRecord {
 }
 
 struct Bucket {
-  Stamp end;  // full by then, so the record says nothing more
+  Stamp end;  // the bucket is full by then, so its record can expire
   Stamp filled_at;
   uint64_t micro_tokens = 0;
   uint64_t remainder = 0;  // of the refill, in parts of (1 / period) micro-tokens
@@ -282,18 +281,18 @@ struct Bucket {
   return bucket;
 }
 
-// The record of a keyspace. One without a record is alive and has no quota.
+// The record of a keyspace. A keyspace without a record is live and has no quota.
 struct SpaceRecord {
   enum class Fate : uint8_t { kLives = 0, kIsRemoved = 1, kRemoved = 2 };
   Fate fate = Fate::kLives;
   uint64_t revision = 0;
   uint64_t keys_max = 0;
   uint64_t bytes_max = 0;
-  uint64_t compress_revision = 0;                             // 0: nobody has said anything
+  uint64_t compress_revision = 0;                             // 0 if never configured
   uint64_t compress_above = limits::kKvCompressAboveDefault;  // 0: never
 };
 inline constexpr std::string_view kSpaceName = "quota";
-inline constexpr char kMark = 0;  // opens the names of what kind 2 keeps besides
+inline constexpr char kMark = 0;  // first byte of the name of a fence mark
 inline constexpr uint8_t kSaysCompression = 4;
 
 [[nodiscard]] inline std::string encode_space(const SpaceRecord& space) {
@@ -375,7 +374,7 @@ inline constexpr char kEntry = 1;
   return key.append(name);
 }
 
-// The prefix of all entries of one index; a value in order and a key follow it.
+// The prefix of all entries of one index. An encoded value and a key follow it.
 [[nodiscard]] inline std::string entry_prefix(KeyspaceId keyspace, uint16_t number) {
   std::string key(TableKey(keyspace, RecordKind::kIndex, {}).view());
   key.push_back(kEntry);
@@ -386,10 +385,10 @@ inline constexpr char kEntry = 1;
 
 struct EntryName {
   uint16_t number = 0;
-  std::string_view place = {};  // value in order, key
+  std::string_view place = {};  // encoded value, then key
 };
 
-// Parses the name of a record of kind kIndex; returns false if it is no entry.
+// Parses the name of a record of kind kIndex. Returns false if it is not an index entry.
 [[nodiscard]] inline bool parse_entry(std::string_view name, EntryName& entry) {
   constexpr size_t kBegin = 1 + sizeof(uint16_t);
   if (name.size() <= kBegin || name.front() != kEntry) {

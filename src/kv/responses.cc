@@ -62,7 +62,7 @@ PageResponse PageResponse::of(const Hits& page, const Wanted& wanted) {
 IndexesResponse IndexesResponse::of(const IndexList& list, const Wanted&) {
   IndexesResponse response;
   for (const IndexList::Index& index : list.indexes) {
-    // While an index is built, its cursor is a position, and no conflict.
+    // The cursor names a conflicting key only after a failure; during the build it marks progress.
     const bool has_failed =
         index.stage == IndexStage::kClearing || index.stage == IndexStage::kFailed;
     response.indexes.push_back({index.name, index.path, index.unique, index.stage, index.entries,

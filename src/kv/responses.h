@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Responses: the answers of verbs on keys as HTTP and the command line show them.
 //
-// Several verbs share one answer in the bytes, and an item there has more than a client needs. Such
-// a verb names one of these structs as its Response. The JSON of the route, its example in
-// /openapi.json and the reader of the command line all follow from that declaration.
+// Several verbs share one encoded answer, whose items have more fields than a client needs. Such a
+// verb names one of these structs as its Response. The route's JSON, its example in /openapi.json
+// and the CLI's parser are all derived from that declaration.
 #pragma once
 
 #include <cstdint>
@@ -18,7 +18,7 @@ namespace quorate::kv {
 
 inline constexpr Rule kUnlessEmpty = {.omit_default = true};
 
-// The parts of a request that its answer does not repeat.
+// The parts of a request that are needed to build the response, but are not in the answer.
 struct Wanted {
   bool with_values = true;
   std::vector<std::string> keys = {};
@@ -187,7 +187,7 @@ template <class V>
   return wanted;
 }
 
-// The response views both arguments.
+// The response points into both arguments.
 template <class V>
 [[nodiscard]] ResponseOf<V> response_of(const typename V::Answer& answer, const Wanted& wanted) {
   if constexpr (std::same_as<ResponseOf<V>, typename V::Answer>) {

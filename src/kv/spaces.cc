@@ -10,7 +10,7 @@
 namespace quorate::kv {
 namespace {
 
-// The leader evicts after the writes. So a keyspace that evicts may have twice its quota, and this.
+// Eviction lags behind writes, so a keyspace that evicts may reach twice its quota plus this slack.
 constexpr int64_t kEvictionLagKeys = 100'000;
 constexpr int64_t kEvictionLagBytes = 2 * limits::kRequestBytesMax;
 
@@ -119,8 +119,8 @@ Status Spaces::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, boo
     used.keys += static_cast<int64_t>(keys);
     used.bytes += static_cast<int64_t>(grown);
   }
-  // No eviction makes room for a value above the quota. Without a quota of bytes, the difference
-  // wraps to the largest number.
+  // Eviction cannot make room for a value larger than the quota. If there is no byte quota,
+  // bytes_max - 1 wraps around to the largest number.
   if (eviction_.may_evict(found->first, used.expiring) && grown <= quota.bytes_max - 1) {
     used.keys = std::max<int64_t>(used.keys - kEvictionLagKeys, 0) / 2;
     used.bytes = std::max<int64_t>(used.bytes - kEvictionLagBytes, 0) / 2;

@@ -2,8 +2,8 @@
 // Spaces: the keyspaces of one group: their sizes, settings and quotas, and whether they were
 // dropped. Their names are in the catalogue (keyspaces.h).
 //
-//   1. A keyspace is known exactly while it has keys or a record. All members follow from the
-//   table.
+//   1. A keyspace has an entry exactly while it has keys or a record. All members are derived
+//      from the table.
 //   2. The databases of Redis count against the quota of the default keyspace.
 #pragma once
 
@@ -35,7 +35,7 @@ struct Amount {
   bool operator==(const Amount&) const = default;
 };
 
-// The refusal of a write that would take the table beyond limits::kKvBytesMax.
+// The error for a write that would grow the table beyond limits::kKvBytesMax.
 [[nodiscard]] Status group_is_full();
 
 class Spaces {
@@ -44,7 +44,7 @@ class Spaces {
 
   void count(KeyspaceId keyspace, const Amount& grown);
   void put(KeyspaceId keyspace, const SpaceRecord& record);
-  // Takes a record of an image; returns false if it is damaged.
+  // Loads a record from a snapshot. Returns false if it is malformed.
   [[nodiscard]] bool restore(KeyspaceId keyspace, std::string_view record);
   void clear();
 
@@ -53,14 +53,14 @@ class Spaces {
   [[nodiscard]] bool lives(KeyspaceId keyspace) const {
     return record(keyspace).fate == SpaceRecord::Fate::kLives;
   }
-  // Refuses a keyspace that was dropped.
+  // Fails if the keyspace was dropped.
   [[nodiscard]] Status check_lives(KeyspaceId keyspace) const;
   // The keyspaces that were dropped, and still have records to remove.
   [[nodiscard]] std::vector<KeyspaceId> being_removed() const;
   [[nodiscard]] bool has_any_quota() const { return has_any_quota_; }
   [[nodiscard]] bool has_quota(KeyspaceId keyspace) const;
-  // Checks that a keyspace may be written to, and may grow by so many keys and bytes, or may
-  // have grown by them.
+  // Checks that the keyspace is writable and has room for `keys` and `bytes` more. With
+  // `has_grown`, the growth is already included in its usage.
   [[nodiscard]] Status check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes,
                                   bool has_grown = false) const;
   // The keys and bytes that count against the quota of a keyspace.

@@ -13,14 +13,15 @@
 namespace quorate::kv {
 namespace {
 
-// One page: a watch that is far behind must not hold the loop for long. Written for a client it may
-// be six times as long, where each byte has to be escaped, and must be below what ends a stream.
+// Page limits, so that a lagging watch does not block the event loop. JSON escaping can make a page
+// six times larger, and that must stay below the buffer limit of an HTTP stream.
 constexpr uint64_t kPageItems = 256;
 constexpr uint64_t kPageBytes = limits::kHttpStreamBytesMax / 8;
-constexpr size_t kChangeBytes = 100;  // besides its strings
-// With more places than this a page has fewer changes: each comes with a cursor that names all.
+constexpr size_t kChangeBytes = 100;  // overhead of a change, besides its strings
+// A watch on more groups gets fewer changes per page, since each has a cursor that lists all
+// groups.
 constexpr uint64_t kPlacesOfFullPage = 64;
-// The least time between two questions to the leader of a group that has no replica here.
+// The minimum interval between two queries to a group's leader.
 constexpr Duration kLeaderAskPause = Duration::millis(100);
 
 Status compacted(GroupId group, Revision begin) {
@@ -97,7 +98,7 @@ class Watches::PrefixWatch final : public Watch {
 
  private:
   struct Source {
-    bool is_asked = false;  // a question to the leader is under way
+    bool is_asked = false;  // a query to the leader is in flight
     bool is_dropped = false;
     Instant ask_at = {};
   };
@@ -114,7 +115,7 @@ class Watches::PrefixWatch final : public Watch {
   const Spec spec_;
   Sink& sink_;  // the base class owns it
   std::vector<Source> sources_;
-  size_t starting_;  // groups that have not said yet where they are
+  size_t starting_;  // groups that have not reported their revision yet
   Status failure_;   // of the start
 };
 
@@ -161,8 +162,8 @@ uint64_t Watches::start(Spec spec, std::shared_ptr<Sink> sink) {
   return id;
 }
 
-// The read is linearizable, so that a client that starts a watch and then writes will see that
-// write.
+// Asks a group for its current revision. The read is linearizable, so the watch starts after every
+// write that completed before it, and sees every later one.
 void Watches::PrefixWatch::ask_where(size_t place) {
   api_.stats_of(sink_.positions_[place].group, {.keyspace = spec_.keyspace}, {},
                 [this, weak = weak_from_this(), place](const Result<Usage>& usage, const Origin&) {
@@ -170,7 +171,7 @@ void Watches::PrefixWatch::ask_where(size_t place) {
                   if (held == nullptr) {
                     return;
                   }
-                  // A wrong cursor counts more than an error of the environment.
+                  // An invalid cursor takes precedence over a transient error.
                   const Status taken =
                       usage.ok() ? take_where(sink_.positions_[place], *usage) : usage.status();
                   if (!taken.ok() && (usage.ok() || failure_.ok())) {
@@ -226,6 +227,7 @@ Instant Watches::PrefixWatch::advance(size_t place, const LocalRead& here, Insta
     note_dropped(place);
     return Instant::never();
   }
+  // Without a local replica whose history reaches back far enough, read from the leader.
   if (state == nullptr || state->history().begin() > after) {
     if (now < sources_[place].ask_at) {
       return sources_[place].ask_at;
@@ -273,7 +275,7 @@ void Watches::PrefixWatch::take_page(size_t place, const Result<ChangeList>& lis
     set_stale(place, is_stale(place) || list->through < list->revision);
     hand_over(place, *list);
   } else {
-    set_stale(place, true);  // other groups have filled the room, or there is no leader
+    set_stale(place, true);  // fetch the page again later: the sink is full, or the query failed
   }
 }
 
@@ -294,7 +296,7 @@ void Watches::PrefixWatch::hand_over(size_t place, const ChangeList& list) {
   }
 }
 
-// Each group removes its keys in steps, and the watch receives the removals.
+// The watch ends only when all groups have removed their keys, so that it delivers every deletion.
 void Watches::PrefixWatch::note_dropped(size_t place) {
   sources_[place].is_dropped = true;
   if (std::all_of(sources_.begin(), sources_.end(),

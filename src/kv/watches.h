@@ -7,12 +7,12 @@
 // far enough, they come from the group's leader. So a watch survives changes of leader, and can
 // continue at another node with the same positions.
 //
-//   1. The changes of one group are handed over in the order of their revisions, each once.
-//   2. A position never goes back, and never beyond what was looked at.
-//   3. A page of changes is small, or has one change: a reader that is slow, or resumes far
-//      behind, is never given more than it can buffer.
-//   4. A watch ends when its keyspace was dropped. A new keyspace of the same name is another one,
-//      and no cursor leads there.
+//   1. The changes of one group are delivered exactly once, in revision order.
+//   2. A position never decreases, and never passes the last revision examined.
+//   3. A page of changes is small or has a single change, so a slow or lagging reader never gets
+//      more than it can buffer.
+//   4. A watch ends when its keyspace is dropped. Its cursors are not valid for a new keyspace
+//      with the same name.
 //
 // A WatchLoop (verb/watch_loop.h) decides when a watch continues. The owner must poll loop().
 #pragma once
@@ -45,10 +45,10 @@ class Watches {
 
   // on_end() gets precondition_failed if the history no longer reaches back ("compacted"),
   // not_found if the keyspace was dropped, invalid_argument if the positions do not belong to this
-  // watch, an error of rights, or an environment error at the start.
+  // watch, a permission error, or an environment error at the start.
   class Sink : public WatchClient {
    public:
-    // Everything after the cursor will be handed over.
+    // The watch is established: every change after the cursor will be delivered.
     virtual void on_start() = 0;
     // The cursor is at this change. Views are valid during the call.
     virtual void on_change(GroupId group, const Change& change) = 0;
