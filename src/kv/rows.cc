@@ -78,14 +78,13 @@ bool Rows::derive(std::string_view key, std::string_view record, int64_t sign) {
     const auto listener = listeners_.try_emplace(redis::listener_of(key)).first;
     auto& [rows, subscribed_at] = listener->second;
     if (sign > 0) {
-      (void)rows.emplace(key);
-    } else {
-      (void)rows.erase(rows.find(key));
-    }
-    if (sign > 0) {
+      rows.emplace(key);
       subscribed_at = log_.at();
-    } else if (rows.empty()) {
-      listeners_.erase(listener);
+    } else {
+      rows.erase(rows.find(key));
+      if (rows.empty()) {
+        listeners_.erase(listener);
+      }
     }
   } else if (is_meta_row(key, redis::MetaRows::kSettings) &&
              key.substr(kMetaKindAt + 1) == redis::kPolicySetting && record != "noeviction") {

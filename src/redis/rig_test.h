@@ -71,7 +71,7 @@ class Rig {
     std::vector<std::string> words(1);
     for (const char letter : line) {
       if (letter == ' ') {
-        (void)words.emplace_back();
+        words.emplace_back();
       } else {
         words.back().push_back(letter);
       }

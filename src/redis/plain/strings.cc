@@ -66,12 +66,10 @@ void set(Call& call) {
   const bool is_refused = old.found ? options.if_absent : options.if_present;
   if (options.with_old) {
     tell_value(call.reply, value_of(old));
+  } else if (is_refused) {
+    call.reply.null();
   } else {
-    if (is_refused) {
-      call.reply.null();
-    } else {
-      call.reply.ok();
-    }
+    call.reply.ok();
   }
   if (!is_refused) {
     set_string(call, call[1], call[2], options.has_no_time ? old.expires : expires);
