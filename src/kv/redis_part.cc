@@ -138,7 +138,7 @@ redis::Outcome RedisPart::read(const Run& run, redis::Arguments words, Stamp now
 
 Answer RedisPart::run_query(const Run& query, Stamp now) {
   if (query.kind == Run::Kind::kEffects) {
-    return Status(Code::kInvalidArgument, "effects are no query");
+    return Status(Code::kInvalidArgument, "a Run of effects cannot be sent as a query");
   }
   const RedisStore view(*this, query.keyspace, now);
   redis::Session session{
@@ -340,7 +340,8 @@ redis::Outcome RedisPart::step(redis::Session& session, redis::Reply& reply) {
 Answer RedisPart::replay(const Run& effects, const ApplyContext& context) {
   const bool is_same = effects.digest == keys_.digest() && effects.at == context.at;
   if (!is_same) {
-    return Status(Code::kUnavailable, "another command came between the trial and the log");
+    return Status(Code::kUnavailable,
+                  "the data changed after the command was executed speculatively; try again");
   }
   RedisStore store(*this, effects.keyspace, context.at);  // the leader has checked the quota
   redis::Session session{.view = store,

@@ -207,7 +207,7 @@ std::unique_ptr<SnapshotSource> State::freeze() {
 }
 
 void State::restore_begin() {
-  ASSERT(undo_.is_idle(), "no command or trial is under way");
+  ASSERT(undo_.is_idle(), "no command or speculative execution is in progress");
   table_.restore_begin(kImageHeaderBytes);
   log_.reset({});
   keys_.clear();

@@ -66,7 +66,7 @@ void charge_reply(Session& session, size_t bytes) {
 void perform(Session& session, const Command& command, Arguments arguments, Reply& reply) {
   const bool is_speculative = (command.flags & kSpeculative) != 0;
   if (is_speculative && session.store != nullptr && session.effects == nullptr) {
-    Call::fail("ERR this command needs a trial");
+    Call::fail("ERR this command must be executed speculatively on the leader");
   }
   const uint64_t revision = session.view.revision();
   Call call(session, command, arguments, reply);
