@@ -107,7 +107,8 @@ struct Ran {  // run
   enum class End : uint8_t {
     kDone = 0,
     kBlocked = 1,  // the client must block; the reply is the one to send on timeout
-                   // Only for queries. The commands that have no reply yet must be sent again:
+
+    // Only for queries. The commands that have no reply yet must be sent again:
     kWrites = 2,   // through the log
     kTooLong = 3,  // for speculative execution
   };

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of the machine's part in the commands of Redis: undoing, trials, and the leader's chores.
+// Tests of Redis commands: undo, speculative execution and background work.
 #include <gtest/gtest.h>
 
 #include <string>
@@ -218,7 +218,7 @@ TEST_F(KvRedis, a_keyspace_that_evicts_keeps_the_keys_that_are_read) {
   EXPECT_TRUE(rig_("set one more").starts_with("-OOM")) << "no key expires";
 }
 
-// The rig compares the digest after each trial, and the invariants cover all derived data.
+// The rig compares the digest after each speculative execution; invariants cover derived data.
 TEST_F(KvRedis, a_trial_undoes_whatever_a_script_does) {
   rig_.apply(bytes_of(CreateIndex{.index = "i", .path = "n", .unique = true}));
   rig_.apply(bytes_of(SetKeyspace{.revision = 1, .bytes_max = 4'000}));

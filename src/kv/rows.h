@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Rows: the records that Redis commands keep besides keys: rows of collections, meta rows
-// (redis/store.h), and chores, which record pending background work. Eviction: the eviction
-// policies of keyspaces, and the approximate access times of keys.
+// (redis/store.h), and chores, which record pending background work.
+//
+// Eviction: the eviction policies of keyspaces, and the approximate access times of keys.
 //
 // A chore is one of:
 //   garbage             name:  'g', the prefix of rows that belong to no key
