@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // RedisPart: runs Redis commands from the log, as reads and speculatively. It also does the
-// leader's background work: garbage, unacknowledged pops, dead listeners and eviction. RedisStore:
-// one keyspace as Redis commands see it.
+// leader's background work: garbage, unacknowledged pops, dead listeners and eviction.
+//
+// RedisStore: one keyspace as Redis commands see it.
 //
 // The replicated state is in Keys and Rows. RedisPart only owns the Lua interpreter and the buffers
 // that its answers point into.

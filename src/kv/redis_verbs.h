@@ -45,8 +45,7 @@ struct Run {
     std::string_view key = {};
     Revision modified = {};  // zero: it was absent
     uint64_t ends = 0;       // zero if the key was absent
-    Revision since = {};     // of the group, when the key was absent
-                             // Revision of the group when an absent key was watched.
+    Revision since = {};     // revision of the group when an absent key was watched
     static void fields(auto& self, auto& io) {
       io("db", self.db, kDbNumber);
       io("key", self.key, kKeyName);
