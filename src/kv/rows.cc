@@ -12,9 +12,9 @@ namespace {
 
 constexpr char kGarbage[] = {static_cast<char>(RecordKind::kChore), 'g', 0};
 constexpr char kUnackedPopPrefix[] = {static_cast<char>(RecordKind::kChore), 'h', 0};
-// The rows of a smaller collection are erased with its key.
+// This many rows of a collection are erased together with its key; the rest become garbage.
 constexpr uint64_t kRowsErasedAtOnce = 16;
-// A holder is a connection, and the number of its pop.
+// A pop id consists of this many bytes for the connection, followed by the number of the pop.
 constexpr size_t kConnectionBytes = 16;
 constexpr size_t kUseSlots = 1 << 20;
 constexpr size_t kMetaKindAt = 2 + sizeof(uint32_t);
@@ -66,24 +66,35 @@ bool Rows::derive(std::string_view key, std::string_view record, int64_t sign) {
     if (!parse_unacked_pop(record, unacked) || key != unacked_pop_key(unacked.pop_id)) {
       return false;
     }
-    sign > 0 ? unacked_pops_.add(unacked.end, key) : unacked_pops_.remove(unacked.end, key);
+    if (sign > 0) {
+      unacked_pops_.add(unacked.end, key);
+    } else {
+      unacked_pops_.remove(unacked.end, key);
+    }
   } else if (is_subscription(key)) {
     if (key.size() < kMetaKindAt + sizeof(uint64_t)) {
       return false;
     }
     const auto listener = listeners_.try_emplace(redis::listener_of(key)).first;
     auto& [rows, subscribed_at] = listener->second;
-    sign > 0 ? (void)rows.emplace(key) : (void)rows.erase(rows.find(key));
     if (sign > 0) {
+      rows.emplace(key);
       subscribed_at = log_.at();
-    } else if (rows.empty()) {
-      listeners_.erase(listener);
+    } else {
+      rows.erase(rows.find(key));
+      if (rows.empty()) {
+        listeners_.erase(listener);
+      }
     }
   } else if (is_meta_row(key, redis::MetaRows::kSettings) &&
              key.substr(kMetaKindAt + 1) == redis::kPolicySetting && record != "noeviction") {
     const KeyspaceId keyspace(
         static_cast<uint32_t>(redis::read_big_endian(key.substr(2), sizeof(uint32_t))));
-    sign > 0 ? eviction_.add_policy(keyspace, record) : eviction_.remove_policy(keyspace);
+    if (sign > 0) {
+      eviction_.add_policy(keyspace, record);
+    } else {
+      eviction_.remove_policy(keyspace);
+    }
   }
   return true;
 }
@@ -140,7 +151,7 @@ uint64_t Rows::sweep(uint64_t max) {
   return max - left;
 }
 
-// ---- holds and listeners ------------------------------------------------------------------------
+// ---- unacknowledged pops and listeners ----------------------------------------------------------
 
 void Rows::add_unacked_pop(const UnackedPop& unacked) {
   std::string record;

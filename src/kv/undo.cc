@@ -25,15 +25,20 @@ void Undo::end() {
 
 void Undo::undo(Yielder* yielder) {
   const Mark mark = marks_.back();
-  table_.set_journal(nullptr);  // putting a record back is no change to remember
+  table_.set_journal(nullptr);  // the rollback itself must not be journaled
   for (; journal_.size() > mark.journal; journal_.remove_last()) {
     const Journal::Old old = journal_.last();
     const Table::Place place = table_.locate(old.key);
     const bool is_derived = (!place.found() || keys_.derive(old.key, table_.record(place), -1)) &&
                             (!old.record.has_value() || keys_.derive(old.key, *old.record, 1));
     ASSERT(is_derived, "the machine has written both records");
-    old.record.has_value() ? table_.put(place, {*old.record, {}}) : table_.erase(place);
+    if (old.record.has_value()) {
+      table_.put(place, {*old.record, {}});
+    } else {
+      table_.erase(place);
+    }
     if (yielder != nullptr && journal_.size() % kUndoStepsPerYield == kUndoStepsPerYield - 1) {
+      // A request to stop is ignored, because a rollback must run to completion.
       (void)yielder->maybe_yield();
     }
   }
