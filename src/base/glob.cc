@@ -2,107 +2,134 @@
 #include "base/glob.h"
 
 #include <algorithm>
-#include <bitset>
+#include <array>
+#include <bit>
 
 #include "base/limits.h"
 
 namespace quorate {
 namespace {
 
-// A pattern with more elements is longer than any key, and matches nothing.
-constexpr size_t kElementsMax = limits::kKeyBytesMax;
+// The bytes that one element of a pattern accepts, one bit for each.
+struct ByteSet {
+  std::array<uint64_t, 4> words = {};
 
-// The bytes that one element of a pattern accepts.
-using Accepted = std::bitset<256>;
+  void add(size_t byte) { words[byte / 64] |= uint64_t{1} << (byte % 64); }
+  void invert() {
+    for (uint64_t& word : words) {
+      word = ~word;
+    }
+  }
+};
 
 uint8_t byte_at(std::string_view pattern, size_t at) { return static_cast<uint8_t>(pattern[at]); }
 
-// Parses a character class and advances `at` past it. An unclosed class ends with the pattern.
-Accepted read_class(std::string_view pattern, size_t& at) {
+// Moves `at` past the class. A class without a closing bracket ends with the pattern.
+ByteSet read_class(std::string_view pattern, size_t& at) {
   ++at;
   const bool is_negated = at < pattern.size() && pattern[at] == '^';
   at += is_negated ? 1 : 0;
-  Accepted accepted;
+  ByteSet accepted;
   while (at < pattern.size() && pattern[at] != ']') {
     if (pattern[at] == '\\' && at + 1 < pattern.size()) {
-      accepted.set(byte_at(pattern, ++at));
+      accepted.add(byte_at(pattern, ++at));
     } else if (at + 2 < pattern.size() && pattern[at + 1] == '-') {
       const auto [low, high] = std::minmax({byte_at(pattern, at), byte_at(pattern, at + 2)});
       for (size_t byte = low; byte <= high; ++byte) {
-        accepted.set(byte);
+        accepted.add(byte);
       }
       at += 2;
     } else {
-      accepted.set(byte_at(pattern, at));
+      accepted.add(byte_at(pattern, at));
     }
     ++at;
   }
   at += at < pattern.size() ? 1 : 0;
-  return is_negated ? ~accepted : accepted;
+  if (is_negated) {
+    accepted.invert();
+  }
+  return accepted;
 }
 
-Accepted read_element(std::string_view pattern, size_t& at) {
+ByteSet read_element(std::string_view pattern, size_t& at) {
   if (pattern[at] == '[') {
     return read_class(pattern, at);
   }
+  ByteSet accepted;
   if (pattern[at] == '?') {
     ++at;
-    return Accepted().set();
+    accepted.invert();
+    return accepted;
   }
   at += pattern[at] == '\\' && at + 1 < pattern.size() ? 1 : 0;
-  return Accepted().set(byte_at(pattern, at++));
+  accepted.add(byte_at(pattern, at++));
+  return accepted;
 }
 
 }  // namespace
 
-Glob::Glob(std::string_view pattern) {
-  std::vector<Accepted> elements;
-  std::vector<size_t> stars;
-  for (size_t at = 0; at < pattern.size() && elements.size() <= kElementsMax;) {
-    if (pattern[at] != '*') {
-      elements.push_back(read_element(pattern, at));
+std::optional<Glob> Glob::compile(std::string_view pattern) {
+  if (pattern.size() > limits::kRedisPatternBytesMax) {
+    return std::nullopt;
+  }
+  return Glob(pattern);
+}
+
+// Each element has at least one byte, so the size of the pattern limits the number of states.
+Glob::Glob(std::string_view pattern)
+    : words_(pattern.size() / 64 + 1), stars_(words_), accepts_(256 * words_) {
+  for (size_t at = 0; at < pattern.size();) {
+    const uint64_t state = uint64_t{1} << (end_ % 64);
+    if (pattern[at] == '*') {
+      stars_[end_ / 64] |= state;
+      ++at;
       continue;
     }
-    if (stars.empty() || stars.back() != elements.size()) {
-      stars.push_back(elements.size());
+    const ByteSet accepted = read_element(pattern, at);
+    for (size_t word = 0; word < accepted.words.size(); ++word) {
+      for (uint64_t bits = accepted.words[word]; bits != 0; bits &= bits - 1) {
+        const size_t byte = 64 * word + static_cast<size_t>(std::countr_zero(bits));
+        accepts_[byte * words_ + end_ / 64] |= state;
+      }
     }
-    ++at;
-  }
-  end_ = elements.size();
-  words_ = end_ / 64 + 1;
-  stars_.resize(words_);
-  accepts_.resize(256 * words_);
-  for (const size_t place : stars) {
-    stars_[place / 64] |= uint64_t{1} << (place % 64);
-  }
-  for (size_t place = 0; place < end_; ++place) {
-    for (size_t byte = 0; byte < 256; ++byte) {
-      accepts_[byte * words_ + place / 64] |= uint64_t{elements[place][byte]} << (place % 64);
-    }
+    ++end_;
   }
 }
 
 bool Glob::matches(std::string_view text) const {
-  if (end_ > std::min(text.size(), kElementsMax)) {
-    return false;  // each element takes a byte
+  if (end_ > text.size()) {
+    return false;  // each element consumes a byte
   }
-  Places places(words_);
-  places[0] = 1;
+  if (words_ == 1) {
+    return matches_with_one_word(text);
+  }
+  States states(words_);
+  states[0] = 1;
   for (const char byte : text) {
     const uint64_t* const accepts = &accepts_[static_cast<uint8_t>(byte) * words_];
     uint64_t carried = 0;
     uint64_t any = 0;
     for (size_t at = 0; at < words_; ++at) {
-      const uint64_t advancing = places[at] & accepts[at];
-      places[at] = (places[at] & stars_[at]) | (advancing << 1) | carried;
+      const uint64_t advancing = states[at] & accepts[at];
+      states[at] = (states[at] & stars_[at]) | (advancing << 1) | carried;
       carried = advancing >> 63;
-      any |= places[at];
+      any |= states[at];
     }
     if (any == 0) {
       return false;
     }
   }
-  return (places[end_ / 64] >> (end_ % 64) & 1) != 0;
+  return (states[end_ / 64] >> (end_ % 64) & 1) != 0;
+}
+
+// Nearly all patterns are this short. Their states stay in a register.
+bool Glob::matches_with_one_word(std::string_view text) const {
+  const uint64_t stars = stars_[0];
+  uint64_t states = 1;
+  for (size_t at = 0; at < text.size() && states != 0; ++at) {
+    states = (states & stars) | (states & accepts_[byte_at(text, at)]) << 1;
+  }
+  return (states >> end_ & 1) != 0;
 }
 
 std::string literal_prefix(std::string_view pattern) {

@@ -1,40 +1,42 @@
 // SPDX-License-Identifier: Apache-2.0
-// Glob patterns, as in KEYS, SCAN MATCH and CONFIG GET: ? * [a-z] [^a]. A backslash escapes the
-// next character.
+// Glob: the patterns of KEYS, SCAN, PSUBSCRIBE and CONFIG GET. The special characters are ? * [a-z]
+// and [^a]; a backslash escapes each of them.
 #pragma once
 
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
 
 namespace quorate {
 
-// A compiled pattern.
-//
-// Matching simulates an NFA with one bit per pattern position (the Shift-And algorithm), so it is
-// linear in the length of the text. Backtracking would take seconds for a pattern such as *aaab and
-// a long text of the same letter.
+// A compiled pattern: a nondeterministic automaton with one bit for each state (shift-and).
+// Matching takes linear time, whereas backtracking needs seconds for *aaab and a long run of the
+// same letter.
 class Glob {
  public:
-  explicit Glob(std::string_view pattern);
+  // Returns nothing if the pattern is longer than limits::kRedisPatternBytesMax.
+  [[nodiscard]] static std::optional<Glob> compile(std::string_view pattern);
+
   [[nodiscard]] bool matches(std::string_view text) const;
+  // The work of matches() for each byte of the text, in operations on 64-bit words.
+  [[nodiscard]] size_t cost_per_byte() const { return words_; }
 
  private:
-  // Bit n is the position after the first n elements. A star is a flag on its position, and does
-  // not count as an element.
-  using Places = std::vector<uint64_t>;
+  // Bit n is the state after the first n elements. A star is not an element, but a loop on a state.
+  using States = std::vector<uint64_t>;
 
-  size_t end_ = 0;    // the accepting position
-  size_t words_ = 0;  // 64-bit words per set of positions
-  Places stars_;
-  Places accepts_;  // for each byte value: the positions whose next element accepts it
+  explicit Glob(std::string_view pattern);
+  [[nodiscard]] bool matches_with_one_word(std::string_view text) const;
+
+  size_t end_ = 0;    // the accepting state
+  size_t words_ = 0;  // for one bit per state
+  States stars_;
+  States accepts_;  // for each byte: the states whose next element accepts it
 };
 
-[[nodiscard]] inline bool matches(std::string_view pattern, std::string_view text) {
-  return Glob(pattern).matches(text);
-}
 // The common prefix of all texts that match.
 [[nodiscard]] std::string literal_prefix(std::string_view pattern);
 

@@ -11,6 +11,10 @@
 namespace quorate {
 namespace {
 
+bool matches(std::string_view pattern, std::string_view text) {
+  return Glob::compile(pattern).value().matches(text);
+}
+
 struct GlobCase {
   std::string_view pattern;
   std::string_view text;
@@ -83,11 +87,10 @@ TEST(glob, long_patterns_are_no_different) {
   EXPECT_LT(matched, 450);
 }
 
-TEST(glob, a_pattern_longer_than_any_key_matches_none) {
+TEST(glob, a_pattern_has_at_most_4096_bytes) {
   const std::string key(limits::kKeyBytesMax, 'a');
-  EXPECT_TRUE(matches(std::string(key.size(), '?') + "***", key));
-  EXPECT_FALSE(matches(std::string(key.size() + 1, '?'), key));
-  EXPECT_FALSE(matches(std::string(limits::kRequestBytesMax, '?'), key));
+  EXPECT_TRUE(matches(std::string(limits::kRedisPatternBytesMax, '?'), key));
+  EXPECT_FALSE(Glob::compile(std::string(limits::kRedisPatternBytesMax + 1, '*')).has_value());
 }
 
 }  // namespace

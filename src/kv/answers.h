@@ -16,6 +16,7 @@
 #include "base/status.h"
 #include "base/time.h"
 #include "kv/pages.h"
+#include "redis/command.h"
 
 namespace quorate::kv {
 
@@ -120,6 +121,7 @@ struct Ran {  // run
   bool has_unacked_pop = false;      // see Run::pop_id
   uint64_t timeout_millis = 0;       // of kBlocked; 0: for ever
   std::string_view again = {};       // of kBlocked: the encoded command to repeat; empty: the same
+  redis::Lookups lookups = {};       // of a query; zero for a command
   static void fields(auto& self, auto& io) {
     io("end", self.end);
     io("held", self.held);
@@ -128,6 +130,8 @@ struct Ran {  // run
     io("replies", self.replies);
     io("sizes", self.sizes);
     io("is_holding", self.has_unacked_pop);
+    io("hits", self.lookups.hits);
+    io("misses", self.lookups.misses);
     if (self.end == End::kBlocked) {
       io("timeout_millis", self.timeout_millis);
       io("again", self.again);

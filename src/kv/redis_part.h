@@ -44,7 +44,7 @@ class RedisPart final : private Keys::Publisher {
   // See State for these and the trials.
   [[nodiscard]] static Effort effort_of(std::string_view command);
   [[nodiscard]] redis::Outcome read(const Run& run, redis::Arguments words, Stamp now,
-                                    redis::Reply& reply);
+                                    redis::Reply& reply, redis::Lookups& lookups);
   [[nodiscard]] Answer run(const Run& command, const ApplyContext& context);
   [[nodiscard]] Answer run_query(const Run& query, Stamp now);
   void begin_speculation();

@@ -113,7 +113,7 @@ Effort RedisPart::effort_of(std::string_view command) {
 }
 
 redis::Outcome RedisPart::read(const Run& run, redis::Arguments words, Stamp now,
-                               redis::Reply& reply) {
+                               redis::Reply& reply, redis::Lookups& lookups) {
   const RedisStore view(*this, run.keyspace, now);
   redis::Session session{.view = view,
                          .access = run.access,
@@ -121,7 +121,11 @@ redis::Outcome RedisPart::read(const Run& run, redis::Arguments words, Stamp now
                          .db = run.db,
                          .seed = run.seed,
                          .steps_max = limits::kRedisReadStepsMax};
-  return redis::execute(session, words, reply);
+  const redis::Outcome outcome = redis::execute(session, words, reply);
+  if (outcome == redis::Outcome::kDone) {
+    lookups += session.lookups;
+  }
+  return outcome;
 }
 
 // ---- runs ---------------------------------------------------------------------------------------
@@ -291,6 +295,9 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   ran.revision = log_.revision();
   ran.replies = replies_;
   ran.has_unacked_pop = has_unacked_pop_;
+  if (session.store == nullptr) {
+    ran.lookups = session.lookups;
+  }
   return ran;
 }
 

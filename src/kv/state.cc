@@ -101,9 +101,9 @@ Answer State::query(const Query& query, Stamp now) const {
 
 // ---- Redis --------------------------------------------------------------------------------------
 
-redis::Outcome State::read(const Run& run, redis::Arguments words, Stamp now,
-                           redis::Reply& reply) const {
-  return redis_->read(run, words, now, reply);
+redis::Outcome State::read(const Run& run, redis::Arguments words, Stamp now, redis::Reply& reply,
+                           redis::Lookups& lookups) const {
+  return redis_->read(run, words, now, reply, lookups);
 }
 
 Effort State::effort_of(std::string_view command) { return RedisPart::effort_of(command); }

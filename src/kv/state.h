@@ -86,9 +86,10 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Item get_more(const Get& query, Stamp now) const {
     return queries_.get_more(query, now);
   }
-  // Runs one command of Redis as a read, in the keyspace and with the rights of `run`.
+  // Runs one command of Redis as a read, in the keyspace and with the rights of `run`. If it
+  // ends with kDone, the keys that it has looked up are added to `lookups`.
   [[nodiscard]] redis::Outcome read(const Run& run, redis::Arguments words, Stamp now,
-                                    redis::Reply& reply) const;
+                                    redis::Reply& reply, redis::Lookups& lookups) const;
 
   [[nodiscard]] Revision revision() const { return log_.revision(); }
   [[nodiscard]] const History& history() const { return log_.history(); }

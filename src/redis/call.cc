@@ -313,6 +313,7 @@ void Call::charge_changes() {
 // No key has a wrong name, so it is missing for a read, and only a write is refused.
 Key Call::find(Address at, bool with_value) {
   const Key key = key_error(at.key).empty() ? session.view.find(at, with_value) : Key();
+  ++(key.found ? session.lookups.hits : session.lookups.misses);
   // A value is not copied here, so it costs nothing. But a read cannot pause, and should not return
   // many large values. A read of one value, however large, is never too long.
   constexpr size_t kCountedBytesMax = 1024 * 1024;

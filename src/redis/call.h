@@ -39,6 +39,7 @@ inline constexpr char kNotAFloat[] = "ERR value is not a valid float";
 inline constexpr char kNotAnInteger[] = "ERR value is not an integer or out of range";
 inline constexpr char kNotPositive[] = "ERR value is out of range, must be positive";
 inline constexpr char kNoSuchKey[] = "ERR no such key";
+inline constexpr char kPatternTooLong[] = "TOOLARGE the pattern is too long";
 inline constexpr char kWrongType[] =
     "WRONGTYPE Operation against a key holding the wrong kind of value";
 inline constexpr char kCrossSlot[] = "CROSSSLOT Keys in request don't hash to the same slot";
@@ -114,7 +115,8 @@ struct Session {
   uint64_t steps = 0;
   uint64_t changed_bytes = 0;    // the last Store::Cost::memory_bytes
   uint64_t temporary_bytes = 0;  // of the commands that are running
-  Db effects_db = 0;             // that the effects so far have selected
+  Lookups lookups = {};
+  Db effects_db = 0;  // that the effects so far have selected
 };
 
 enum class Outcome : uint8_t {

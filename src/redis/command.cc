@@ -5,6 +5,7 @@
 #include <array>
 
 #include "base/assert.h"
+#include "base/limits.h"
 #include "base/text.h"
 #include "redis/families.h"
 #include "state/decimal.h"
@@ -115,6 +116,52 @@ std::string unknown_command(Arguments arguments) {
 std::string unknown_subcommand(Arguments arguments) {
   return "ERR unknown subcommand " + quoted_part(arguments[1], kQuotedBytesMax) + ". Try " +
          upper_case(arguments[0]) + " HELP.";
+}
+
+bool has_option(Arguments arguments, size_t first, std::string_view lower_word) {
+  return std::ranges::any_of(arguments.subspan(first), [lower_word](std::string_view word) {
+    return is_word(word, lower_word);
+  });
+}
+
+namespace {
+
+// Returns UINT64_MAX for an invalid offset, and for a negative one, which counts from the end.
+uint64_t offset_in(std::string_view word) {
+  int64_t number = 0;
+  const bool is_offset = state::parse_whole(word, number) && number >= 0;
+  return is_offset ? static_cast<uint64_t>(number) : UINT64_MAX;
+}
+
+// A command that would exceed the largest string is refused before it copies anything.
+uint64_t padded_size(uint64_t size, uint64_t offset) {
+  return offset <= limits::kValueBytesMax ? std::max(size, offset) : 0;
+}
+
+}  // namespace
+
+uint64_t copied_up_to_byte(Arguments arguments, uint64_t size) {
+  return padded_size(size, offset_in(arguments[2]));
+}
+
+uint64_t copied_up_to_bit(Arguments arguments, uint64_t size) {
+  return padded_size(size, offset_in(arguments[2]) / 8);
+}
+
+uint64_t range_copied(Arguments arguments, uint64_t size) {
+  const uint64_t begin = offset_in(arguments[2]);
+  const uint64_t end = std::min(size, offset_in(arguments[3]));
+  return begin == UINT64_MAX ? size : end - std::min(end, begin);
+}
+
+Copied Command::copied() const {
+  static constexpr std::string_view kWithoutStrings[] = {"list",   "hash", "set",   "sorted-set",
+                                                         "stream", "geo",  "pubsub"};
+  if (keys.copied != nullptr) {
+    return keys.copied;
+  }
+  const bool copies = may_change() && std::ranges::count(kWithoutStrings, group) == 0;
+  return copies ? all_copied : nothing_copied;
 }
 
 void Command::add_keys(Arguments arguments, KeyUses& uses) const {

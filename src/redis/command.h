@@ -42,7 +42,13 @@ enum Flag : uint32_t {
   // Its result may differ between replicas, as that of Lua or of a sine does. It never stands in
   // the log, and makes its changes only by Call::run().
   kSpeculative = 1u << 17,
-  kFirstFrontendFlag = 1u << 20,
+  // These tell a connection how to route the command.
+  kRunsLua = 1u << 18,         // must run speculatively even if it only reads
+  kStopsScript = 1u << 19,     // must reach the group while a script occupies it: SCRIPT KILL
+  kPut = 1u << 20,             // with only a key and a value, it is the same as a kv::Put: SET
+  kReadsOtherKeys = 1u << 21,  // besides those in its arguments, so it needs an Access: SORT_RO
+  kSelectsDb = 1u << 22,       // changes the database of the connection
+  kFirstFrontendFlag = 1u << 23,
 };
 inline constexpr uint32_t kStore = kWrite | kDenyOom;
 inline constexpr uint32_t kStoreFast = kStore | kFast;
@@ -56,6 +62,36 @@ struct KeyUse {
 using KeyUses = std::vector<KeyUse>;
 inline constexpr uint8_t kReadWrite = rights::kRead | rights::kWrite;
 
+// The numbers of keys that commands have found, and have not found.
+struct Lookups {
+  uint64_t hits = 0;
+  uint64_t misses = 0;
+
+  void operator+=(const Lookups& other) {
+    hits += other.hits;
+    misses += other.misses;
+  }
+  bool operator==(const Lookups&) const = default;
+};
+
+// Estimates how many bytes a command copies, within the state or into its reply, if one of its keys
+// holds a string of `size` bytes. A node throttles commands that copy much.
+using Copied = uint64_t (*)(Arguments arguments, uint64_t size);
+[[nodiscard]] inline uint64_t nothing_copied(Arguments, uint64_t) { return 0; }
+[[nodiscard]] inline uint64_t all_copied(Arguments, uint64_t size) { return size; }
+// True if one of the arguments from position `first` on is this word, in any case.
+[[nodiscard]] bool has_option(Arguments arguments, size_t first, std::string_view lower_word);
+// The command returns the old value if it has the option GET.
+template <size_t kFirstOption>
+[[nodiscard]] uint64_t copied_with_get(Arguments arguments, uint64_t size) {
+  return has_option(arguments, kFirstOption, "get") ? size : 0;
+}
+// The command pads the string with zeros up to the offset in its second argument.
+[[nodiscard]] uint64_t copied_up_to_byte(Arguments arguments, uint64_t size);
+[[nodiscard]] uint64_t copied_up_to_bit(Arguments arguments, uint64_t size);
+// The command returns the range in its second and third arguments.
+[[nodiscard]] uint64_t range_copied(Arguments arguments, uint64_t size);
+
 struct Keys {
   int first = 0;  // position among the arguments; 0: none
   int last = 0;   // negative: counted from the end
@@ -63,6 +99,11 @@ struct Keys {
   // Appends the keys if their positions depend on the arguments, or if their rights differ. It gets
   // any arguments of the right arity; where they are wrong, the command must fail.
   void (*find)(Arguments arguments, KeyUses& uses) = nullptr;
+  Copied copied = nullptr;  // null: see Command::copied()
+
+  [[nodiscard]] constexpr Keys with(Copied estimate) const {
+    return {first, last, step, find, estimate};
+  }
 };
 inline constexpr Keys kNoKey = {};
 inline constexpr Keys kOneKey = {1, 1, 1};
@@ -84,6 +125,9 @@ struct Command {
   [[nodiscard]] bool may_change() const { return (flags & (kWrite | kMayReplicate)) != 0; }
   // REQUIRES: the arguments have its arity.
   void add_keys(Arguments arguments, KeyUses& uses) const;
+  // Returns the estimate of its row. Without one, a write that may meet a string is assumed to copy
+  // it, and a read is not.
+  [[nodiscard]] Copied copied() const;
 };
 
 // True if the command is refused while a node is short of memory.

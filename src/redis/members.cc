@@ -27,10 +27,10 @@ std::string member_row(std::string_view member) {
 }
 
 Pattern::Pattern(Call& call, std::string_view text) : call_(&call), bytes_(text.size()) {
-  Call::require(text.size() <= limits::kRedisPatternBytesMax, "TOOLARGE the pattern is too long");
   if (text != "*") {
+    glob_ = Glob::compile(text);
+    Call::require(glob_.has_value(), kPatternTooLong);
     call.maybe_yield(steps_to_compile(bytes_));
-    glob_.emplace(text);
   }
 }
 

@@ -49,7 +49,8 @@ uint64_t count_receivers(const View& view, std::string_view channel, Work&& work
                       if (channel.starts_with(literal_prefix(pattern))) {
                         work(Pattern::steps_to_compile(pattern.size()) +
                              Pattern::steps_to_match(pattern.size(), channel.size()));
-                        sum += matches(pattern, channel) ? count : 0;
+                        const std::optional<Glob> glob = Glob::compile(pattern);
+                        sum += glob.has_value() && glob->matches(channel) ? count : 0;
                       }
                     });
   return sum;

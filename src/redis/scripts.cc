@@ -491,8 +491,8 @@ void restore_libraries(Call& call) {
 void help_script(Call& call) { help(call, "SCRIPT", find_command("script")->subcommands); }
 void help_function(Call& call) { help(call, "FUNCTION", find_command("function")->subcommands); }
 
-constexpr uint32_t kRuns = kNoScript | kSpeculative | kMayReplicate | kStale;
-constexpr uint32_t kRunsReading = kNoScript | kSpeculative | kReadOnly | kStale;
+constexpr uint32_t kRuns = kNoScript | kSpeculative | kRunsLua | kMayReplicate | kStale;
+constexpr uint32_t kRunsReading = kNoScript | kSpeculative | kRunsLua | kReadOnly | kStale;
 constexpr uint32_t kManages = kNoScript | kMayReplicate | kEveryGroup;
 constexpr Keys kScriptKeys = {.find = find_script_keys};
 
@@ -502,7 +502,7 @@ constexpr Command kScriptSubcommands[] = {
     {"flush", -2, kManages | kAllKeys, kNoKey, "scripting", "2.6.0", "Removes all scripts.",
      flush_sources<MetaRows::kScripts>},
     {"help", 2, kStale, kNoKey, "scripting", "5.0.0", "Shows this text.", help_script},
-    {"kill", 2, kNoScript | kAllowBusy, kNoKey, "scripting", "2.6.0",
+    {"kill", 2, kNoScript | kAllowBusy | kStopsScript, kNoKey, "scripting", "2.6.0",
      "Stops the running script, and undoes it.", kill_nothing},
     {"load", 3, kManages | kSpeculative, kNoKey, "scripting", "2.6.0",
      "Stores a script, and returns its hash.", load_script},
@@ -516,7 +516,7 @@ constexpr Command kFunctionSubcommands[] = {
     {"flush", -2, kManages | kAllKeys, kNoKey, "scripting", "7.0.0", "Removes all libraries.",
      flush_sources<MetaRows::kFunctions>},
     {"help", 2, kStale, kNoKey, "scripting", "7.0.0", "Shows this text.", help_function},
-    {"kill", 2, kNoScript | kAllowBusy, kNoKey, "scripting", "7.0.0",
+    {"kill", 2, kNoScript | kAllowBusy | kStopsScript, kNoKey, "scripting", "7.0.0",
      "Stops the running function, and undoes it.", kill_nothing},
     {"list", -2, kNoScript | kAllKeys, kNoKey, "scripting", "7.0.0", "Describes the libraries.",
      list_libraries},

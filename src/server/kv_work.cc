@@ -2,7 +2,6 @@
 #include "server/kv_work.h"
 
 #include <algorithm>
-#include <initializer_list>
 #include <variant>
 #include <vector>
 
@@ -11,7 +10,6 @@
 #include "kv/state.h"
 #include "node/pacer.h"
 #include "redis/command.h"
-#include "state/decimal.h"
 #include "verb/to_bytes.h"
 
 namespace quorate::server {
@@ -30,52 +28,6 @@ uint64_t string_bytes(const kv::Item& item) { return item.is_collection() ? 0 : 
 // Shorter strings do not count: a pipeline of many of them is ordinary work.
 constexpr uint64_t kLargeStringBytes = 128 * 1024;
 
-bool is_among(std::string_view name, std::initializer_list<std::string_view> names) {
-  return std::find(names.begin(), names.end(), name) != names.end();
-}
-
-// True if the command may copy the strings that it names, in the state or into its response. That
-// holds for each write that is not known to do without, also for a script.
-bool may_copy_strings(const redis::Command& command, redis::Arguments words) {
-  if (is_among(command.group, {"list", "hash", "set", "sorted-set", "stream", "geo", "pubsub"})) {
-    return false;
-  }
-  const auto has_option = [words](size_t first, std::string_view option) {
-    return std::ranges::any_of(words.subspan(first),
-                               [option](std::string_view word) { return is_word(word, option); });
-  };
-  if (is_among(command.name, {"set", "kv.put", "_kv.put"})) {
-    return has_option(3, "get");
-  }
-  if (is_among(command.name, {"kv.del", "_kv.del"})) {
-    return has_option(2, "get");
-  }
-  if (is_among(command.name, {"kv.get", "_kv.get"})) {
-    return !has_option(2, "novalue");
-  }
-  return command.may_change()
-             ? !is_among(command.name, {"incr", "incrby", "setex", "mset", "del", "unlink",
-                                        "kv.incr", "_kv.incr", "kv.mput", "kv.mdel"})
-             : is_among(command.name, {"get", "mget", "getrange", "substr", "dump", "kv.mget"});
-}
-
-// The bytes that such a command copies of a string of this size.
-uint64_t copied_of(uint64_t size, const redis::Command& command, redis::Arguments words) {
-  const auto position = [words](size_t at) -> uint64_t {
-    int64_t number = 0;  // a negative one counts from the end
-    return state::parse_whole(words[at], number) && number >= 0 ? number : UINT64_MAX;
-  };
-  if (command.name == "getrange" || command.name == "substr") {
-    const uint64_t end = std::min(size, position(3));
-    return position(2) == UINT64_MAX ? size : end - std::min(end, position(2));
-  }
-  // These fill a string with zeros up to their offset.
-  const uint64_t filled = is_among(command.name, {"setrange", "_kv.setrange"}) ? position(2)
-                          : command.name == "setbit"                           ? position(2) / 8
-                                                                               : 0;
-  return filled <= limits::kValueBytesMax ? std::max(size, filled) : 0;
-}
-
 uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
   const kv::KeyspaceId keyspace = kv::keyspace_of(run.keyspace, run.keyspace.none() ? run.db : 0);
   uint64_t bytes = 0;
@@ -84,15 +36,19 @@ uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
   for (const std::string_view commands : {run.commands, run.otherwise}) {
     for (Reader reader(commands); redis::read_command(reader, words);) {
       const redis::Command* const command = redis::find_command(words.front());
-      if (command == nullptr || !redis::has_arity(command->arity, words) ||
-          !may_copy_strings(*command, words)) {
+      if (command == nullptr || !redis::has_arity(command->arity, words)) {
+        continue;
+      }
+      // Most commands copy nothing even of the largest string, and need no lookup of their keys.
+      const redis::Copied estimate = command->copied();
+      if (estimate(words, limits::kValueBytesMax) == 0) {
         continue;
       }
       uses.clear();
       command->add_keys(words, uses);
       for (const redis::KeyUse& use : uses) {
         const uint64_t size = string_bytes(state.get_more({keyspace, use.key, false}, now));
-        const uint64_t copied = copied_of(size, *command, words);
+        const uint64_t copied = estimate(words, size);
         bytes += copied >= kLargeStringBytes ? copied : 0;
       }
     }

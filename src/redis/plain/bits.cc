@@ -270,8 +270,8 @@ void bitfield(Call& call) {
 
 constexpr Command kBitCommands[] = {
     {"getbit", 3, kReadFast, kOneKey, "bitmap", "2.2.0", "Returns a bit of a value.", getbit},
-    {"setbit", 4, kStore, kOneKey, "bitmap", "2.2.0", "Sets a bit and returns the old one.",
-     setbit},
+    {"setbit", 4, kStore, kOneKey.with(copied_up_to_bit), "bitmap", "2.2.0",
+     "Sets a bit and returns the old one.", setbit},
     {"bitcount", -2, kReadOnly, kOneKey, "bitmap", "2.6.0", "Counts the ones in a value.",
      bitcount},
     {"bitpos", -3, kReadOnly, kOneKey, "bitmap", "2.8.7", "Finds the first one or zero.", bitpos},

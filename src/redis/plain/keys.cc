@@ -298,8 +298,10 @@ constexpr Command kMemoryCommands[] = {
 };
 
 constexpr Command kKeyCommands[] = {
-    {"del", -2, kWrite | kBlind, kEachKey, "generic", "1.0.0", "Deletes keys.", del},
-    {"unlink", -2, kQuickBlind, kEachKey, "generic", "4.0.0", "Deletes keys.", del},
+    {"del", -2, kWrite | kBlind, kEachKey.with(nothing_copied), "generic", "1.0.0", "Deletes keys.",
+     del},
+    {"unlink", -2, kQuickBlind, kEachKey.with(nothing_copied), "generic", "4.0.0", "Deletes keys.",
+     del},
     {"exists", -2, kReadFast, kEachKey, "generic", "1.0.0", "Counts the keys that exist.", exists},
     {"touch", -2, kReadFast, kEachKey, "generic", "3.2.1", "Counts the keys that exist.", exists},
     {"type", 2, kReadFast, kOneKey, "generic", "1.0.0", "Returns the type of a key.", tell_type},

@@ -258,32 +258,39 @@ void keys_of_mput(Arguments arguments, KeyUses& uses) {
   }
 }
 
-constexpr Keys kKeyOfPut = {1, 1, 1, keys_of_conditional_write<3>};
-constexpr Keys kKeyOfDel = {1, 1, 1, keys_of_conditional_write<2>};
+uint64_t copied_unless_no_value(Arguments arguments, uint64_t size) {
+  return has_option(arguments, 2, "novalue") ? 0 : size;
+}
+
+constexpr Keys kKeyOfPut = {1, 1, 1, keys_of_conditional_write<3>, copied_with_get<3>};
+constexpr Keys kKeyOfDel = {1, 1, 1, keys_of_conditional_write<2>, copied_with_get<2>};
 
 constexpr Command kVersionedCommands[] = {
     {"kv.put", -3, kStoreFast, kKeyOfPut, "kv", "0.1.0",
      "Sets a key: EX PX EXAT PXAT KEEPTTL, one of NX XX IFVERSION IFREVISION IFVALUE, GET.",
      kv_put},
-    {"kv.get", -2, kReadFast, kOneKey, "kv", "0.1.0",
+    {"kv.get", -2, kReadFast, kOneKey.with(copied_unless_no_value), "kv", "0.1.0",
      "Returns a key with its version and revisions: NOVALUE.", kv_get},
     {"kv.del", -2, kWrite | kFast, kKeyOfDel, "kv", "0.1.0",
      "Deletes a key: one of XX IFVERSION IFREVISION IFVALUE, GET.", kv_del},
-    {"kv.incr", -3, kStoreFast, kOneKey, "kv", "0.1.0",
+    {"kv.incr", -3, kStoreFast, kOneKey.with(nothing_copied), "kv", "0.1.0",
      "Adds to an integer, and returns it with its version: EX PX EXAT PXAT.", kv_incr},
-    {"kv.mput", -4, kStore, Keys{0, 0, 0, keys_of_mput}, "kv", "0.1.0",
+    {"kv.mput", -4, kStore, Keys{0, 0, 0, keys_of_mput}.with(nothing_copied), "kv", "0.1.0",
      "Sets several keys: count key value ..., EX PX EXAT PXAT, NX.", kv_mput},
-    {"kv.mget", -2, kReadOnly, kEachKey, "kv", "0.1.0",
+    {"kv.mget", -2, kReadOnly, kEachKey.with(all_copied), "kv", "0.1.0",
      "Returns several keys with their versions and revisions.", kv_mget},
-    {"kv.mdel", -2, kWrite | kBlind, kEachKey, "kv", "0.1.0", "Deletes several keys.", kv_mdel},
+    {"kv.mdel", -2, kWrite | kBlind, kEachKey.with(nothing_copied), "kv", "0.1.0",
+     "Deletes several keys.", kv_mdel},
     {"kv.mtouch", -3, kWrite | kBlind, Keys{2, -1, 1}, "kv", "0.1.0",
      "Sets the TTL of several keys in milliseconds, or removes it: PERSIST.", kv_mtouch},
     {"_kv.put", -3, kInternal | kStore, kKeyOfPut, "kv", "", "", kv_put},
-    {"_kv.get", -2, kInternal | kReadOnly, kOneKey, "kv", "", "", kv_get},
+    {"_kv.get", -2, kInternal | kReadOnly, kOneKey.with(copied_unless_no_value), "kv", "", "",
+     kv_get},
     {"_kv.del", -2, kInternal | kWrite, kKeyOfDel, "kv", "", "", kv_del},
-    {"_kv.incr", -3, kInternal | kStore, kOneKey, "kv", "", "", kv_incr},
+    {"_kv.incr", -3, kInternal | kStore, kOneKey.with(nothing_copied), "kv", "", "", kv_incr},
     {"_kv.append", 3, kInternal | kStore, kOneKey, "kv", "", "", kv_append},
-    {"_kv.setrange", 4, kInternal | kStore, kOneKey, "kv", "", "", kv_setrange},
+    {"_kv.setrange", 4, kInternal | kStore, kOneKey.with(copied_up_to_byte), "kv", "", "",
+     kv_setrange},
     {"_kv.touch", -3, kInternal | kWrite, kOneKey, "kv", "", "", kv_touch},
 };
 
