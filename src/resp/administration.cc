@@ -1,13 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands about the server: CONFIG, COMMAND, TIME, INFO, WAIT, and unsupported ones.
+// The commands about the server: CONFIG, TIME, ROLE, WAIT, and those that exist only so that
+// monitoring tools can connect. INFO and COMMAND have their rows here, too.
 #include <algorithm>
 
-#include "resp/client.h"
-#include "resp/command_docs.h"
+#include "base/glob.h"
+#include "redis/messages.h"
 #include "resp/families.h"
-#include "resp/help.h"
-#include "resp/info.h"
-#include "resp/pubsub/settings.h"
+#include "resp/place.h"
 
 namespace quorate::resp {
 namespace {
@@ -27,11 +26,11 @@ void run_role(Client&, Arguments, Reply& reply) {
 }
 
 void run_debug(Client&, Arguments, Reply& reply) {
-  reply.error("ERR DEBUG is not served: it could stop a node that others count on");
+  reply.error("ERR DEBUG is not supported, because it could stop a node of the cluster");
 }
 
-// Every answered write is on the disks of a majority. So WAIT returns the number of replicas,
-// besides the leader, that each group is sure to have written to.
+// Every acknowledged write is on the disks of a majority. So WAIT returns at once, with the number
+// of followers in the smallest majority of any group.
 void run_wait(Client& client, Arguments arguments, Reply& reply) {
   int64_t wanted = 0;
   int64_t timeout = 0;
@@ -56,6 +55,222 @@ void run_wait(Client& client, Arguments arguments, Reply& reply) {
 
 // ---- CONFIG -------------------------------------------------------------------------------------
 
+enum class SettingKind : uint8_t {
+  kFixed,     // CONFIG SET accepts only the current value
+  kIgnored,   // tunes an encoding of Redis; the node stores the number but does not use it
+  kTracking,  // a limit of this node's Tracking
+  kKeyspace,
+};
+
+struct Setting {
+  std::string_view name;
+  SettingKind kind;
+  std::string_view first = {};                 // the default
+  std::string (*value)(Client& it) = nullptr;  // if not null, computes the value
+  std::string_view old_name = {};
+};
+
+constexpr Setting ignored(std::string_view name, std::string_view first,
+                          std::string_view old_name = {}) {
+  return {name, SettingKind::kIgnored, first, nullptr, old_name};
+}
+
+constexpr Setting fixed(std::string_view name, std::string (*value)(Client& it)) {
+  return {name, SettingKind::kFixed, {}, value};
+}
+
+constexpr Setting kSettings[] = {
+    {"appendfsync", SettingKind::kFixed, "always"},
+    {"appendonly", SettingKind::kFixed, "yes"},
+    fixed("cluster-enabled",
+          [](Client& it) {
+            return std::string(it.context().is_cluster(it.keyspace()) ? "yes" : "no");
+          }),
+    fixed("databases",
+          [](Client& it) { return std::to_string(it.keyspace().none() ? redis::kDatabases : 1); }),
+    ignored("hash-max-listpack-entries", "128", "hash-max-ziplist-entries"),
+    ignored("hash-max-listpack-value", "64", "hash-max-ziplist-value"),
+    ignored("hll-sparse-max-bytes", "3000"),
+    {"latency-monitor-threshold", SettingKind::kFixed, "0"},
+    ignored("list-compress-depth", "0"),
+    ignored("list-max-listpack-size", "-2", "list-max-ziplist-size"),
+    fixed("maxclients",
+          [](Client& it) { return std::to_string(it.context().server.connections_max()); }),
+    fixed("maxmemory", [](Client& it) { return std::to_string(it.context().memory_limit()); }),
+    {redis::kPolicySetting, SettingKind::kKeyspace, "noeviction"},
+    {redis::kNotifySetting, SettingKind::kKeyspace},
+    {redis::kPopsSetting, SettingKind::kKeyspace, "held"},
+    fixed("proto-max-bulk-len", [](Client&) { return std::to_string(limits::kValueBytesMax); }),
+    {"save", SettingKind::kFixed},
+    ignored("set-max-intset-entries", "512"),
+    {"slowlog-log-slower-than", SettingKind::kFixed, "-1"},
+    {"slowlog-max-len", SettingKind::kFixed, "0"},
+    ignored("stream-node-max-bytes", "4096"),
+    ignored("stream-node-max-entries", "100"),
+    fixed("timeout",
+          [](Client& it) { return std::to_string(it.context().idle_timeout.millis() / 1'000); }),
+    {"tracking-table-max-keys",
+     SettingKind::kTracking,
+     {},
+     [](Client& it) { return std::to_string(it.context().tracking.keys_max()); }},
+    ignored("zset-max-listpack-entries", "128", "zset-max-ziplist-entries"),
+    ignored("zset-max-listpack-value", "64", "zset-max-ziplist-value"),
+};
+
+const Setting* find_setting(std::string_view name) {
+  const auto* const found = std::ranges::find_if(kSettings, [name](const Setting& each) {
+    return is_word(name, each.name) || (!name.empty() && is_word(name, each.old_name));
+  });
+  return found == std::end(kSettings) ? nullptr : found;
+}
+
+std::string value_here(Client& client, const Setting& setting) {
+  const auto& changed = client.context().ignored_settings;
+  return setting.value != nullptr         ? setting.value(client)
+         : changed.contains(setting.name) ? std::to_string(changed.at(setting.name))
+                                          : std::string(setting.first);
+}
+
+bool admit_to_settings(const Place& place) {
+  const bool may = place.client().scope().may(rights::kAdmin, "");
+  if (!may) {
+    place.client().audit_denial();
+    place.fail("NOPERM only administrators of the keyspace may use this command");
+  }
+  return may;
+}
+
+// A setting that a command names. Those of the keyspace are read or written one after the other.
+struct Listed {
+  const Setting* setting;
+  std::string_view name;
+  std::string value;
+};
+using Listing = std::vector<Listed>;
+
+size_t next_of_keyspace(const Listing& all, size_t at) {
+  while (at < all.size() && all[at].setting->kind != SettingKind::kKeyspace) {
+    ++at;
+  }
+  return at;
+}
+
+void get_settings(const Place& place, Listing all, size_t from) {
+  const size_t at = next_of_keyspace(all, from);
+  if (at == all.size()) {
+    return place.finish([&all](Reply& reply) {
+      reply.map(all.size());
+      std::ranges::for_each(all, [&](const Listed& each) { reply.field(each.name, each.value); });
+    });
+  }
+  read_setting(place.client(), all[at].name,
+               [place, all, at](const Status& status, std::string_view value) mutable {
+                 if (!status.ok()) {
+                   return place.fail(status);
+                 }
+                 all[at].value = value;
+                 get_settings(place, std::move(all), at + 1);
+               });
+}
+
+void set_settings(const Place& place, const Listing& all, size_t from) {
+  if (const size_t at = next_of_keyspace(all, from); at < all.size()) {
+    const std::string_view words[] = {"_set", all[at].name, all[at].value};
+    Client& client = place.client();
+    return client.run_in(client.context().kv.groups_of(client.keyspace(), {}), words,
+                         [place, all, at](const Status& status, std::string_view bytes) {
+                           if (!status.ok()) {
+                             place.fail(status);
+                           } else if (bytes.starts_with('-')) {
+                             place.finish([bytes](Reply& reply) { reply.out().append(bytes); });
+                           } else {
+                             set_settings(place, all, at + 1);
+                           }
+                         });
+  }
+  Context& context = place.client().context();
+  for (const Listed& each : all) {
+    int64_t number = 0;
+    if (each.setting->kind == SettingKind::kIgnored && parse_integer(each.value, number)) {
+      context.ignored_settings[each.name] = number;
+    } else if (each.setting->kind == SettingKind::kTracking && parse_integer(each.value, number)) {
+      context.tracking.set_keys_max(static_cast<size_t>(number));
+    }
+  }
+  place.finish([](Reply& reply) { reply.ok(); });
+}
+
+// Returns the reason why the setting cannot have this value, or nothing.
+std::string_view value_error(Client& client, const Setting& setting, std::string_view value) {
+  int64_t number = 0;
+  if (setting.kind == SettingKind::kFixed) {
+    return value_here(client, setting) == value ? "" : "can't set immutable config";
+  }
+  if (setting.kind != SettingKind::kKeyspace && !parse_integer(value, number)) {
+    return "argument couldn't be parsed into an integer";
+  }
+  if (setting.kind == SettingKind::kTracking && client.caller() &&
+      !client.caller()->administers()) {
+    return "only administrators of the cluster may change it";
+  }
+  return setting.kind == SettingKind::kTracking && number < 0 ? "argument must not be negative"
+                                                              : "";
+}
+
+void start_config_get(Client& client, Arguments arguments, Ticket ticket) {
+  constexpr size_t kPatternsMax = 256;
+  const Place place = place_of(client, ticket);
+  if (!admit_to_settings(place)) {
+    return;
+  }
+  std::vector<Glob> patterns;
+  for (const std::string_view pattern : arguments.subspan(2)) {
+    std::optional<Glob> glob = Glob::compile(lower_case(pattern));
+    if (!glob.has_value() || patterns.size() == kPatternsMax) {
+      return place.fail("TOOLARGE too many or too long patterns");
+    }
+    patterns.push_back(std::move(*glob));
+  }
+  Listing found;
+  for (const Setting& setting : kSettings) {
+    for (const std::string_view name : {setting.name, setting.old_name}) {
+      const auto matches = [name](const Glob& pattern) { return pattern.matches(name); };
+      if (!name.empty() && std::ranges::any_of(patterns, matches)) {
+        found.push_back({&setting, name, value_here(client, setting)});
+      }
+    }
+  }
+  get_settings(place, std::move(found), 0);
+}
+
+void start_config_set(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  if (!admit_to_settings(place)) {
+    return;
+  }
+  if (arguments.size() % 2 != 0) {
+    return place.fail("ERR wrong number of arguments for 'config|set' command");
+  }
+  Listing all;
+  for (size_t at = 2; at < arguments.size(); at += 2) {
+    const Setting* const setting = find_setting(arguments[at]);
+    const std::string name(arguments[at].substr(0, 128));
+    if (setting == nullptr) {
+      return place.fail("ERR Unknown option or number of arguments for CONFIG SET - '" + name +
+                        "'");
+    }
+    const bool is_twice = std::ranges::find(all, setting, &Listed::setting) != all.end();
+    const std::string why(is_twice ? "duplicate parameter"
+                                   : value_error(client, *setting, arguments[at + 1]));
+    if (!why.empty()) {
+      return place.fail("ERR CONFIG SET failed (possibly related to argument '" + name + "') - " +
+                        why);
+    }
+    all.push_back({setting, setting->name, std::string(arguments[at + 1])});
+  }
+  set_settings(place, all, 0);
+}
+
 void run_config_resetstat(Client& client, Arguments, Reply& reply) {
   Context& context = client.context();
   context.commands = context.errors = context.reads_here = 0;
@@ -65,7 +280,7 @@ void run_config_resetstat(Client& client, Arguments, Reply& reply) {
 }
 
 void run_config_rewrite(Client&, Arguments, Reply& reply) {
-  reply.error("ERR The server is running without a config file");
+  reply.error("ERR CONFIG REWRITE is not supported: a node never writes its config file");
 }
 
 // ---- ACL and MODULE: the subcommands that tools call when they connect --------------------------
@@ -74,88 +289,97 @@ void run_acl_whoami(Client& client, Arguments, Reply& reply) {
   reply.bulk(client.caller() == nullptr ? "default" : client.caller()->name());
 }
 
-// ---- functions without a counterpart here, for monitoring tools ---------------------------------
+// ---- features that we do not have, but that monitoring tools query ------------------------------
 
 void run_nothing(Client&, Arguments, Reply& reply) { reply.array(0); }
 void run_zero(Client&, Arguments, Reply& reply) { reply.integer(0); }
 void run_ok(Client&, Arguments, Reply& reply) { reply.ok(); }
 
-// Every answered write is on disk, so the last save is now.
+// Every acknowledged write is on disk, so the time of the last save is now.
 void run_lastsave(Client& client, Arguments, Reply& reply) {
   reply.integer(client.context().clock.wall().millis() / 1'000);
 }
 
 constexpr Row kAclRows[] = {
-    {"whoami", 2, kAnyTime, 0, 0, 0, "server", "6.0.0", "Who this connection is.", run_acl_whoami},
+    {"whoami", 2, kAnyTime, 0, 0, 0, "server", "6.0.0", "Returns the user of this connection.",
+     run_acl_whoami},
     {"help", 2, kAnyTime, 0, 0, 0, "server", "6.0.0", "Lists the subcommands.", run_help},
 };
 
 constexpr Row kModuleRows[] = {
-    {"list", 2, kAnyTime, 0, 0, 0, "server", "4.0.0", "There are none.", run_nothing},
+    {"list", 2, kAnyTime, 0, 0, 0, "server", "4.0.0", "Always returns an empty list.", run_nothing},
     {"help", 2, kAnyTime, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
 };
 
 constexpr Row kSlowlogRows[] = {
-    {"get", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.2.12", "None is kept: see the metrics.",
-     run_nothing},
-    {"len", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.2.12", "0.", run_zero},
-    {"reset", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.2.12", "There is nothing to forget.",
-     run_ok},
+    {"get", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.2.12",
+     "Always returns an empty list. Use the metrics instead.", run_nothing},
+    {"len", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.2.12", "Always returns 0.", run_zero},
+    {"reset", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.2.12",
+     "Does nothing, because there is no slow log.", run_ok},
     {"help", 2, kAnyTime, 0, 0, 0, "server", "6.2.0", "Lists the subcommands.", run_help},
 };
 
 constexpr Row kLatencyRows[] = {
-    {"latest", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.13", "None is kept: see the metrics.",
+    {"latest", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.13",
+     "Always returns an empty list. Use the metrics instead.", run_nothing},
+    {"history", 3, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.13", "Always returns an empty list.",
      run_nothing},
-    {"history", 3, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.13", "Likewise.", run_nothing},
     {"histogram", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "7.0.0",
-     "How long calls of each command took.", run_latency_histogram},
-    {"reset", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.13", "0.", run_zero},
+     "Returns the latency histogram of each command.", run_latency_histogram},
+    {"reset", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.13", "Always returns 0.", run_zero},
     {"help", 2, kAnyTime, 0, 0, 0, "server", "2.8.13", "Lists the subcommands.", run_help},
 };
 
 constexpr Row kConfigRows[] = {
-    {"get", -3, kAnyTime | kBehindMulti, 0, 0, 0, "server", "2.0.0",
+    {"get", -3, kAnyTime | kAfterCommit, 0, 0, 0, "server", "2.0.0",
      "Returns settings that match patterns.", start_config_get},
     {"set", -4, kAnyTime, 0, 0, 0, "server", "2.0.0", "Changes settings.", start_config_set},
     {"resetstat", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.0.0",
-     "Forgets what INFO has counted.", run_config_resetstat},
-    {"rewrite", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.0", "Refused.", run_config_rewrite},
+     "Resets the statistics of INFO.", run_config_resetstat},
+    {"rewrite", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.0", "Not supported.",
+     run_config_rewrite},
     {"help", 2, kAnyTime, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
 };
 
 constexpr Row kCommandRows[] = {
-    {"count", 2, kAnyTime, 0, 0, 0, "server", "2.8.13", "Counts the commands.", run_command_count},
-    {"info", -2, kAnyTime, 0, 0, 0, "server", "2.8.13", "Describes commands to clients.",
-     run_command_info},
-    {"docs", -2, kAnyTime, 0, 0, 0, "server", "7.0.0", "Describes commands to people.",
+    {"count", 2, kAnyTime, 0, 0, 0, "server", "2.8.13", "Returns the number of commands.",
+     run_command_count},
+    {"info", -2, kAnyTime, 0, 0, 0, "server", "2.8.13",
+     "Returns the arity, flags and key positions of commands.", run_command_info},
+    {"docs", -2, kAnyTime, 0, 0, 0, "server", "7.0.0", "Returns the documentation of commands.",
      run_command_docs},
     {"list", -2, kAnyTime, 0, 0, 0, "server", "7.0.0", "Lists the names of commands.",
      run_command_list},
-    {"getkeys", -3, kAnyTime, 0, 0, 0, "server", "2.8.13", "Returns the keys of a whole command.",
+    {"getkeys", -3, kAnyTime, 0, 0, 0, "server", "2.8.13", "Extracts the keys from a command.",
      run_command_getkeys},
     {"getkeysandflags", -3, kAnyTime, 0, 0, 0, "server", "7.0.0",
-     "Its keys, and what it does to them.", run_command_getkeysandflags},
+     "Extracts the keys and their access flags from a command.", run_command_getkeysandflags},
     {"help", 2, kAnyTime, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
 };
 
 constexpr Row kAdministrationCommands[] = {
-    {"info", -1, kLoading | kStale | kBehindMulti, 0, 0, 0, "server", "1.0.0",
-     "Says how the node is.", start_info},
-    {"time", 1, kFast | kLoading | kStale, 0, 0, 0, "server", "2.6.0", "Returns the time.",
-     run_time},
-    {"role", 1, kFast | kAnyTime, 0, 0, 0, "server", "2.8.12", "Any node takes any command.",
-     run_role},
+    {"info", -1, kLoading | kStale | kAfterCommit, 0, 0, 0, "server", "1.0.0",
+     "Returns server statistics.", start_info},
+    {"time", 1, kFast | kLoading | kStale, 0, 0, 0, "server", "2.6.0",
+     "Returns the time of this node.", run_time},
+    {"role", 1, kFast | kAnyTime, 0, 0, 0, "server", "2.8.12",
+     "Always returns master, because every node accepts writes.", run_role},
     {"wait", 3, kNoScript, 0, 0, 0, "generic", "3.0.0",
-     "Says on how many further nodes each answered write is.", run_wait},
-    {"lastsave", 1, kFast | kAnyTime, 0, 0, 0, "server", "1.0.0", "Now: each write is on disk.",
-     run_lastsave},
-    {"slowlog", -2, kAnyTime, 0, 0, 0, "server", "2.2.12", "Empty.", kSlowlogRows},
-    {"latency", -2, kAnyTime, 0, 0, 0, "server", "2.8.13", "How long commands take.", kLatencyRows},
-    {"debug", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "1.0.0", "Refused.", run_debug},
-    {"config", -2, kAnyTime, 0, 0, 0, "server", "2.0.0", "About settings.", kConfigRows},
-    {"acl", -2, kAnyTime, 0, 0, 0, "server", "6.0.0", "Who a connection is.", kAclRows},
-    {"module", -2, kAnyTime, 0, 0, 0, "server", "4.0.0", "There are none.", kModuleRows},
+     "Returns the number of followers that are sure to store an acknowledged write.", run_wait},
+    {"lastsave", 1, kFast | kAnyTime, 0, 0, 0, "server", "1.0.0",
+     "Returns the current time, because every acknowledged write is on disk.", run_lastsave},
+    {"slowlog", -2, kAnyTime, 0, 0, 0, "server", "2.2.12", "A container for slow log commands.",
+     kSlowlogRows},
+    {"latency", -2, kAnyTime, 0, 0, 0, "server", "2.8.13", "A container for latency commands.",
+     kLatencyRows},
+    {"debug", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "1.0.0", "Not supported.", run_debug},
+    {"config", -2, kAnyTime, 0, 0, 0, "server", "2.0.0", "A container for configuration commands.",
+     kConfigRows},
+    {"acl", -2, kAnyTime, 0, 0, 0, "server", "6.0.0", "A container for access control commands.",
+     kAclRows},
+    {"module", -2, kAnyTime, 0, 0, 0, "server", "4.0.0", "A container for module commands.",
+     kModuleRows},
     {"command",
      -1,
      kLoading | kStale,
@@ -164,11 +388,23 @@ constexpr Row kAdministrationCommands[] = {
      0,
      "server",
      "2.8.13",
-     "About commands.",
+     "Returns the arity, flags and key positions of all commands.",
      {run_command, kCommandRows}},
 };
 
 }  // namespace
+
+void read_setting(Client& client, std::string_view name,
+                  UniqueFunction<void(const Status&, std::string_view value)> done) {
+  const std::string_view words[] = {"_get", name};
+  client.run_in({client.context().kv.group_of_slot(client.keyspace(), 0)}, words,
+                [first = find_setting(name)->first, done = std::move(done)](
+                    const Status& status, std::string_view bulk) mutable {
+                  const std::string_view rest = bulk.substr(bulk.find('\n') + 1);
+                  const std::string_view value = rest.substr(0, rest.find('\r'));
+                  done(status, value.empty() ? first : value);
+                });
+}
 
 std::span<const Row> server_rows() { return kAdministrationCommands; }
 

@@ -2,567 +2,594 @@
 #include "resp/client.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "base/assert.h"
 #include "base/limits.h"
-#include "base/text.h"
-#include "state/sessions.h"
+#include "redis/messages.h"
 
 namespace quorate::resp {
 namespace {
 
-// A node may let a larger write wait for those of other clients (node/pacer.h).
+// A node may delay a larger write in favour of other clients (node/pacer.h).
 constexpr size_t kPacedBytes = 1'000'000;
-constexpr size_t kOnceBytesMax = 256;
-constexpr uint64_t kOnceAgeMillisMax = 24 * 3'600 * 1'000;
-// The memory of an argument in a transaction besides its bytes.
-constexpr size_t kArgumentBytes = sizeof(std::string) + sizeof(std::string_view);
+// A reply of this size is sent without asking the output budget.
+constexpr size_t kSmallReplyBytes = 16 * 1024;
 
-constexpr char kNoHttp[] = "ERR this port speaks the Redis protocol, not HTTP";
-// The number of commands in one transaction that read from the whole cluster, because they run at
-// the same time.
-constexpr size_t kClusterReadsMax = 16;
-
-// A web page can make a browser send HTTP to any port that the machine can reach, and the body
-// would be read as commands. Like in Redis, the connection ends at a request that may have a body,
-// or at the header that all requests have.
-bool speaks_http(std::string_view name) {
-  return (name.size() == 4 && is_word(name, "post")) ||
-         (name.size() == 5 && is_word(name, "host:"));
-}
-
-bool is_in_machine(const Table::Entry& entry) {
-  return entry.command != nullptr && entry.row->action.is_none();
-}
-
-bool is_on_keys(const Table::Entry& entry) {
-  const Action& action = entry.row->action;
-  return is_in_machine(entry) || action.pipelined != nullptr;
-}
-
-// With a fence, even a read writes, because it updates the fence. Locks support no fences.
-bool may_be_once(const Table::Entry& entry, bool is_fenced) {
-  const Row& row = *entry.row;
-  return is_on_keys(entry) ? (row.flags & (kWrite | kMayReplicate)) != 0 || is_fenced
-                           : (row.flags & kOnceToo) != 0 && !is_fenced;
-}
-
-bool may_be_fenced(const Table::Entry& entry, bool in_multi) {
-  const Row& row = *entry.row;
-  const bool writes = (row.action.pipelined != nullptr && (row.flags & kWrite) != 0) ||
-                      (row.flags & kFencedToo) != 0;
-  return in_multi ? row.name == "exec"
-                  : is_in_machine(entry) || writes || row.action.prefix == &Client::once;
-}
-
-bool may_have_level(const Table::Entry& entry) {
-  return (entry.row->flags & kReadOnly) != 0 && is_on_keys(entry);
-}
-
-// Has no rights. A client without a caller could do everything.
-const CallerRef& nobody() {
-  static const CallerRef kNobody = std::make_shared<const Caller>("", std::vector<Caller::Grant>());
-  return kNobody;
-}
+constexpr char kNoRoom[] =
+    "BUSY too many replies of this node wait for clients that do not read them; try again";
+constexpr char kCannotBlock[] =
+    "ERR a command after ONCE, FENCE or READ cannot wait for data; use a non-blocking command";
 
 }  // namespace
 
 Client::Client(Context& context, Connection& connection)
-    : context_(context), connection_(connection), id_(context.random()) {
-  set_caller(nullptr);
-}
+    : context_(context),
+      connection_(connection),
+      scope_(context, connection),
+      transaction_(context.server.input_share()),
+      subscriber_(connection, scope_),
+      pops_{.client = context.random(),
+            .process = mix64(context.process) ^ static_cast<uint64_t>(context.begun.nanos())} {}
 
-// A pipeline mostly repeats one command with the same spelling. A command with subcommands cannot
-// be found by its name alone.
-Table::Entry* Client::find(Arguments arguments, std::string& error) {
-  if (last_ != nullptr && arguments[0] == last_name_) {
-    if (redis::has_arity(last_->row->arity, arguments)) {
-      return last_;
-    }
-  }
-  Table::Entry* const entry = context_.table.find(arguments, error);
-  if (entry != nullptr && entry->parent == nullptr && entry->subcommands.empty()) {
-    last_ = entry;
-    last_name_ = arguments[0];
-  }
-  return entry;
-}
+// ---- from the arguments to the dispatch ---------------------------------------------------------
 
 Session::Taken Client::take_command(Arguments arguments) {
   if (context_.gate != nullptr && must_wait_for_rights()) {
     return Taken::kLater;
   }
-  if (speaks_http(arguments[0])) {
-    write_in_order([](Reply& reply) { reply.error(kNoHttp); });
-    connection_.end();
-    return Taken::kYes;
-  }
   std::string error;
-  Table::Entry* const entry = find(arguments, error);
-  latest_ = entry;
-  if (context_.gate != nullptr && entry != nullptr) {
-    error = access_error(*entry);
+  Table::Entry* const entry = current_ = find(arguments, error);
+  if (entry == nullptr) {
+    return refuse_unknown(arguments, error);
+  }
+  const Row& row = *entry->row;
+  // This condition only keeps admission_error() off the common path.
+  if (context_.gate != nullptr || is_in_push_mode() || (row.flags & kNoInline) != 0 ||
+      arguments.size() > kHandlerArgumentsMax) {
+    error = admission_error(*entry, arguments);
     if (!error.empty()) {
       return refuse(error);
     }
   }
-  if (entry == nullptr) {
-    if (is_word(arguments[0], "exec")) {  // spelt wrong, it ends the transaction too
-      multi_.reset();
-      unwatch();
-      error = "EXECABORT Transaction discarded because of: " + error.substr(error.find(' ') + 1);
-    }
-    return refuse(error);
-  }
-  if (watch_id != 0 && connection_.protocol() == 2 && (entry->row->flags & kWhileWatching) == 0) {
-    return refuse("ERR Can't execute '" + entry->name +
-                  "': only KV.UNWATCH / PING / QUIT / RESET are allowed in this context");
-  }
-  if (subscriptions > 0 && connection_.protocol() == 2 &&
-      (entry->row->flags & kWhileWatching) == 0) {
-    return refuse("ERR Can't execute '" + entry->name +
-                  "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in "
-                  "this context");
-  }
-  if (!keyspace_name_.empty()) {
-    find_keyspace_again();
-  }
-  if (multi_ != nullptr && (entry->row->flags & kOwnInMulti) == 0) {
+  scope_.refresh_keyspace();
+  if (transaction_.is_open() && (row.flags & kNotQueued) == 0) {
     queue(*entry, arguments);
     return Taken::kYes;
   }
-  const Action& action = entry->row->action;
-  if (action.prefix != nullptr) {  // only the command behind it is counted
-    return (this->*action.prefix)(arguments);
+  // A prefix is not counted, because the command that follows it is.
+  if (row.action.routing == Routing::kPrefix) {
+    return dispatch(*entry, arguments);
   }
   context_.table.measure(*entry);
-  taken_ = entry;
-  const Taken taken = action.is_none()              ? run_on_keys(*entry, arguments)
-                      : action.pipelined != nullptr ? action.pipelined(*this, arguments)
-                                                    : run_or_start(*entry, arguments);
-  taken_ = nullptr;
-  if (taken == Taken::kYes) {
-    ++context_.commands;
-    context_.rate.add(connection_.used_at());
-    ++commands_;
-    ++entry->calls;
-    if (entry->calls_total != nullptr) {
-      entry->calls_total->add();
+  if (dispatch(*entry, arguments) == Taken::kLater) {
+    return Taken::kLater;
+  }
+  ++context_.commands;
+  context_.rate.add(connection_.used_at());
+  ++commands_;
+  ++entry->calls;
+  if (entry->calls_total != nullptr) {
+    entry->calls_total->add();
+  }
+  return Taken::kYes;
+}
+
+Session::Taken Client::dispatch(Table::Entry& entry, Arguments arguments) {
+  const Action& action = entry.row->action;
+  const Routing routing = action.routing;
+  // These handlers choose their Order themselves.
+  if (routing == Routing::kPrefix || routing == Routing::kConcurrent) {
+    return action.pipelined(*this, arguments);
+  }
+  const bool is_pipelined = routing == Routing::kLocalRead || routing == Routing::kPipeline;
+  if (!may_begin(is_pipelined ? Order::kPipelined : Order::kExclusive)) {
+    return Taken::kLater;
+  }
+  Route route;
+  if (action.is_in_machine() && !prepare(*entry.command, arguments, route)) {
+    return Taken::kYes;
+  }
+  switch (routing) {
+    case Routing::kLocalRead:
+      if (read_locally(entry, arguments, route.group)) {
+        break;
+      }
+      [[fallthrough]];
+    case Routing::kPipeline: return send(entry, arguments, route);
+    case Routing::kImmediate:
+      connection_.reply_in_order(&entry.stats,
+                                 [&](Reply& reply) { action.run(*this, arguments, reply); });
+      break;
+    case Routing::kExclusive: action.start(*this, arguments, begin(Order::kExclusive)); break;
+    case Routing::kBlocking:
+      if (options_.are_default()) {
+        block(*entry.command, arguments, route);
+      } else {
+        send_alone(entry, arguments, route);
+      }
+      break;
+    case Routing::kEveryGroup:
+      run_in(context_.kv.groups_of(keyspace(), {}), arguments, reply_to(begin(Order::kExclusive)));
+      break;
+    case Routing::kStopScript: stop_scripts(begin(Order::kExclusive)); break;
+    case Routing::kContainer:
+    case Routing::kPrefix:
+    case Routing::kConcurrent: ASSERT(false, "Table::find() returns no container");
+  }
+  return Taken::kYes;
+}
+
+Session::Taken Client::take_command_with(const CommandOptions& options, Arguments arguments) {
+  options_ = options;
+  const Taken taken = take_command(arguments);
+  options_ = {};
+  return taken;
+}
+
+// A client usually repeats one command with the same spelling. Commands with subcommands are not
+// cached, because their first word does not identify them.
+Table::Entry* Client::find(Arguments arguments, std::string& error) {
+  if (cached_ != nullptr && arguments[0] == cached_name_ &&
+      redis::has_arity(cached_->row->arity, arguments)) {
+    return cached_;
+  }
+  Table::Entry* const entry = context_.table.find(arguments, error);
+  if (entry != nullptr && entry->parent == nullptr && entry->subcommands.empty()) {
+    cached_ = entry;
+    cached_name_ = arguments[0];
+  }
+  return entry;
+}
+
+// The connection only offers a command again when a ticket is finished. So the check of the
+// credentials gets a ticket with an empty reply.
+bool Client::must_wait_for_rights() {
+  scope_.recheck(connection_.used_at());
+  if (scope_.is_checking() && connection_.in_flight() == 0) {
+    scope_.when_current(
+        [this, ticket = connection_.begin(nullptr)] { connection_.finish(ticket, [](Reply&) {}); });
+  }
+  return scope_.is_checking();
+}
+
+// Returns the text of an error if this client may not send the command, or nothing.
+std::string Client::admission_error(const Table::Entry& entry, Arguments arguments) {
+  const Row& row = *entry.row;
+  if (context_.gate != nullptr && (row.flags & kNoAuth) == 0) {
+    if (scope_.is_anonymous()) {
+      return "NOAUTH Authentication required.";
+    }
+    if ((row.flags & kAdmin) != 0 && !caller()->administers()) {
+      audit_denial();
+      return "NOPERM only administrators of the cluster may use this command";
     }
   }
-  return taken;
+  if (is_in_push_mode() && (row.flags & kInPushMode) == 0) {
+    return "ERR Can't execute '" + entry.name + "': only " +
+           (key_watch != 0 ? "KV.UNWATCH" : "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE") +
+           " / PING / QUIT / RESET are allowed in this context";
+  }
+  // These commands start programs on other machines. In a cross-protocol attack, it is much easier
+  // to smuggle a line of text into a connection than a RESP array.
+  if ((row.flags & kNoInline) != 0 && connection_.is_inline()) {
+    return "ERR '" + entry.name + "' must be sent as a RESP array, not as an inline command";
+  }
+  // The state machine has a budget of its own, and a prefix passes its arguments on.
+  const Routing routing = row.action.routing;
+  const bool runs_on_loop =
+      routing == Routing::kBlocking || (!row.action.is_in_machine() && routing != Routing::kPrefix);
+  if (arguments.size() > kHandlerArgumentsMax && runs_on_loop &&
+      (row.flags & kManyArguments) == 0) {
+    return "TOOLARGE '" + entry.name + "' accepts at most " + std::to_string(kHandlerArgumentsMax) +
+           " arguments";
+  }
+  return {};
 }
 
-// ONCE id [AGE ms] command: the cluster recognises a repeated command by the id, and returns the
-// same answer. AGE is the time since the command was first sent. If the id may have been forgotten
-// meanwhile, the answer says so.
-Session::Taken Client::once(Arguments arguments) {
-  std::string error;
-  const std::string_view id = arguments[1];
-  Arguments command = arguments.subspan(2);
-  uint64_t age = 0;
-  const bool has_age = is_word(command[0], "age") && command.size() > 2;
-  if (has_age) {
-    if (!read_whole(command[1], age)) {
-      return refuse(kNotAnInteger);
+Session::Taken Client::refuse(std::string_view error) {
+  ++context_.errors;
+  transaction_.abort();
+  connection_.reply_in_order(nullptr, [error](Reply& reply) { reply.error(error); });
+  return Taken::kYes;
+}
+
+// As in Redis, an EXEC with the wrong number of arguments ends the transaction.
+Session::Taken Client::refuse_unknown(Arguments arguments, const std::string& error) {
+  const Table::Entry* const named = context_.table.named_by(arguments);
+  if (named == nullptr || (named->row->flags & kCommitsMulti) == 0) {
+    return refuse(error);
+  }
+  transaction_.extract();
+  return refuse("EXECABORT Transaction discarded because of: " + error.substr(error.find(' ') + 1));
+}
+
+void Client::queue(Table::Entry& entry, Arguments arguments) {
+  // A state machine only sees its own group, so it cannot run KEYS for several partitions.
+  const bool has_partitions = context_.kv.only_group_of(keyspace()).none();
+  const bool is_in_machine =
+      entry.command != nullptr &&
+      !(has_partitions && (entry.command->flags & (kAllKeys | kEveryGroup)) != 0);
+  std::string error = is_in_machine ? command_error(*entry.command, arguments) : "";
+  if (error.empty()) {
+    error = transaction_.queue(entry, arguments, is_in_machine);
+  }
+  if (!error.empty()) {
+    refuse(error);
+    return;
+  }
+  connection_.reply_in_order(nullptr, [](Reply& reply) { reply.simple("QUEUED"); });
+}
+
+// ---- tickets for concurrent handlers ------------------------------------------------------------
+
+std::optional<Ticket> Client::begin_read(size_t expected_bytes) {
+  if (!may_begin(Order::kReads)) {
+    return std::nullopt;
+  }
+  return begin(Order::kReads, expected_bytes);
+}
+
+std::optional<Ticket> Client::begin_write(kv::KeyspaceId keyspace, Arguments keys, size_t bytes) {
+  // Later writes could overtake a large one while the node delays it.
+  const Order order = bytes > kPacedBytes ? Order::kExclusive : Order::kWrites;
+  if (!may_begin(order)) {
+    return std::nullopt;
+  }
+  if (connection_.in_flight() == 0) {
+    forwarded_slots_.clear();
+  }
+  // A write that is forwarded to another node may have to be sent again, and a later write to the
+  // same slot must not overtake it.
+  const auto is_forwarded = [this](std::string_view key) {
+    return forwarded_slots_.contains(slot_of(key));
+  };
+  if (!forwarded_slots_.empty() && std::ranges::any_of(keys, is_forwarded)) {
+    return std::nullopt;
+  }
+  for (const std::string_view key : keys) {
+    if (!context_.topology.leads(context_.kv.group_of(keyspace, key))) {
+      forwarded_slots_.insert(slot_of(key));
     }
-    command = command.subspan(2);
   }
-  const Table::Entry* const entry = find(command, error);
-  if (entry != nullptr && !may_be_once(*entry, !fence_.none())) {
-    error = "ERR ONCE stands before a command that writes keys or locks";
-  }
-  if (id.empty() || id.size() > kOnceBytesMax) {
-    error = "ERR the id of ONCE has from 1 to " + std::to_string(kOnceBytesMax) + " bytes";
-  }
-  if (!error.empty()) {
-    return refuse(error);
-  }
-  once_ = state::scoped_key(
-      {caller() == nullptr ? std::string_view() : caller()->name(), entry->name}, id);
-  if (has_age) {
-    // The command may wait here until its timeout, and so be that much older when it is applied.
-    const auto since = static_cast<int64_t>(std::min(age, kOnceAgeMillisMax));
-    once_ = state::repeated(once_, Duration::millis(since) + state::Command().timeout);
-  }
-  const Taken taken = take_command(command);
-  once_ = {};
-  return taken;
+  return begin(order);
 }
 
-// FENCE lock token [DOMAIN n] command: a command on keys, alone or after ONCE, or an EXEC.
-Session::Taken Client::fence(Arguments arguments) {
+std::optional<Ticket> Client::begin_exclusive() {
+  if (!may_begin(Order::kExclusive)) {
+    return std::nullopt;
+  }
+  return begin(Order::kExclusive);
+}
+
+// ---- data commands: checks and routes -----------------------------------------------------------
+
+// Checks a data command and finds its route. Returns false if it has refused the command.
+bool Client::prepare(const redis::Command& command, Arguments arguments, Route& route) {
+  if (const std::string error = command_error(command, arguments); !error.empty()) {
+    refuse(error);
+    return false;
+  }
+  if (!add_route(command, arguments, route)) {
+    // Redis reports a key without a value in MSET before it looks at slots.
+    const bool lacks_value = command.keys.step == 2 && arguments.size() % 2 == 0;
+    refuse(lacks_value ? redis::wrong_arity(command.name) : kCrossSlot);
+    return false;
+  }
+  track_reads(command, uses_);
+  return true;
+}
+
+std::string Client::command_error(const redis::Command& command, Arguments arguments) {
+  if (scope_.is_keyspace_dropped()) {
+    return error_text(Status(Reason::kKeyspaceDropped));
+  }
+  if (caller() != nullptr) {
+    if (const Status status = kv::Api::permit(caller(), keyspace(), command, arguments);
+        !status.ok()) {
+      audit_denial();
+      return "NOPERM " + status.message();
+    }
+  }
+  // A SET or a script may also free memory, so those are judged later.
+  if (redis::may_grow(command) && (command.flags & (kSpeculative | kPut)) == 0 &&
+      context_.is_short_of_memory()) {
+    return error_text(Status(Reason::kShortOfMemory));
+  }
+  return {};
+}
+
+bool Client::add_route(const redis::Command& command, Arguments arguments, Route& route) {
+  uses_.clear();
+  command.add_keys(arguments, uses_);
+  if (const GroupId only = context_.kv.only_group_of(keyspace()); !only.none()) {
+    route = {.group = only, .slot = 0, .has_keys = true};
+    return true;
+  }
+  // PUBLISH is routed by its channel, which keeps the messages of a channel in order. But every
+  // group knows all subscribers, so the channels of PUBSUB do not restrict the route.
+  const bool can_run_anywhere = command.group == redis::kMessageGroup && !command.may_change();
+  for (const redis::KeyUse& use : uses_) {
+    if (!can_run_anywhere && !add_route(use.key, route)) {
+      return false;
+    }
+    if (route.group.none()) {
+      route.slot = slot_of(use.key);
+      route.group = context_.kv.group_of_slot(keyspace(), route.slot);
+    }
+  }
+  if (route.group.none()) {
+    route.group = context_.kv.group_of_slot(keyspace(), 0);
+  }
+  return true;
+}
+
+bool Client::add_route(std::string_view key, Route& route) const {
+  const uint16_t slot = slot_of(key);
+  const GroupId group = context_.kv.group_of_slot(keyspace(), slot);
+  if (!route.has_keys) {
+    route = {group, slot, true};
+  }
+  return group == route.group;
+}
+
+Pipeline& Client::pipeline_of(GroupId group) {
+  for (const std::unique_ptr<Pipeline>& pipeline : pipelines_) {
+    if (pipeline->group() == group) {
+      return *pipeline;
+    }
+  }
+  return *pipelines_.emplace_back(std::make_unique<Pipeline>(context_, connection_, scope_, group));
+}
+
+// ---- data commands: one function for each Routing -----------------------------------------------
+
+// Returns false if the local replica may not serve the read, if an earlier command to the group is
+// unanswered, or if the command turns out to write or to take long.
+bool Client::read_locally(Table::Entry& entry, Arguments arguments, GroupId group) {
+  if (options_.need_log() || !pipeline_of(group).is_idle()) {
+    return false;
+  }
+  const state::LocalRead here =
+      context_.kv.proposer().read_here(group, state::ServiceId::kKv, options_.mode);
+  const kv::State* const state = state::typed<kv::State>(here.machine);
+  if (state == nullptr) {
+    return false;
+  }
+  kv::Run run{.keyspace = keyspace(), .db = scope_.db(), .seed = context_.random_state += 1 << 20};
+  if ((entry.command->flags & kReadsOtherKeys) != 0) {
+    run.access = context_.kv.access_of(caller(), keyspace(), 0, false);
+  }
+  // The reply goes straight to the output, unless it must wait for replies from other groups.
+  const bool is_next = connection_.in_flight() == 0;
+  std::string buffer;
+  std::string& out = is_next ? connection_.reply().out() : buffer;
+  const size_t begin = out.size();
+  Reply reply(out, connection_.protocol(), limits::kRedisReplyBytesMax);
+  if (state->read(run, arguments, here.now, reply, context_.lookups) != redis::Outcome::kDone) {
+    return false;
+  }
+  if (const size_t bytes = out.size() - begin;
+      bytes > kSmallReplyBytes && !connection_.has_room_for(is_next ? 0 : bytes)) {
+    out.resize(begin);
+    reply.error(kNoRoom);
+  }
+  ++context_.reads_here;
+  if (!is_next) {
+    connection_.finish(connection_.begin(&entry.stats),
+                       [&](Reply& place) { place.out().append(buffer); });
+    return true;
+  }
+  entry.stats.count_if_error(out, begin);
+  if (entry.stats.seconds != nullptr) {
+    entry.stats.seconds->record(context_.clock.now() - connection_.used_at());
+  }
+  return true;
+}
+
+Session::Taken Client::send(const Table::Entry& entry, Arguments arguments, Route route) {
+  // The options of a prefix apply to a whole Run, so such a command cannot share one.
+  if (!options_.are_default()) {
+    if (!may_begin(Order::kExclusive)) {
+      return Taken::kLater;
+    }
+    send_alone(entry, arguments, route);
+    return Taken::kYes;
+  }
+  Pipeline& pipeline = pipeline_of(route.group);
+  if (!pipeline.has_room(*entry.command, arguments, route.slot)) {
+    return Taken::kLater;
+  }
+  pipeline.add(*entry.command, arguments, route.slot, begin(Order::kPipelined));
+  return Taken::kYes;
+}
+
+bool Client::send_gathered() {
+  bool has_sent = false;
+  for (size_t at = 0; at < pipelines_.size(); ++at) {
+    has_sent = pipelines_[at]->flush() || has_sent;
+  }
+  return has_sent;
+}
+
+void Client::send_alone(const Table::Entry& entry, Arguments arguments, Route route) {
+  // A repetition of ONCE must have the same bytes, however it spells the name.
+  std::vector<std::string_view> words(arguments.begin(), arguments.end());
+  words.front() = entry.parent == nullptr ? entry.row->name : entry.parent->name;
+  Batch batch{.slot = route.slot};
+  batch.add(*entry.command, words);
+  // Waiting needs several attempts, but ONCE allows only one. The reply for a timeout would be
+  // wrong, so the command fails if it would have to wait.
+  if (entry.row->action.routing == Routing::kBlocking) {
+    batch.run.kind = kv::Run::Kind::kBlocking;
+  }
+  start(route.group, std::move(batch),
+        [done = reply_to(begin(Order::kExclusive))](const Status& status,
+                                                    const kv::Ran& ran) mutable {
+          if (ran.end == kv::Ran::End::kBlocked) {
+            done(status, "-" + std::string(kCannotBlock) + "\r\n");
+          } else {
+            done(status, ran.replies);
+          }
+        });
+}
+
+void Client::block(const redis::Command& command, Arguments arguments, Route route) {
+  const BlockedPop::Parts parts{context_,
+                                context_.wait_queues,
+                                context_.unacked_pops,
+                                connection_,
+                                scope_,
+                                pipeline_of(route.group),
+                                pops_};
+  const auto on_blocked = [this] { context_.tracking.resume(connection_.id()); };
+  const auto done = [this, ticket = begin(Order::kExclusive)](const Status& status,
+                                                              std::string_view bytes) {
+    blocked_.reset();
+    finish(ticket, status, OnUnanswered::kClose, [&](Reply& reply) { reply.out().append(bytes); });
+  };
+  const auto pop = std::make_shared<BlockedPop>(parts, command, on_blocked, done);
+  blocked_ = pop;
+  pop->start(arguments, uses_, route.slot);
+  if (is_gone_) {
+    pop->abandon();
+  }
+}
+
+void Client::run_in(const std::vector<GroupId>& groups, Arguments words, Answered done) {
   std::string error;
-  verb::Fence fence{{}, arguments[1], {}};
-  Arguments command = arguments.subspan(3);
-  uint64_t token = 0;
-  uint32_t domain = 0;
-  bool is_read = read_whole(arguments[2], token);
-  if (is_word(command[0], "domain") && command.size() > 2) {
-    is_read = is_read && read_whole(command[1], domain);
-    command = command.subspan(2);
+  const redis::Command* const command = redis::find_command(words, error);
+  ASSERT(command != nullptr);
+  struct Join {
+    size_t groups_left;
+    Answered done;
+    Status failure = {};
+    std::string reply = {};
+  };
+  const auto join = std::make_shared<Join>(Join{groups.size(), std::move(done)});
+  for (const GroupId group : groups) {
+    Batch batch;
+    batch.add(*command, words);
+    start(group, std::move(batch), [join](const Status& status, const kv::Ran& ran) {
+      // A definite failure of one group must not hide an unknown outcome in another.
+      if (!status.ok() && !is_unanswered(join->failure)) {
+        join->failure = status;
+      }
+      if (!join->reply.starts_with('-')) {
+        join->reply = ran.replies;
+      }
+      if (--join->groups_left == 0) {
+        join->done(join->failure, join->reply);
+      }
+    });
   }
-  fence.token = Token(token);
-  fence.domain = verb::DomainId(domain);
-  const Table::Entry* const entry = find(command, error);
-  if (!is_read) {
-    error = kNotAnInteger;
-  } else if (const Status status = verb::check(fence); !status.ok()) {
-    error = "ERR " + status.message();
-  } else if (entry != nullptr && !may_be_fenced(*entry, multi_ != nullptr)) {
-    error = multi_ != nullptr ? "ERR inside a MULTI, FENCE stands before EXEC"
-                              : "ERR FENCE stands before a command on keys";
-  }
-  if (!error.empty()) {
-    return refuse(error);
-  }
-  fence_ = fence;
-  const Taken taken = take_command(command);
-  fence_ = {};
-  return taken;
 }
 
-// READ LINEARIZABLE | FOLLOWER | BOUNDED ms | EVENTUAL command: chooses the replicas that may
-// answer.
-Session::Taken Client::read_at_level(Arguments arguments) {
-  static constexpr std::string_view kLevels[] = {"linearizable", "follower", "bounded", "eventual"};
-  const auto* const level =
-      std::find_if(std::begin(kLevels), std::end(kLevels),
-                   [&](std::string_view each) { return is_word(arguments[1], each); });
-  state::ReadMode mode{static_cast<state::Consistency>(level - std::begin(kLevels)), {}};
-  Arguments command = arguments.subspan(2);
-  int64_t millis = 0;
-  bool is_read = level != std::end(kLevels);
-  if (is_read && mode.consistency == state::Consistency::kBounded) {
-    is_read = command.size() > 1 && read_whole(command[0], millis) && millis >= 0 &&
-              millis <= static_cast<int64_t>(limits::kTtlMillisMax);
-    mode.bound = Duration::millis(is_read ? millis : 0);
-    command = command.subspan(1);
+// SCRIPT KILL and FUNCTION KILL can stop the script of any user.
+void Client::stop_scripts(Ticket ticket) {
+  if (!scope_.may(rights::kWrite, "")) {
+    return connection_.finish(ticket, [](Reply& reply) {
+      reply.error("NOPERM stopping a script requires the right to write all keys");
+    });
   }
-  if (!is_read) {
-    return refuse("ERR READ takes LINEARIZABLE, FOLLOWER, BOUNDED milliseconds or EVENTUAL");
+  const std::vector<GroupId> groups = context_.kv.groups_of(keyspace(), {});
+  const auto groups_left = std::make_shared<size_t>(groups.size());
+  // Only the first reply for a ticket is sent.
+  const auto on_answer = [groups_left, ticket, connection = connection_.shared_from_this()](
+                             const Status& status, std::string_view answer, const state::Origin&) {
+    if (status.ok() && state::code_of(answer) == Code::kOk) {
+      connection->finish(ticket, [](Reply& reply) { reply.ok(); });
+    }
+    if (--*groups_left == 0) {
+      connection->finish(
+          ticket, [](Reply& reply) { reply.error("NOTBUSY No scripts in execution right now."); });
+    }
+  };
+  for (const GroupId group : groups) {
+    context_.kv.proposer().query({.group = group,
+                                  .service = state::ServiceId::kKv,
+                                  .mode = {},
+                                  .body = state::kStopSpeculationQuery},
+                                 on_answer);
   }
-  std::string error;
-  const Table::Entry* const entry = find(command, error);
-  if (entry != nullptr && !may_have_level(*entry)) {
-    error = "ERR READ stands before a command that reads keys";
-  }
-  if (!error.empty()) {
-    return refuse(error);
-  }
-  mode_ = mode;
-  const Taken taken = take_command(command);
-  mode_ = {};
-  return taken;
 }
 
-void Client::unblock(bool with_error) {
-  blocked_->end_wait(with_error ? "UNBLOCKED client unblocked via CLIENT UNBLOCK" : "");
+void Client::start(GroupId group, Batch batch, Batch::Done done) {
+  // The fence points into the arguments, but the Pipeline may send the Run again later.
+  auto lock = std::make_unique<const std::string>(options_.fence.lock);
+  batch.options = {.key = options_.once, .fence = options_.fence};
+  batch.options.fence.lock = *lock;
+  batch.mode = options_.mode;
+  batch.done = [done = std::move(done), lock = std::move(lock)](
+                   const Status& status, const kv::Ran& ran) mutable { done(status, ran); };
+  pipeline_of(group).start(std::move(batch));
 }
 
-std::string Client::next_pop_id() {
-  std::string pop_id;
-  Writer writer(pop_id);
-  writer.u64(id_ + pop_series);
-  writer.u64(mix64(context_.process) ^ static_cast<uint64_t>(context_.begun.nanos()));
-  writer.varint(++pops_);
-  return pop_id;
+// Returns the callback that ends the current command with an encoded reply.
+Client::Answered Client::reply_to(Ticket ticket) {
+  const OnUnanswered reaction =
+      options_.need_log() ? OnUnanswered::kReplyWithError : OnUnanswered::kClose;
+  return [this, ticket, reaction](const Status& status, std::string_view bytes) {
+    finish(ticket, status, reaction, [&](Reply& reply) { reply.out().append(bytes); });
+  };
+}
+
+void Client::finish(Ticket ticket, const Status& status, OnUnanswered reaction,
+                    UniqueFunction<void(Reply&)> write) {
+  if (status.ok()) {
+    return connection_.finish(ticket, write);
+  }
+  if (reaction == OnUnanswered::kClose && is_unanswered(status)) {
+    return connection_.close();
+  }
+  if (status.code() == Code::kPermissionDenied) {
+    audit_denial();
+  }
+  connection_.finish(ticket, [&](Reply& reply) { write_refusal(status, reply); });
+}
+
+// ---- reset and disconnection --------------------------------------------------------------------
+
+std::string_view Client::last_command() const {
+  return current_ == nullptr ? std::string_view("NULL") : current_->name;
+}
+
+void Client::end_key_watch() {
+  if (key_watch != 0) {
+    context_.key_watches.loop().stop(std::exchange(key_watch, 0));
+  }
+}
+
+void Client::stop_pushes() {
+  context_.subscribers.remove(subscriber_);
+  context_.tracking.stop(connection_.id());
+}
+
+// As in Redis, the name and version of the library stay.
+void Client::reset() {
+  transaction_.extract();
+  end_key_watch();
+  stop_pushes();
+  scope_.reset();
+  attributes.name.clear();
+  attributes.read_only = attributes.no_evict = attributes.no_touch = false;
+  connection_.set_protocol(2);
+  connection_.mute(false);
 }
 
 void Client::on_gone() {
   is_gone_ = true;
   if (blocked_ != nullptr) {
-    std::shared_ptr(blocked_)->abandon();
+    blocked_->abandon();
   }
   if (connection_.is_closed()) {
-    context_.blockers.release(id_);
-    context_.subscribers.on_closed(*this);
-    context_.tracking.on_closed(*this);
-    (void)send_gathered();
+    context_.unacked_pops.on_closed(pops_);
+    stop_pushes();
+    (void)send_gathered();  // a client may disconnect without waiting for its replies
   }
   if (give_up_) {
-    UniqueFunction<void()> give_up = std::move(give_up_);
-    give_up_ = nullptr;
-    give_up();
+    std::exchange(give_up_, nullptr)();
   }
-}
-
-// Redis's error for a client that is not logged in, or lacks the right.
-std::string_view Client::access_error(const Table::Entry& entry) {
-  if ((entry.row->flags & kNoAuth) != 0) {
-    return {};
-  }
-  if (is_nobody()) {
-    return "NOAUTH Authentication required.";
-  }
-  if ((entry.row->flags & kAdmin) != 0 && !caller_->administers()) {
-    note_refusal();
-    return "NOPERM this command is for those who administer the cluster";
-  }
-  return {};
-}
-
-void Client::audit(std::string_view action, std::string_view outcome) const {
-  if (context_.gate != nullptr && !is_nobody()) {
-    context_.gate->note(caller_->name(), connection_.peer(), "resp " + std::string(action),
-                        outcome);
-  }
-}
-
-void Client::admit(const listener::Credentials& credentials,
-                   UniqueFunction<void(const Status&)> done) {
-  ASSERT(context_.gate != nullptr);
-  context_.gate->admit(credentials, connection_.peer(),
-                       [this, connection = connection_.shared_from_this(), credentials,
-                        done = std::move(done)](Result<CallerRef> admitted) mutable {
-                         if (admitted.ok()) {
-                           set_caller(*admitted);
-                           ++logins_;
-                           credentials_ = credentials;
-                           admitted_at_ = context_.clock.now();
-                         } else {
-                           context_.gate->note("", connection_.peer(),
-                                               "resp auth " + credentials.user, "refused");
-                         }
-                         done(admitted);
-                       });
-}
-
-void Client::set_caller(CallerRef caller) {
-  caller_ = caller == nullptr && context_.gate != nullptr ? nobody() : std::move(caller);
-  connection_.set_known(!is_nobody());
-}
-
-bool Client::is_nobody() const {
-  return context_.gate != nullptr && (caller_ == nullptr || caller_ == nobody());
-}
-
-// Only a node that does not know the users at present leaves the old rights.
-void Client::admit_again(Instant now) {
-  constexpr Duration kInterval = Duration::seconds(1);
-  if (caller_ == nullptr || is_nobody() || is_being_admitted_ || now < admitted_at_ + kInterval) {
-    return;
-  }
-  admitted_at_ = now;
-  is_being_admitted_ = true;
-  context_.gate->admit(
-      credentials_, connection_.peer(),
-      [this, login = logins_, held = connection_.shared_from_this()](Result<CallerRef> admitted) {
-        is_being_admitted_ = false;
-        if (login == logins_ && admitted.status().code() != Code::kUnavailable) {
-          set_caller(admitted.ok() ? *admitted : nullptr);
-        }
-        for (UniqueFunction<void()>& then : std::exchange(once_admitted_, {})) {
-          then();
-        }
-      });
-}
-
-void Client::with_present_rights(UniqueFunction<void()> then) {
-  if (context_.gate != nullptr) {
-    admit_again(context_.clock.now());
-  }
-  is_being_admitted_ ? once_admitted_.push_back(std::move(then)) : then();
-}
-
-// The connection offers a command again when a reply is finished, so an empty one stands for the
-// check.
-bool Client::must_wait_for_rights() {
-  admit_again(connection_.used_at());
-  if (is_being_admitted_ && connection_.in_flight() == 0) {
-    once_admitted_.emplace_back(
-        [this, ticket = connection_.begin(nullptr)] { connection_.finish(ticket, [](Reply&) {}); });
-  }
-  return is_being_admitted_;
-}
-
-void Client::use(const std::string& keyspace, UniqueFunction<void(const Status&)> done) {
-  if (watched() != 0) {
-    done(Status(Code::kInvalidArgument, "keys of another keyspace are watched"));
-    return;
-  }
-  const auto connection = connection_.shared_from_this();
-  context_.keyspaces.resolve(keyspace, [this, connection, keyspace, done = std::move(done)](
-                                           const Status& status, kv::KeyspaceId found) mutable {
-    if (status.ok()) {
-      keyspace_ = kv::parent_keyspace(found);
-      db_ = kv::db_of(found);
-      keyspace_name_ = keyspace_.none() ? "" : keyspace;
-      is_dropped_ = false;
-      keyspace_found_at_ = context_.clock.now();
-    }
-    done(status);
-  });
-}
-
-void Client::select(Arguments arguments, Reply& reply) {
-  int64_t db = 0;
-  if (!parse_integer(arguments[1], db)) {
-    return reply.error(kNotAnInteger);
-  }
-  if (db < 0 || db >= (keyspace_.none() ? redis::kDatabases : 1)) {
-    return reply.error("ERR DB index is out of range");
-  }
-  db_ = static_cast<redis::Db>(db);
-  reply.ok();
-}
-
-void Client::find_keyspace_again() {
-  constexpr Duration kInterval = Duration::seconds(1);
-  const Instant now = connection_.used_at();
-  if (now < keyspace_found_at_ + kInterval) {
-    return;
-  }
-  keyspace_found_at_ = now;
-  context_.keyspaces.resolve(
-      keyspace_name_, [this, name = keyspace_name_, connection = connection_.shared_from_this()](
-                          const Status& status, kv::KeyspaceId found) {
-        if (name == keyspace_name_) {  // else another one came into use meanwhile
-          keyspace_ = status.ok() ? found : keyspace_;
-          is_dropped_ = status.code() == Code::kNotFound;
-        }
-      });
-}
-
-Session::Taken Client::run_or_start(Table::Entry& entry, Arguments arguments) {
-  if (connection_.in_flight() > 0) {
-    return Taken::kLater;
-  }
-  running_ = Running::kAlone;
-  if (entry.row->action.run != nullptr) {
-    write_in_order([&](Reply& reply) { entry.row->action.run(*this, arguments, reply); });
-  } else {
-    entry.row->action.start(*this, arguments, connection_.begin(&entry.stats));
-  }
-  return Taken::kYes;
-}
-
-std::optional<Ticket> Client::begin_read(size_t expected) {
-  if (connection_.in_flight() > 0 && running_ != Running::kReads) {
-    return std::nullopt;
-  }
-  running_ = Running::kReads;
-  return connection_.begin(&taken_->stats, expected);
-}
-
-// A large write may wait for those of other clients, so the next commands wait for it.
-std::optional<Ticket> Client::begin_write(kv::KeyspaceId keyspace, Arguments keys, size_t bytes) {
-  const bool is_large = bytes > kPacedBytes;
-  if (connection_.in_flight() == 0) {
-    forwarded_.clear();
-  } else if (running_ != Running::kWrites || is_large) {
-    return std::nullopt;
-  }
-  const auto is_on_its_way = [this](std::string_view key) {
-    return forwarded_.contains(slot_of(key));
-  };
-  if (!forwarded_.empty() && std::ranges::any_of(keys, is_on_its_way)) {
-    return std::nullopt;
-  }
-  for (const std::string_view key : keys) {
-    if (!context_.topology.leads(context_.kv.group_of(keyspace, key))) {
-      forwarded_.insert(slot_of(key));
-    }
-  }
-  running_ = is_large ? Running::kAlone : Running::kWrites;
-  return connection_.begin(&taken_->stats);
-}
-
-std::optional<Ticket> Client::begin_alone() {
-  if (connection_.in_flight() > 0) {
-    return std::nullopt;
-  }
-  running_ = Running::kAlone;
-  return connection_.begin(&taken_->stats);
-}
-
-Session::Taken Client::refuse(std::string_view error) {
-  ++context_.errors;
-  if (multi_ != nullptr) {
-    multi_->broken = true;
-  }
-  write_in_order([error](Reply& reply) { reply.error(error); });
-  return Taken::kYes;
-}
-
-void Client::queue(Table::Entry& entry, Arguments arguments) {
-  const uint32_t flags = entry.row->flags;
-  // The machine only sees the keys of its own group.
-  const uint32_t whole = context_.kv.only_group_of(keyspace_).none() ? kAllKeys | kEveryGroup : 0;
-  const bool in_machine = entry.command != nullptr && (entry.command->flags & whole) == 0;
-  const bool cluster_reads = !in_machine && (flags & kBehindMulti) != 0;
-  if (const std::string error = in_machine ? command_error(*entry.command, arguments) : "";
-      !error.empty()) {
-    refuse(error);
-    return;
-  }
-  if ((!in_machine && !cluster_reads && entry.row->action.run == nullptr) ||
-      (flags & kNoMulti) != 0) {
-    ++entry.rejected;
-    refuse("ERR Command not allowed inside a transaction");
-    return;
-  }
-  // These commands run after the transaction, so they would see later writes.
-  if (multi_->cluster_reads > 0 && (flags & (kWrite | kMayReplicate)) != 0) {
-    refuse("ERR inside a transaction, no write may follow INFO and similar commands");
-    return;
-  }
-  multi_->cluster_reads += cluster_reads ? 1 : 0;
-  if (multi_->cluster_reads > kClusterReadsMax) {
-    refuse("TOOLARGE the transaction looks at the whole cluster too often");
-    return;
-  }
-  Queued queued{&entry, {}, in_machine};
-  for (const std::string_view argument : arguments) {
-    multi_->size += argument.size() + kArgumentBytes;
-  }
-  if (multi_->commands.size() == limits::kRespQueuedMax ||
-      multi_->size > limits::kRespQueuedBytesMax) {
-    refuse("TOOLARGE the transaction is too large");
-    return;
-  }
-  if (!multi_->share.hold(multi_->size)) {
-    refuse(kTransactionsBusy);
-    return;
-  }
-  for (const std::string_view argument : arguments) {
-    queued.arguments.emplace_back(multi_->bytes.emplace_back(argument));
-  }
-  multi_->commands.push_back(std::move(queued));
-  write_in_order([](Reply& reply) { reply.simple("QUEUED"); });
-}
-
-void Client::end_watch() {
-  if (watch_id != 0) {
-    context_.key_watches.loop().stop(std::exchange(watch_id, 0));
-  }
-}
-
-std::string_view Client::last_command() const {
-  return latest_ == nullptr ? std::string_view("NULL") : latest_->name;
-}
-
-int64_t Client::queued() const {
-  return multi_ == nullptr ? -1 : static_cast<int64_t>(multi_->commands.size());
-}
-
-void Client::reset() {
-  multi_.reset();
-  end_watch();
-  set_caller(nullptr);
-  ++logins_;
-  credentials_ = {};
-  keyspace_name_.clear();
-  keyspace_ = {};
-  db_ = 0;
-  context_.subscribers.on_closed(*this);
-  context_.tracking.on_closed(*this);
-  is_dropped_ = false;
-  unwatch();
-  name.clear();
-  read_only = no_evict = no_touch = false;
-  connection_.set_protocol(2);
-  connection_.mute(false);
 }
 
 }  // namespace quorate::resp

@@ -1,13 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands of Redis Cluster: slots, and the nodes that serve them. Any node answers for any
-// key; a client that uses the map saves one hop.
+// The commands of Redis Cluster, which describe the slots and the nodes that serve them. Any node
+// accepts any key, but a client that follows the slot map saves one hop.
 #include <algorithm>
 #include <cstdio>
 
 #include "resp/families.h"
-#include "resp/help.h"
 #include "resp/place.h"
-#include "resp/walk.h"
 
 namespace quorate::resp {
 
@@ -20,8 +18,7 @@ std::string node_name(uint64_t cluster, NodeId node) {
 
 namespace {
 
-// The map of the client's keyspace: each slot belongs to the leader of the group that holds its
-// keys.
+// Returns the slot map of the client's keyspace. A slot belongs to the leader of its group.
 ClusterView view_of(Client& client) {
   const kv::Api& api = client.context().kv;
   ClusterView view = client.context().topology.view();
@@ -50,9 +47,8 @@ bool is_served(const ClusterView& view, NodeId id) {
   return node != nullptr && !node->host.empty();
 }
 
-// The node to name for the slots: their leader; if none is known, another replica; and this node if
-// those do not serve Redis clients. So a client always has a complete map, and any node accepts any
-// key.
+// Returns the master of the slots. That is their leader, or another replica during an election, or
+// this node if those have no Redis port. So the slot map of a client is always complete.
 NodeId first_of(const ClusterView& view, const SlotsView& slots) {
   if (is_served(view, slots.leader)) {
     return slots.leader;
@@ -197,92 +193,16 @@ void run_keyslot(Client&, Arguments arguments, Reply& reply) {
   reply.integer(slot_of(arguments[2]));
 }
 
-bool parse_slot(std::string_view text, uint16_t& slot) {
-  int64_t number = 0;
-  const bool is_slot = parse_integer(text, number) && number >= 0 && number < int64_t{kSlots};
-  slot = is_slot ? static_cast<uint16_t>(number) : 0;
-  return is_slot;
-}
+// ---- read modes ---------------------------------------------------------------------------------
 
-struct InSlot {
-  uint16_t slot = 0;
-  uint64_t max = UINT64_MAX;
-  bool names = false;
-  int64_t count = 0;
-  std::vector<std::string> keys;
-
-  bool on_page(const kv::Page& page) {
-    for (const kv::Item& item : page.items) {
-      if (slot_of(item.key) == slot && static_cast<uint64_t>(count) < max) {
-        ++count;
-        if (names) {
-          keys.emplace_back(item.key);
-        }
-      }
-    }
-    return static_cast<uint64_t>(count) < max;
-  }
-
-  void write_reply(Reply& reply) const {
-    if (!names) {
-      reply.integer(count);
-      return;
-    }
-    reply.array(keys.size());
-    for (const std::string& key : keys) {
-      reply.bulk(key);
-    }
-  }
-};
-
-// Scans all keys of the group that owns the slot, because keys are not indexed by slot.
-void scan_slot(Client& client, InSlot wanted, Ticket ticket) {
-  kv::Api& kv = client.context().kv;
-  Walk::Plan plan;
-  plan.caller = client.caller();
-  plan.keyspace = client.keyspace();
-  plan.groups = {kv.group_of_slot(plan.keyspace, wanted.slot)};
-  auto found = std::make_shared<InSlot>(std::move(wanted));
-  Walk::start(
-      kv, std::move(plan), [found](GroupId, const kv::Page& page) { return found->on_page(page); },
-      [found, place = place_of(client, ticket)](const Status& status) {
-        place.finish([&](Reply& reply) {
-          status.ok() ? found->write_reply(reply) : write_failure(status, reply);
-        });
-      });
-}
-
-void start_countkeysinslot(Client& client, Arguments arguments, Ticket ticket) {
-  InSlot wanted;
-  if (parse_slot(arguments[2], wanted.slot)) {
-    scan_slot(client, std::move(wanted), ticket);
-  } else {
-    place_of(client, ticket).fail("ERR Invalid slot");
-  }
-}
-
-void start_getkeysinslot(Client& client, Arguments arguments, Ticket ticket) {
-  InSlot wanted;
-  int64_t max = 0;
-  wanted.names = true;
-  if (parse_slot(arguments[2], wanted.slot) && parse_integer(arguments[3], max) && max >= 0) {
-    wanted.max = std::min<uint64_t>(static_cast<uint64_t>(max), limits::kBatchItemsMax);
-    scan_slot(client, std::move(wanted), ticket);
-  } else {
-    place_of(client, ticket).fail("ERR Invalid slot or number of keys");
-  }
-}
-
-// ---- how to read --------------------------------------------------------------------------------
-
-// Reads are linearizable in both modes.
+// READONLY and READWRITE only change a flag in CLIENT LIST. Reads are always linearizable.
 void run_readonly(Client& client, Arguments, Reply& reply) {
-  client.read_only = true;
+  client.attributes.read_only = true;
   reply.ok();
 }
 
 void run_readwrite(Client& client, Arguments, Reply& reply) {
-  client.read_only = false;
+  client.attributes.read_only = false;
   reply.ok();
 }
 
@@ -291,15 +211,17 @@ void run_asking(Client&, Arguments, Reply& reply) { reply.ok(); }
 constexpr uint32_t kEvenStale = kLoading | kStale;
 
 constexpr Row kClusterRows[] = {
-    {"slots", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Which node leads which slots.",
-     run_slots},
-    {"shards", 2, kEvenStale, 0, 0, 0, "cluster", "7.0.0", "Which node leads which slots.",
-     run_shards},
+    {"slots", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
+     "Lists the ranges of slots with their nodes.", run_slots},
+    {"shards", 2, kEvenStale, 0, 0, 0, "cluster", "7.0.0",
+     "Lists the leading nodes with their slots.", run_shards},
     {"nodes", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
-     "The nodes, and the slots that they lead.", run_nodes},
-    {"info", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "How the cluster is.", run_cluster_info},
-    {"myid", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "The name of this node.", run_myid},
-    {"keyslot", 3, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "The slot of a key.", run_keyslot},
+     "Lists the nodes and the slots that they lead.", run_nodes},
+    {"info", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the state of the cluster.",
+     run_cluster_info},
+    {"myid", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the id of this node.", run_myid},
+    {"keyslot", 3, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the slot of a key.",
+     run_keyslot},
     {"countkeysinslot", 3, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Counts the keys of a slot.",
      start_countkeysinslot},
     {"getkeysinslot", 4, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Lists keys of a slot.",
@@ -308,14 +230,14 @@ constexpr Row kClusterRows[] = {
 };
 
 constexpr Row kClusterCommands[] = {
-    {"cluster", -2, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "About nodes and slots.",
-     kClusterRows},
-    {"readonly", 1, kFast | kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Taken note of.",
-     run_readonly},
-    {"readwrite", 1, kFast | kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Taken note of.",
-     run_readwrite},
-    {"asking", 1, kFast, 0, 0, 0, "cluster", "3.0.0", "Never needed: slots do not move.",
-     run_asking},
+    {"cluster", -2, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
+     "A container for Redis Cluster commands.", kClusterRows},
+    {"readonly", 1, kFast | kEvenStale, 0, 0, 0, "cluster", "3.0.0",
+     "Accepted for compatibility. Reads are always linearizable.", run_readonly},
+    {"readwrite", 1, kFast | kEvenStale, 0, 0, 0, "cluster", "3.0.0",
+     "Accepted for compatibility. Reads are always linearizable.", run_readwrite},
+    {"asking", 1, kFast, 0, 0, 0, "cluster", "3.0.0",
+     "Does nothing, because slots are never migrated.", run_asking},
 };
 
 }  // namespace

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Command: a row of the table of commands. Parsing, COMMAND, COMMAND DOCS and the guide are all
-// generated from it.
+// Row: one command of the command table. It says how the command is parsed, routed and ordered, and
+// provides the data for COMMAND and COMMAND DOCS.
 //
-// Redis's commands on keys run in the machine (redis/command.h), and the table makes their rows.
-// Every other row has one function, of one of the kinds below: Run, Start, Pipelined or Prefix.
+// Redis's data commands run in the state machine, and row_from() derives their rows from
+// redis/command.h. Every other row names a handler, whose signature determines its Routing.
 #pragma once
 
 #include <cstdint>
@@ -26,51 +26,77 @@ namespace quorate::resp {
 
 class Client;
 
-// Replies at once, when all earlier commands have ended.
+// Where a command runs, and how it is ordered with the other commands of its connection.
+// Client::dispatch() has one case for each value.
+enum class Routing : uint8_t {
+  kContainer,  // only its subcommands can run
+
+  // A handler runs the command.
+  kPrefix,      // sets an option for the command in its arguments: ONCE, FENCE, READ
+  kImmediate,   // waits for all earlier commands, and replies at once
+  kExclusive,   // waits for all earlier commands and replies later; later commands wait for it
+  kConcurrent,  // overlaps with other reads, or with other writes
+
+  // The state machine of a group runs the command.
+  kLocalRead,   // on the local replica if possible, otherwise like kPipeline
+  kPipeline,    // in the Pipeline to the group of its keys, together with its neighbours
+  kBlocking,    // exclusively, as a BlockedPop
+  kEveryGroup,  // exclusively, in each group of the keyspace
+  kStopScript,  // exclusively, as a query that bypasses the running script of each group
+};
+
+// The handler of a kImmediate command.
 using Run = void (*)(Client& client, Arguments arguments, Reply& reply);
-// Like Run, but replies later with the ticket. The next command waits until then.
+// The handler of a kExclusive command. It must finish the ticket eventually.
 using Start = void (*)(Client& client, Arguments arguments, Ticket ticket);
-// Like Start, but runs in parallel with similar commands: it begins when Client::begin_read() or
-// begin_write() allows it.
+// The handler of a kConcurrent command. It gets its ticket from Client::begin_read() or
+// begin_write(), and returns kLater if there is none yet.
 using Pipelined = Session::Taken (*)(Client& client, Arguments arguments);
-// ONCE, FENCE and READ: sets an option, and runs the command that follows in the arguments.
-using Prefix = Session::Taken (Client::*)(Arguments arguments);
 
 using enum redis::Flag;
 using redis::kReadFast;
 using redis::kStore;
 using redis::kStoreFast;
-// The flags that only a connection knows.
-constexpr uint32_t kOwnInMulti = kFirstFrontendFlag;  // done at once in a MULTI: EXEC, WATCH, QUIT
-constexpr uint32_t kWhileWatching = kFirstFrontendFlag << 1;  // over RESP2, beside a watch
-constexpr uint32_t kOnceToo = kFirstFrontendFlag << 2;    // ONCE may stand before it, without keys
-constexpr uint32_t kFencedToo = kFirstFrontendFlag << 3;  // likewise FENCE
-// It looks at the whole cluster, behind the writes of a MULTI.
-constexpr uint32_t kBehindMulti = kFirstFrontendFlag << 4;
+// These flags exist only in the table of a connection.
+constexpr uint32_t kNotQueued = kFirstFrontendFlag;          // runs at once inside a MULTI
+constexpr uint32_t kCommitsMulti = kFirstFrontendFlag << 1;  // EXEC
+constexpr uint32_t kAfterCommit = kFirstFrontendFlag << 2;   // in a MULTI, reads after its commit
+constexpr uint32_t kInPushMode = kFirstFrontendFlag << 3;    // allowed for a RESP2 subscriber
+constexpr uint32_t kOnceToo = kFirstFrontendFlag << 4;       // exclusive, but may follow ONCE
+constexpr uint32_t kFencedToo = kFirstFrontendFlag << 5;  // no write of keys, but may follow FENCE
+constexpr uint32_t kNoInline = kFirstFrontendFlag << 6;   // must arrive as a RESP array
+constexpr uint32_t kManyArguments = kFirstFrontendFlag << 7;  // exempt from kHandlerArgumentsMax
+static_assert(kManyArguments != 0, "the flags must fit into 32 bits");
 constexpr uint32_t kAnyTime = kLoading | kStale | kNoScript;
 
-// The function of a command, or its subcommands.
+// Handlers and blocking commands process their arguments on the event loop without yielding. This
+// is enough for the largest batch with three arguments per item.
+inline constexpr size_t kHandlerArgumentsMax = 32 * 1024;
+
 struct Row;
+
+// The routing of a command with its handler or its subcommands. The constructors are implicit, so
+// that a row only needs to name the handler.
 struct Action {
   constexpr Action() = default;
-  constexpr Action(Run function) : run(function) {}      // NOLINT: a row just names its function
-  constexpr Action(Start function) : start(function) {}  // NOLINT
-  constexpr Action(Pipelined function) : pipelined(function) {}  // NOLINT
-  constexpr Action(Prefix function) : prefix(function) {}        // NOLINT
+  constexpr explicit Action(Routing how, Pipelined handler = nullptr)
+      : routing(how), pipelined(handler) {}
+  constexpr Action(Run handler) : routing(Routing::kImmediate), run(handler) {}      // NOLINT
+  constexpr Action(Start handler) : routing(Routing::kExclusive), start(handler) {}  // NOLINT
+  constexpr Action(Pipelined handler) : Action(Routing::kConcurrent, handler) {}     // NOLINT
   template <size_t kCount>
   constexpr Action(const Row (&rows)[kCount]) : subcommands(rows) {}  // NOLINT
-  // COMMAND, which also runs without a subcommand.
+  // For a command that also runs without a subcommand.
   template <size_t kCount>
-  constexpr Action(Run function, const Row (&rows)[kCount]) : run(function), subcommands(rows) {}
+  constexpr Action(Run handler, const Row (&rows)[kCount])
+      : routing(Routing::kImmediate), run(handler), subcommands(rows) {}
 
-  [[nodiscard]] bool is_none() const {
-    return run == nullptr && start == nullptr && pipelined == nullptr && prefix == nullptr;
-  }
+  [[nodiscard]] bool is_in_machine() const { return routing >= Routing::kLocalRead; }
 
+  Routing routing = Routing::kContainer;
   Run run = nullptr;
   Start start = nullptr;
   Pipelined pipelined = nullptr;
-  Prefix prefix = nullptr;
   std::span<const Row> subcommands = {};
 };
 
@@ -78,38 +104,32 @@ struct VerbCommand;
 
 struct Row {
   std::string_view name;  // lower case
-  int arity;              // with the name; negative: at least so many
+  int arity;              // including the name; -n means at least n
   uint32_t flags;
-  int first_key;  // position of the first key, 0: none
-  int last_key;   // negative: counted from the end
+  int first_key;  // position of the first key, or 0 if there is none
+  int last_key;   // a negative position counts from the end
   int key_step;
-  std::string_view group;  // "string", as COMMAND DOCS has it
-  std::string_view since;  // the version of Redis that brought it
+  std::string_view group;  // for COMMAND DOCS, such as "string"
+  std::string_view since;  // the version of Redis that introduced the command
   std::string_view summary;
   Action action = {};
   const VerbCommand* verb = nullptr;  // of a row that verb_rows() has made
 };
 
-// The row of a command of the machine. It has no action.
+// Returns the row of a command of the state machine.
 [[nodiscard]] Row row_from(const redis::Command& command);
 
-// MULTI, EXEC and related commands; the other families are in resp/families.h.
-[[nodiscard]] std::span<const Row> transaction_rows();
-
-// ---- texts and words that several families need -------------------------------------------------
+// ---- errors -------------------------------------------------------------------------------------
 using redis::error_text;
 using redis::kCrossSlot;
 using redis::kNotAnInteger;
 using redis::kSyntaxError;
 using redis::kWrongType;
-inline constexpr char kTransactionsBusy[] =
-    "BUSY too many unfinished transactions wait at this node; try again later";
 
-// Writes a refusal or an environment error. If Redis has no text for it, that of the code table is
-// used.
+// Writes the error of one of Redis's commands. A failed condition without a Reason is reported as
+// ERR, because its message is one of Redis's.
 void write_failure(const Status& status, Reply& reply);
-// Writes the refusal of a whole transaction. Its conditions are no numbers, and a refusal by a
-// fence has a code of its own.
+// Writes the error of a transaction or of one of our own commands, with the code of the status.
 void write_refusal(const Status& status, Reply& reply);
 
 }  // namespace quorate::resp

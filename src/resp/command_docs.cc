@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "resp/command_docs.h"
+// COMMAND and its subcommands: the command table for cluster clients, which route by it, and for
+// interactive tools.
 
 #include <algorithm>
 #include <initializer_list>
 
 #include "base/glob.h"
 #include "resp/client.h"
-#include "resp/help.h"
+#include "resp/families.h"
 
 namespace quorate::resp {
 namespace {
@@ -23,8 +24,8 @@ constexpr FlagName kFlagNames[] = {
     {kNoMulti, "no_multi"}, {kAllowBusy, "allow_busy"}, {kBlocking, "blocking"},
 };
 
-// The effects of a command on its keys, with Redis's names: the access to the key (RO, RW, OW for a
-// new value regardless of the old one, RM), then the effect on the content.
+// Returns the flags of a key specification: the kind of access (RO, RW, OW for overwrite, RM for
+// remove), and the operation on the value.
 std::vector<std::string_view> uses_of(const Row& row) {
   struct Use {
     std::string_view name;
@@ -56,7 +57,7 @@ void write_uses(const Row& row, Reply& reply) {
   }
 }
 
-// The positions of its keys depend on its arguments.
+// True if the positions of the keys depend on the arguments.
 bool has_movable_keys(const Table::Entry& entry) {
   return entry.command != nullptr && entry.command->keys.find != nullptr &&
          entry.row->first_key == 0 && entry.row->group != "pubsub";
@@ -76,7 +77,7 @@ std::vector<std::string_view> flags_of(const Table::Entry& entry) {
   return names;
 }
 
-// The categories of the command in ACL.
+// Returns the ACL categories of the command.
 std::vector<std::string> categories_of(const Row& row) {
   std::vector<std::string> names;
   if (row.group == "generic") {
@@ -136,6 +137,9 @@ void write_key_specs(const Row& row, Reply& reply) {
 }
 
 void write_info(const Table::Entry& entry, Reply& reply) {
+  if (reply.is_full()) {
+    return;  // the connection will discard the reply
+  }
   const Row& row = *entry.row;
   reply.array(10);
   reply.bulk(entry.name);
@@ -162,6 +166,9 @@ void write_info(const Table::Entry& entry, Reply& reply) {
 }
 
 void write_docs(const Table::Entry& entry, Reply& reply) {
+  if (reply.is_full()) {
+    return;
+  }
   reply.bulk(entry.name);
   const bool has_parts = !entry.subcommands.empty();
   reply.map(has_parts ? 4 : 3);
@@ -214,7 +221,11 @@ void run_command_info(Client& client, Arguments arguments, Reply& reply) {
   reply.array(arguments.size() - 2);
   for (const std::string_view name : arguments.subspan(2)) {
     const Table::Entry* const entry = named(client.context().table, name);
-    entry == nullptr ? reply.null() : write_info(*entry, reply);
+    if (entry == nullptr) {
+      reply.null();
+    } else {
+      write_info(*entry, reply);
+    }
   }
 }
 
@@ -239,19 +250,21 @@ void run_command_list(Client& client, Arguments arguments, Reply& reply) {
   const bool is_filtered = arguments.size() == 5 && is_word(arguments[2], "filterby");
   const bool by_pattern = is_filtered && is_word(arguments[3], "pattern");
   const bool by_category = is_filtered && is_word(arguments[3], "aclcat");
-  const bool by_module = is_filtered && is_word(arguments[3], "module");  // there are none
+  const bool by_module = is_filtered && is_word(arguments[3], "module");  // matches nothing
   if (arguments.size() > 2 && !by_pattern && !by_category && !by_module) {
     reply.error(kSyntaxError);
     return;
   }
   const std::string wanted = is_filtered ? lower_case(arguments[4]) : "";
+  const std::optional<Glob> pattern = Glob::compile(by_pattern ? wanted : "*");
+  if (!pattern.has_value()) {
+    return reply.error(redis::kPatternTooLong);
+  }
+  const std::string category = "@" + wanted;
   std::vector<std::string_view> names;
   const auto add = [&](const Table::Entry& entry) {
-    const std::vector<std::string> categories = categories_of(*entry.row);
-    if (by_pattern ? matches(wanted, entry.name)
-        : by_category
-            ? std::find(categories.begin(), categories.end(), "@" + wanted) != categories.end()
-            : !by_module) {
+    if (!by_module && pattern->matches(entry.name) &&
+        (!by_category || std::ranges::count(categories_of(*entry.row), category) > 0)) {
       names.push_back(entry.name);
     }
   };
@@ -269,8 +282,7 @@ void run_command_list(Client& client, Arguments arguments, Reply& reply) {
 
 namespace {
 
-// The keys of the command in COMMAND GETKEYS. Returns none, after an error in `reply`, if it has no
-// keys.
+// Returns the keys of the command in COMMAND GETKEYS. If there are none, it writes an error.
 std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Row*& found,
                                       Reply& reply) {
   std::string error;

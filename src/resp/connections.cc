@@ -1,23 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands about the connection itself.
+// The commands about connections: PING, AUTH, HELLO, SELECT, CLIENT and a few others. Only CLIENT
+// LIST includes the clients of other nodes.
 #include <algorithm>
 #include <optional>
 
 #include "base/limits.h"
-#include "resp/client_list.h"
 #include "resp/families.h"
-#include "resp/help.h"
 #include "resp/place.h"
 
 namespace quorate::resp {
 namespace {
 
-// ---- small ones ---------------------------------------------------------------------------------
+// ---- PING to AUTH -------------------------------------------------------------------------------
 
 void run_ping(Client& client, Arguments arguments, Reply& reply) {
   if (arguments.size() > 2) {
     reply.error("ERR wrong number of arguments for 'ping' command");
-  } else if (client.subscriptions > 0 && reply.protocol() == 2) {
+  } else if (!client.subscriber().topics().empty() && reply.protocol() == 2) {
     reply.array(2);
     reply.field("pong", arguments.size() == 2 ? arguments[1] : "");
   } else if (arguments.size() == 2) {
@@ -31,8 +30,7 @@ void run_echo(Client&, Arguments arguments, Reply& reply) { reply.bulk(arguments
 
 void run_quit(Client& client, Arguments, Reply& reply) {
   reply.ok();
-  client.context().subscribers.on_closed(client);  // the connection lingers for a while
-  client.context().tracking.on_closed(client);
+  client.stop_pushes();  // the connection stays open until its last reply is written
   client.connection().end();
 }
 
@@ -42,7 +40,15 @@ void run_reset(Client& client, Arguments, Reply& reply) {
 }
 
 void run_select(Client& client, Arguments arguments, Reply& reply) {
-  client.select(arguments, reply);
+  int64_t db = 0;
+  if (!parse_integer(arguments[1], db)) {
+    return reply.error(kNotAnInteger);
+  }
+  if (db < 0 || db >= (client.keyspace().none() ? redis::kDatabases : 1)) {
+    return reply.error("ERR DB index is out of range");
+  }
+  client.scope().select(static_cast<redis::Db>(db));
+  reply.ok();
 }
 
 constexpr char kWrongPass[] = "WRONGPASS invalid username-password pair or user is disabled.";
@@ -50,7 +56,7 @@ constexpr char kNoPassword[] =
     "ERR AUTH <password> called without any password configured for the default user. Are you sure "
     "your configuration is correct?";
 
-// The default user of Redis has no password; here its password is a token.
+// The password of the user "default" is interpreted as a token.
 listener::Credentials credentials_of(std::string_view user, std::string_view secret) {
   return {user == "default" ? "" : std::string(user), std::string(secret)};
 }
@@ -72,17 +78,19 @@ void start_auth(Client& client, Arguments arguments, Ticket ticket) {
   if (arguments.size() > 3) {
     place.fail(kSyntaxError);
   } else if (client.context().gate != nullptr) {
-    client.admit(credentials_of(user, arguments.back()), [place](const Status& status) {
+    client.scope().log_in(credentials_of(user, arguments.back()), [place](const Status& status) {
       place.finish([&](Reply& reply) { write_auth_result(status, reply); });
     });
   } else if (user != "default") {
     place.fail(kWrongPass);
+  } else if (!has_user) {
+    place.fail(kNoPassword);
   } else {
-    place.finish([has_user](Reply& reply) { has_user ? reply.ok() : reply.error(kNoPassword); });
+    place.finish([](Reply& reply) { reply.ok(); });
   }
 }
 
-// The error in a name that a client gives itself, or nothing. `what` begins the sentence.
+// Returns the text of an error if a name is invalid, or nothing. `what` is the subject of the text.
 std::string check_name(const std::string& what, std::string_view name) {
   if (name.size() > limits::kRespNameBytesMax) {
     return "ERR " + what + " cannot be longer than " + std::to_string(limits::kRespNameBytesMax) +
@@ -146,11 +154,11 @@ void write_hello(Client& client, Reply& reply) {
   reply.array(0);
 }
 
-// REQUIRES: the client was admitted, if that is necessary.
+// REQUIRES: the client has logged in, or access control is off.
 void greet(Client& client, const Hello& hello, Ticket ticket) {
   Connection& connection = client.connection();
   if (hello.name) {
-    client.name = *hello.name;
+    client.attributes.name = *hello.name;
   }
   connection.set_protocol(static_cast<int>(hello.protocol));
   connection.finish(ticket, [&](Reply& reply) { write_hello(client, reply); });
@@ -166,7 +174,7 @@ void start_hello(Client& client, Arguments arguments, Ticket ticket) {
   hello.protocol = client.connection().protocol();
   std::string error = parse_hello(arguments, hello);
   const bool is_controlled = client.context().gate != nullptr;
-  if (error.empty() && is_controlled && !hello.has_credentials && client.is_nobody()) {
+  if (error.empty() && is_controlled && !hello.has_credentials && client.scope().is_anonymous()) {
     error = kHelloNoAuth;
   }
   if (error.empty() && !is_controlled && hello.has_credentials && hello.user != "default") {
@@ -179,14 +187,14 @@ void start_hello(Client& client, Arguments arguments, Ticket ticket) {
     greet(client, hello, ticket);
     return;
   }
-  client.admit(credentials_of(hello.user, hello.secret),
-               [hello, place = place_of(client, ticket)](const Status& status) {
-                 if (status.ok()) {
-                   greet(place.client(), hello, place.ticket);
-                 } else {
-                   place.finish([&](Reply& reply) { write_auth_result(status, reply); });
-                 }
-               });
+  client.scope().log_in(credentials_of(hello.user, hello.secret),
+                        [hello, place = place_of(client, ticket)](const Status& status) {
+                          if (status.ok()) {
+                            greet(place.client(), hello, place.ticket);
+                          } else {
+                            place.finish([&](Reply& reply) { write_auth_result(status, reply); });
+                          }
+                        });
 }
 
 // ---- CLIENT -------------------------------------------------------------------------------------
@@ -196,7 +204,11 @@ void run_client_id(Client& client, Arguments, Reply& reply) {
 }
 
 void run_client_getname(Client& client, Arguments, Reply& reply) {
-  client.name.empty() ? reply.null() : reply.bulk(client.name);
+  if (client.attributes.name.empty()) {
+    reply.null();
+  } else {
+    reply.bulk(client.attributes.name);
+  }
 }
 
 void run_client_setname(Client& client, Arguments arguments, Reply& reply) {
@@ -204,7 +216,7 @@ void run_client_setname(Client& client, Arguments arguments, Reply& reply) {
     reply.error(error);
     return;
   }
-  client.name = arguments[2];
+  client.attributes.name = arguments[2];
   reply.ok();
 }
 
@@ -216,7 +228,7 @@ void run_client_setinfo(Client& client, Arguments arguments, Reply& reply) {
              !error.empty()) {
     reply.error(error);
   } else {
-    (is_name ? client.library_name : client.library_version) = arguments[3];
+    (is_name ? client.attributes.library_name : client.attributes.library_version) = arguments[3];
     reply.ok();
   }
 }
@@ -231,14 +243,14 @@ void run_switch(bool& flag, Arguments arguments, Reply& reply) {
 }
 
 void run_client_no_evict(Client& client, Arguments arguments, Reply& reply) {
-  run_switch(client.no_evict, arguments, reply);
+  run_switch(client.attributes.no_evict, arguments, reply);
 }
 
 void run_client_no_touch(Client& client, Arguments arguments, Reply& reply) {
-  run_switch(client.no_touch, arguments, reply);
+  run_switch(client.attributes.no_touch, arguments, reply);
 }
 
-// ON is answered; OFF and SKIP are not, by their meaning.
+// Only CLIENT REPLY ON has a reply. The given `reply` may still be muted, so it needs a new one.
 void run_client_reply(Client& client, Arguments arguments, Reply& reply) {
   Connection& connection = client.connection();
   if (is_word(arguments[2], "on")) {
@@ -255,69 +267,336 @@ void run_client_reply(Client& client, Arguments arguments, Reply& reply) {
 }
 
 void run_client_pause(Client&, Arguments, Reply& reply) {
-  reply.error("ERR CLIENT PAUSE is not served: the other nodes would go on");
+  reply.error("ERR CLIENT PAUSE is not supported, because it would not pause the other nodes");
 }
 
 void run_client_unpause(Client&, Arguments, Reply& reply) { reply.ok(); }
 
+// ---- describing a client ------------------------------------------------------------------------
+
+std::string local_address(Connection& connection) {
+  return client_of(connection).context().host + ":" + std::to_string(connection.port());
+}
+
+std::string_view user_of(Connection& connection) {
+  Client& client = client_of(connection);
+  return client.caller() == nullptr || client.scope().is_anonymous() ? std::string_view("default")
+                                                                     : client.caller()->name();
+}
+
+std::string client_flags(Client& client) {
+  std::string flags;
+  flags += !client.subscriber().topics().empty() ? "P" : "";
+  flags += client.is_blocked() ? "b" : "";
+  flags += client.context().tracking.find(client.connection().id()) != nullptr ? "t" : "";
+  flags += client.attributes.read_only ? "r" : "";
+  flags += client.transaction().is_open() ? "x" : "";
+  flags += client.attributes.no_evict ? "e" : "";
+  flags += client.attributes.no_touch ? "T" : "";
+  return flags.empty() ? "N" : flags;
+}
+
+std::string described(Connection& connection, Instant now, uint64_t id_offset = 0) {
+  Client& client = client_of(connection);
+  const auto field = [](std::string_view name, std::string_view value) {
+    return " " + std::string(name) + "=" + std::string(value);
+  };
+  const auto number = [&](std::string_view name, uint64_t value) {
+    return field(name, std::to_string(value));
+  };
+  const auto seconds = [now](Instant since) {
+    return static_cast<uint64_t>(std::max<int64_t>((now - since).millis(), 0) / 1'000);
+  };
+  const auto subscriptions = [&](std::string_view name, redis::Subscription kind) {
+    return number(name, client.subscriber().count(kind));
+  };
+  const Tracker* const tracker = client.context().tracking.find(connection.id());
+  const Transaction& transaction = client.transaction();
+  return "id=" + std::to_string(id_offset + connection.id()) + field("addr", connection.peer()) +
+         field("laddr", local_address(connection)) + field("name", client.attributes.name) +
+         number("age", seconds(connection.since())) +
+         number("idle", seconds(connection.used_at())) + field("flags", client_flags(client)) +
+         number("db", client.scope().db()) + subscriptions("sub", redis::Subscription::kChannel) +
+         subscriptions("psub", redis::Subscription::kPattern) +
+         subscriptions("ssub", redis::Subscription::kShard) +
+         (transaction.is_open() ? number("multi", transaction.queued()) : " multi=-1") +
+         number("watch", transaction.watched()) + number("qbuf", connection.input_bytes()) +
+         number("qbuf-free", connection.input_room()) + " argv-mem=0 multi-mem=0" +
+         number("obl", connection.output_bytes()) + " oll=0" +
+         number("omem", connection.output_bytes()) +
+         number("tot-mem", connection.input_bytes() + connection.output_bytes()) + " events=r" +
+         number("tot-cmds", client.commands()) + field("cmd", client.last_command()) +
+         field("user", user_of(connection)) +
+         (tracker == nullptr ? " redir=-1" : number("redir", tracker->options().redirect)) +
+         field("resp", std::to_string(connection.protocol())) +
+         field("lib-name", client.attributes.library_name) +
+         field("lib-ver", client.attributes.library_version) + "\n";
+}
+
+bool is_known_type(std::string_view type) {
+  return is_word(type, "normal") || is_word(type, "master") || is_word(type, "replica") ||
+         is_word(type, "slave") || is_word(type, "pubsub");
+}
+
+bool has_type(Connection& connection, std::optional<std::string_view> type) {
+  return !type ||
+         is_word(*type, !client_of(connection).subscriber().topics().empty() ? "pubsub" : "normal");
+}
+
+// ---- CLIENT KILL --------------------------------------------------------------------------------
+
+struct KillFilter {
+  std::optional<uint64_t> id;
+  std::optional<std::string_view> address;
+  std::optional<std::string_view> local;
+  std::optional<std::string_view> user;
+  std::optional<std::string_view> type;
+  bool skip_me = true;
+
+  [[nodiscard]] bool takes(Connection& connection) const {
+    return has_type(connection, type) && (!id || *id == connection.id()) &&
+           (!address || *address == connection.peer()) &&
+           (!local || *local == local_address(connection)) &&
+           (!user || *user == user_of(connection));
+  }
+};
+
+std::string parse_filter(Arguments words, KillFilter& filter) {
+  for (size_t at = 0; at < words.size(); at += 2) {
+    if (at + 1 == words.size()) {
+      return kSyntaxError;
+    }
+    const std::string_view value = words[at + 1];
+    int64_t id = 0;
+    if (is_word(words[at], "id")) {
+      if (!parse_integer(value, id) || id < 1) {
+        return "ERR client-id should be greater than 0";
+      }
+      filter.id = static_cast<uint64_t>(id);
+    } else if (is_word(words[at], "addr")) {
+      filter.address = value;
+    } else if (is_word(words[at], "laddr")) {
+      filter.local = value;
+    } else if (is_word(words[at], "type")) {
+      if (!is_known_type(value)) {
+        return "ERR Unknown client type '" + std::string(value) + "'";
+      }
+      filter.type = value;
+    } else if (is_word(words[at], "user")) {
+      filter.user = value;
+    } else if (is_word(words[at], "skipme") && (is_word(value, "yes") || is_word(value, "no"))) {
+      filter.skip_me = is_word(value, "yes");
+    } else {
+      return kSyntaxError;
+    }
+  }
+  return {};
+}
+
+// The caller's own connection is closed after the reply, and the others at once.
+int64_t kill(Client& client, const KillFilter& filter) {
+  int64_t killed = 0;
+  for (const std::shared_ptr<Connection>& each : client.context().server.all()) {
+    const bool is_me = each.get() == &client.connection();
+    if (!filter.takes(*each) || (is_me && filter.skip_me)) {
+      continue;
+    }
+    ++killed;
+    if (is_me) {
+      each->end();
+    } else {
+      each->close();
+    }
+  }
+  return killed;
+}
+
+// ---- CLIENT LIST --------------------------------------------------------------------------------
+
+struct ClientList {
+  std::optional<std::string> type;
+  std::vector<uint64_t> ids;
+  std::string text;
+  size_t awaited = 1;
+
+  std::string parse(Arguments arguments) {
+    if (arguments.size() == 4 && is_word(arguments[2], "type")) {
+      type = arguments[3];
+      return is_known_type(*type) ? "" : "ERR Unknown client type '" + *type + "'";
+    }
+    if (arguments.size() > 3 && is_word(arguments[2], "id")) {
+      for (const std::string_view word : arguments.subspan(3)) {
+        if (!read_whole(word, ids.emplace_back())) {
+          return "ERR Invalid client ID";
+        }
+      }
+      std::ranges::sort(ids);
+      return {};
+    }
+    return arguments.size() > 2 ? kSyntaxError : "";
+  }
+
+  void add(std::string_view lines) {
+    while (!lines.empty()) {
+      const std::string_view line =
+          lines.substr(0, std::min(lines.find('\n'), lines.size() - 1) + 1);
+      lines.remove_prefix(line.size());
+      const bool is_subscriber = line.find(" flags=P") != std::string_view::npos;
+      if (!type || is_word(*type, is_subscriber ? "pubsub" : "normal")) {
+        text += line;
+      }
+    }
+  }
+};
+
+void start_client_list(Client& client, Arguments arguments, Ticket ticket) {
+  Context& context = client.context();
+  const auto list = std::make_shared<ClientList>();
+  if (const std::string error = list->parse(arguments); !error.empty()) {
+    return place_of(client, ticket).fail(error);
+  }
+  for (const std::shared_ptr<Connection>& each : context.server.all()) {
+    if (list->ids.empty() || std::ranges::binary_search(list->ids, each->id())) {
+      list->add(described(*each, context.clock.now()));
+    }
+  }
+  const auto arrive = [list, place = place_of(client, ticket)](std::string_view lines) {
+    list->add(lines);
+    if (--list->awaited == 0) {
+      place.finish([&](Reply& reply) { reply.verbatim(list->text); });
+    }
+  };
+  const ClusterView view = context.topology.view();
+  for (const NodeView& node : view.nodes) {
+    if (list->ids.empty() && node.id != view.self && node.alive && !node.host.empty()) {
+      ++list->awaited;
+      context.topology.ask_for_clients(node.id, arrive);
+    }
+  }
+  arrive("");
+}
+
+void run_client_info(Client& client, Arguments, Reply& reply) {
+  reply.verbatim(described(client.connection(), client.context().clock.now()));
+}
+
+void run_client_kill(Client& client, Arguments arguments, Reply& reply) {
+  KillFilter filter;
+  if (arguments.size() == 3) {  // the old syntax: CLIENT KILL address
+    filter.address = arguments[2];
+    filter.skip_me = false;
+    if (kill(client, filter) == 0) {
+      return reply.error("ERR No such client");
+    }
+    return reply.ok();
+  }
+  if (const std::string error = parse_filter(arguments.subspan(2), filter); !error.empty()) {
+    reply.error(error);
+    return;
+  }
+  // With access control, this node cannot check that a user exists, so it only counts connections.
+  if (client.context().gate == nullptr && filter.user.value_or("default") != "default") {
+    reply.error("ERR No such user '" + std::string(*filter.user) + "'");
+    return;
+  }
+  reply.integer(kill(client, filter));
+}
+
+void run_client_unblock(Client& client, Arguments arguments, Reply& reply) {
+  const std::string_view reason = arguments.size() == 4 ? arguments[3] : "timeout";
+  int64_t id = 0;
+  if (arguments.size() > 4) {
+    return reply.error(kSyntaxError);
+  }
+  if (!is_word(reason, "timeout") && !is_word(reason, "error")) {
+    return reply.error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
+  }
+  if (!parse_integer(arguments[2], id)) {
+    return reply.error(kNotAnInteger);
+  }
+  for (const std::shared_ptr<Connection>& each : client.context().server.all()) {
+    if (each->id() == static_cast<uint64_t>(id) && client_of(*each).is_blocked()) {
+      client_of(*each).unblock(
+          is_word(reason, "error") ? "UNBLOCKED client unblocked via CLIENT UNBLOCK" : "");
+      return reply.integer(1);
+    }
+  }
+  reply.integer(0);
+}
+
+// ---- rows ---------------------------------------------------------------------------------------
+
 constexpr uint32_t kAnyAlone = kAnyTime | kNoMulti;
-constexpr uint32_t kEver = kAnyTime | kFast | kNoAuth | kOwnInMulti | kWhileWatching;
+constexpr uint32_t kEver = kAnyTime | kFast | kNoAuth | kNotQueued | kInPushMode;
 
 constexpr Row kClientRows[] = {
-    {"id", 2, kAnyTime, 0, 0, 0, "connection", "5.0.0", "The number of this connection.",
+    {"id", 2, kAnyTime, 0, 0, 0, "connection", "5.0.0", "Returns the id of this connection.",
      run_client_id},
-    {"getname", 2, kAnyTime, 0, 0, 0, "connection", "2.6.9", "The name of this connection.",
+    {"getname", 2, kAnyTime, 0, 0, 0, "connection", "2.6.9", "Returns the name of this connection.",
      run_client_getname},
-    {"setname", 3, kAnyTime, 0, 0, 0, "connection", "2.6.9", "Names this connection.",
+    {"setname", 3, kAnyTime, 0, 0, 0, "connection", "2.6.9", "Sets the name of this connection.",
      run_client_setname},
-    {"setinfo", 4, kAnyTime, 0, 0, 0, "connection", "7.2.0", "Tells the client's library.",
-     run_client_setinfo},
-    {"list", -2, kAnyTime | kAdmin | kBehindMulti, 0, 0, 0, "connection", "2.4.0",
+    {"setinfo", 4, kAnyTime, 0, 0, 0, "connection", "7.2.0",
+     "Sets the name or version of the client library.", run_client_setinfo},
+    {"list", -2, kAnyTime | kAdmin | kAfterCommit, 0, 0, 0, "connection", "2.4.0",
      "Lists the connections of all nodes.", start_client_list},
     {"info", 2, kAnyTime, 0, 0, 0, "connection", "6.2.0", "Describes this connection.",
      run_client_info},
     {"kill", -3, kAnyTime | kAdmin, 0, 0, 0, "connection", "2.4.0", "Closes connections.",
      run_client_kill},
-    {"no-evict", 3, kAnyTime | kAdmin, 0, 0, 0, "connection", "7.0.0", "Taken note of.",
-     run_client_no_evict},
-    {"no-touch", 3, kAnyTime, 0, 0, 0, "connection", "7.2.0", "Taken note of.",
-     run_client_no_touch},
-    {"reply", 3, kAnyAlone, 0, 0, 0, "connection", "3.2.0", "Turns answers off and on.",
+    {"no-evict", 3, kAnyTime | kAdmin, 0, 0, 0, "connection", "7.0.0",
+     "Accepted for compatibility. Only sets a flag in CLIENT LIST.", run_client_no_evict},
+    {"no-touch", 3, kAnyTime, 0, 0, 0, "connection", "7.2.0",
+     "Accepted for compatibility. Only sets a flag in CLIENT LIST.", run_client_no_touch},
+    {"reply", 3, kAnyAlone, 0, 0, 0, "connection", "3.2.0", "Turns replies on or off.",
      run_client_reply},
-    {"pause", -3, kAnyTime | kAdmin, 0, 0, 0, "connection", "3.0.0", "Refused.", run_client_pause},
-    {"unpause", 2, kAnyTime | kAdmin, 0, 0, 0, "connection", "6.2.0", "Nothing is ever paused.",
-     run_client_unpause},
+    {"pause", -3, kAnyTime | kAdmin, 0, 0, 0, "connection", "3.0.0", "Not supported.",
+     run_client_pause},
+    {"unpause", 2, kAnyTime | kAdmin, 0, 0, 0, "connection", "6.2.0",
+     "Does nothing, because CLIENT PAUSE is not supported.", run_client_unpause},
     {"getredir", 2, kAnyTime, 0, 0, 0, "connection", "6.0.0",
-     "The connection that gets the invalidations.", run_client_getredir},
+     "Returns the id of the connection that receives the invalidations.", run_client_getredir},
     {"unblock", -3, kAnyTime | kAdmin, 0, 0, 0, "connection", "5.0.0",
-     "Ends the wait of a blocked connection.", run_client_unblock},
+     "Unblocks a connection that waits in a blocking command.", run_client_unblock},
     {"tracking", -3, kAnyAlone, 0, 0, 0, "connection", "6.0.0",
-     "Asks for invalidations of keys that change.", start_client_tracking},
-    {"trackinginfo", 2, kAnyTime, 0, 0, 0, "connection", "6.2.0", "Shows the options of tracking.",
-     run_client_trackinginfo},
+     "Turns invalidations for client-side caching on or off.", start_client_tracking},
+    {"trackinginfo", 2, kAnyTime, 0, 0, 0, "connection", "6.2.0",
+     "Returns the tracking options of this connection.", run_client_trackinginfo},
     {"caching", 3, kAnyAlone, 0, 0, 0, "connection", "6.0.0",
-     "Says whether the next read is tracked.", run_client_caching},
+     "Sets whether the next read is tracked.", run_client_caching},
     {"help", 2, kAnyTime, 0, 0, 0, "connection", "5.0.0", "Lists the subcommands.", run_help},
 };
 
 constexpr Row kConnectionCommands[] = {
-    {"ping", -1, kFast | kAnyTime | kWhileWatching, 0, 0, 0, "connection", "1.0.0",
-     "Answers PONG, or what it is given.", run_ping},
+    {"ping", -1, kFast | kAnyTime | kInPushMode, 0, 0, 0, "connection", "1.0.0",
+     "Returns PONG, or its argument.", run_ping},
     {"echo", 2, kFast | kAnyTime, 0, 0, 0, "connection", "1.0.0", "Returns its argument.",
      run_echo},
     {"select", 2, kFast | kAnyTime, 0, 0, 0, "connection", "1.0.0",
-     "Chooses a database, from 0 to 15.", run_select},
+     "Selects a database, from 0 to 15.", run_select},
     {"auth", -2, kFast | kAnyAlone | kNoAuth, 0, 0, 0, "connection", "1.0.0",
-     "Shows who the client is.", start_auth},
+     "Authenticates the connection.", start_auth},
     {"hello", -1, kFast | kAnyAlone | kNoAuth, 0, 0, 0, "connection", "6.0.0",
-     "Chooses the protocol.", start_hello},
+     "Selects the protocol version, and optionally authenticates.", start_hello},
     {"quit", -1, kEver, 0, 0, 0, "connection", "1.0.0", "Closes the connection.", run_quit},
-    {"reset", 1, kEver, 0, 0, 0, "connection", "6.2.0", "Makes the connection as if it were new.",
-     run_reset},
-    {"client", -2, kAnyTime, 0, 0, 0, "connection", "2.4.0", "About connections.", kClientRows},
+    {"reset", 1, kEver, 0, 0, 0, "connection", "6.2.0",
+     "Resets the connection to its initial state.", run_reset},
+    {"client", -2, kAnyTime, 0, 0, 0, "connection", "2.4.0",
+     "A container for commands about connections.", kClientRows},
 };
 
 }  // namespace
+
+std::string clients_for_peer(Context& context) {
+  const uint64_t offset = kIdsPerNode * context.topology.view().self.value();
+  std::string text;
+  for (const std::shared_ptr<Connection>& each : context.server.all()) {
+    if (text.size() < limits::kValueBytesMax) {  // the list must fit into a frame
+      text += described(*each, context.clock.now(), each->id() < kIdsPerNode ? offset : 0);
+    }
+  }
+  return text;
+}
 
 std::span<const Row> connection_rows() { return kConnectionCommands; }
 

@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Cursors: the positions of SCANs.
+// Cursors: maps the cursors of SCAN to positions.
 //
-// A cursor of Redis is a 64-bit number, but a scan here continues after a key. So this node
-// remembers the key of each number that it returned, and drops those that were used longest ago if
-// there are too many. An unknown number, for example one of another machine, is refused, and the
-// client starts again; that is better than a wrong scan.
+// A Redis cursor is a 64-bit number, but our scans continue after a key. So a node keeps the
+// positions of the cursors that it has returned in an LRU cache. SCAN rejects an unknown cursor,
+// such as one from another machine, because continuing elsewhere could skip keys.
 #pragma once
 
 #include <cstdint>
@@ -19,24 +18,39 @@ namespace quorate::resp {
 
 class Cursors {
  public:
-  explicit Cursors(size_t max = limits::kRespCursorsMax) : size_max_(max) {}
+  explicit Cursors(size_t size_max = limits::kRespCursorsMax) : size_max_(size_max) {}
 
-  // The number of a place: never 0, and never given before by this process.
-  [[nodiscard]] uint64_t remember(std::string key);
-  [[nodiscard]] std::optional<std::string> find(uint64_t number);
-  // Numbers begin here, so that those of an earlier process are not taken for new ones.
-  void begin_at(uint64_t number) { next_ = number; }
-  [[nodiscard]] size_t size() const { return by_number_.size(); }
+  // Sets the next cursor, so that cursors of an earlier process are not mistaken for new ones.
+  void begin_at(uint64_t cursor) { next_ = cursor; }
+  // Returns a new cursor, which is never 0.
+  [[nodiscard]] uint64_t remember(std::string position) {
+    if (entries_.size() == size_max_) {
+      by_cursor_.erase(entries_.back().cursor);
+      entries_.pop_back();
+    }
+    entries_.push_front({next_, std::move(position)});
+    by_cursor_.emplace(next_, entries_.begin());
+    return next_++;
+  }
+  [[nodiscard]] std::optional<std::string> find(uint64_t cursor) {
+    const auto found = by_cursor_.find(cursor);
+    if (found == by_cursor_.end()) {
+      return std::nullopt;
+    }
+    entries_.splice(entries_.begin(), entries_, found->second);
+    return found->second->position;
+  }
 
  private:
-  struct Place {
-    uint64_t number;
-    std::string key;
+  struct Entry {
+    uint64_t cursor;
+    std::string position;
   };
+
   const size_t size_max_;
   uint64_t next_ = 1;
-  std::list<Place> places_;  // the one used last is the first
-  std::unordered_map<uint64_t, std::list<Place>::iterator> by_number_;
+  std::list<Entry> entries_;  // the most recently used one first
+  std::unordered_map<uint64_t, std::list<Entry>::iterator> by_cursor_;
 };
 
 }  // namespace quorate::resp

@@ -1,22 +1,73 @@
 // SPDX-License-Identifier: Apache-2.0
-// Families: the rows of all commands except those of transactions; each file has a family and its
-// functions.
+// The families of commands that have a handler in this folder. Each source defines the rows of one
+// family; the handlers that belong to a row in another source are declared here, too.
 #pragma once
 
 #include <span>
 #include <string>
+#include <vector>
 
 #include "base/ids.h"
 #include "resp/command.h"
 
 namespace quorate::resp {
 
-[[nodiscard]] std::span<const Row> walk_rows();
-[[nodiscard]] std::span<const Row> connection_rows();
-[[nodiscard]] std::span<const Row> server_rows();
-[[nodiscard]] std::span<const Row> cluster_rows();
+struct Context;
 
-// The name of a node in CLUSTER NODES: 40 hexadecimal digits.
+// The version of Redis whose commands and replies we implement. Clients choose their commands by
+// it.
+inline constexpr std::string_view kRedisVersion = "7.0.15";
+
+// Returns all of the families below. The services add theirs to these.
+[[nodiscard]] std::vector<std::span<const Row>> core_families();
+
+[[nodiscard]] std::span<const Row> cluster_rows();
+[[nodiscard]] std::span<const Row> connection_rows();
+[[nodiscard]] std::span<const Row> kv_rows();
+[[nodiscard]] std::span<const Row> prefix_rows();
+[[nodiscard]] std::span<const Row> scan_rows();
+[[nodiscard]] std::span<const Row> sentinel_rows();
+[[nodiscard]] std::span<const Row> server_rows();
+[[nodiscard]] std::span<const Row> subscriber_rows();
+[[nodiscard]] std::span<const Row> transaction_rows();
+
+// ---- administration.cc --------------------------------------------------------------------------
+// Reads a setting that the groups of the keyspace store (redis/messages.h).
+void read_setting(Client& client, std::string_view name,
+                  UniqueFunction<void(const Status&, std::string_view value)> done);
+
+// ---- clusters.cc --------------------------------------------------------------------------------
+// Returns the id of a node in CLUSTER NODES, which has 40 hexadecimal digits.
 [[nodiscard]] std::string node_name(uint64_t cluster, NodeId node);
+
+// ---- command_docs.cc ----------------------------------------------------------------------------
+void run_command(Client& client, Arguments arguments, Reply& reply);
+void run_command_count(Client& client, Arguments arguments, Reply& reply);
+void run_command_info(Client& client, Arguments arguments, Reply& reply);
+void run_command_docs(Client& client, Arguments arguments, Reply& reply);
+void run_command_list(Client& client, Arguments arguments, Reply& reply);
+void run_command_getkeys(Client& client, Arguments arguments, Reply& reply);
+void run_command_getkeysandflags(Client& client, Arguments arguments, Reply& reply);
+// The subcommand HELP of any command.
+void run_help(Client& client, Arguments arguments, Reply& reply);
+
+// ---- connections.cc -----------------------------------------------------------------------------
+// Returns the lines of CLIENT LIST for another node. Their ids start with the id of this node, so
+// that CLIENT KILL on the other node cannot mistake them for its own clients.
+[[nodiscard]] std::string clients_for_peer(Context& context);
+
+// ---- info.cc ------------------------------------------------------------------------------------
+void start_info(Client& client, Arguments arguments, Ticket ticket);
+void run_latency_histogram(Client& client, Arguments arguments, Reply& reply);
+
+// ---- scans.cc -----------------------------------------------------------------------------------
+void start_countkeysinslot(Client& client, Arguments arguments, Ticket ticket);
+void start_getkeysinslot(Client& client, Arguments arguments, Ticket ticket);
+
+// ---- pubsub/tracking_commands.cc ----------------------------------------------------------------
+void start_client_tracking(Client& client, Arguments arguments, Ticket ticket);
+void run_client_caching(Client& client, Arguments arguments, Reply& reply);
+void run_client_getredir(Client& client, Arguments arguments, Reply& reply);
+void run_client_trackinginfo(Client& client, Arguments arguments, Reply& reply);
 
 }  // namespace quorate::resp

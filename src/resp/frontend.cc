@@ -4,7 +4,7 @@
 #include "base/prng.h"
 
 #include "resp/client.h"
-#include "resp/client_list.h"
+#include "resp/families.h"
 
 namespace quorate::resp {
 
@@ -22,12 +22,11 @@ Frontend::Frontend(const Parts& parts, Options options)
   context_.begun = parts.clock.now();
   const auto wall = static_cast<uint64_t>(parts.clock.wall().micros());
   context_.random_state = wall;
-  // Far from where other processes begin, and with all its successors a whole number of a double:
-  // some clients have no others.
+  // The cursors of different processes should not overlap. They stay below 2^53, because some
+  // clients store them in a double.
   context_.cursors.begin_at((mix64(wall ^ options.process) >> 12) + 1);
-  server_.set_sessions([this](Connection& connection) {
-    return std::make_unique<Client>(context_, connection);
-  });
+  server_.set_sessions(
+      [this](Connection& connection) { return std::make_unique<Client>(context_, connection); });
 }
 
 // A client uses the context when its connection is closed.

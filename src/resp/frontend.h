@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Frontend: the interface for Redis clients, on one loop of one node.
+// Frontend: the Redis port of a node. It owns the command table, the connections and their Context.
 #pragma once
 
 #include <cstdint>
@@ -21,17 +21,17 @@ class Frontend {
     env::Timer& timer;
     kv::Api& kv;
     kv::Keyspaces& keyspaces;
-    std::span<const verb::AnyApi> services;  // all whose verbs are declared
+    std::span<const verb::AnyApi> services;  // the services with declared verbs
     Topology& topology;
-    Table::Families commands;  // all_frontends.h has them
+    Table::Families commands;  // core_families(), and those of the services
     Metrics* metrics;
   };
   struct Options {
     ServerOptions server;
-    listener::Gate* gate = nullptr;  // null: access is not controlled
+    listener::Gate* gate = nullptr;  // null if access control is off
     std::string version;
     uint64_t process = 0;
-    std::function<ProcessStats()> process_stats = {};  // empty: INFO does not show them
+    std::function<ProcessStats()> process_stats = {};  // for INFO; may be empty
     // Reports subscribers that were disconnected because they would have missed messages.
     std::function<void(size_t count, std::string_view why)> on_subscribers_dropped = {};
   };
@@ -44,7 +44,7 @@ class Frontend {
   void drain(UniqueFunction<void()> done);
   // The lines of CLIENT LIST for another node.
   [[nodiscard]] std::string list_clients();
-  // The position that a cursor of this node stands for; empty if it has none.
+  // Returns the position of a SCAN cursor of this process, or an empty text if it is unknown.
   [[nodiscard]] std::string find_cursor(uint64_t cursor) {
     return context_.cursors.find(cursor).value_or("");
   }

@@ -1,14 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "resp/info.h"
+// INFO and LATENCY HISTOGRAM, with the sections and fields that Redis's clients and tools read.
 
 #include <algorithm>
 #include <array>
 
-#include "resp/client.h"
 #include "resp/families.h"
-#include "resp/help.h"
 #include "resp/place.h"
-#include "resp/pubsub/settings.h"
 
 namespace quorate::resp {
 namespace {
@@ -32,7 +29,7 @@ class Page {
 struct Facts {
   Context& context;
   bool is_cluster = false;
-  std::string policy = {};                              // empty: unknown
+  std::string policy = {};                              // maxmemory-policy; empty if it is unknown
   std::array<kv::Usage, redis::kDatabases> usage = {};  // of each database
 };
 
@@ -60,7 +57,7 @@ void add_clients(const Facts& facts, Page& page) {
   page.line("maxclients", facts.context.server.connections_max());
   uint64_t blocked = 0;
   for (const std::shared_ptr<Connection>& each : facts.context.server.all()) {
-    blocked += static_cast<Client*>(each->session())->is_blocked() ? 1 : 0;
+    blocked += client_of(*each).is_blocked() ? 1 : 0;
   }
   page.line("blocked_clients", blocked);
   page.line("pubsub_clients", facts.context.subscribers.clients());
@@ -132,7 +129,7 @@ void add_replication(const Facts&, Page& page) {
   page.line("master_repl_offset", uint64_t{0});
 }
 
-// The program starts no child processes, so "children" have used nothing.
+// The server has no child processes, so their CPU time is zero.
 void add_cpu(const Facts& facts, Page& page) {
   if (facts.context.process_stats) {
     const ProcessStats stats = facts.context.process_stats();
@@ -241,8 +238,8 @@ void collect_latencies(const Table::Entry& entry, std::vector<const Table::Entry
   }
 }
 
-// Writes pairs of microseconds and the number of calls that took no longer, for each step at which
-// that number grows.
+// Writes a cumulative histogram: pairs of microseconds and the number of calls that took at most
+// that long. Empty buckets are left out.
 void write_latencies(const Histogram& seconds, Reply& reply) {
   constexpr int kFirstBits = 10;  // about a microsecond, in nanoseconds
   std::vector<std::pair<uint64_t, uint64_t>> steps;
@@ -280,13 +277,15 @@ void run_latency_histogram(Client& client, Arguments arguments, Reply& reply) {
   }
   reply.map(found.size());
   for (const Table::Entry* entry : found) {
+    if (reply.is_full()) {
+      return;
+    }
     reply.bulk(entry->name);
     write_latencies(*entry->stats.seconds, reply);
   }
 }
 
-// Without a leader, or without the right, the keys are not counted, but the other sections are
-// still useful.
+// If there is no leader, or the user may not read all keys, the reply omits the numbers of keys.
 void start_info(Client& client, Arguments arguments, Ticket ticket) {
   std::vector<std::string> words;
   for (const std::string_view word : arguments.subspan(1)) {
@@ -304,14 +303,15 @@ void start_info(Client& client, Arguments arguments, Ticket ticket) {
   }
   if (counts_keys) {
     ++info->awaited;
-    ask_setting(client, redis::kPolicySetting,
-                [info](const Status& status, std::string_view value) {
-                  info->facts.policy = status.ok() ? value : "";
-                  info->arrive();
-                });
+    read_setting(client, redis::kPolicySetting,
+                 [info](const Status& status, std::string_view value) {
+                   info->facts.policy = status.ok() ? value : "";
+                   info->arrive();
+                 });
   }
   const size_t databases = client.keyspace().none() ? redis::kDatabases : 1;
-  for (redis::Db db = 0; counts_keys && db < databases && client.may(rights::kRead, ""); ++db) {
+  for (redis::Db db = 0; counts_keys && db < databases && client.scope().may(rights::kRead, "");
+       ++db) {
     ++info->awaited;
     client.context().kv.stats({.keyspace = kv::keyspace_of(client.keyspace(), db)}, {},
                               [info, db](const Result<kv::Usage>& usage, const auto&) {

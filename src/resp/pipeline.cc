@@ -4,16 +4,16 @@
 #include <algorithm>
 #include <utility>
 
-#include "resp/client.h"
+#include "resp/command.h"
 #include "state/slots.h"
 
 namespace quorate::resp {
 namespace {
 
-// The limits of a pipeline's Run, unless it has only one command.
+// The limits of a Run with more than one command.
 constexpr size_t kRunCommandsMax = 1'000;
 constexpr size_t kRunBytesMax = 1024 * 1024;
-// A client waits so long for a leader.
+// Long enough for several elections.
 constexpr Duration kLeaderTimeout = Duration::seconds(10);
 constexpr Duration kRetryPauseStep = Duration::millis(2);
 constexpr Duration kRetryPauseMax = Duration::millis(50);
@@ -22,27 +22,33 @@ bool is_short_of_memory(const Status& status) { return status.reason() == Reason
 
 }  // namespace
 
-// An overloaded node has not run the command. A closed connection would hide that, and its client
-// would send it again.
-bool is_unanswered(const Status& status) {
-  return row_of(status.code()).retry != Retry::kNo && !is_short_of_memory(status) &&
-         status.reason() != Reason::kOverloaded;
-}
-
-// A script always needs a trial; a read with a sine in it only needs one beside a write.
 void Batch::add(const redis::Command& command, Arguments arguments) {
   redis::append_command(arguments, commands);
-  const bool is_speculative = (command.flags & kSpeculative) != 0;
-  has_speculative = has_speculative || is_speculative;
-  writes = writes || command.may_change() || (is_speculative && command.group == "scripting");
+  // Geo commands use libm, which differs between machines. They are speculative, too, but can run
+  // as a query unless the batch also writes.
+  has_speculative = has_speculative || (command.flags & kSpeculative) != 0;
+  writes = writes || (command.flags & (kWrite | kMayReplicate | kRunsLua)) != 0;
+  is_put = (command.flags & kPut) != 0 && arguments.size() == 3;
 }
 
-// A script may only use the keys of the partition that its Run names.
-bool Pipeline::has_room(uint16_t slot, const redis::Command& command, size_t bytes) const {
+// ---- batching -----------------------------------------------------------------------------------
+
+bool Pipeline::has_room(const redis::Command& command, Arguments arguments, uint16_t slot) const {
+  // While memory is short, a SET that shrinks a value is accepted only if it is sent alone.
+  if (!is_idle() && backend_.is_short_of_memory()) {
+    return false;
+  }
+  if (next_.tickets.empty()) {
+    return true;
+  }
+  size_t bytes = next_.commands.size();
+  for (const std::string_view argument : arguments) {
+    bytes += argument.size() + 1;
+  }
+  // A script may only use the keys of the partition that its Run names.
   const bool is_speculative = next_.has_speculative || (command.flags & kSpeculative) != 0;
-  return next_.tickets.empty() ||
-         (next_.tickets.size() < kRunCommandsMax && next_.commands.size() + bytes <= kRunBytesMax &&
-          (!is_speculative || slot == next_.slot));
+  return next_.tickets.size() < kRunCommandsMax && bytes <= kRunBytesMax &&
+         (!is_speculative || slot == next_.slot);
 }
 
 void Pipeline::add(const redis::Command& command, Arguments arguments, uint16_t slot,
@@ -53,134 +59,155 @@ void Pipeline::add(const redis::Command& command, Arguments arguments, uint16_t 
 }
 
 bool Pipeline::flush() {
-  if (is_busy_ || next_.tickets.empty()) {
+  if (state_ != State::kIdle || next_.tickets.empty()) {
     return false;
   }
+  // The two batches swap their buffers, so that a steady pipeline allocates nothing.
   sent_.commands.swap(next_.commands);
   sent_.tickets.swap(next_.tickets);
   sent_.slot = next_.slot;
+  sent_.is_put = next_.is_put;
   sent_.writes = std::exchange(next_.writes, false);
   sent_.has_speculative = std::exchange(next_.has_speculative, false);
-  is_busy_ = true;
-  deadline_ = Instant::never();
-  send();
+  begin_batch();
   return true;
 }
 
 void Pipeline::start(Batch batch) {
-  if (is_busy_) {
+  if (state_ != State::kIdle) {
     started_.push_back(std::move(batch));
     return;
   }
   sent_ = std::move(batch);
-  is_busy_ = true;
+  begin_batch();
+}
+
+// ---- sending ------------------------------------------------------------------------------------
+
+void Pipeline::begin_batch() {
   deadline_ = Instant::never();
+  uses_other_protocol_ = false;
   send();
 }
 
+// The callback of the Api may run before the call returns, so nothing may follow the call.
 void Pipeline::send() {
-  Context& context = client_.context();
-  Connection& connection = client_.connection();
-  if (!sent_.tickets.empty() && !connection.is_closed() &&
-      connection.is_congested(sent_.tickets.front())) {
-    return connection.notify_on_progress([this] { send_later({}); });
+  // Backpressure: produce no more replies until the client has read the earlier ones.
+  if (!sent_.tickets.empty() && !connection_.is_closed() &&
+      connection_.is_congested(sent_.tickets.front())) {
+    state_ = State::kPaused;
+    return connection_.notify_on_progress([this] { send_later({}); });
   }
+  state_ = State::kSent;
   if (deadline_ == Instant::never()) {
-    deadline_ = context.clock.now() + kLeaderTimeout;
+    deadline_ = backend_.clock.now() + kLeaderTimeout;
     retries_ = 0;
   }
-  kv::WriteOptions options = sent_.options;
-  options.session = options.key.none() ? state::kOwnSession : SessionId();
-  options.caller = client_.caller();
-  if (send_as_put(options)) {
+  // Without an id from ONCE, the session of this node makes its internal retries idempotent.
+  const bool is_once = !sent_.options.key.none();
+  const SessionId session = is_once ? SessionId() : state::kOwnSession;
+  if (sent_.is_put && send_as_put(session)) {
     return;
   }
-  const bool writes = sent_.writes || !options.fence.none() || !options.key.none();
+  kv::WriteOptions options = sent_.options;
+  options.session = session;
+  options.caller = scope_.caller();
+  const bool writes = sent_.writes || is_once || !options.fence.none();
   kv::Run& run = sent_.run;
   run.is_speculative = writes && sent_.has_speculative;
-  run.keyspace = client_.keyspace();
-  run.db = client_.db();
-  run.is_resp3 = connection.protocol() == 3;
+  run.keyspace = scope_.keyspace();
+  run.db = scope_.db();
+  run.is_resp3 = (connection_.protocol() == 3) != uses_other_protocol_;
   // A repetition of ONCE must have the same bytes.
-  run.seed = options.key.none() ? context.random() >> 40 : 0;
-  // Only the trial shows whether a script adds data. One that releases a lock, or drains a queue,
-  // must still run.
-  run.must_not_grow = run.is_speculative && options.key.none() &&
-                      context.kv.proposer().is_short_of_memory(state::ServiceId::kKv);
+  run.seed = is_once ? 0 : backend_.random() >> 40;
+  // Only its execution shows whether a script adds data. A script that releases a lock or drains a
+  // queue must still run while memory is short.
+  run.must_not_grow = run.is_speculative && !is_once && backend_.is_short_of_memory();
   run.commands = sent_.commands;
-  run.access = context.kv.access_of(options.caller, run.keyspace, sent_.slot, run.is_speculative);
-  auto done = [this, held = connection.shared_from_this()](const Result<kv::Ran>& ran,
-                                                           const state::Origin&) {
-    ran.ok() ? on_answer(ran.status(), *ran) : on_answer(ran.status(), {});
+  run.access = backend_.kv.access_of(options.caller, run.keyspace, sent_.slot, run.is_speculative);
+  auto done = [this, owner = connection_.shared_from_this()](const Result<kv::Ran>& ran,
+                                                             const state::Origin&) {
+    if (ran.ok()) {
+      on_answer(*ran);
+    } else {
+      on_failure(ran.status());
+    }
   };
-  writes ? context.kv.run(group_, run, options, std::move(done))
-         : context.kv.run_query(group_, run, {.mode = sent_.mode}, std::move(done));
+  if (writes) {
+    backend_.kv.run(group_, run, options, std::move(done));
+  } else {
+    backend_.kv.run_query(group_, run, {.mode = sent_.mode}, std::move(done));
+  }
 }
 
-// The machine has a short way for a Put, and a SET by itself is the most frequent write.
-bool Pipeline::send_as_put(const kv::WriteOptions& options) {
-  Reader reader(sent_.commands);
-  if (sent_.tickets.size() != 1 || sent_.commands.size() > kRunBytesMax || reader.varint() != 3 ||
-      !is_word(reader.bytes(), "set")) {
+// A single SET is the most frequent write, and the state machine has a fast path for a Put.
+bool Pipeline::send_as_put(SessionId session) {
+  if (sent_.tickets.size() != 1 || sent_.commands.size() > kRunBytesMax) {
     return false;
   }
-  const kv::Put put{.keyspace = client_.database(), .key = reader.bytes(), .value = reader.bytes()};
+  Reader reader(sent_.commands);
+  (void)reader.varint();  // the number of words
+  (void)reader.bytes();   // the name
+  const kv::Put put{.keyspace = scope_.database(), .key = reader.bytes(), .value = reader.bytes()};
   if (!redis::key_error(put.key).empty()) {
     return false;
   }
-  client_.context().kv.write_to(group_, put, {.session = options.session},
-                                [this, held = client_.connection().shared_from_this()](
-                                    const Result<kv::Written>& written, const state::Origin&) {
-                                  if (!written.ok()) {
-                                    return on_failure(written.status());
-                                  }
-                                  held->finish(sent_.tickets.front(),
-                                               [](Reply& reply) { reply.ok(); });
-                                  end(written.status(), {});
-                                });
+  backend_.kv.write_to(group_, put, {.session = session},
+                       [this, owner = connection_.shared_from_this()](
+                           const Result<kv::Written>& written, const state::Origin&) {
+                         if (!written.ok()) {
+                           return on_failure(written.status());
+                         }
+                         connection_.finish(sent_.tickets.front(),
+                                            [](Reply& reply) { reply.ok(); });
+                         end_batch(written.status(), {});
+                       });
   return true;
 }
 
 void Pipeline::send_later(Duration pause) {
-  Context& context = client_.context();
-  context.wake_at(context.clock.now() + pause,
-                  [this, held = client_.connection().shared_from_this()] { send(); });
+  state_ = State::kPaused;
+  backend_.run_after(pause, [this, owner = connection_.shared_from_this()] { send(); });
 }
 
-void Pipeline::on_answer(const Status& status, const kv::Ran& ran) {
-  if (!status.ok()) {
-    return on_failure(status);
-  }
-  const bool goes_on = ran.end == kv::Ran::End::kWrites || ran.end == kv::Ran::End::kTooLong;
-  if (goes_on && ran.sizes.empty()) {
+// ---- answers ------------------------------------------------------------------------------------
+
+void Pipeline::on_answer(const kv::Ran& ran) {
+  const bool needs_log = ran.end == kv::Ran::End::kWrites || ran.end == kv::Ran::End::kTooLong;
+  if (needs_log && ran.sizes.empty()) {
+    // A long read runs speculatively, where it can yield.
     sent_.writes = true;
     sent_.has_speculative = sent_.has_speculative || ran.end == kv::Ran::End::kTooLong;
     return send();
   }
-  if (sent_.done) {
-    return end(status, ran);
+  if (uses_other_protocol_) {
+    const std::string replies = convert_replies(ran.replies, connection_.protocol());
+    kv::Ran converted = ran;
+    converted.replies = replies;
+    return end_batch(Status(), converted);
   }
-  deliver(ran);
+  if (!sent_.done) {
+    deliver(ran);
+  }
   if (sent_.tickets.empty()) {
-    return end(status, ran);
+    return end_batch(Status(), ran);
   }
-  // The rest goes in a later turn, so that neither one client nor the stack gets too much.
+  // The group has run only the first commands. The rest is sent in a later turn of the loop, which
+  // is fair to other clients and avoids deep recursion.
   deadline_ = Instant::never();
   send_later({});
 }
 
+// Writes the replies, and removes their commands from the batch.
 void Pipeline::deliver(const kv::Ran& ran) {
   const size_t count = std::min(ran.sizes.size(), sent_.tickets.size());
   std::string_view replies = ran.replies;
   for (size_t at = 0; at < count; ++at) {
     const std::string_view bytes = replies.substr(0, ran.sizes[at]);
     replies.remove_prefix(bytes.size());
-    client_.connection().finish(sent_.tickets[at],
-                                [&](Reply& reply) { append_part(bytes, reply.out()); });
-    if (!sent_.writes) {
-      client_.context().lookups.add(bytes);
-    }
+    connection_.finish(sent_.tickets[at], [&](Reply& reply) { append_part(bytes, reply.out()); });
   }
+  backend_.lookups += ran.lookups;
   sent_.tickets.erase(sent_.tickets.begin(), sent_.tickets.begin() + static_cast<ptrdiff_t>(count));
   if (!sent_.tickets.empty()) {
     Reader reader(sent_.commands);
@@ -192,26 +219,29 @@ void Pipeline::deliver(const kv::Ran& ran) {
 }
 
 void Pipeline::on_failure(const Status& status) {
-  const bool may_repeat =
+  if (may_have_other_protocol(sent_.options, status) &&
+      !std::exchange(uses_other_protocol_, true)) {
+    return send();
+  }
+  const bool was_not_executed =
       row_of(status.code()).retry == Retry::kSafe && !is_short_of_memory(status);
-  if (may_repeat && client_.context().clock.now() < deadline_ &&
-      !client_.connection().is_closed()) {
+  if (was_not_executed && backend_.clock.now() < deadline_ && !connection_.is_closed()) {
     return send_later(std::min(kRetryPauseStep * retries_++, kRetryPauseMax));
   }
   if (is_unanswered(status) && !sent_.done) {
-    client_.connection().close();
-    next_ = {};  // these must not pass what may still be on its way
+    connection_.close();
+    next_ = {};  // these commands must not overtake a Run that may still be applied
   }
   for (const Ticket ticket : sent_.tickets) {
-    client_.connection().finish(ticket, [&](Reply& reply) { write_failure(status, reply); });
+    connection_.finish(ticket, [&](Reply& reply) { write_failure(status, reply); });
   }
-  end(status, {});
+  end_batch(status, {});
 }
 
-void Pipeline::end(const Status& status, const kv::Ran& ran) {
-  is_busy_ = false;
+void Pipeline::end_batch(const Status& status, const kv::Ran& ran) {
+  state_ = State::kIdle;
   if (sent_.done) {
-    Batch ended = std::exchange(sent_, {});
+    Batch ended = std::exchange(sent_, {});  // the callback may start another batch
     ended.done(status, ran);
   } else {
     sent_.tickets.clear();
@@ -221,11 +251,56 @@ void Pipeline::end(const Status& status, const kv::Ran& ran) {
     }
     flush();
   }
-  if (!is_busy_ && !started_.empty()) {
+  if (state_ == State::kIdle && !started_.empty()) {
     Batch next = std::move(started_.front());
     started_.erase(started_.begin());
     start(std::move(next));
   }
+}
+
+// An overloaded node has not executed the command. Closing the connection would hide that, and the
+// client would send the command again.
+bool is_unanswered(const Status& status) {
+  return row_of(status.code()).retry != Retry::kNo && !is_short_of_memory(status) &&
+         status.reason() != Reason::kOverloaded;
+}
+
+// Aggregates only announce their size, so the replies can be converted line by line.
+std::string convert_replies(std::string_view replies, int protocol) {
+  constexpr size_t kVerbatimPrefixBytes = 4;  // "txt:"
+  std::string out;
+  Reply reply(out, protocol);
+  const auto consume = [&replies](size_t bytes) {
+    const std::string_view part = replies.substr(0, bytes);
+    replies.remove_prefix(std::min(part.size() + 2, replies.size()));
+    return part;
+  };
+  while (!replies.empty()) {
+    const char type = replies.front();
+    replies.remove_prefix(1);
+    const std::string_view text = consume(replies.find("\r\n"));
+    uint64_t size = 0;
+    const bool has_size = read_whole(text, size);
+    if (type == '_' || ((type == '$' || type == '*') && !has_size)) {
+      reply.null();
+    } else if (type == '$') {
+      reply.bulk(consume(size));
+    } else if (type == '=') {
+      const std::string_view verbatim = consume(size);
+      reply.verbatim(verbatim.substr(std::min(verbatim.size(), kVerbatimPrefixBytes)));
+    } else if (type == '%') {
+      reply.map(size);
+    } else if (type == '~') {
+      reply.set(size);
+    } else if (type == '#') {
+      reply.boolean(text == "t");
+    } else if (type == ',' || type == '(') {
+      reply.number(text);
+    } else {
+      out.append(1, type).append(text).append("\r\n");
+    }
+  }
+  return out;
 }
 
 }  // namespace quorate::resp

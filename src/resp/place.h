@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Place: a command in flight that a service answers, and where its reply goes.
+// Place: the connection and the ticket of a command in flight. A callback captures it to reply
+// later, and thereby keeps the Client alive.
 #pragma once
 
 #include <memory>
@@ -24,7 +25,7 @@ struct Place {
   void fail(const Status& status) const {
     finish([&status](Reply& reply) { write_failure(status, reply); });
   }
-  [[nodiscard]] Client& client() const { return *static_cast<Client*>(connection->session()); }
+  [[nodiscard]] Client& client() const { return client_of(*connection); }
 };
 
 [[nodiscard]] inline Place place_of(Client& client, Ticket ticket) {

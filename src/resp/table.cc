@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "resp/families.h"
 #include "verb/call.h"
 
 namespace quorate::resp {
@@ -11,10 +12,27 @@ namespace {
 
 constexpr size_t kNameBytesMax = 32;
 
+Routing routing_of(const redis::Command& command) {
+  if (command.function == nullptr) {
+    return Routing::kContainer;
+  }
+  if ((command.flags & kStopsScript) != 0) {
+    return Routing::kStopScript;
+  }
+  if ((command.flags & kEveryGroup) != 0) {
+    return Routing::kEveryGroup;
+  }
+  if ((command.flags & kBlocking) != 0) {
+    return Routing::kBlocking;
+  }
+  // This includes PUBLISH, which writes nothing unless the channel has a subscriber.
+  return (command.flags & (kWrite | kRunsLua)) == 0 ? Routing::kLocalRead : Routing::kPipeline;
+}
+
 }  // namespace
 
 void write_failure(const Status& status, Reply& reply) {
-  // The condition that failed is that of an increment, whose error already has Redis's text.
+  // The condition of an increment has failed, and its message is already that of Redis.
   const bool is_of_redis =
       status.code() == Code::kPreconditionFailed && status.reason() == Reason::kNone;
   reply.error(is_of_redis ? "ERR " + status.message() : error_text(status));
@@ -23,8 +41,16 @@ void write_failure(const Status& status, Reply& reply) {
 void write_refusal(const Status& status, Reply& reply) { reply.error(error_text(status)); }
 
 Row row_from(const redis::Command& command) {
-  return {command.name,      command.arity, command.flags, command.keys.first, command.keys.last,
-          command.keys.step, command.group, command.since, command.summary};
+  return {command.name,      command.arity,
+          command.flags,     command.keys.first,
+          command.keys.last, command.keys.step,
+          command.group,     command.since,
+          command.summary,   Action(routing_of(command))};
+}
+
+std::vector<std::span<const Row>> core_families() {
+  return {cluster_rows(),  connection_rows(), kv_rows(),         prefix_rows(),     scan_rows(),
+          sentinel_rows(), server_rows(),     subscriber_rows(), transaction_rows()};
 }
 
 Table::Table(Families families, Metrics* metrics) : metrics_(metrics) {
@@ -75,7 +101,7 @@ void Table::measure(Entry& entry) {
   }
   entry.calls_total = &metrics_->counter("quorate_resp_commands_total",
                                          "Commands of Redis clients.", {{"command", entry.name}});
-  if (entry.row->action.run == nullptr) {
+  if (entry.row->action.routing != Routing::kImmediate) {
     entry.stats.seconds = &metrics_->histogram("quorate_resp_command_seconds",
                                                "From a command's arrival to its answer.",
                                                Unit::kNanos, {{"command", entry.name}});
@@ -94,7 +120,7 @@ Table::Entry* Table::find(std::string_view name) {
 
 Table::Entry* Table::named_by(Arguments arguments) {
   Entry* const entry = find(arguments[0]);
-  // COMMAND without a subcommand is a command of its own; so are others that have both forms.
+  // Without a second word, the result is the command itself. COMMAND is valid in that form.
   if (entry == nullptr || entry->subcommands.empty() || arguments.size() == 1) {
     return entry;
   }
@@ -111,8 +137,8 @@ Table::Entry* Table::find(Arguments arguments, std::string& error) {
                                           : redis::unknown_subcommand(arguments);
     return nullptr;
   }
-  const bool is_container = entry->row->action.is_none() && entry->command == nullptr;
-  if (is_container || !redis::has_arity(entry->row->arity, arguments)) {
+  if (entry->row->action.routing == Routing::kContainer ||
+      !redis::has_arity(entry->row->arity, arguments)) {
     ++entry->rejected;
     error = redis::wrong_arity(entry->name);
     return nullptr;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Table: all commands by name, with what is counted of each.
+// Table: finds the row of a command by its name, and keeps the statistics of each command.
 #pragma once
 
 #include <deque>
@@ -18,35 +18,38 @@ class Table {
   struct Entry {
     const Row* row = nullptr;
     const Row* parent = nullptr;  // of a subcommand
-    // If the machine has it. A row with an action of its own takes its place outside a MULTI.
+    // Null unless the state machine has this command. If the row has a handler, too, the state
+    // machine only runs the command inside a MULTI.
     const redis::Command* command = nullptr;
-    std::string name;  // "client|id" of a subcommand
+    std::string name;  // for a subcommand, in the form "client|id"
     uint64_t calls = 0;
-    uint64_t rejected = 0;  // by their arity, or because they were not allowed
+    uint64_t rejected = 0;  // because of their arity, or inside a MULTI
     Counter* calls_total = nullptr;
     CallStats stats = {};
-    bool is_measured = false;  // has its metrics, if there are any
+    bool is_measured = false;  // measure() has been called
     std::vector<Entry*> subcommands;
   };
 
   using Families = std::span<const std::span<const Row>>;
 
-  // Has the machine's commands, too. `metrics` may be null. No name is in two families.
+  // Adds the commands of the state machine to the families. `metrics` may be null. REQUIRES: no
+  // name is in two families.
   Table(Families families, Metrics* metrics);
   Table(const Table&) = delete;
   Table& operator=(const Table&) = delete;
 
-  // In any case. Null: there is no such command.
+  // Ignores the case of the name. Returns null if there is no such command.
   [[nodiscard]] Entry* find(std::string_view name);
   // Returns the command or subcommand that the arguments begin with, or null.
   [[nodiscard]] Entry* named_by(Arguments arguments);
-  // The same, but also checks the number of arguments. With null, it sets Redis's error text.
+  // Like named_by(), but also checks the number of arguments. If it returns null, `error` is
+  // Redis's error text.
   [[nodiscard]] Entry* find(Arguments arguments, std::string& error);
   // Creates the metrics of a command before its first call. Those of unused commands would
   // otherwise be most of a node's metrics.
   void measure(Entry& entry);
   void forget_counts();
-  // All commands that stand alone, by name.
+  // All commands except subcommands, sorted by name.
   [[nodiscard]] const std::vector<Entry*>& commands() const { return commands_; }
 
  private:

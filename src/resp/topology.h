@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Topology: what the commands of Redis Cluster need to know of the nodes; the server implements it.
+// Topology: the nodes and leaders of the cluster, for CLUSTER and SENTINEL. The server implements
+// it.
 #pragma once
 
 #include <cstdint>
@@ -14,26 +15,26 @@ namespace quorate::resp {
 
 struct NodeView {
   NodeId id;
-  std::string host;  // where Redis clients find it; empty: nowhere
+  std::string host;  // the advertised Redis address; empty if the node has none
   uint16_t port = 0;
-  uint16_t peer_port = 0;  // where its peers find it
+  uint16_t peer_port = 0;  // for other nodes
   bool alive = false;
 };
 
 // The slots of one group.
 struct SlotsView {
   uint16_t first = 0;
-  uint16_t last = 0;  // belongs to them
-  NodeId leader;      // zero: none is known now
+  uint16_t last = 0;  // inclusive
+  NodeId leader;      // zero if no leader is known
   std::vector<NodeId> others;
-  GroupId group = {};  // none: the cluster has not been founded yet
+  GroupId group = {};  // none before the cluster is created
 };
 
 struct ClusterView {
   NodeId self;
   uint64_t cluster_id = 0;
-  uint64_t epoch = 0;            // grows with each change of the map
-  std::vector<NodeView> nodes;   // by number
+  uint64_t epoch = 0;            // increases with each change of the slot map
+  std::vector<NodeView> nodes;   // sorted by id
   std::vector<SlotsView> slots;  // ascending
   [[nodiscard]] const NodeView* node(NodeId id) const {
     for (const NodeView& each : nodes) {
@@ -49,7 +50,7 @@ class Topology {
  public:
   virtual ~Topology() = default;
   [[nodiscard]] virtual ClusterView view() = 0;
-  // Commands of the group that this node is given take effect in the order in which they come.
+  // True if this node leads the group, so that its proposals are applied in their order.
   [[nodiscard]] virtual bool leads(GroupId group) = 0;
   // Asks another node for the lines of its clients (Frontend::list_clients).
   virtual void ask_for_clients(NodeId, UniqueFunction<void(std::string_view lines)> done) {

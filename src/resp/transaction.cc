@@ -1,86 +1,130 @@
 // SPDX-License-Identifier: Apache-2.0
-// MULTI, EXEC, DISCARD, WATCH, UNWATCH: a transaction is one command of the log, so that it is
-// atomic. A WATCH compares the revisions and expiry times that were seen.
+// The class Transaction, and the commands MULTI, EXEC, DISCARD, WATCH and UNWATCH.
+#include "resp/transaction.h"
+
 #include <algorithm>
 
-#include "base/assert.h"
 #include "base/limits.h"
-#include "resp/client.h"
+#include "resp/families.h"
+#include "resp/place.h"
 
 namespace quorate::resp {
-
 namespace {
 
-// Writes the answer at the first place; the others stay empty.
-template <class Write>
-void reply_once_for_all(Connection& connection, std::span<const Ticket> places,
-                        Write&& write) {
-  connection.finish(places.front(), std::forward<Write>(write));
-  for (const Ticket place : places.subspan(1)) {
-    connection.finish(place, [](Reply&) {});
-  }
-}
+// The memory of a queued argument besides its bytes.
+constexpr size_t kArgumentBytes = sizeof(std::string) + sizeof(std::string_view);
+// The commands with kAfterCommit all run at the same time.
+constexpr size_t kClusterReadsMax = 16;
+// EXEC runs the commands of the connection without yielding, and some take a millisecond.
+constexpr size_t kSlowCommandsMax = 128;
+
+constexpr char kTransactionsBusy[] =
+    "BUSY too many unfinished transactions wait at this node; try again later";
 
 }  // namespace
 
-struct Client::Exec {
-  std::unique_ptr<Multi> multi;      // whose bytes the arguments are
-  std::unique_ptr<Watches> watches;  // whose keys the Run has views of; may be null
-  // The places of the answer: one for each command that reads from the whole cluster, and one for
-  // the commands before, between and after them.
-  std::vector<Ticket> places;
-
-  [[nodiscard]] static bool is_deferred(const Queued& queued) {
-    return !queued.is_in_machine && queued.entry->row->action.run == nullptr;
+Transaction::Contents& Transaction::contents() {
+  if (contents_ == nullptr) {
+    contents_ = std::make_unique<Contents>(std::move(share_));  // a moved share keeps its budget
   }
+  return *contents_;
+}
+
+std::string_view Transaction::queue(Table::Entry& entry, Arguments arguments, bool is_in_machine) {
+  Contents& all = contents();
+  const uint32_t flags = entry.row->flags;
+  const bool is_cluster_read = !is_in_machine && (flags & kAfterCommit) != 0;
+  const bool is_slow = !is_in_machine && (flags & kFast) == 0;
+  const bool is_immediate = entry.row->action.routing == Routing::kImmediate;
+  if ((flags & kNoMulti) != 0 || !(is_in_machine || is_cluster_read || is_immediate)) {
+    ++entry.rejected;
+    return "ERR Command not allowed inside a transaction";
+  }
+  // A read that runs after the commit would see the writes that were queued after it.
+  if (all.cluster_reads > 0 && (flags & (kWrite | kMayReplicate)) != 0) {
+    return "ERR inside a transaction, no write may follow INFO and similar commands";
+  }
+  if ((is_cluster_read && all.cluster_reads == kClusterReadsMax) ||
+      (is_slow && all.slow_commands == kSlowCommandsMax)) {
+    return "TOOLARGE the transaction has too many commands about the server or the whole cluster";
+  }
+  size_t bytes = all.command_bytes;
+  for (const std::string_view argument : arguments) {
+    bytes += argument.size() + kArgumentBytes;
+  }
+  if (all.commands.size() == limits::kRespQueuedMax || bytes > limits::kRespQueuedBytesMax) {
+    return "TOOLARGE the transaction is too large";
+  }
+  if (!all.share.hold(bytes + all.watched_bytes)) {
+    return kTransactionsBusy;
+  }
+  all.command_bytes = bytes;
+  all.cluster_reads += is_cluster_read ? 1 : 0;
+  all.slow_commands += is_slow ? 1 : 0;
+  Queued& queued = all.commands.emplace_back(Queued{&entry, {}, is_in_machine});
+  for (const std::string_view argument : arguments) {
+    queued.arguments.emplace_back(all.bytes.emplace_back(argument));
+  }
+  return {};
+}
+
+std::string_view Transaction::watch(std::span<const Watched> keys) {
+  Contents& all = contents();
+  size_t bytes = all.watched_bytes;
+  for (const Watched& watched : keys) {
+    bytes += watched.key.size() + sizeof(Watched);
+  }
+  if (!all.share.hold(all.command_bytes + bytes)) {
+    return kTransactionsBusy;
+  }
+  all.watched_bytes = bytes;
+  all.watched.insert(all.watched.end(), keys.begin(), keys.end());
+  return {};
+}
+
+std::unique_ptr<Transaction::Contents> Transaction::extract() {
+  contents();
+  state_ = State::kNone;
+  return std::move(contents_);
+}
+
+namespace {
+
+// ---- EXEC ---------------------------------------------------------------------------------------
+
+// An EXEC in flight. Its reply has several parts: each command of the connection has a part of its
+// own, and so has each sequence of data commands before, between and after them.
+struct Exec {
+  Client& client;
+  std::unique_ptr<Transaction::Contents> contents;
+  std::vector<Ticket> parts;
 };
 
-void Client::multi(Reply& reply) {
-  if (multi_ != nullptr) {
-    reply.error("ERR MULTI calls can not be nested");
-    return;
-  }
-  multi_ = std::make_unique<Multi>(context_.server.input_share());
-  reply.ok();
-}
-
-void Client::discard(Reply& reply) {
-  if (multi_ == nullptr) {
-    reply.error("ERR DISCARD without MULTI");
-    return;
-  }
-  multi_.reset();
-  unwatch();
-  reply.ok();
-}
-
-void Client::unwatch() { watches_.reset(); }
-
-// Returns the error that ends the whole transaction, or nothing.
-std::string Client::plan_exec(Exec& exec, Batch& batch, Route& route) {
-  for (const Queued& queued : exec.multi->commands) {
+// Checks the data commands again and builds their Run. Returns the text of an error, or nothing.
+std::string plan_exec(const Exec& exec, Batch& batch, Route& route) {
+  Client& client = exec.client;
+  for (const Transaction::Queued& queued : exec.contents->commands) {
     if (!queued.is_in_machine) {
       continue;
     }
     const redis::Command& command = *queued.entry->command;
-    if (const std::string error = command_error(command, queued.arguments); !error.empty()) {
+    if (const std::string error = client.command_error(command, queued.arguments); !error.empty()) {
       return "EXECABORT Transaction discarded because of: " + error;
     }
-    if (!add_route(command, queued.arguments, route)) {
+    if (!client.add_route(command, queued.arguments, route)) {
       return kCrossSlot;
     }
-    track_reads(command, uses_);
+    client.track_reads(command, client.uses());
     batch.add(command, queued.arguments);
   }
-  for (const Watched& watched :
-       exec.watches == nullptr ? std::span<const Watched>() : exec.watches->keys) {
-    const std::string_view words[] = {"get", watched.key};
-    if (!add_route(*redis::find_command("get"), words, route)) {
+  for (const Transaction::Watched& watched : exec.contents->watched) {
+    if (!client.add_route(watched.key, route)) {
       return kCrossSlot;
     }
     batch.run.watched.push_back(
         {watched.db, watched.key, watched.modified, watched.ends, watched.since});
-    // Only a trial can see that a key came and went.
+    // Only the leader's history shows that a missing key was created and deleted again, and only a
+    // speculative Run may read the history.
     batch.has_speculative = batch.has_speculative || watched.modified.none();
   }
   batch.slot = route.slot;
@@ -88,198 +132,205 @@ std::string Client::plan_exec(Exec& exec, Batch& batch, Route& route) {
   return {};
 }
 
-void Client::exec(Ticket ticket) {
-  const auto say = [this, ticket](std::string_view error) {
-    ++context_.errors;
-    connection_.finish(ticket, [error](Reply& reply) { reply.error(error); });
+// Writes the replies of the committed data commands, and runs the other commands between them.
+void write_exec(const Exec& exec, const kv::Ran& ran) {
+  Client& client = exec.client;
+  Connection& connection = client.connection();
+  client.scope().select(ran.db);
+  std::string_view replies = ran.replies;
+  auto size = ran.sizes.begin();
+  auto part = exec.parts.begin();
+  const std::vector<Transaction::Queued>& all = exec.contents->commands;
+  for (auto next = all.begin();; ++next) {
+    size_t bytes = 0;
+    for (; next != all.end() && next->is_in_machine; ++next) {
+      bytes += size != ran.sizes.end() ? *size++ : 0;
+    }
+    const std::string_view sequence = replies.substr(0, bytes);
+    replies.remove_prefix(sequence.size());
+    connection.finish(*part, [&](Reply& reply) {
+      if (part == exec.parts.begin()) {
+        reply.array(all.size());
+      }
+      reply.out().append(sequence);
+    });
+    if (next == all.end()) {
+      return;
+    }
+    const Action& action = next->entry->row->action;
+    if (action.routing == Routing::kImmediate) {
+      connection.finish(part[1], [&](Reply& reply) { action.run(client, next->arguments, reply); });
+    } else {
+      action.start(client, next->arguments, part[1]);
+    }
+    part += 2;
+  }
+}
+
+void on_exec_answer(const Exec& exec, bool is_fenced, const Status& status, const kv::Ran& ran) {
+  Connection& connection = exec.client.connection();
+  if (status.ok() && ran.held) {
+    return write_exec(exec, ran);
+  }
+  if (!is_fenced && is_unanswered(status)) {
+    return connection.close();
+  }
+  connection.finish(exec.parts.front(), [&](Reply& reply) {
+    if (status.ok()) {
+      reply.null_array();  // a watched key has changed
+    } else {
+      write_refusal(status, reply);
+    }
+  });
+  for (const Ticket part : std::span(exec.parts).subspan(1)) {
+    connection.finish(part, [](Reply&) {});
+  }
+}
+
+void start_exec(Client& client, Arguments, Ticket ticket) {
+  const auto fail = [&](std::string_view error) {
+    ++client.context().errors;
+    place_of(client, ticket).fail(error);
   };
-  if (multi_ == nullptr) {
-    say("ERR EXEC without MULTI");
-    return;
+  const Transaction::State state = client.transaction().state();
+  if (state == Transaction::State::kNone) {
+    return fail("ERR EXEC without MULTI");
   }
-  if (multi_->broken) {
-    multi_.reset();
-    unwatch();
-    say("EXECABORT Transaction discarded because of previous errors.");
-    return;
+  auto exec = std::make_unique<Exec>(Exec{client, client.transaction().extract(), {ticket}});
+  if (state == Transaction::State::kAborted) {
+    return fail("EXECABORT Transaction discarded because of previous errors.");
   }
-  const auto exec = std::make_shared<Exec>(Exec{std::move(multi_), std::move(watches_), {ticket}});
   Batch batch;
   Route route;
   if (const std::string error = plan_exec(*exec, batch, route); !error.empty()) {
-    return say(error);
+    return fail(error);
   }
-  for (const Queued& queued : exec->multi->commands) {
-    if (Exec::is_deferred(queued)) {
-      exec->places.push_back(connection_.begin_part());
-      exec->places.push_back(connection_.begin_part());
+  for (const Transaction::Queued& queued : exec->contents->commands) {
+    if (!queued.is_in_machine) {
+      exec->parts.push_back(client.connection().begin_part());
+      exec->parts.push_back(client.connection().begin_part());
     }
   }
   if (route.group.none()) {
-    return write_exec(*exec, {.db = db_});
+    return write_exec(*exec, {.db = client.scope().db()});  // there is nothing to commit
   }
-  start(route.group, std::move(batch),
-        [this, exec, is_plain = fence_.none()](const Status& status, const kv::Ran& ran) {
-          if (status.ok() && ran.held) {
-            return write_exec(*exec, ran);
-          }
-          if (is_plain && is_unanswered(status)) {
-            return connection_.close();
-          }
-          reply_once_for_all(connection_, exec->places, [&](Reply& reply) {
-            status.ok() ? reply.null_array() : write_refusal(status, reply);
-          });
-        });
-}
-
-// The commands that read from the whole cluster begin now, when all writes have been applied.
-//
-// A closed connection never calls the writers that finish() is given, so they must not advance this
-// loop.
-void Client::write_exec(const Exec& exec, const kv::Ran& ran) {
-  db_ = ran.db;
-  std::string_view replies = ran.replies;
-  size_t written = 0;
-  const auto write_reply = [&](const Queued& queued, Reply& reply) {
-    if (!queued.is_in_machine) {
-      return queued.entry->row->action.run(*this, queued.arguments, reply);
-    }
-    const std::string_view bytes =
-        replies.substr(0, written < ran.sizes.size() ? ran.sizes[written++] : 0);
-    replies.remove_prefix(bytes.size());
-    reply.out().append(bytes);
-  };
-  const std::vector<Queued>& all = exec.multi->commands;
-  auto place = exec.places.begin();
-  for (auto begin = all.begin();;) {
-    const auto end = std::find_if(begin, all.end(), Exec::is_deferred);
-    connection_.finish(*place++, [&](Reply& reply) {
-      if (begin == all.begin()) {
-        reply.array(all.size());
-      }
-      std::for_each(begin, end, [&](const Queued& queued) { write_reply(queued, reply); });
-    });
-    if (end == all.end()) {
-      return;
-    }
-    end->entry->row->action.start(*this, end->arguments, *place++);
-    begin = end + 1;
-  }
+  client.start(route.group, std::move(batch),
+               [exec = std::move(exec), is_fenced = !client.write_options().fence.none()](
+                   const Status& status, const kv::Ran& ran) {
+                 on_exec_answer(*exec, is_fenced, status, ran);
+               });
 }
 
 // ---- WATCH --------------------------------------------------------------------------------------
 
-// EXEC compares the present state of the keys. All keys are read before the answer, since the
-// client reads them next and decides by their values.
-void Client::watch(Arguments keys, Ticket ticket) {
-  std::string error;
-  Route route;
+std::string watch_error(Client& client, Arguments keys, Route& route) {
+  if (client.transaction().is_open()) {
+    return "ERR WATCH inside MULTI is not allowed";
+  }
   for (const std::string_view key : keys) {
-    const std::string_view words[] = {"get", key};
-    const std::string_view reason =
-        add_route(*redis::find_command("get"), words, route) ? redis::key_error(key) : kCrossSlot;
-    error = reason.empty() ? error : std::string(reason);
-  }
-  if (error.empty() && watched() + keys.size() > limits::kRespWatchedMax) {
-    error =
-        "TOOLARGE a client watches at most " + std::to_string(limits::kRespWatchedMax) + " keys";
-  }
-  if (!error.empty()) {
-    connection_.finish(ticket, [&](Reply& reply) { reply.error(error); });
-    return;
-  }
-  kv::GetMany many;
-  many.keyspace = database();
-  many.with_values = false;
-  many.keys.assign(keys.begin(), keys.end());
-  auto take = [this, ticket, group = route.group, connection = connection_.shared_from_this(),
-               names = std::vector<std::string>(keys.begin(), keys.end())](
-                  const Result<kv::Items>& items, const state::Origin&) {
-    std::vector<Watched> found;
-    for (size_t at = 0; items.ok() && at < names.size(); ++at) {
-      found.push_back({db_, names[at], items->items[at].modified, items->items[at].ends(), {}});
+    const std::string_view error =
+        client.add_route(key, route) ? redis::key_error(key) : kCrossSlot;
+    if (!error.empty()) {
+      return std::string(error);
     }
-    if (std::ranges::none_of(found, [](const Watched& it) { return it.modified.none(); })) {
-      return finish(ticket, items.status(), true, [&](Reply& reply) { add_watches(found, reply); });
+  }
+  if (client.transaction().watched() + keys.size() > limits::kRespWatchedMax) {
+    return "TOOLARGE a client watches at most " + std::to_string(limits::kRespWatchedMax) + " keys";
+  }
+  return {};
+}
+
+void finish_watch(const Place& place, const Status& status,
+                  std::span<const Transaction::Watched> keys) {
+  place.client().finish(place.ticket, status, OnUnanswered::kClose, [&](Reply& reply) {
+    if (const std::string_view error = place.client().transaction().watch(keys); !error.empty()) {
+      reply.error(error);
+    } else {
+      reply.ok();
     }
-    // An absent key has no revision of its own, so it gets that of its group.
-    context_.kv.stats_of(group, {}, {},
-                         [this, ticket, connection, found](const Result<kv::Usage>& usage,
-                                                           const state::Origin&) mutable {
-                           finish(ticket, usage.status(), true, [&](Reply& reply) {
-                             std::ranges::for_each(
-                                 found, [&](Watched& it) { it.since = usage->revision; });
-                             add_watches(found, reply);
-                           });
-                         });
-  };
-  context_.kv.get_many(many, {.caller = caller()}, std::move(take));
+  });
 }
 
-void Client::add_watches(std::span<const Watched> keys, Reply& reply) {
-  if (watches_ == nullptr) {
-    watches_ = std::make_unique<Watches>(context_.server.input_share());
-  }
-  size_t size = watches_->size;
-  for (const Watched& watched : keys) {
-    size += watched.key.size() + sizeof(Watched);
-  }
-  if (!watches_->share.hold(size)) {
-    reply.error(kTransactionsBusy);
-    return;
-  }
-  watches_->size = size;
-  watches_->keys.insert(watches_->keys.end(), keys.begin(), keys.end());
-  reply.ok();
+// A missing key has no revision of its own, so it is watched from the revision of its group.
+void watch_missing_keys(const Place& place, GroupId group, std::vector<Transaction::Watched> keys) {
+  place.client().context().kv.stats_of(
+      group, {}, {},
+      [place, keys = std::move(keys)](const Result<kv::Usage>& usage,
+                                      const state::Origin&) mutable {
+        for (Transaction::Watched& key : keys) {
+          key.since = usage.ok() ? usage->revision : Revision();
+        }
+        finish_watch(place, usage.status(), keys);
+      });
 }
 
-// ---- the rows -----------------------------------------------------------------------------------
-
-namespace {
-
-void run_multi(Client& client, Arguments, Reply& reply) { client.multi(reply); }
-void run_discard(Client& client, Arguments, Reply& reply) { client.discard(reply); }
-
-void run_unwatch(Client& client, Arguments, Reply& reply) {
-  client.unwatch();
-  reply.ok();
-}
-
-void start_exec(Client& client, Arguments, Ticket ticket) { client.exec(ticket); }
-
+// The revisions must be read before the reply, because the client reads the values next.
 void start_watch(Client& client, Arguments arguments, Ticket ticket) {
-  if (client.queued() >= 0) {
-    client.connection().finish(
-        ticket, [](Reply& reply) { reply.error("ERR WATCH inside MULTI is not allowed"); });
-    return;
+  const Place place = place_of(client, ticket);
+  const Arguments keys = arguments.subspan(1);
+  Route route;
+  if (const std::string error = watch_error(client, keys, route); !error.empty()) {
+    return place.fail(error);
   }
-  client.watch(arguments.subspan(1), ticket);
+  kv::GetMany query;
+  query.keyspace = client.database();
+  query.with_values = false;
+  query.keys.assign(keys.begin(), keys.end());
+  auto on_items = [place, group = route.group, db = client.scope().db(),
+                   names = std::vector<std::string>(keys.begin(), keys.end())](
+                      const Result<kv::Items>& items, const state::Origin&) {
+    std::vector<Transaction::Watched> found;
+    bool has_missing = false;
+    for (size_t at = 0; items.ok() && at < names.size(); ++at) {
+      const kv::Item& item = items->items[at];
+      found.push_back({db, names[at], item.modified, item.ends(), {}});
+      has_missing = has_missing || item.modified.none();
+    }
+    if (has_missing) {
+      watch_missing_keys(place, group, std::move(found));
+    } else {
+      finish_watch(place, items.status(), found);
+    }
+  };
+  client.context().kv.get_many(query, {.caller = client.caller()}, std::move(on_items));
 }
 
-constexpr uint32_t kHere = kFast | kNoScript | kLoading | kStale | kAllowBusy;
+// ---- the other commands -------------------------------------------------------------------------
+
+void run_multi(Client& client, Arguments, Reply& reply) {
+  if (client.transaction().is_open()) {
+    return reply.error("ERR MULTI calls can not be nested");
+  }
+  client.transaction().begin();
+  reply.ok();
+}
+
+void run_discard(Client& client, Arguments, Reply& reply) {
+  if (!client.transaction().is_open()) {
+    return reply.error("ERR DISCARD without MULTI");
+  }
+  client.transaction().extract();
+  reply.ok();
+}
+
+// Inside a MULTI this command is queued, so it runs when the transaction has ended.
+void run_unwatch(Client& client, Arguments, Reply& reply) {
+  client.transaction().unwatch();
+  reply.ok();
+}
+
+constexpr uint32_t kControlsMulti = kAnyTime | kFast | kAllowBusy;
 
 constexpr Row kTransactionCommands[] = {
-    {"once", -3, kWrite | kNoMulti, 0, 0, 0, "generic", "0.1.0",
-     "Does the command behind it once, however often it is sent with the same id: ONCE id [AGE "
-     "milliseconds since it was sent first] command.",
-     &Client::once},
-    {"fence", -4, kWrite | kNoMulti | kOwnInMulti, 0, 0, 0, "generic", "0.1.0",
-     "Does the command behind it unless a later holder of the lock has written: FENCE lock token "
-     "[DOMAIN n] command. In a MULTI it stands before EXEC.",
-     &Client::fence},
-    {"read", -3, kReadOnly | kNoMulti, 0, 0, 0, "generic", "0.1.0",
-     "Lets another copy than the leader's answer the command behind it: LINEARIZABLE, FOLLOWER, "
-     "BOUNDED milliseconds or EVENTUAL.",
-     &Client::read_at_level},
-    {"multi", 1, kHere | kOwnInMulti, 0, 0, 0, "transactions", "1.2.0", "Begins a transaction.",
-     run_multi},
-    {"exec", 1, kNoScript | kLoading | kStale | kOwnInMulti, 0, 0, 0, "transactions", "1.2.0",
-     "Does all commands of a transaction at once.", start_exec},
-    {"discard", 1, kHere | kOwnInMulti, 0, 0, 0, "transactions", "2.0.0", "Drops a transaction.",
-     run_discard},
-    {"watch", -2, kHere | kOwnInMulti, 1, -1, 1, "transactions", "2.2.0",
-     "Lets EXEC do nothing if a key has changed by then.", start_watch},
-    {"unwatch", 1, kHere, 0, 0, 0, "transactions", "2.2.0", "Forgets the watched keys.",
+    {"multi", 1, kControlsMulti | kNotQueued, 0, 0, 0, "transactions", "1.2.0",
+     "Starts a transaction.", run_multi},
+    {"exec", 1, kAnyTime | kNotQueued | kCommitsMulti, 0, 0, 0, "transactions", "1.2.0",
+     "Executes the queued commands atomically.", start_exec},
+    {"discard", 1, kControlsMulti | kNotQueued, 0, 0, 0, "transactions", "2.0.0",
+     "Drops the queued commands and ends the transaction.", run_discard},
+    {"watch", -2, kControlsMulti | kNotQueued, 1, -1, 1, "transactions", "2.2.0",
+     "Makes the next EXEC fail if one of the keys changes.", start_watch},
+    {"unwatch", 1, kControlsMulti, 0, 0, 0, "transactions", "2.2.0", "Stops watching all keys.",
      run_unwatch},
 };
 

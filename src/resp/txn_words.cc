@@ -90,8 +90,8 @@ std::string TxnWords::read_command(Arguments words, size_t& at) {
   if (command == nullptr) {
     return error;
   }
-  if ((command->flags & (kInternal | kAllKeys | kEveryGroup)) != 0 || command->name == "select") {
-    return "ERR '" + lower_case(arguments[0]) + "' is no command for a transaction";
+  if ((command->flags & (kInternal | kAllKeys | kEveryGroup | kSelectsDb)) != 0) {
+    return "ERR '" + lower_case(arguments[0]) + "' is not allowed in a transaction";
   }
   redis::append_command(arguments, is_word(words[at], "then") ? then_ : otherwise_);
   steps_.push_back({command, {arguments.begin(), arguments.end()}});

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// TxnWords: the words of a KV.TXN as a Run, and its answer as a reply. It needs no connection, so
-// an embedded node takes the same transactions.
+// TxnWords: parses the arguments of KV.TXN into a Run, and encodes its reply. It needs no
+// connection, so an embedded node uses it, too.
 #pragma once
 
 #include <string>
@@ -25,9 +25,10 @@ class TxnWords {
   // It keeps a copy of the words.
   [[nodiscard]] std::string read(Arguments words);
 
-  // The commands of both branches, and a GET for each compare, for their rights and their group.
+  // The commands of both branches, and a GET for each comparison. They determine the required
+  // rights and the group.
   [[nodiscard]] const std::vector<Step>& steps() const { return steps_; }
-  // Its views are valid as long as this object.
+  // The views in the Run are valid as long as this object exists.
   [[nodiscard]] kv::Run run() const;
   static void write(const kv::Ran& ran, Reply& reply);
 

@@ -148,6 +148,9 @@ Row row_of(const VerbCommand& command) {
   const int key = verb::resource_of(command.fields) == nullptr ? 0 : 1;
   const VerbInfo& verb = *command.verb;
   uint32_t flags = kNoScript | kNoMulti | (verb.is_query ? kReadOnly : kWrite);
+  if (command.service == state::ServiceId::kTask || command.service == state::ServiceId::kStream) {
+    flags |= kNoInline;
+  }
   if ((verb.may_wait || verb.administers()) && verb.can_be_fenced) {
     flags |= kFencedToo;
   }

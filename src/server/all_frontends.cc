@@ -5,9 +5,6 @@
 
 #include "http/bind_verbs.h"
 #include "resp/families.h"
-#include "resp/kv_families.h"
-#include "resp/pubsub/sentinel.h"
-#include "resp/pubsub/subscribers.h"
 #include "resp/verb_rows.h"
 #include "server/all_services.h"
 #include "service/cache/api/http.h"
@@ -49,13 +46,7 @@ void bind_services(const http::ServiceParts& parts, http::Router& router) {
 
 resp::Table::Families all_commands() {
   static const std::vector<std::span<const resp::Row>> kFamilies = [] {
-    // The dialect of Redis, whose names are keys.
-    std::vector<std::span<const resp::Row>> families = {
-        resp::walk_rows(),    resp::transaction_rows(), resp::connection_rows(),
-        resp::server_rows(),  resp::cluster_rows(),     resp::kv_rows(),
-        resp::kv_page_rows(), resp::kv_txn_rows(),      resp::kv_watch_rows()};
-    families.push_back(resp::subscriber_rows());
-    families.push_back(resp::sentinel_rows());
+    std::vector<std::span<const resp::Row>> families = resp::core_families();
     std::vector<std::span<const resp::Row>> special;
     for (const SpecialService& service : kSpecial) {
       if (service.commands != nullptr) {

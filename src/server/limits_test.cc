@@ -60,7 +60,7 @@ struct LimitCase {
 };
 
 // These return the error, or an empty text.
-std::string ask_by_http(Rig& rig, const LimitCase& limit_case) {
+std::string ask_by_http(ServerRig& rig, const LimitCase& limit_case) {
   const verb::HttpRoute route = verb::http_route_of(limit_case.service.name, limit_case.verb);
   std::string path = route.pattern;
   std::string query;
@@ -87,7 +87,7 @@ std::string ask_by_http(Rig& rig, const LimitCase& limit_case) {
   return response.status >= 400 ? response.body : "";
 }
 
-std::string ask_by_words(Rig& rig, const LimitCase& limit_case) {
+std::string ask_by_words(ServerRig& rig, const LimitCase& limit_case) {
   std::vector<std::string> words = {std::string(limit_case.service.name.one) + "." +
                                     std::string(verb::word_of(limit_case.verb.verb))};
   for (const bool required : {true, false}) {
@@ -112,10 +112,10 @@ std::string ask_by_words(Rig& rig, const LimitCase& limit_case) {
 }
 
 // Returns true if the refusal was the one for this limit.
-bool expect_limit(LimitCase limit_case, std::string (*ask)(Rig&, const LimitCase&)) {
+bool expect_limit(LimitCase limit_case, std::string (*ask)(ServerRig&, const LimitCase&)) {
   SCOPED_TRACE(std::string(limit_case.service.name.one) + " " +
                std::string(limit_case.verb.verb.name) + " " + std::string(limit_case.tested.name));
-  Rig rig;
+  ServerRig rig;
   ++limit_case.size;
   const std::string beyond = ask(rig, limit_case);
   EXPECT_NE(beyond, "");
@@ -125,7 +125,7 @@ bool expect_limit(LimitCase limit_case, std::string (*ask)(Rig&, const LimitCase
 }
 
 TEST(limits, each_declared_field_is_taken_at_its_limit_and_refused_beyond_it) {
-  Rig rig;
+  ServerRig rig;
   size_t by_http = 0;
   size_t by_words = 0;
   for (const verb::ServiceInfo& service : server::all_services()) {
@@ -133,7 +133,7 @@ TEST(limits, each_declared_field_is_taken_at_its_limit_and_refused_beyond_it) {
       const std::vector<FieldInfo> fields = verb::fields_of(verb);
       const verb::HttpRoute route = verb::http_route_of(service.name, verb);
       // A command with code of its own has other words than its verb.
-      const Table::Entry* const entry = rig.face.context().table.find(
+      const Table::Entry* const entry = rig.frontend.context().table.find(
           std::string(service.name.one) + "." + std::string(verb::word_of(verb.verb)));
       const bool has_words = entry != nullptr && entry->row->verb != nullptr;
       for (const FieldInfo& field : fields) {
@@ -154,7 +154,7 @@ TEST(limits, each_declared_field_is_taken_at_its_limit_and_refused_beyond_it) {
 }
 
 TEST(limits, a_pipeline_has_only_so_many_bytes_under_way) {
-  Rig rig;
+  ServerRig rig;
   rig.groups.holds = true;
   const std::string set = command_of({"SET", "k", std::string(100'000, 'v')});
   for (int count = 0; count < 100; ++count) {
@@ -173,8 +173,8 @@ TEST(limits, a_pipeline_has_only_so_many_bytes_under_way) {
 TEST(limits, no_command_or_route_stops_the_node_with_a_long_word_at_any_place) {
   for (const size_t size : {limits::kKeyBytesMax, limits::kKeyBytesMax + 2}) {
     const std::string word(size, 'a');
-    Rig rig;
-    for (const Table::Entry* const entry : rig.face.context().table.commands()) {
+    ServerRig rig;
+    for (const Table::Entry* const entry : rig.frontend.context().table.commands()) {
       for (size_t count = 1; count <= 5; ++count) {
         for (size_t place = 1; place <= count; ++place) {
           std::vector<std::string> words(count + 1, "1");

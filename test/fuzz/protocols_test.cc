@@ -50,7 +50,7 @@ void run_resp(Input& input) {
       "NX",    "XX",   "GET",   "EX",    "PX",     "PXAT",  "KEEPTTL", "COUNT", "MATCH", "GT",
       "LEASE", "WAIT", "OWNER", "TTL",   "PREFIX", "LIMIT", "AFTER",   "MODE",  "KEY",   "DELAY",
       "3",     "ID",   "FORCE", "ASYNC", "TYPE",   "BYTE",  "BIT",     "ON",    "OFF",   "REPLACE"};
-  resp::Rig rig;
+  resp::ServerRig rig;
   for (int steps = 0; steps < 40 && !input.empty(); ++steps) {
     const size_t step = input.below(16);
     resp::TestPeer& peer = rig.peer(step % 4 == 3 ? "b" : "a");
@@ -63,7 +63,7 @@ void run_resp(Input& input) {
       rig.clock.advance(Duration::seconds(input.byte()));
       rig.timer.fire();
     } else {
-      const resp::Table::Entry* entry = input.one_of(rig.face.context().table.commands());
+      const resp::Table::Entry* entry = input.one_of(rig.frontend.context().table.commands());
       std::vector<std::string> words = {entry->name};
       if (!entry->subcommands.empty()) {
         words.push_back(input.one_of(entry->subcommands)->name.substr(entry->name.size() + 1));
@@ -119,7 +119,7 @@ class Callers {
 
 // Requests for the routes that exist, with changed examples as their bodies.
 void run_json(Input& input) {
-  resp::Rig rig;
+  resp::ServerRig rig;
   http::Router& router = rig.router();
   Callers callers;
   for (int steps = 0; steps < 30 && !input.empty(); ++steps) {
@@ -145,7 +145,7 @@ void run_http(Input& input) {
   (void)http::choose_coding(input.changed("gzip;q=0.5, zstd"));
   const http::Coding coding = *http::coding_of(input.flag() ? "gzip" : "zstd");
   (void)http::unpack(coding, input.bytes(200), 100'000);
-  resp::Rig rig;
+  resp::ServerRig rig;
   http::Router& router = rig.router();
   Callers callers;
   for (int steps = 0; steps < 10 && !input.empty(); ++steps) {

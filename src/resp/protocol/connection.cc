@@ -10,11 +10,11 @@
 namespace quorate::resp {
 namespace {
 
-// The input buffer of an idle connection; one that sends more gets more.
+// The sizes of the input buffer for an idle connection, and for one that has filled its buffer.
 constexpr size_t kInputBytesIdle = 4 * 1024;
 constexpr size_t kInputBytesBusy = 16 * 1024;
 constexpr size_t kSlotsFirst = 16;
-// Commands of other clients wait in the same logs behind those that a connection has under way.
+// Limits the commands in flight, because those of other clients queue behind them in the log.
 constexpr size_t kAskedBytesMax = 2 * 1024 * 1024;
 
 // Redis's limits for clients that are not logged in. An AUTH or HELLO with a token or the longest
@@ -35,8 +35,8 @@ Parser::Bounds bounds_of(const ServerOptions& options, bool known) {
 
 }  // namespace
 
-Connection::Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<listener::Stream> stream,
-                       Origin origin)
+Connection::Connection(std::shared_ptr<Server::Shared> shared,
+                       std::unique_ptr<listener::Stream> stream, Origin origin)
     : listener::Connection(shared, std::move(stream), origin),
       shared_(std::move(shared)),
       parser_(bounds_of(shared_->options, true)) {}
@@ -108,8 +108,8 @@ void Connection::offer(Arguments arguments) {
   consume(parser_.consumed());
 }
 
-// The input is invalid from here on; earlier commands are still answered. Nothing is read any more,
-// which would show that the client has left, so no command may wait for long.
+// The rest of the input is invalid, but earlier commands still get their replies. Without further
+// reads a disconnection would go unnoticed, so commands that wait are ended now.
 void Connection::fail(const std::string& text) {
   const Ticket ticket = begin(nullptr);
   end_requests();
@@ -133,9 +133,9 @@ Reply Connection::reply() {
   ASSERT(in_flight() == 0, "an answer would overtake another");
   if (muted_ || skip_ == Skip::kThis) {
     dropped_.clear();
-    return {dropped_, protocol_};
+    return {dropped_, protocol_, limits::kRedisReplyBytesMax};
   }
-  return {output().end(), protocol_};
+  return {output().end(), protocol_, limits::kRedisReplyBytesMax};
 }
 
 Ticket Connection::begin(CallStats* stats, size_t expected) {
@@ -156,18 +156,21 @@ Ticket Connection::begin(CallStats* stats, size_t expected) {
   return next_++;
 }
 
-// Replies that wait for this one cannot be read before it.
+// Later replies that are already buffered do not count, because the client cannot read them yet.
 bool Connection::is_congested(Ticket ticket) const {
   return output_bytes() - (ticket == head_ ? early_bytes_ : 0) >= shared_->options.unread_bytes_max;
 }
 
 Ticket Connection::begin_part() {
+  if (in_flight() == 0 || !slot(next_ - 1).is_part) {
+    parts_room_ = limits::kRedisReplyBytesMax;
+  }
   const Ticket ticket = begin(nullptr);
   slot(ticket).is_part = true;
   return ticket;
 }
 
-// Messages are sent also while replies are muted.
+// Pushes are sent even while replies are muted.
 Ticket Connection::begin_push() {
   const Ticket ticket = begin(nullptr);
   slot(ticket).muted = false;
@@ -189,6 +192,17 @@ std::string& Connection::place_of(Ticket ticket) {
     return dropped_;
   }
   return ticket == head_ ? output().end() : place.bytes;
+}
+
+void Connection::replace_by_error(Reply& reply, Reply::Mark start) {
+  reply.return_to(start);
+  reply.error("TOOLARGE the response would have more than 15 MiB; ask for less");
+}
+
+// Short parts such as OK are always sent, because their commands may have changed something.
+void Connection::charge_part(size_t bytes) {
+  constexpr size_t kShortPartBytes = 256;
+  parts_room_ = std::max(parts_room_ - std::min(parts_room_, bytes), kShortPartBytes);
 }
 
 void Connection::note_error(Ticket ticket, std::string_view text) {
@@ -228,7 +242,7 @@ Connection::Room Connection::plan_room() {
   if (input().empty() && is_open()) {
     parser_.shrink();
   }
-  // A buffer that has grown to the size of a large command needs no double size for its last bytes.
+  // Do not double the buffer only for the last bytes of a large command.
   const size_t max = shared_->options.request_bytes_max + kInputBytesIdle;
   const size_t needed = parser_.wanted() + kInputBytesIdle;
   return {.wanted = was_filled() ? kInputBytesBusy : kInputBytesIdle,
@@ -242,7 +256,7 @@ void Connection::on_input_end() {
     return;
   }
   session_->on_gone();
-  advance();  // what was asked is still answered
+  advance();  // the commands that have arrived still get their replies
 }
 
 void Connection::check_time(Instant now) {
@@ -250,7 +264,7 @@ void Connection::check_time(Instant now) {
     return;
   }
   if (in_flight() > 0) {
-    // Nothing is read while a command is held behind one that waits, perhaps for a lock.
+    // While a command is held, nothing is read, so a disconnection must be detected by polling.
     if (held_ && has_peer_left()) {
       session_->on_gone();
     }

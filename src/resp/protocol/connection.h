@@ -2,13 +2,17 @@
 // Connection: one client that speaks the Redis protocol. It parses commands, hands them to its
 // session, and sends the replies in the order of the commands.
 //
-//   input    [understood | in the making | room]      parser, then session: one command at a time
-//   slots_   [head_ ... next_)                        replies of commands in flight, in their order
-//   output   replies that are complete
+//   input    [consumed | current command | free]   the session gets one command at a time
+//   slots_   [head_ ... next_)                     the replies of commands in flight, in order
+//   output   complete replies
 //
-// A reply whose turn has come is written to the output; one that comes early waits in its slot. So
-// a session may have many commands in flight while the peer gets the answers in order. Callbacks
-// may hold the connection weakly or strongly: after close() a reply is dropped.
+// A reply goes to the output if all earlier ones are complete, and otherwise waits in its slot. So
+// a session may have many commands in flight. Callbacks may outlive the socket: after close(),
+// replies are dropped.
+//
+// Every Reply that the connection hands out is limited to limits::kRedisReplyBytesMax, and a larger
+// one is replaced by an error. The parts of one reply share that limit. Replies of a state machine
+// are appended as bytes, and have been limited there.
 #pragma once
 
 #include <memory>
@@ -24,20 +28,26 @@
 
 namespace quorate::resp {
 
-// The place of a future reply.
+// Identifies the slot of a future reply.
 using Ticket = uint64_t;
 
 // The statistics of one command's calls.
 struct CallStats {
   Histogram* seconds = nullptr;  // from arrival to reply; may be null
   uint64_t failed = 0;           // calls that were answered with an error
+
+  // `begin` is the position of a reply in `out`.
+  void count_if_error(const std::string& out, size_t begin) {
+    failed += out.size() > begin && out[begin] == '-' ? 1 : 0;
+  }
 };
 
 class Connection final : public listener::Connection {
  public:
-  Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<listener::Stream> stream, Origin origin);
+  Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<listener::Stream> stream,
+             Origin origin);
   ~Connection() override;
-  // Before the connection is started.
+  // Must be called before the connection is started.
   void begin_session();
   [[nodiscard]] std::shared_ptr<Connection> shared_from_this() {
     return std::static_pointer_cast<Connection>(listener::Connection::shared_from_this());
@@ -45,15 +55,32 @@ class Connection final : public listener::Connection {
   [[nodiscard]] std::weak_ptr<Connection> weak_from_this() { return shared_from_this(); }
 
   // ---- for its session ----------------------------------------------------------------------
-  // Writes an immediate answer. REQUIRES: nothing is in flight.
+  // Returns the writer for an immediate reply. The caller must check is_full() if the reply can be
+  // large. REQUIRES: nothing is in flight.
   [[nodiscard]] Reply reply();
-  // Reserves the place of a future reply, which counts in `stats`, if there are any. The
-  // `expected` bytes of the reply count as output from now on, so that the next commands wait.
+  // Writes an immediate reply after those of the commands in flight. `stats` may be null.
+  template <class Write>
+  void reply_in_order(CallStats* stats, Write&& write) {
+    if (in_flight() > 0) {
+      return finish(begin(stats), std::forward<Write>(write));
+    }
+    Reply direct = reply();
+    const Reply::Mark start = direct.mark();
+    std::forward<Write>(write)(direct);
+    if (direct.is_full()) {
+      replace_by_error(direct, start);
+    }
+    if (stats != nullptr) {
+      stats->count_if_error(direct.out(), start.bytes);
+    }
+  }
+  // Reserves the slot of a future reply. `stats` may be null. The `expected` bytes count as output
+  // from now on, which applies backpressure to later commands.
   [[nodiscard]] Ticket begin(CallStats* stats, size_t expected = 0);
-  // Reserves the place of another part of the reply before it. Nothing is pushed between the parts.
+  // Reserves a slot for another part of the previous reply. No push is sent between the parts.
   [[nodiscard]] Ticket begin_part();
-  // Writes the reply of that place: `write` must append one whole reply. Only the first reply of a
-  // ticket counts, as in HTTP: a command that was given up may be answered once more.
+  // Calls `write` to append the reply. Later calls for the same ticket do nothing, because a
+  // command that was cancelled may still complete. After close(), `write` is not called.
   template <class Write>
   void finish(Ticket ticket, Write&& write) {
     if (is_closed() || !is_awaited(ticket)) {
@@ -61,20 +88,29 @@ class Connection final : public listener::Connection {
     }
     std::string& place = place_of(ticket);
     const size_t begin = place.size();
-    Reply reply(place, protocol_);
+    const bool is_part = slot(ticket).is_part;
+    Reply reply(place, protocol_, is_part ? parts_room_ : limits::kRedisReplyBytesMax);
     std::forward<Write>(write)(reply);
+    if (is_part) {
+      charge_part(reply.weight());
+    }
+    if (reply.is_full()) {
+      replace_by_error(reply, {begin, 0});
+    }
     if (place.size() > begin && place[begin] == '-') {
       note_error(ticket, std::string_view(place).substr(begin + 1));
     }
     early_bytes_ += &place == &slot(ticket).bytes ? place.size() : 0;
     finished(ticket);
   }
-  // Sends a message that is no reply to a command: `write` must append it whole. It comes between
-  // two replies.
+  // Calls `write` to append a message that is not a reply. It is sent between two replies.
   template <class Write>
   void push(Write&& write) {
     if (is_open() && is_within_reply()) {
-      finish(begin_push(), std::forward<Write>(write));
+      std::string bytes;
+      Reply reply(bytes, protocol_);
+      std::forward<Write>(write)(reply);
+      finish(begin_push(), [&bytes](Reply& place) { place.out().append(bytes); });
     } else if (is_open()) {
       Reply reply(output().end(), protocol_);
       std::forward<Write>(write)(reply);
@@ -83,8 +119,7 @@ class Connection final : public listener::Connection {
   }
   // Accepts no more commands, and closes the connection when those in flight have been answered.
   void end();
-  // While this is set, no replies are sent, except those of commands that are already in flight.
-  // Unsetting it also revokes a skip_next().
+  // CLIENT REPLY: drops the replies of all later commands. Unmuting also cancels skip_next().
   void mute(bool muted) {
     muted_ = muted;
     skip_ = muted ? skip_ : Skip::kNone;
@@ -97,12 +132,14 @@ class Connection final : public listener::Connection {
   void set_known(bool known);
 
   [[nodiscard]] size_t in_flight() const { return static_cast<size_t>(next_ - head_); }
-  // The tickets from the first up to the second are in flight.
+  // Returns the range [first, second) of the tickets in flight.
   [[nodiscard]] std::pair<Ticket, Ticket> open_tickets() const { return {head_, next_}; }
   // True if the peer must read before this reply, or a later one, may be produced.
   [[nodiscard]] bool is_congested(Ticket ticket) const;
   using listener::Connection::is_closed;
   [[nodiscard]] int protocol() const { return protocol_; }
+  // True if the current command was a line of words instead of an array.
+  [[nodiscard]] bool is_inline() const { return parser_.is_inline(); }
   [[nodiscard]] Session* session() { return session_.get(); }
 
  private:
@@ -110,12 +147,12 @@ class Connection final : public listener::Connection {
   struct Slot {
     std::string bytes;
     size_t expected = 0;
-    size_t asked = 0;  // bytes of the command
+    size_t asked = 0;  // the size of the command
     CallStats* stats = nullptr;
     Instant begun;
     bool done = false;
     bool muted = false;
-    bool is_part = false;  // of the reply at the place before
+    bool is_part = false;  // continues the reply of the previous slot
   };
 
   void refuse(Refusal why) override;
@@ -140,6 +177,8 @@ class Connection final : public listener::Connection {
   [[nodiscard]] bool is_within_reply() { return in_flight() > 0 && slot(head_).is_part; }
   [[nodiscard]] Ticket begin_push();
   [[nodiscard]] std::string& place_of(Ticket ticket);
+  static void replace_by_error(Reply& reply, Reply::Mark start);
+  void charge_part(size_t bytes);
   void note_error(Ticket ticket, std::string_view text);
   void finished(Ticket ticket);
   void pushed();
@@ -153,13 +192,14 @@ class Connection final : public listener::Connection {
   Skip skip_ = Skip::kNone;
   bool is_known_ = true;
   bool muted_ = false;
-  bool held_ = false;  // a command was offered and not taken: its views must stay good
+  bool held_ = false;  // the session has returned kLater, so the input must not move
 
   std::vector<Slot> slots_;  // a ring; its size is a power of two, or zero
   Ticket head_ = 0;
   Ticket next_ = 0;
   size_t asked_bytes_ = 0;  // of the commands that have no reply yet
-  std::string dropped_;     // what a muted command says, until it is thrown away
+  size_t parts_room_ = 0;   // bytes that the remaining parts of a reply may have
+  std::string dropped_;     // receives muted replies
 };
 
 }  // namespace quorate::resp

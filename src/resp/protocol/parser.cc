@@ -6,14 +6,19 @@
 #include <cstring>
 
 #include "base/assert.h"
+#include "base/text.h"
 
 namespace quorate::resp {
 namespace {
 
-// A command of this many arguments is common enough to keep their places for the next one.
+// The vectors for up to this many arguments are kept for the next command.
 constexpr size_t kPiecesKept = 1'024;
 
 bool is_blank(char c) { return c == ' ' || c == '\t' || c == '\n' || c == '\r' || c == '\0'; }
+
+bool is_control(char c) {
+  return (static_cast<uint8_t>(c) < 0x20 && c != '\t' && c != '\r') || c == 0x7f;
+}
 
 int hex_digit(char c) {
   if (c >= '0' && c <= '9') {
@@ -36,7 +41,7 @@ char escaped(char c) {
   }
 }
 
-// One word of an inline command; quotes may stand only around a whole one.
+// Splits an inline command into words. A closing quote must be the end of its word.
 class WordReader {
  public:
   explicit WordReader(std::string_view line) : line_(line) {}
@@ -48,7 +53,7 @@ class WordReader {
     return at_ < line_.size();
   }
 
-  // False if its quotes are not balanced.
+  // Returns false if the quotes are unbalanced.
   bool read(std::string& word) {
     while (at_ < line_.size() && !is_blank(line_[at_])) {
       const char c = line_[at_++];
@@ -159,6 +164,7 @@ Parser::Outcome Parser::next(std::string_view input) {
 
 Parser::Outcome Parser::end(Outcome outcome) {
   done_ = true;
+  is_first_ = is_first_ && outcome != Outcome::kCommand;
   return outcome;
 }
 
@@ -167,12 +173,17 @@ Parser::Outcome Parser::fail(std::string text) {
   return Outcome::kError;
 }
 
+Parser::Outcome Parser::fail_as_http() {
+  error_ = "this port speaks the Redis protocol, not HTTP";
+  return Outcome::kError;
+}
+
 Parser::Outcome Parser::more(size_t wanted) {
   wanted_ = wanted;
   return Outcome::kMore;
 }
 
-// The text from at_ to the next CRLF; then at_ stands behind that.
+// Finds the text from at_ to the next CRLF, and moves at_ past it.
 Parser::Line Parser::find_line(std::string_view input, std::string_view& line) {
   scanned_ = scanned_ > at_ ? scanned_ : at_;
   const size_t end = input.find('\r', scanned_);
@@ -188,8 +199,8 @@ Parser::Line Parser::find_line(std::string_view input, std::string_view& line) {
   return Line::kWhole;
 }
 
-// A count or length of one to four digits, as nearly all are, without a search for the end of its
-// line; at_ stands behind it. -1: it is another, is wrong, or has not arrived whole.
+// The fast path for a count or length of up to four digits: returns it and moves at_ past its line.
+// Returns -1 for anything else, including an incomplete line.
 int64_t Parser::read_short(std::string_view input, char kind, int64_t max) {
   constexpr size_t kDigitsMax = 4;
   const std::string_view text = input.substr(at_);
@@ -283,8 +294,18 @@ Parser::Outcome Parser::next_inline(std::string_view input) {
     scanned_ = input.size();
     return more(input.size() + 1);
   }
-  if (!split_words(input.substr(at_, line_end - at_))) {
+  // A web page can make a browser send HTTP or a TLS handshake to this port, and it chooses parts
+  // of those bytes. So the connection must end before any later line is taken for a command.
+  const std::string_view line = input.substr(at_, line_end - at_);
+  if (is_first_ && std::ranges::any_of(line, is_control)) {
+    return fail("control character in the first inline request");
+  }
+  if (!split_words(line)) {
     return fail("unbalanced quotes in request");
+  }
+  if (!words_.empty() && ((is_first_ && words_.back().starts_with("HTTP/")) ||
+                          is_word(words_[0], "post") || is_word(words_[0], "host:"))) {
+    return fail_as_http();
   }
   at_ = line_end + 1;
   arguments_.assign(words_.begin(), words_.end());

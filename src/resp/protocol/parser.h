@@ -2,8 +2,8 @@
 // Parser: extracts commands from the bytes that a Redis client sends. Pure and incremental: it may
 // be called after any byte, and never parses anything twice.
 //
-//   command = "*" count CRLF, count times ("$" length CRLF bytes CRLF)     as every client sends it
-//           | words CRLF                                                   as a person types it
+//   command = "*" count CRLF, count times ("$" length CRLF bytes CRLF)     an array, from libraries
+//           | words CRLF                                                   inline, from people
 //
 // The caller keeps the bytes: next() gets all received bytes that are not consumed yet, and the
 // arguments are views of them. No memory is reserved for a claimed length; only bytes that have
@@ -34,13 +34,13 @@ class Parser {
     size_t request_bytes = limits::kRequestBytesMax;
     size_t inline_bytes = limits::kRespInlineBytesMax;
     int64_t arguments = limits::kRespArgumentsMax;
-    bool is_known = true;  // who sends; the errors of strangers are called so, as in Redis
+    bool is_known = true;  // the client has logged in; this selects the error text, as in Redis
   };
   enum class Outcome : uint8_t {
-    kCommand,  // arguments() and consumed() are good
-    kNothing,  // consumed() is good: an empty line, or a command without a single word
-    kMore,     // ask again with the same bytes and more behind them
-    kError,    // error() says what is wrong
+    kCommand,  // arguments() and consumed() are valid
+    kNothing,  // consumed() is valid: an empty line or an empty array
+    kMore,     // call again when more bytes have arrived
+    kError,    // see error()
   };
 
   Parser() : Parser(Bounds{}) {}
@@ -52,9 +52,11 @@ class Parser {
   // At least one argument. They are views of `input` or of the parser, and valid until the next
   // call of next().
   [[nodiscard]] Arguments arguments() const { return arguments_; }
+  // True if the command was a line of words instead of an array.
+  [[nodiscard]] bool is_inline() const { return pieces_.empty(); }
   // The number of bytes that the command used from the front of the input.
   [[nodiscard]] size_t consumed() const { return at_; }
-  // After kMore: the size of the input below which another call is useless.
+  // After kMore: the input size that is needed for any progress.
   [[nodiscard]] size_t wanted() const { return wanted_; }
   [[nodiscard]] const std::string& error() const { return error_; }
   // The memory that it uses besides the input.
@@ -78,17 +80,19 @@ class Parser {
   Outcome read_piece(std::string_view input);
   Outcome end(Outcome outcome);
   Outcome fail(std::string text);
+  Outcome fail_as_http();
   Outcome more(size_t wanted);
   [[nodiscard]] Line find_line(std::string_view input, std::string_view& line);
   [[nodiscard]] bool split_words(std::string_view line);
 
   Bounds bounds_;
-  size_t at_ = 0;       // everything before it is understood
-  size_t scanned_ = 0;  // no end of a line before it
+  size_t at_ = 0;       // the bytes before it have been parsed
+  size_t scanned_ = 0;  // the current line does not end before it
   size_t wanted_ = 0;
-  int64_t left_ = -1;         // arguments to come; -1: no count was read yet
-  int64_t piece_bytes_ = -1;  // of the argument whose length was read; -1: none
-  bool done_ = true;          // the last call came to an end: begin anew
+  int64_t left_ = -1;         // arguments that are missing; -1 before the count
+  int64_t piece_bytes_ = -1;  // the length of the next argument; -1 before it is read
+  bool done_ = true;          // the next call starts a new command
+  bool is_first_ = true;      // no command has been parsed yet
   std::vector<Piece> pieces_;
   std::vector<std::string_view> arguments_;
   std::vector<std::string> words_;  // of an inline command, without their quotes
@@ -97,8 +101,8 @@ class Parser {
 
 // Parses a decimal number without a plus sign, blanks or leading zeros, like Redis.
 [[nodiscard]] bool parse_integer(std::string_view text, int64_t& value);
-// Parses the cursor of a SCAN like Redis: it may have a sign, and an empty one is 0. No client ever
-// receives a negative cursor. Redis returns some page for it; here it is the first one.
+// Parses the cursor of SCAN like Redis: it may have a sign, and an empty one is 0. We never return
+// a negative cursor, so it is treated as 0.
 [[nodiscard]] bool parse_cursor(std::string_view text, uint64_t& value);
 
 }  // namespace quorate::resp

@@ -12,7 +12,7 @@ using verb::Field;
 
 namespace {
 
-// PageEnd: the next page begins behind the first field of the last item, if there is more.
+// Finds the cursor of the next page, which is the first field of the last item.
 class PageEnd final : public verb::QuietSink {
  public:
   void begin_object(const Field&) override { is_new_ = true; }
@@ -55,7 +55,7 @@ void ReplySink::write(const verb::Printable& answer, std::string_view only, Repl
   }
 }
 
-// Only the name tells whether a field stays, so the others are written as well, and removed again.
+// A field is written before it is known whether it is wanted, so unwanted fields are removed again.
 void ReplySink::take_back_unwanted() {
   if (unwanted_ != kNone) {
     reply_.out().resize(unwanted_);

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// ReplySink: an answer for Redis clients: a map of its fields, or one field alone where Verb::reply
-// names it. Structs within the answer have no map of their own: their fields stand among the
-// others. All fields are there, whatever their value, because clients index by name. Durations and
-// stamps are milliseconds: "NAME_ms".
+// ReplySink: encodes the answer of a verb as a RESP map, or as the single field that Verb::reply
+// names. The fields of nested structs are flattened into the map. Fields with default values are
+// included, because clients look them up by name. Durations and timestamps are in milliseconds,
+// with the suffix "_ms".
 #pragma once
 
 #include <string_view>
@@ -16,7 +16,7 @@ namespace quorate::resp {
 
 class ReplySink final : public verb::FieldSink {
  public:
-  // Writes the whole answer; `only` as Verb::reply.
+  // Writes the answer. If `only` is not empty, it writes only the field with that name.
   static void write(const verb::Printable& answer, std::string_view only, Reply& reply);
 
   // Writes a page like SCAN: the next cursor (empty if the list is complete), and the items of the
@@ -37,7 +37,7 @@ class ReplySink final : public verb::FieldSink {
   [[nodiscard]] bool omits() const override { return false; }
 
  private:
-  // An object whose fields are counted as they come; its head is put in front at the end.
+  // An open object. Its fields are counted, and its header is inserted when it ends.
   struct Level {
     size_t begin = 0;  // of its fields in the reply
     size_t fields = 0;
@@ -51,11 +51,11 @@ class ReplySink final : public verb::FieldSink {
   void close_map();
   void take_back_unwanted();
 
-  const std::string_view only_;  // of the outermost fields; empty: all
+  const std::string_view only_;  // the name of a top-level field; empty for all fields
   Reply& reply_;
   std::vector<Level> levels_;
-  std::vector<bool> flat_;   // for each begin_object(): it has no map of its own
-  size_t unwanted_ = kNone;  // where the newest outermost field begins, if it is not to stay
+  std::vector<bool> flat_;   // for each open object: it is flattened into its parent
+  size_t unwanted_ = kNone;  // the start of the last top-level field, if it must be removed
   static constexpr size_t kNone = SIZE_MAX;
 };
 

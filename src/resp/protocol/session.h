@@ -16,19 +16,21 @@ class Connection;
 class Session {
  public:
   enum class Taken : uint8_t {
-    kYes,    // answered, or begun (Connection::begin)
-    kLater,  // nothing was done: offer it again when something that is in flight has ended
+    kYes,    // the command has a reply or a ticket
+    kLater,  // nothing was done; the command is offered again when a ticket is finished
   };
   virtual ~Session() = default;
-  // `arguments` are views that are good during the call only. Before kLater: something is in
+  // The arguments are only valid during the call. It may only return kLater if a command is in
   // flight.
   [[nodiscard]] virtual Taken take_command(Arguments arguments) = 0;
-  // No more commands can be taken for now, so the gathered ones are sent. Returns true if there
-  // were any, and another may be taken.
+  // Called when no more commands can be taken for now, so that the session sends those that it has
+  // batched. Returns true if it has sent any, and may accept more.
   [[nodiscard]] virtual bool send_gathered() { return false; }
-  // The peer has gone, or will send nothing more, or is not read any more, or the server stops:
-  // what waits for something that may be long in coming should end now. May come more than once.
+  // Called, possibly several times, when no more commands will be read: the client has
+  // disconnected, or the server stops. Commands that wait for an event must end now.
   virtual void on_gone() {}
+  // True if the only command in flight waits for an event that may take long, such as a lock.
+  [[nodiscard]] virtual bool is_waiting() const { return false; }
 };
 
 // The session must not keep the connection alive; the connection owns it.

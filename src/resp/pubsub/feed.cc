@@ -9,15 +9,16 @@ namespace quorate::resp {
 
 namespace {
 
-// A page has at most so many changes and bytes, or one change.
+// The limits of a page with more than one change.
 constexpr uint64_t kPageChanges = 4'096;
 constexpr uint64_t kPageBytes = 1024 * 1024;
-// The listeners get no more changes in this turn of the loop after so much time.
+// After delivering changes for this long, the Feed yields to the event loop.
 constexpr Duration kTurnTime = Duration::millis(5);
 constexpr uint64_t kChangesPerClock = 16;
-// Nothing announces that a snapshot has begun to replace a replica, or that a notice was lost.
+// The Feed also polls, because no notification tells it that a snapshot is replacing the replica,
+// and because a notification from the leader can get lost.
 constexpr Duration kCheckInterval = Duration::seconds(1);
-// After a response of the leader, so that a busy group is not asked for each entry.
+// The pause between queries to the leader, so that a busy group is not queried for each entry.
 constexpr Duration kAskPause = Duration::millis(1);
 constexpr Duration kRetryPause = Duration::millis(50);
 
@@ -78,7 +79,11 @@ void Feed::on_applied(GroupId group) {
   const auto found = sources_.find(group);
   if (found != sources_.end() && !found->second.followers.empty()) {
     const Duration rest = found->second.rested_at - clock_.now();
-    rest > Duration() ? read_within(group, rest) : read(group);
+    if (rest > Duration()) {
+      read_within(group, rest);
+    } else {
+      read(group);
+    }
   }
 }
 
@@ -164,7 +169,8 @@ void Feed::ask_leader(GroupId group, Revision after) {
   if (source.is_stale) {
     return;
   }
-  const auto take = [this, group, after](const Result<kv::Trailed>& page, const state::Origin&) {
+  const auto on_answer = [this, group, after](const Result<kv::Trailed>& page,
+                                              const state::Origin&) {
     if (page.status().code() == Code::kPreconditionFailed) {
       return skip_lost(group, after);
     }
@@ -174,12 +180,13 @@ void Feed::ask_leader(GroupId group, Revision after) {
     end_question(group, page.ok());
   };
   kv_.trail(group, {after, kPageChanges, kPageBytes, true, only_messages_},
-            {.mode = state::kWithNotification}, lifetime_.guard(take));
+            {.mode = state::kWithNotification}, lifetime_.guard(on_answer));
 }
 
-// The leader no longer has the changes after this revision.
+// The leader has dropped the changes after this revision, so the followers get a gap.
 void Feed::skip_lost(GroupId group, Revision after) {
-  const auto take = [this, group, after](const Result<kv::Usage>& usage, const state::Origin&) {
+  const auto on_answer = [this, group, after](const Result<kv::Usage>& usage,
+                                              const state::Origin&) {
     for (const std::unique_ptr<Follower>& follower : sources_[group].followers) {
       if (usage.ok() && follower->after <= after) {
         follower->after = usage->revision;
@@ -189,7 +196,7 @@ void Feed::skip_lost(GroupId group, Revision after) {
     sources_[group].is_stale = true;
     end_question(group, usage.ok());
   };
-  kv_.stats_of(group, {}, {}, lifetime_.guard(take));
+  kv_.stats_of(group, {}, {}, lifetime_.guard(on_answer));
 }
 
 void Feed::end_question(GroupId group, bool is_answered) {
@@ -201,7 +208,8 @@ void Feed::end_question(GroupId group, bool is_answered) {
 
 void Feed::deliver(GroupId group, Revision after, const kv::Trailed& page) {
   const auto& followers = sources_[group].followers;
-  // A follower that is behind `after` has gone back meanwhile, and waits for the next page.
+  // A follower that is behind `after` was rewound by follow() meanwhile. It waits for the next
+  // page.
   const auto advance = [&](Revision to, const kv::Trailed::Entry* entry) {
     for (size_t at = 0; at < followers.size(); ++at) {
       Follower& follower = *followers[at];
@@ -215,12 +223,15 @@ void Feed::deliver(GroupId group, Revision after, const kv::Trailed& page) {
     after = to;
   };
   const Instant end = clock_.now() + kTurnTime;
+  // One message may take long, because it is matched against all patterns.
+  const uint64_t changes_per_clock = only_messages_ ? 1 : kChangesPerClock;
   uint64_t count = 0;
   for (const kv::Trailed::Entry& entry : page.entries) {
-    if (++count % kChangesPerClock == 0 && clock_.now() > end) {
+    if (count > 0 && count % changes_per_clock == 0 && clock_.now() > end) {
       return read_soon(group);
     }
     advance(entry.change.revision, &entry);
+    ++count;
   }
   advance(page.through, nullptr);
   report(group);

@@ -1,25 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
 // Feed: reads the changes of groups for blocked clients, subscribers and tracking.
 //
-// It reads this node's replica after each applied entry. If there is none, or its history does not
-// reach back far enough, it asks the leader, which sends a notice of the next entry. A group that
-// nobody follows costs nothing.
+// It reads the history of the local replica after each applied entry. If there is no such replica,
+// or its history is too short, it queries the leader, which also notifies this node of its next
+// entry. A group without listeners costs nothing.
 //
-//   1. A listener gets the changes of a group in the order of their revisions: those of keys,
-//      without their values, or those of ChangeLog::messages().
-//   2. If changes are lost, it gets on_gap() instead, and then the changes after that moment.
-//   3. No callback runs inside a call of the Feed, and each may call it.
+// Invariants:
+//   1. A listener receives the changes of a group in the order of their revisions. These are either
+//      the changes of keys, without values, or the entries of ChangeLog::messages().
+//   2. If changes are lost, the listener gets on_gap(), and then the changes after the gap.
+//   3. No callback runs inside a call of the Feed, and every callback may call the Feed.
 #pragma once
 
 #include <map>
 #include <memory>
 #include <vector>
 
-#include "env/clock.h"
-#include "env/timer.h"
-#include "kv/api.h"
 #include "kv/state.h"
-#include "resp/pubsub/alive.h"
+#include "resp/backend.h"
 
 namespace quorate::resp {
 
@@ -35,34 +33,36 @@ class Feed final : private state::AppliedListener {
 
   enum class Content : uint8_t { kKeys, kMessages };
 
-  // All must outlive it.
-  Feed(kv::Api& kv, const env::Clock& clock, env::Timer& timer, Content content)
-      : kv_(kv), clock_(clock), timer_(timer), only_messages_(content == Content::kMessages) {}
+  Feed(Backend& backend, Content content)
+      : kv_(backend.kv),
+        clock_(backend.clock),
+        timer_(backend.timer),
+        only_messages_(content == Content::kMessages) {}
   ~Feed() override;
 
-  // The listener gets every change after the revision. If it has passed that revision already, it
-  // gets those changes once more, or on_gap() if they are many.
+  // Reports every change after the revision. A listener that is already past that revision gets
+  // those changes again, or on_gap() if there are many.
   void follow(GroupId group, Revision after, Listener& listener);
-  // Does nothing if it does not follow. A listener must leave before it is destroyed.
+  // A listener must leave all its groups before it is destroyed. Leaving twice is harmless.
   void leave(GroupId group, Listener& listener);
-  // Runs `done` when the listener has got the changes up to the revision; never if it leaves
-  // before. Follows from there if it does not follow yet.
+  // Calls `done` when the listener has received the changes up to the revision, unless it leaves
+  // first. A listener that does not follow the group yet starts at that revision.
   void reach(GroupId group, Revision revision, Listener& listener, UniqueFunction<void()> done);
 
  private:
   struct Follower {
-    Listener* listener = nullptr;  // null: it has left
+    Listener* listener = nullptr;  // null after leave()
     Revision after = {};
     bool has_gap = false;
     std::multimap<Revision, UniqueFunction<void()>> goals = {};
   };
   struct Source {
-    // Only read() removes one, so callbacks may change the list while it is walked by index.
+    // Only read() removes entries, so a loop by index stays valid while callbacks run.
     std::vector<std::unique_ptr<Follower>> followers;
     bool is_deferred = false;
-    bool is_asking = false;  // the leader
-    bool is_stale = false;   // the response that is under way may be too old
-    Instant rested_at;       // a notice of an entry leads to no question before
+    bool is_asking = false;  // a query to the leader is in flight
+    bool is_stale = false;   // the group has changed since that query was sent
+    Instant rested_at;       // no new query is sent before this time
     Instant timer_at = Instant::never();
   };
 

@@ -5,7 +5,6 @@
 
 #include "resp/client.h"
 #include "resp/families.h"
-#include "resp/help.h"
 
 namespace quorate::resp {
 namespace {
@@ -23,12 +22,12 @@ std::string address_of(const NodeView& node) { return node.host + " " + std::to_
 
 }  // namespace
 
-// During an election this node names itself, so that its new clients only pause.
+// During an election this node names itself, so that new clients wait instead of failing.
 const NodeView* Sentinel::master(const ClusterView& view, std::string_view name) {
   if (names_.size() < kMasterNamesMax && name.size() <= limits::kRespNameBytesMax) {
     names_.emplace(name);
   }
-  const GroupId home = context_.kv.group_of_slot({}, 0);
+  const GroupId home = backend_.kv.group_of_slot({}, 0);
   const auto found = std::ranges::find(view.slots, home, &SlotsView::group);
   const SlotsView& slots = found == view.slots.end() ? view.slots.front() : *found;
   const NodeView* node = view.node(slots.leader);
@@ -51,7 +50,7 @@ void Sentinel::watch() {
 }
 
 void Sentinel::check_failover() {
-  const ClusterView view = context_.topology.view();
+  const ClusterView view = topology_.view();
   std::vector<std::string> switches;
   if (const NodeView* const next = master(view, kMasterName)) {
     for (const NodeView& node : view.nodes) {
@@ -62,9 +61,9 @@ void Sentinel::check_failover() {
       }
     }
   }
-  is_watching_ = context_.subscribers.announce(kSwitches, switches);
+  is_watching_ = subscribers_.announce(kSwitches, switches);
   if (is_watching_) {
-    context_.wake_at(context_.clock.now() + kFailoverPollInterval, [this] { check_failover(); });
+    backend_.run_after(kFailoverPollInterval, [this] { check_failover(); });
   }
 }
 
@@ -80,8 +79,8 @@ std::vector<const NodeView*> other_sentinels(const ClusterView& view) {
   return others;
 }
 
-void tell_instance(const ClusterView& view, const NodeView& node, std::string_view name,
-                   std::string_view flags, Reply& reply) {
+void write_instance(const ClusterView& view, const NodeView& node, std::string_view name,
+                    std::string_view flags, Reply& reply) {
   reply.map(8);
   reply.field("name", name);
   reply.field("ip", node.host);
@@ -93,20 +92,23 @@ void tell_instance(const ClusterView& view, const NodeView& node, std::string_vi
   reply.field("quorum", std::to_string(view.nodes.size() / 2 + 1));
 }
 
-void tell_master(Client& client, std::string_view name, Reply& reply) {
+void write_master(Client& client, std::string_view name, Reply& reply) {
   const ClusterView view = client.context().topology.view();
   const NodeView* const node = client.context().sentinel.master(view, name);
-  node != nullptr ? tell_instance(view, *node, name, "master", reply)
-                  : tell_instance(view, *view.node(view.self), name, "s_down,master", reply);
+  if (node != nullptr) {
+    write_instance(view, *node, name, "master", reply);
+  } else {
+    write_instance(view, *view.node(view.self), name, "s_down,master", reply);
+  }
 }
 
 void run_master(Client& client, Arguments arguments, Reply& reply) {
-  tell_master(client, arguments[2], reply);
+  write_master(client, arguments[2], reply);
 }
 
 void run_masters(Client& client, Arguments, Reply& reply) {
   reply.array(1);
-  tell_master(client, kMasterName, reply);
+  write_master(client, kMasterName, reply);
 }
 
 void run_master_address(Client& client, Arguments arguments, Reply& reply) {
@@ -124,8 +126,8 @@ void run_sentinels(Client& client, Arguments, Reply& reply) {
   const std::vector<const NodeView*> others = other_sentinels(view);
   reply.array(others.size());
   for (const NodeView* const node : others) {
-    tell_instance(view, *node, node_name(view.cluster_id, node->id),
-                  node->alive ? "sentinel" : "s_down,sentinel,disconnected", reply);
+    write_instance(view, *node, node_name(view.cluster_id, node->id),
+                   node->alive ? "sentinel" : "s_down,sentinel,disconnected", reply);
   }
 }
 
@@ -133,19 +135,23 @@ void run_replicas(Client&, Arguments, Reply& reply) { reply.array(0); }
 
 constexpr Row kSentinelRows[] = {
     {"get-master-addr-by-name", 3, kAnyTime, 0, 0, 0, "sentinel", "2.8.4",
-     "Returns the address of a living node.", run_master_address},
-    {"master", 3, kAnyTime, 0, 0, 0, "sentinel", "2.8.4", "Describes that node.", run_master},
-    {"masters", 2, kAnyTime, 0, 0, 0, "sentinel", "2.8.4", "Lists that node as mymaster.",
-     run_masters},
+     "Returns the address of the node that acts as the master.", run_master_address},
+    {"master", 3, kAnyTime, 0, 0, 0, "sentinel", "2.8.4",
+     "Describes the node that acts as the master.", run_master},
+    {"masters", 2, kAnyTime, 0, 0, 0, "sentinel", "2.8.4",
+     "Lists one master, with the name mymaster.", run_masters},
     {"sentinels", 3, kAnyTime, 0, 0, 0, "sentinel", "2.8.4", "Lists the other nodes.",
      run_sentinels},
-    {"replicas", 3, kAnyTime, 0, 0, 0, "sentinel", "5.0.0", "There are none.", run_replicas},
-    {"slaves", 3, kAnyTime, 0, 0, 0, "sentinel", "2.8.0", "There are none.", run_replicas},
+    {"replicas", 3, kAnyTime, 0, 0, 0, "sentinel", "5.0.0", "Always returns an empty list.",
+     run_replicas},
+    {"slaves", 3, kAnyTime, 0, 0, 0, "sentinel", "2.8.0", "Always returns an empty list.",
+     run_replicas},
     {"help", 2, kAnyTime, 0, 0, 0, "sentinel", "6.2.0", "Lists the subcommands.", run_help},
 };
 
 constexpr Row kSentinelCommands[] = {
-    {"sentinel", -2, kAnyTime, 0, 0, 0, "sentinel", "2.8.4", "Finds a living node.", kSentinelRows},
+    {"sentinel", -2, kAnyTime, 0, 0, 0, "sentinel", "2.8.4",
+     "A container for Redis Sentinel commands.", kSentinelRows},
 };
 
 }  // namespace

@@ -1,41 +1,40 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sentinel: each node answers as a Sentinel of Redis, so that the clients of a dead node find
-// another one.
+// Sentinel: lets every node act as a Redis Sentinel, so that the clients of a dead node find
+// another node.
 //
-// The "master" is the leader of the default keyspace, which saves its clients a hop. Any node
-// serves any command, so a mere change of leader is not announced: only the death of a node that
-// was named.
+// The "master" is the leader of the default keyspace, which saves its clients a hop. Every node
+// accepts every command, so a change of leader is not announced. A switch is only announced when a
+// node that was reported as the master has died.
 #pragma once
 
 #include <set>
-#include <span>
 #include <string>
 
-#include "resp/command.h"
+#include "resp/backend.h"
+#include "resp/pubsub/subscribers.h"
 #include "resp/topology.h"
 
 namespace quorate::resp {
 
-struct Context;
-
 class Sentinel {
  public:
-  explicit Sentinel(Context& context) : context_(context) {}
+  Sentinel(Backend& backend, Topology& topology, Subscribers& subscribers)
+      : backend_(backend), topology_(topology), subscribers_(subscribers) {}
 
-  // The node for a client that asks by this name; null if this node is cut off from the majority.
+  // Returns the master for this name, or null if this node is cut off from the majority.
   [[nodiscard]] const NodeView* master(const ClusterView& view, std::string_view name);
-  // Looks for dead nodes for as long as a client subscribes to the switches.
+  // Polls for dead nodes as long as any client is subscribed to +switch-master.
   void watch();
 
  private:
   void check_failover();
 
-  Context& context_;
-  std::set<std::string, std::less<>> names_;  // that clients have asked for
+  Backend& backend_;
+  Topology& topology_;
+  Subscribers& subscribers_;
+  std::set<std::string, std::less<>> names_;  // the master names that clients use
   std::set<NodeId> named_;
   bool is_watching_ = false;
 };
-
-[[nodiscard]] std::span<const Row> sentinel_rows();
 
 }  // namespace quorate::resp

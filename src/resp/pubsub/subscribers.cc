@@ -1,24 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
+// The classes Subscriber and Subscribers, and the commands SUBSCRIBE and UNSUBSCRIBE.
 #include "resp/pubsub/subscribers.h"
 
 #include <algorithm>
 
+#include "resp/families.h"
 #include "resp/place.h"
 
 namespace quorate::resp {
-
 namespace {
 
 using redis::Subscription;
 
-// The messages that one subscriber has not read: the limit of Redis.
+// The unread messages of one subscriber. This is Redis's default limit.
 constexpr size_t kUnreadBytesMax = 32 * 1024 * 1024;
-// All subscriptions of a node; each counts with its name twice, and the nodes of its trees.
+// All subscriptions of a node. Each counts with its name twice, and with the nodes of its trees.
 constexpr size_t kSubscribedBytesMax = 128 * 1024 * 1024;
 constexpr size_t kSubscriptionBytes = 256;
-// Each message is compared with all patterns. One counts once for every 64 bytes.
+// One message is matched against all patterns, and sent to all their subscribers, without yielding.
+// A pattern has a weight of one for every 64 bytes.
 constexpr size_t kPatternWeightMax = 10'000;
+constexpr size_t kPatternSubscriptionsMax = 65'536;
 constexpr size_t kUnwrittenBatchesMax = 256;
+constexpr Duration kRenewInterval = Duration::seconds(1);
 
 size_t bytes_of(std::string_view name) { return kSubscriptionBytes + 2 * name.size(); }
 size_t weight_of(std::string_view pattern) { return 1 + pattern.size() / 64; }
@@ -28,25 +32,26 @@ std::string topic_of(Subscription kind, std::string_view name) {
 Subscription kind_of(std::string_view topic) { return static_cast<Subscription>(topic[0]); }
 std::string_view name_in(std::string_view topic) { return topic.substr(1); }
 
-// The letter that the commands and messages of a kind begin with.
+// Turns "message" into "pmessage" or "smessage", for example.
 std::string with_letter(Subscription kind, std::string_view word) {
   return kind == Subscription::kChannel ? std::string(word) : topic_of(kind, word);
 }
 
-// A client of Sentinel for Go subscribes to the last one together with the switches.
+// True if only this node publishes on the topic. The Sentinel client of go-redis subscribes to
+// +replica-reconf-done in the same command as to +switch-master.
 bool is_local(std::string_view topic) {
   const std::string_view name = name_in(topic);
   return kind_of(topic) == Subscription::kChannel &&
          (name == kInvalidations || name == kSwitches || name == "+replica-reconf-done");
 }
 
-bool may_hear(Client& client, std::string_view topic) {
+bool may_subscribe(const Scope& scope, std::string_view topic) {
   return kind_of(topic) == Subscription::kPattern
-             ? client.may(rights::kRead, literal_prefix(name_in(topic)))
-             : is_local(topic) || client.may(rights::kRead, name_in(topic));
+             ? scope.may(rights::kRead, literal_prefix(name_in(topic)))
+             : is_local(topic) || scope.may(rights::kRead, name_in(topic));
 }
 
-// The entries of a set or map of topics that have this kind.
+// Returns the entries of this kind in a set or map of topics.
 auto all_of_kind(auto& topics, Subscription kind) {
   const char letter = static_cast<char>(kind);
   return std::ranges::subrange(topics.lower_bound(std::string(1, letter)),
@@ -57,192 +62,243 @@ void push_bytes(Connection& connection, std::string_view bytes) {
   connection.push([bytes](Reply& reply) { reply.out().append(bytes); });
 }
 
-void report_dropped(const Context& context, size_t count, std::string_view why) {
-  if (count > 0 && context.on_subscribers_dropped) {
-    context.on_subscribers_dropped(count, why);
-  }
-}
-
 }  // namespace
 
-// ---- commands -----------------------------------------------------------------------------------
+// ---- Subscriber ---------------------------------------------------------------------------------
 
-void Subscribers::subscribe(Client& client, Kind kind, Arguments names, Ticket ticket) {
-  if (const std::string error = refusal(client, kind, names); !error.empty()) {
-    return place_of(client, ticket).fail(error);
+const Subscriber::Topics& Subscriber::begin(State state, Kind kind, Arguments names,
+                                            Ticket ticket) {
+  if (topics_.empty()) {
+    keyspace_ = scope_.keyspace();
   }
-  change(client, kind, names, std::make_unique<Pending>(ticket, true));
-  if (std::ranges::find(names, kSwitches) != names.end()) {
-    context_.sentinel.watch();
-  }
-}
-
-void Subscribers::unsubscribe(Client& client, Kind kind, Arguments names, Ticket ticket) {
-  std::vector<std::string> copies;
-  if (const auto member = members_.find(&client); member != members_.end() && names.empty()) {
-    for (const std::string& topic : all_of_kind(member->second.topics, kind)) {
-      copies.emplace_back(name_in(topic));
-    }
-  }
-  const std::vector<std::string_view> all(copies.begin(), copies.end());
-  change(client, kind, names.empty() ? all : names, std::make_unique<Pending>(ticket, false));
-}
-
-std::string Subscribers::refusal(Client& client, Kind kind, Arguments names) {
-  size_t bytes = bytes_;
-  size_t weight = pattern_weight_;
-  for (const std::string_view name : names) {
-    if (name.size() > limits::kRedisPatternBytesMax) {
-      return "TOOLARGE a channel or a pattern has at most 4096 bytes";
-    }
-    if (!may_hear(client, topic_of(kind, name))) {
-      client.note_refusal();
-      return "NOPERM this user has no permissions to access one of the channels used as arguments";
-    }
-    bytes += bytes_of(name);
-    weight += kind == Kind::kPattern ? weight_of(name) : 0;
-  }
-  if (bytes > kSubscribedBytesMax || weight > kPatternWeightMax) {
-    return "OOM too many subscriptions at this node";
-  }
-  const auto member = members_.find(&client);
-  if (member != members_.end() && member->second.keyspace != client.keyspace()) {
-    return "ERR this connection has subscriptions in another keyspace";
-  }
-  const auto audience = audiences_.find(client.keyspace());
-  const bool is_behind = audience != audiences_.end() &&
-                         audience->second.subscriptions != nullptr &&
-                         audience->second.subscriptions->batches() > kUnwrittenBatchesMax;
-  return is_behind ? "BUSY too many subscriptions wait at this node; try again later" : "";
-}
-
-void Subscribers::change(Client& client, Kind kind, Arguments names,
-                         std::unique_ptr<Pending> pending) {
-  Member& member = members_.try_emplace(&client, Member{client.keyspace()}).first->second;
-  const bool joins = pending->joins;
-  Reply reply(pending->confirmations, client.connection().protocol());
+  state_ = state;
+  pending_ = std::make_unique<Pending>(ticket);
+  const bool subscribes = state == State::kSubscribing;
+  Reply reply(pending_->confirmations, connection_.protocol());
   const auto add_confirmation = [&](std::optional<std::string_view> name) {
     reply.push(3);
-    reply.bulk(with_letter(kind, joins ? "subscribe" : "unsubscribe"));
-    name ? reply.bulk(*name) : reply.null();
-    const size_t plain = member.counts[Kind::kChannel] + member.counts[Kind::kPattern];
-    reply.integer(static_cast<int64_t>(kind == Kind::kShard ? member.counts[kind] : plain));
+    reply.bulk(with_letter(kind, subscribes ? "subscribe" : "unsubscribe"));
+    if (name.has_value()) {
+      reply.bulk(*name);
+    } else {
+      reply.null();
+    }
+    // Redis counts shard channels separately, but channels and patterns together.
+    const size_t unsharded = count(Kind::kChannel) + count(Kind::kPattern);
+    reply.integer(static_cast<int64_t>(kind == Kind::kShard ? count(kind) : unsharded));
   };
-  bool waits = false;
   for (const std::string_view name : names) {
-    const std::string key = topic_of(kind, name);
-    if (member.topics.contains(key) != joins && pending->topics.insert(key).second) {
-      if (joins) {
-        add(client, key);
-      }
-      joins ? ++member.counts[kind] : --member.counts[kind];
-      waits = count_in(member.keyspace, key, joins) || waits;
+    const std::string topic = topic_of(kind, name);
+    const bool changes = subscribes ? topics_.insert(topic).second : topics_.contains(topic);
+    if (changes && pending_->topics.insert(topic).second) {
+      counts_[kind] = subscribes ? count(kind) + 1 : count(kind) - 1;
     }
     add_confirmation(name);
   }
   if (names.empty()) {
     add_confirmation(std::nullopt);
   }
-  member.pending = std::move(pending);
-  if (!waits) {
-    return confirm(client, {});
-  }
-  audiences_[member.keyspace].subscriptions->when_written(member.pending->lifetime.guard(
-      [this, &client](const Subscriptions::Revisions& revisions) { confirm(client, revisions); }));
+  return pending_->topics;
 }
 
-void Subscribers::confirm(Client& client, const Subscriptions::Revisions& revisions) {
-  Member& member = members_.at(&client);
-  const std::unique_ptr<Pending> pending = std::move(member.pending);
-  const auto send_held = [&](bool are_later) {
-    for (const Held& held : pending->held) {
-      const bool is_later = held.revision > revisions.at(held.group);
-      if (is_later == are_later && (!held.is_changing || is_later == pending->joins)) {
-        push_bytes(client.connection(), held.bytes);
+Subscriber::Topics Subscriber::confirm(const Subscriptions::Revisions& revisions) {
+  const bool subscribes = std::exchange(state_, State::kIdle) == State::kSubscribing;
+  const std::unique_ptr<Pending> pending = std::move(pending_);
+  // A new topic only gets the messages after the command, and a removed one those before it.
+  const auto send_messages = [&](bool after_command) {
+    for (const Buffered& message : pending->messages) {
+      const bool is_after = message.revision > revisions.at(message.group);
+      if (is_after == after_command && (!message.is_changing || is_after == subscribes)) {
+        push_bytes(connection_, message.bytes);
       }
     }
   };
-  send_held(false);
-  push_bytes(client.connection(), pending->confirmations);
-  send_held(true);
-  if (!pending->joins) {
-    std::ranges::for_each(pending->topics, [&](const std::string& key) { remove(client, key); });
+  send_messages(false);
+  push_bytes(connection_, pending->confirmations);
+  send_messages(true);
+  connection_.finish(pending->ticket, [](Reply&) {});
+  if (subscribes) {
+    return {};
   }
-  if (member.topics.empty()) {
-    members_.erase(&client);
+  for (const std::string& topic : pending->topics) {
+    topics_.erase(topic);
   }
-  client.connection().finish(pending->ticket, [](Reply&) {});
+  return std::move(pending->topics);
 }
 
-void Subscribers::on_closed(Client& client) {
-  const auto found = members_.find(&client);
-  if (found == members_.end()) {
-    return;
+bool Subscriber::send(std::string_view topic, GroupId group, const kv::Change& message) {
+  const size_t size = sizeof(Buffered) + topic.size() + message.key.size() + message.value.size();
+  const size_t wanted = size + (state_ == State::kIdle ? 0 : pending_->message_bytes);
+  if (connection_.output_bytes() + wanted > kUnreadBytesMax || !connection_.has_room_for(wanted)) {
+    return false;
   }
-  const Member& member = found->second;
-  const Pending* const pending = member.pending.get();
-  while (!member.topics.empty()) {
-    const std::string key = *member.topics.begin();
-    if (pending == nullptr || pending->joins || !pending->topics.contains(key)) {
-      count_in(member.keyspace, key, false);
+  const auto write = [&, kind = kind_of(topic)](Reply& reply) {
+    reply.push(kind == Kind::kPattern ? 4 : 3);
+    reply.bulk(with_letter(kind, "message"));
+    if (kind == Kind::kPattern) {
+      reply.bulk(name_in(topic));
     }
-    remove(client, key);
+    reply.bulk(message.key);
+    reply.bulk(message.value);
+  };
+  // The state is read again, because has_room_for() may have closed this connection.
+  if (state_ == State::kIdle) {
+    connection_.push(write);
+    return true;
   }
-  members_.erase(found);
+  pending_->messages.push_back({group, message.revision, pending_->topics.contains(topic), {}});
+  pending_->message_bytes += size;
+  Reply reply(pending_->messages.back().bytes, connection_.protocol());
+  write(reply);
+  return true;
 }
 
-// ---- topics -------------------------------------------------------------------------------------
+void Subscriber::clear() {
+  state_ = State::kIdle;
+  topics_.clear();
+  counts_.clear();
+  pending_.reset();
+}
 
-void Subscribers::add(Client& client, const std::string& key) {
-  Member& member = members_.at(&client);
-  Topic& topic = audiences_[member.keyspace].topics[key];
-  if (topic.clients.empty() && kind_of(key) == Kind::kPattern) {
-    topic.pattern.emplace(name_in(key));
-    pattern_weight_ += weight_of(name_in(key));
+size_t Subscriber::count(Kind kind) const {
+  const auto found = counts_.find(kind);
+  return found == counts_.end() ? 0 : found->second;
+}
+
+// ---- Subscribers: commands ----------------------------------------------------------------------
+
+std::string_view Subscribers::limit_error(const Subscriber& subscriber, Kind kind,
+                                          Arguments names) const {
+  size_t bytes = bytes_;
+  size_t weight = pattern_weight_;
+  for (const std::string_view name : names) {
+    if (name.size() > limits::kRedisPatternBytesMax) {
+      return "TOOLARGE a channel or a pattern has at most 4096 bytes";
+    }
+    bytes += bytes_of(name);
+    weight += kind == Kind::kPattern ? weight_of(name) : 0;
   }
-  topic.clients.insert(&client);
-  member.topics.insert(key);
-  client.subscriptions = member.topics.size();
-  bytes_ += bytes_of(name_in(key));
-  if (!std::exchange(is_beating_, true)) {
-    context_.wake_at(context_.clock.now() + Duration::seconds(1), [this] { beat(); });
+  const size_t patterns = pattern_subscriptions_ + (kind == Kind::kPattern ? names.size() : 0);
+  if (bytes > kSubscribedBytesMax || weight > kPatternWeightMax ||
+      patterns > kPatternSubscriptionsMax) {
+    return "OOM too many subscriptions at this node";
+  }
+  const kv::KeyspaceId keyspace = subscriber.scope().keyspace();
+  if (!subscriber.topics().empty() && subscriber.keyspace() != keyspace) {
+    return "ERR this connection has subscriptions in another keyspace";
+  }
+  const auto audience = audiences_.find(keyspace);
+  const bool is_behind = audience != audiences_.end() &&
+                         audience->second.subscriptions != nullptr &&
+                         audience->second.subscriptions->batches() > kUnwrittenBatchesMax;
+  return is_behind ? "BUSY too many subscriptions wait at this node; try again later" : "";
+}
+
+void Subscribers::subscribe(Subscriber& subscriber, Kind kind, Arguments names, Ticket ticket) {
+  change(subscriber, Subscriber::State::kSubscribing, kind, names, ticket);
+}
+
+void Subscribers::unsubscribe(Subscriber& subscriber, Kind kind, Arguments names, Ticket ticket) {
+  std::vector<std::string_view> all;
+  if (names.empty()) {
+    for (const std::string& topic : all_of_kind(subscriber.topics(), kind)) {
+      all.push_back(name_in(topic));
+    }
+    names = all;
+  }
+  change(subscriber, Subscriber::State::kUnsubscribing, kind, names, ticket);
+}
+
+void Subscribers::change(Subscriber& subscriber, Subscriber::State state, Kind kind,
+                         Arguments names, Ticket ticket) {
+  members_.emplace(subscriber.connection().id(), &subscriber);
+  const bool subscribes = state == Subscriber::State::kSubscribing;
+  bool needs_groups = false;
+  for (const std::string& topic : subscriber.begin(state, kind, names, ticket)) {
+    if (subscribes) {
+      add_to_topic(subscriber, topic);
+    }
+    needs_groups = update_count(subscriber.keyspace(), topic, subscribes) || needs_groups;
+  }
+  if (!needs_groups) {
+    return confirm(subscriber, {});
+  }
+  audiences_[subscriber.keyspace()].subscriptions->when_written(
+      subscriber.while_pending([this, &subscriber](const Subscriptions::Revisions& revisions) {
+        confirm(subscriber, revisions);
+      }));
+}
+
+void Subscribers::confirm(Subscriber& subscriber, const Subscriptions::Revisions& revisions) {
+  for (const std::string& topic : subscriber.confirm(revisions)) {
+    remove_from_topic(subscriber, topic);
+  }
+  if (subscriber.topics().empty()) {
+    members_.erase(subscriber.connection().id());
   }
 }
 
-void Subscribers::remove(Client& client, const std::string& key) {
-  Member& member = members_.at(&client);
-  auto& topics = audiences_[member.keyspace].topics;
-  const auto topic = topics.find(key);
-  topic->second.clients.erase(&client);
-  if (topic->second.clients.empty()) {
-    pattern_weight_ -= topic->second.pattern ? weight_of(name_in(key)) : 0;
-    topics.erase(topic);
+void Subscribers::remove(Subscriber& subscriber) {
+  for (const std::string& topic : subscriber.topics()) {
+    if (!subscriber.is_leaving(topic)) {
+      update_count(subscriber.keyspace(), topic, false);
+    }
+    remove_from_topic(subscriber, topic);
   }
-  member.topics.erase(key);
-  client.subscriptions = member.topics.size();
-  bytes_ -= bytes_of(name_in(key));
+  subscriber.clear();
+  members_.erase(subscriber.connection().id());
 }
 
-bool Subscribers::count_in(kv::KeyspaceId keyspace, const std::string& key, bool joins) {
-  if (is_local(key)) {
+// ---- Subscribers: topics ------------------------------------------------------------------------
+
+void Subscribers::add_to_topic(Subscriber& subscriber, const std::string& topic) {
+  Topic& entry = audiences_[subscriber.keyspace()].topics[topic];
+  if (entry.members.empty() && kind_of(topic) == Kind::kPattern) {
+    entry.pattern = Glob::compile(name_in(topic));
+    ASSERT(entry.pattern.has_value(), "limit_error() has checked its size");
+    pattern_weight_ += weight_of(name_in(topic));
+  }
+  entry.members.emplace(subscriber.connection().id(), &subscriber);
+  pattern_subscriptions_ += entry.pattern ? 1 : 0;
+  bytes_ += bytes_of(name_in(topic));
+  if (!std::exchange(has_timer_, true)) {
+    backend_.run_after(kRenewInterval, [this] { tick(); });
+  }
+}
+
+void Subscribers::remove_from_topic(Subscriber& subscriber, const std::string& topic) {
+  auto& topics = audiences_[subscriber.keyspace()].topics;
+  const auto found = topics.find(topic);
+  Topic& entry = found->second;
+  entry.members.erase(subscriber.connection().id());
+  pattern_subscriptions_ -= entry.pattern ? 1 : 0;
+  bytes_ -= bytes_of(name_in(topic));
+  if (entry.members.empty()) {
+    pattern_weight_ -= entry.pattern ? weight_of(name_in(topic)) : 0;
+    topics.erase(found);
+  }
+}
+
+// Returns true if the new count must be written to the groups.
+bool Subscribers::update_count(kv::KeyspaceId keyspace, const std::string& topic,
+                               bool is_increase) {
+  if (is_local(topic)) {
     return false;
   }
   Audience& audience = audiences_[keyspace];
   if (audience.subscriptions == nullptr) {
+    // Nodes that start at about the same time have overlapping sequences of random numbers.
+    const uint64_t listener = mix64(backend_.random() + topology_.view().self.value());
     audience.subscriptions = std::make_unique<Subscriptions>(
-        context_, keyspace, [this, &audience](GroupId group, const kv::Change& message) {
+        backend_, feed_, keyspace, listener,
+        [this, &audience](GroupId group, const kv::Change& message) {
           deliver(audience, group, message);
         });
   }
-  size_t& counted = audience.topics.at(key).counted;
-  audience.subscriptions->set(key, joins ? ++counted : --counted);
+  size_t& staying = audience.topics.at(topic).staying;
+  staying = is_increase ? staying + 1 : staying - 1;
+  audience.subscriptions->set(topic, staying);
   return true;
-}
-
-size_t Subscribers::count(const Client& client, Kind kind) const {
-  const auto member = members_.find(&client);
-  const bool has_any = member != members_.end() && member->second.counts.contains(kind);
-  return has_any ? member->second.counts.at(kind) : 0;
 }
 
 size_t Subscribers::topics(Kind kind) const {
@@ -253,14 +309,19 @@ size_t Subscribers::topics(Kind kind) const {
   return sum;
 }
 
-// ---- messages -----------------------------------------------------------------------------------
+// ---- Subscribers: messages ----------------------------------------------------------------------
 
 // The receivers are collected first, because sending may close any connection.
 void Subscribers::deliver(Audience& audience, GroupId group, const kv::Change& message) {
-  std::vector<std::pair<std::shared_ptr<Connection>, std::string>> receivers;
+  struct Receiver {
+    std::shared_ptr<Connection> connection;  // owns the subscriber
+    Subscriber* subscriber;
+    std::string topic;
+  };
+  std::vector<Receiver> receivers;
   const auto collect = [&receivers](const auto& entry) {
-    for (Client* const client : entry.second.clients) {
-      receivers.emplace_back(client->connection().shared_from_this(), entry.first);
+    for (const auto& [id, subscriber] : entry.second.members) {
+      receivers.push_back({subscriber->connection().shared_from_this(), subscriber, entry.first});
     }
   };
   const bool is_sharded = message.kind == kv::Change::Kind::kShardMessage;
@@ -274,53 +335,26 @@ void Subscribers::deliver(Audience& audience, GroupId group, const kv::Change& m
       collect(entry);
     }
   }
-  for (const auto& [connection, key] : receivers) {
-    if (connection->is_open()) {
-      send(*static_cast<Client*>(connection->session()), key, group, message);
+  for (const Receiver& receiver : receivers) {
+    if (receiver.connection->is_open() &&
+        !receiver.subscriber->send(receiver.topic, group, message)) {
+      report_dropped(1, "the client does not read its messages");
+      disconnect(*receiver.subscriber);
     }
-  }
-}
-
-void Subscribers::send(Client& client, const std::string& key, GroupId group,
-                       const kv::Change& message) {
-  Connection& connection = client.connection();
-  Pending* const pending = members_.at(&client).pending.get();
-  const size_t size = sizeof(Held) + key.size() + message.key.size() + message.value.size();
-  const size_t wanted = size + (pending == nullptr ? 0 : pending->held_bytes);
-  if (connection.output_bytes() + wanted > kUnreadBytesMax || !connection.has_room_for(wanted)) {
-    report_dropped(context_, 1, "the client does not read its messages");
-    return disconnect(client);
-  }
-  const auto write = [&, kind = kind_of(key)](Reply& reply) {
-    reply.push(kind == Kind::kPattern ? 4 : 3);
-    reply.bulk(with_letter(kind, "message"));
-    if (kind == Kind::kPattern) {
-      reply.bulk(name_in(key));
-    }
-    reply.bulk(message.key);
-    reply.bulk(message.value);
-  };
-  if (pending == nullptr) {
-    connection.push(write);
-  } else if (connection.is_open()) {
-    pending->held.push_back({group, message.revision, pending->topics.contains(key), {}});
-    pending->held_bytes += size;
-    Reply reply(pending->held.back().bytes, connection.protocol());
-    write(reply);
   }
 }
 
 bool Subscribers::announce(std::string_view channel, std::span<const std::string> messages) {
-  bool is_heard = false;
+  bool has_subscriber = false;
   for (const auto& [keyspace, audience] : audiences_) {
     const auto topic = audience.topics.find(topic_of(Kind::kChannel, channel));
     if (topic == audience.topics.end()) {
       continue;
     }
-    is_heard = true;
-    for (Client* const client : topic->second.clients) {
+    has_subscriber = true;
+    for (const auto& [id, subscriber] : topic->second.members) {
       for (const std::string& message : messages) {
-        client->connection().push([&](Reply& reply) {
+        subscriber->connection().push([&](Reply& reply) {
           reply.push(3);
           reply.bulk("message");
           reply.field(channel, message);
@@ -328,66 +362,84 @@ bool Subscribers::announce(std::string_view channel, std::span<const std::string
       }
     }
   }
-  return is_heard;
+  return has_subscriber;
 }
 
-// ---- time and end -------------------------------------------------------------------------------
+// ---- Subscribers: periodic work and shutdown ----------------------------------------------------
 
-void Subscribers::disconnect(Client& client) {
-  const std::shared_ptr<Connection> connection = client.connection().shared_from_this();
-  on_closed(client);
+void Subscribers::disconnect(Subscriber& subscriber) {
+  const std::shared_ptr<Connection> connection = subscriber.connection().shared_from_this();
+  remove(subscriber);
   connection->close();
 }
 
-void Subscribers::beat() {
-  const Instant now = context_.clock.now();
-  std::vector<kv::KeyspaceId> over;
-  for (auto& [keyspace, audience] : audiences_) {
-    Subscriptions* const subscriptions = audience.subscriptions.get();
-    if (subscriptions != nullptr) {
-      subscriptions->beat();
-    }
-    const bool is_idle =
-        audience.topics.empty() && (subscriptions == nullptr || subscriptions->batches() == 0);
-    if (is_idle || (subscriptions != nullptr && subscriptions->is_lost())) {
-      over.push_back(keyspace);
-      const auto is_affected = [lost = keyspace](const auto& entry) {
-        return entry.second.keyspace == lost && !entry.second.topics.empty();
-      };
-      report_dropped(context_, static_cast<size_t>(std::ranges::count_if(members_, is_affected)),
-                     "this node has missed messages or reaches no leader, or the keyspace is gone");
-    }
-  }
-  std::ranges::for_each(over, [this](kv::KeyspaceId keyspace) { dismiss(keyspace, nullptr); });
-  std::vector<std::shared_ptr<Connection>> expelled;
-  for (const auto& [client, member] : members_) {
-    if (context_.idle_timeout > Duration()) {
-      push_bytes(client->connection(), "");  // as in Redis, a subscriber is never idle
-    }
-    if (context_.gate != nullptr) {
-      client->admit_again(now);
-      const auto is_allowed = [it = client](const std::string& key) { return may_hear(*it, key); };
-      if (client->is_nobody() || client->keyspace() != member.keyspace ||
-          !std::ranges::all_of(member.topics, is_allowed)) {
-        expelled.push_back(client->connection().shared_from_this());
-      }
-    }
-  }
-  for (const std::shared_ptr<Connection>& connection : expelled) {
-    disconnect(*static_cast<Client*>(connection->session()));
-  }
-  is_beating_ = !audiences_.empty();
-  if (is_beating_) {
-    context_.wake_at(now + Duration::seconds(1), [this] { beat(); });
+void Subscribers::report_dropped(size_t count, std::string_view why) const {
+  if (count > 0 && backend_.on_subscribers_dropped) {
+    backend_.on_subscribers_dropped(count, why);
   }
 }
 
-void Subscribers::dismiss(kv::KeyspaceId keyspace, const std::shared_ptr<void>& keep) {
+void Subscribers::tick() {
+  renew_audiences();
+  check_members();
+  has_timer_ = !audiences_.empty();
+  if (has_timer_) {
+    backend_.run_after(kRenewInterval, [this] { tick(); });
+  }
+}
+
+// Closes the audiences that are no longer needed, or that may have missed messages.
+void Subscribers::renew_audiences() {
+  std::vector<kv::KeyspaceId> ended;
+  for (auto& [keyspace, audience] : audiences_) {
+    Subscriptions* const subscriptions = audience.subscriptions.get();
+    if (subscriptions != nullptr) {
+      subscriptions->renew();
+    }
+    const bool is_unused =
+        audience.topics.empty() && (subscriptions == nullptr || subscriptions->batches() == 0);
+    if (is_unused || (subscriptions != nullptr && subscriptions->is_lost())) {
+      ended.push_back(keyspace);
+    }
+  }
+  for (const kv::KeyspaceId keyspace : ended) {
+    const size_t before = members_.size();
+    close_audience(keyspace, nullptr);
+    report_dropped(before - members_.size(),
+                   "this node has missed messages or reaches no leader, or the keyspace is gone");
+  }
+}
+
+// Disconnects the subscribers that have lost their rights.
+void Subscribers::check_members() {
+  std::vector<std::pair<std::shared_ptr<Connection>, Subscriber*>> denied;
+  for (const auto& [id, subscriber] : members_) {
+    if (backend_.idle_timeout > Duration()) {
+      push_bytes(subscriber->connection(), "");  // as in Redis, a subscriber is never idle
+    }
+    if (backend_.gate == nullptr) {
+      continue;
+    }
+    Scope& scope = subscriber->scope();
+    scope.recheck(backend_.clock.now());
+    const auto is_allowed = [&](const std::string& topic) { return may_subscribe(scope, topic); };
+    if (scope.is_anonymous() || scope.keyspace() != subscriber->keyspace() ||
+        !std::ranges::all_of(subscriber->topics(), is_allowed)) {
+      denied.emplace_back(subscriber->connection().shared_from_this(), subscriber);
+    }
+  }
+  for (const auto& [connection, subscriber] : denied) {
+    disconnect(*subscriber);
+  }
+}
+
+// `keep` is released when the groups have removed the rows.
+void Subscribers::close_audience(kv::KeyspaceId keyspace, const std::shared_ptr<void>& keep) {
   Audience& audience = audiences_.at(keyspace);
   const bool has_rows = audience.subscriptions != nullptr &&
                         (!audience.topics.empty() || audience.subscriptions->batches() > 0);
   while (!audience.topics.empty()) {
-    disconnect(**audience.topics.begin()->second.clients.begin());
+    disconnect(*audience.topics.begin()->second.members.begin()->second);
   }
   if (has_rows) {
     audience.subscriptions->forget(keep);
@@ -396,10 +448,11 @@ void Subscribers::dismiss(kv::KeyspaceId keyspace, const std::shared_ptr<void>& 
 }
 
 void Subscribers::stop(UniqueFunction<void()> done) {
+  // The deleter runs `done` when the last audience has released its copy.
   const std::shared_ptr<void> last(
       nullptr, lifetime_.guard([done = std::move(done)](void*) mutable { done(); }));
   while (!audiences_.empty()) {
-    dismiss(audiences_.begin()->first, last);
+    close_audience(audiences_.begin()->first, last);
   }
 }
 
@@ -409,29 +462,48 @@ namespace {
 
 template <Subscription kKind>
 void start_subscribe(Client& client, Arguments arguments, Ticket ticket) {
-  client.context().subscribers.subscribe(client, kKind, arguments.subspan(1), ticket);
+  Context& context = client.context();
+  const Arguments names = arguments.subspan(1);
+  for (const std::string_view name : names) {
+    if (!may_subscribe(client.scope(), topic_of(kKind, name))) {
+      client.audit_denial();
+      return place_of(client, ticket)
+          .fail(
+              "NOPERM this user has no permissions to access one of the channels used as "
+              "arguments");
+    }
+  }
+  const std::string_view error = context.subscribers.limit_error(client.subscriber(), kKind, names);
+  if (!error.empty()) {
+    return place_of(client, ticket).fail(error);
+  }
+  context.subscribers.subscribe(client.subscriber(), kKind, names, ticket);
+  if (std::ranges::find(names, kSwitches) != names.end()) {
+    context.sentinel.watch();
+  }
 }
 
 template <Subscription kKind>
 void start_unsubscribe(Client& client, Arguments arguments, Ticket ticket) {
-  client.context().subscribers.unsubscribe(client, kKind, arguments.subspan(1), ticket);
+  client.context().subscribers.unsubscribe(client.subscriber(), kKind, arguments.subspan(1),
+                                           ticket);
 }
 
-constexpr uint32_t kListens = kAnyTime | kNoMulti | kWhileWatching;
+constexpr uint32_t kSubscribes = kAnyTime | kNoMulti | kInPushMode;
 
 constexpr Row kSubscriberCommands[] = {
-    {"subscribe", -2, kListens, 0, 0, 0, "pubsub", "2.0.0", "Listens to channels.",
+    {"subscribe", -2, kSubscribes, 0, 0, 0, "pubsub", "2.0.0", "Subscribes to channels.",
      start_subscribe<Subscription::kChannel>},
-    {"psubscribe", -2, kListens, 0, 0, 0, "pubsub", "2.0.0",
-     "Listens to the channels that match patterns.", start_subscribe<Subscription::kPattern>},
-    {"ssubscribe", -2, kListens, 1, -1, 1, "pubsub", "7.0.0", "Listens to shard channels.",
+    {"psubscribe", -2, kSubscribes, 0, 0, 0, "pubsub", "2.0.0",
+     "Subscribes to the channels that match patterns.", start_subscribe<Subscription::kPattern>},
+    {"ssubscribe", -2, kSubscribes, 1, -1, 1, "pubsub", "7.0.0", "Subscribes to shard channels.",
      start_subscribe<Subscription::kShard>},
-    {"unsubscribe", -1, kListens, 0, 0, 0, "pubsub", "2.0.0", "Stops listening to channels.",
+    {"unsubscribe", -1, kSubscribes, 0, 0, 0, "pubsub", "2.0.0", "Unsubscribes from channels.",
      start_unsubscribe<Subscription::kChannel>},
-    {"punsubscribe", -1, kListens, 0, 0, 0, "pubsub", "2.0.0", "Stops listening to patterns.",
+    {"punsubscribe", -1, kSubscribes, 0, 0, 0, "pubsub", "2.0.0", "Unsubscribes from patterns.",
      start_unsubscribe<Subscription::kPattern>},
-    {"sunsubscribe", -1, kListens, 1, -1, 1, "pubsub", "7.0.0",
-     "Stops listening to shard channels.", start_unsubscribe<Subscription::kShard>},
+    {"sunsubscribe", -1, kSubscribes, 1, -1, 1, "pubsub", "7.0.0",
+     "Unsubscribes from shard channels.", start_unsubscribe<Subscription::kShard>},
 };
 
 }  // namespace

@@ -1,15 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-// Subscribers: the clients of this node that have subscribed to channels or patterns.
+// Subscriber: the subscriptions of one connection. Subscribers: those of the whole node, indexed by
+// topic. A topic is the letter of a redis::Subscription followed by a channel or a pattern.
 //
-// A subscription begins and ends at a revision of each group, and its client gets exactly the
-// messages between them, which are those whose PUBLISH has counted it. The revisions are only known
-// when the groups have answered. So the messages of a client are held while it waits for a
-// confirmation, and then sent before it, after it, or not at all.
+// A subscription begins and ends at a revision of each group. Its client receives exactly the
+// messages between these revisions, which are those whose PUBLISH has counted it. The revisions are
+// only known when all groups have answered. Until then, the messages for the client are buffered;
+// afterwards each is sent before the confirmation, after it, or not at all.
+//
+//                   begin()            begin()
+//   kSubscribing  <---------  kIdle  --------->  kUnsubscribing
+//                 --------->         <---------
+//                  confirm()          confirm()
 //
 // A client that would miss a message is disconnected.
 #pragma once
 
-#include <array>
 #include <map>
 #include <memory>
 #include <optional>
@@ -20,92 +25,142 @@
 
 #include "base/glob.h"
 #include "redis/messages.h"
-#include "resp/command.h"
+#include "resp/backend.h"
+#include "resp/protocol/connection.h"
 #include "resp/pubsub/subscriptions.h"
+#include "resp/scope.h"
+#include "resp/topology.h"
 
 namespace quorate::resp {
 
-// Only the node itself sends on these channels, so they need no rights and no leader.
+// Only the node itself publishes on these channels, so they need no rights and no leader.
 inline constexpr std::string_view kInvalidations = "__redis__:invalidate";
 inline constexpr std::string_view kSwitches = "+switch-master";
+
+class Subscriber {
+ public:
+  using Kind = redis::Subscription;
+  using Topics = std::set<std::string, std::less<>>;
+  enum class State : uint8_t { kIdle, kSubscribing, kUnsubscribing };
+
+  Subscriber(Connection& connection, Scope& scope) : connection_(connection), scope_(scope) {}
+
+  // Starts a command, and returns the topics that it adds or removes. REQUIRES: state() is kIdle.
+  const Topics& begin(State state, Kind kind, Arguments names, Ticket ticket);
+  // Sends the confirmations and the buffered messages, and finishes the ticket. Returns the topics
+  // that the command has removed.
+  Topics confirm(const Subscriptions::Revisions& revisions);
+  // Sends or buffers a message. Returns false if the client has too many unread messages.
+  [[nodiscard]] bool send(std::string_view topic, GroupId group, const kv::Change& message);
+  // Forgets all topics and the pending command.
+  void clear();
+  // The callback does nothing once the pending command has ended. REQUIRES: state() is not kIdle.
+  template <class F>
+  [[nodiscard]] auto while_pending(F callback) const {
+    return pending_->lifetime.guard(std::move(callback));
+  }
+
+  [[nodiscard]] State state() const { return state_; }
+  // Includes the topics that the pending command adds or removes.
+  [[nodiscard]] const Topics& topics() const { return topics_; }
+  [[nodiscard]] bool is_leaving(std::string_view topic) const {
+    return state_ == State::kUnsubscribing && pending_->topics.contains(topic);
+  }
+  // Does not count the topics that it is leaving.
+  [[nodiscard]] size_t count(Kind kind) const;
+  // The keyspace in which it has subscribed.
+  [[nodiscard]] kv::KeyspaceId keyspace() const { return keyspace_; }
+  [[nodiscard]] Connection& connection() const { return connection_; }
+  [[nodiscard]] Scope& scope() const { return scope_; }
+
+ private:
+  struct Buffered {
+    GroupId group;
+    Revision revision;
+    bool is_changing;  // the pending command adds or removes its topic
+    std::string bytes;
+  };
+  struct Pending {
+    Ticket ticket = 0;
+    Topics topics = {};
+    std::string confirmations = {};
+    std::vector<Buffered> messages = {};
+    size_t message_bytes = 0;
+    Alive lifetime = {};
+  };
+
+  Connection& connection_;
+  Scope& scope_;
+  State state_ = State::kIdle;
+  kv::KeyspaceId keyspace_;
+  Topics topics_;
+  std::map<Kind, size_t> counts_;
+  std::unique_ptr<Pending> pending_;  // null in kIdle
+};
 
 class Subscribers {
  public:
   using Kind = redis::Subscription;
 
-  explicit Subscribers(Context& context) : context_(context) {}
+  Subscribers(Backend& backend, Topology& topology) : backend_(backend), topology_(topology) {}
 
-  // These answer the ticket. REQUIRES: nothing else is in flight.
-  void subscribe(Client& client, Kind kind, Arguments names, Ticket ticket);
-  // Without names: from all of this kind.
-  void unsubscribe(Client& client, Kind kind, Arguments names, Ticket ticket);
-  // Ends the subscriptions of a client that is reset or closed.
-  void on_closed(Client& client);
-  // Sends a message of this node. Returns false if the channel has no subscriber.
+  // Returns the text of an error if subscribe() would exceed a limit, or nothing.
+  [[nodiscard]] std::string_view limit_error(const Subscriber& subscriber, Kind kind,
+                                             Arguments names) const;
+  // These finish the ticket. REQUIRES: the connection has nothing else in flight, and for
+  // subscribe(), there is no limit_error().
+  void subscribe(Subscriber& subscriber, Kind kind, Arguments names, Ticket ticket);
+  // Without names, it ends all subscriptions of this kind.
+  void unsubscribe(Subscriber& subscriber, Kind kind, Arguments names, Ticket ticket);
+  // Ends all subscriptions without a confirmation. Must be called before a connection is destroyed.
+  void remove(Subscriber& subscriber);
+  // Sends messages of this node. Returns false if the channel has no subscriber.
   bool announce(std::string_view channel, std::span<const std::string> messages);
-  // Disconnects all subscribers, and removes their rows.
+  // Disconnects all subscribers, and removes their rows from the groups.
   void stop(UniqueFunction<void()> done);
 
-  [[nodiscard]] size_t count(const Client& client, Kind kind) const;
-  // The different channels or patterns at this node.
+  // The number of distinct channels or patterns on this node.
   [[nodiscard]] size_t topics(Kind kind) const;
   [[nodiscard]] size_t clients() const { return members_.size(); }
+  [[nodiscard]] bool contains(uint64_t connection) const { return members_.contains(connection); }
 
  private:
-  // The key of a topic is the letter of its Kind, and its name.
+  using Members = std::map<uint64_t, Subscriber*>;  // by the id of the connection
   struct Topic {
-    std::set<Client*> clients;
-    size_t counted = 0;  // those that are not leaving
+    Members members;
+    size_t staying = 0;  // members that are not unsubscribing; the count in the groups
     std::optional<Glob> pattern;
   };
-  struct Audience {  // of a keyspace
+  // The subscribers of one keyspace.
+  struct Audience {
     std::map<std::string, Topic, std::less<>> topics;
-    std::unique_ptr<Subscriptions> subscriptions;  // null until a topic needs rows
-  };
-  struct Held {
-    GroupId group;
-    Revision revision;
-    bool is_changing;  // its topic is one of the pending command
-    std::string bytes;
-  };
-  struct Pending {  // a command that waits for the groups
-    Ticket ticket = 0;
-    bool joins = false;
-    std::set<std::string> topics = {};
-    std::string confirmations = {};
-    std::vector<Held> held = {};
-    size_t held_bytes = 0;
-    Alive lifetime = {};
-  };
-  struct Member {
-    kv::KeyspaceId keyspace = {};
-    std::set<std::string> topics = {};
-    std::map<Kind, size_t> counts = {};  // without those that it is leaving
-    std::unique_ptr<Pending> pending = {};
+    std::unique_ptr<Subscriptions> subscriptions;  // null until a topic needs rows in the groups
   };
 
-  [[nodiscard]] std::string refusal(Client& client, Kind kind, Arguments names);
-  void change(Client& client, Kind kind, Arguments names, std::unique_ptr<Pending> pending);
-  void add(Client& client, const std::string& key);
-  void remove(Client& client, const std::string& key);
-  // Returns true if the groups have to be told.
-  bool count_in(kv::KeyspaceId keyspace, const std::string& key, bool joins);
-  void confirm(Client& client, const Subscriptions::Revisions& revisions);
+  void change(Subscriber& subscriber, Subscriber::State state, Kind kind, Arguments names,
+              Ticket ticket);
+  void confirm(Subscriber& subscriber, const Subscriptions::Revisions& revisions);
+  void add_to_topic(Subscriber& subscriber, const std::string& topic);
+  void remove_from_topic(Subscriber& subscriber, const std::string& topic);
+  bool update_count(kv::KeyspaceId keyspace, const std::string& topic, bool is_increase);
   void deliver(Audience& audience, GroupId group, const kv::Change& message);
-  void send(Client& client, const std::string& key, GroupId group, const kv::Change& message);
-  void disconnect(Client& client);
-  void beat();
-  void dismiss(kv::KeyspaceId keyspace, const std::shared_ptr<void>& keep);
+  void disconnect(Subscriber& subscriber);
+  void report_dropped(size_t count, std::string_view why) const;
+  void tick();
+  void renew_audiences();
+  void check_members();
+  void close_audience(kv::KeyspaceId keyspace, const std::shared_ptr<void>& keep);
 
-  Context& context_;
-  std::map<kv::KeyspaceId, Audience> audiences_;  // only dismiss() removes one
-  std::map<Client*, Member, std::less<>> members_;
-  size_t bytes_ = 0;           // of all subscriptions
-  size_t pattern_weight_ = 0;  // of all different patterns
-  bool is_beating_ = false;
+  Backend& backend_;
+  Topology& topology_;
+  Feed feed_{backend_, Feed::Content::kMessages};
+  std::map<kv::KeyspaceId, Audience> audiences_;  // only close_audience() removes entries
+  Members members_;
+  size_t bytes_ = 0;                  // of all subscriptions
+  size_t pattern_weight_ = 0;         // of all distinct patterns
+  size_t pattern_subscriptions_ = 0;  // pairs of a client and a pattern
+  bool has_timer_ = false;
   Alive lifetime_;
 };
-
-[[nodiscard]] std::span<const Row> subscriber_rows();
 
 }  // namespace quorate::resp

@@ -4,7 +4,6 @@
 #include <algorithm>
 
 #include "redis/command.h"
-#include "resp/context.h"
 #include "state/sessions.h"
 
 namespace quorate::resp {
@@ -13,35 +12,33 @@ namespace {
 
 constexpr size_t kBatchRowsMax = 1'000;
 constexpr Duration kRepeatAfter = Duration::millis(100);
-// A node that stops does not wait longer; the leader then removes the rows later.
+// A stopping node waits this long for Forget. Otherwise the leader removes the rows after a
+// timeout.
 constexpr Duration kForgetTime = Duration::seconds(1);
-
-// Nodes that start at about the same time have overlapping sequences of chance.
-uint64_t new_listener(Context& context) {
-  return mix64(context.random() + context.topology.view().self.value());
-}
 
 }  // namespace
 
-Subscriptions::Subscriptions(Context& context, kv::KeyspaceId keyspace, OnMessage on_message)
-    : context_(context),
+Subscriptions::Subscriptions(Backend& backend, Feed& feed, kv::KeyspaceId keyspace,
+                             uint64_t listener, OnMessage on_message)
+    : backend_(backend),
+      feed_(feed),
       keyspace_(keyspace),
-      listener_(new_listener(context)),
+      listener_(listener),
       on_message_(std::move(on_message)) {
-  for (const GroupId group : context.kv.groups_of(keyspace, {})) {
-    renewed_[group] = context.clock.now();
+  for (const GroupId group : backend.kv.groups_of(keyspace, {})) {
+    renewed_[group] = backend.clock.now();
   }
 }
 
 Subscriptions::~Subscriptions() {
   for (const auto& [group, at] : renewed_) {
-    context_.message_feed.leave(group, *this);
+    feed_.leave(group, *this);
   }
 }
 
 void Subscriptions::set(const std::string& topic, size_t count) {
   if (batches_.empty()) {
-    context_.timer.defer(lifetime_.guard([this] { send_batch(); }));
+    backend_.timer.defer(lifetime_.guard([this] { send_batch(); }));
   }
   if (batches_.empty() || !batches_.back().commands.empty() ||
       batches_.back().counts.size() == kBatchRowsMax) {
@@ -71,23 +68,22 @@ void Subscriptions::send_batch() {
 }
 
 void Subscriptions::send_to(GroupId group) {
-  const auto take = [this, group](const Result<kv::Ran>& ran, const state::Origin&) {
+  const auto on_answer = [this, group](const Result<kv::Ran>& ran, const state::Origin&) {
     if (row_of(ran.status().code()).retry != Retry::kNo) {
-      context_.timer.start(context_.clock.now() + kRepeatAfter,
+      backend_.timer.start(backend_.clock.now() + kRepeatAfter,
                            lifetime_.guard([this, group] { send_to(group); }));
     } else if (!ran.ok() || ran->replies.find('-') != std::string_view::npos) {
       is_lost_ = true;
     } else {
-      context_.message_feed.reach(
-          group, ran->revision, *this,
-          [this, group, revision = ran->revision] { on_reached(group, revision); });
+      feed_.reach(group, ran->revision, *this,
+                  [this, group, revision = ran->revision] { on_reached(group, revision); });
     }
   };
   const kv::Run run = {
       .kind = kv::Run::Kind::kAtomic, .keyspace = keyspace_, .commands = batches_.front().commands};
   const state::CommandKey key =
       state::scoped_key({"", "_subscribe", std::to_string(listener_)}, std::to_string(sent_));
-  context_.kv.run(group, run, {.key = key}, lifetime_.guard(take));
+  backend_.kv.run(group, run, {.key = key}, lifetime_.guard(on_answer));
 }
 
 void Subscriptions::on_reached(GroupId group, Revision revision) {
@@ -117,21 +113,22 @@ void Subscriptions::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::
   }
 }
 
-// A node that is cut off does not see its kForgotten, so it also counts the time itself.
-void Subscriptions::beat() {
-  const Instant now = context_.clock.now();
+// A node that is cut off does not see that the leader has removed its rows, so it applies the same
+// timeout itself.
+void Subscriptions::renew() {
+  const Instant now = backend_.clock.now();
   for (auto& [group, at] : renewed_) {
     is_lost_ = is_lost_ || now > at + kv::kListenerSilenceMax;
-    const auto take = [now, &renewed = at](const auto& result, const auto&) {
+    const auto on_answer = [now, &renewed = at](const auto& result, const auto&) {
       renewed = result.ok() ? std::max(renewed, now) : renewed;
     };
-    context_.kv.listen(group, {listener_}, lifetime_.guard(take));
+    backend_.kv.listen(group, {listener_}, lifetime_.guard(on_answer));
   }
 }
 
 void Subscriptions::forget(const std::shared_ptr<void>& keep) {
   for (const auto& [group, at] : renewed_) {
-    context_.kv.send_control(group, kv::Forget{listener_}, {.timeout = kForgetTime},
+    backend_.kv.send_control(group, kv::Forget{listener_}, {.timeout = kForgetTime},
                              [keep](const auto&, const auto&) {});
   }
 }

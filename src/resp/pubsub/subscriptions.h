@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Roll: the subscriptions of this node in one keyspace, as rows in each of its groups
-// (redis/messages.h), and the messages of that keyspace.
+// Subscriptions: stores the subscriber counts of this node for one keyspace as rows in each of its
+// groups (redis/messages.h), and receives the messages of that keyspace.
 //
-// The rows have absolute counts. One batch of them is in flight at a time, and it is repeated with
-// the same command key until every group has it, so an older count never replaces a newer one.
-// Idle subscriptions cost heartbeats, and no entries of the log.
+// The counts are absolute. One batch is in flight at a time, and is retried with the same
+// idempotency key until every group has applied it. So an older count never overwrites a newer one.
+// Unchanged subscriptions are renewed by heartbeats, which write nothing to the log.
 #pragma once
 
 #include <deque>
@@ -16,29 +16,29 @@
 
 namespace quorate::resp {
 
-struct Context;
-
 class Subscriptions final : private Feed::Listener {
  public:
-  // For each group, the revision after which a batch counts.
+  // For each group, the revision at which it has applied a batch.
   using Revisions = std::map<GroupId, Revision>;
   using OnMessage = UniqueFunction<void(GroupId, const kv::Change&)>;
 
-  Subscriptions(Context& context, kv::KeyspaceId keyspace, OnMessage on_message);
+  // `listener` identifies the rows, and must be unique in the cluster.
+  Subscriptions(Backend& backend, Feed& feed, kv::KeyspaceId keyspace, uint64_t listener,
+                OnMessage on_message);
   ~Subscriptions() override;
 
-  // `topic` is the letter of a redis::Subscription, and the channel or pattern.
+  // Sets the number of subscribers of a topic (subscribers.h).
   void set(const std::string& topic, size_t count);
-  // Runs `done` when the groups have all counts, and the messages before them were handed over.
-  // Before: set() was called in this turn.
+  // Calls `done` when all groups have applied the counts, and all earlier messages have been
+  // delivered. REQUIRES: set() was called in this turn of the loop.
   void when_written(UniqueFunction<void(const Revisions&)> done);
-  // Renews the rows; to be called each second.
-  void beat();
+  // Must be called every second.
+  void renew();
   // Removes the rows. `keep` is released when all groups have answered.
   void forget(const std::shared_ptr<void>& keep);
 
   [[nodiscard]] size_t batches() const { return batches_.size(); }
-  // True if messages were or may be missed. It then hands over no more, and must be replaced.
+  // True if messages may have been missed. The object then delivers no more, and must be replaced.
   [[nodiscard]] bool is_lost() const { return is_lost_; }
 
  private:
@@ -55,13 +55,14 @@ class Subscriptions final : private Feed::Listener {
   void send_to(GroupId group);
   void on_reached(GroupId group, Revision revision);
 
-  Context& context_;
+  Backend& backend_;
+  Feed& feed_;
   const kv::KeyspaceId keyspace_;
   const uint64_t listener_;
   OnMessage on_message_;
-  std::map<GroupId, Instant> renewed_;  // has all groups of the keyspace
+  std::map<GroupId, Instant> renewed_;  // the last heartbeat, for each group of the keyspace
   std::deque<Batch> batches_;
-  uint64_t sent_ = 0;  // batches
+  uint64_t sent_ = 0;  // the number of batches so far
   bool is_lost_ = false;
   Alive lifetime_;
 };

@@ -3,21 +3,19 @@
 
 #include <algorithm>
 
-#include "resp/place.h"
-
 namespace quorate::resp {
-
 namespace {
 
-// The table of all tracked keys, and the share of one key or one of its readers besides the name.
+// The memory of all tracked keys, and of one key or reader besides the name.
 constexpr size_t kTrackedBytesMax = 256 * 1024 * 1024;
 constexpr size_t kTrackedBytes = 96;
-// The invalidations that wait for one client; more become a single one for all keys.
-constexpr size_t kInvalidBytesMax = 4 * 1024 * 1024;
-// A client that leaves more than this unread is disconnected, as a subscriber is.
-constexpr size_t kUntakenBytesMax = 32 * 1024 * 1024;
+// If more invalidations wait for one client, they are replaced by one for all keys.
+constexpr size_t kInvalidationBytesMax = 4 * 1024 * 1024;
+// A client with more unread output is disconnected, like a subscriber.
+constexpr size_t kTrackerOutputBytesMax = 32 * 1024 * 1024;
+constexpr Duration kTrackingTick = Duration::seconds(1);
 
-// A null stands for all keys.
+// A null pointer stands for all keys.
 void push_invalidation(Connection& target, const std::set<std::string>* keys) {
   target.push([&](Reply& reply) {
     if (reply.protocol() == 3) {
@@ -31,122 +29,211 @@ void push_invalidation(Connection& target, const std::set<std::string>* keys) {
       return reply.null();
     }
     reply.array(keys->size());
-    std::ranges::for_each(*keys, [&](const std::string& key) { reply.bulk(key); });
+    for (const std::string& key : *keys) {
+      reply.bulk(key);
+    }
   });
 }
 
 }  // namespace
 
-void Tracking::start(Client& client, Options options, Ticket ticket) {
-  struct Starting {
-    Place place;
-    Options options;
+// ---- Tracker ------------------------------------------------------------------------------------
+
+void Tracker::set_options(Options options) {
+  options_ = std::move(options);
+  has_lost_target_ = false;
+}
+
+void Tracker::set_caching(uint64_t command) {
+  caching_at_ = command;
+  cached_at_.reset();
+}
+
+// If other commands came between CLIENT CACHING and the read, it is unclear which one was meant.
+// Tracking too much is harmless, so the read is then tracked in both modes.
+bool Tracker::tracks(uint64_t command) {
+  if (caching_at_.has_value() && !cached_at_.has_value()) {
+    cached_at_ = command;
+  }
+  if (options_.mode == Mode::kOptIn) {
+    return cached_at_ == command;
+  }
+  return options_.mode != Mode::kOptOut || !is_caching(command);
+}
+
+void Tracker::invalidate(const std::string& message, std::string_view key) {
+  if (!fresh_.is_all && fresh_.keys[message].emplace(key).second) {
+    fresh_.bytes += kTrackedBytes + key.size();
+  }
+  if (fresh_.bytes > kInvalidationBytesMax) {
+    invalidate_all();
+  }
+  state_ = std::max(state_, State::kPending);
+}
+
+void Tracker::invalidate_all() {
+  fresh_ = {.is_all = true};
+  state_ = std::max(state_, State::kPending);
+}
+
+// There are two sets of invalidations, so that a steady stream of commands cannot delay them for
+// ever. A blocked command does not delay them: no reply precedes it, and it has not read its keys.
+void Tracker::flush(const Subscribers& subscribers, env::Timer& timer) {
+  const auto [first, end] = connection_.open_tickets();
+  while (!waiting_.empty() || !fresh_.empty()) {
+    if (waiting_.empty()) {
+      waiting_ = std::exchange(fresh_, {});
+      waits_until_ = end;
+    }
+    if (first < waits_until_ && !connection_.session()->is_waiting()) {
+      state_ = State::kAwaitingReply;
+      return;
+    }
+    send(std::exchange(waiting_, {}), subscribers, timer);
+  }
+  state_ = State::kIdle;
+}
+
+bool Tracker::resume() {
+  if (state_ != State::kAwaitingReply) {
+    return false;
+  }
+  state_ = State::kPending;
+  return true;
+}
+
+void Tracker::send(const Invalidations& invalidations, const Subscribers& subscribers,
+                   env::Timer& timer) {
+  const uint64_t redirect = options_.redirect;
+  const auto target = redirect == 0 ? connection_.shared_from_this() : options_.target.lock();
+  if (target == nullptr || !target->is_open()) {
+    if (!std::exchange(has_lost_target_, true) && connection_.protocol() == 3) {
+      connection_.push([redirect](Reply& reply) {
+        reply.push(2);
+        reply.field("tracking-redir-broken", redirect);
+      });
+    }
+    return;
+  }
+  if (target->protocol() == 2 && (redirect == 0 || !subscribers.contains(redirect))) {
+    return;  // the client would mistake the message for a reply
+  }
+  if (target->output_bytes() > kTrackerOutputBytesMax) {
+    // Closing it now could destroy this Tracker.
+    return timer.defer([target] { target->close(); });
+  }
+  if (invalidations.is_all) {
+    push_invalidation(*target, nullptr);
+  }
+  for (const auto& [message, keys] : invalidations.keys) {
+    push_invalidation(*target, &keys);
+  }
+}
+
+// ---- Tracking: clients --------------------------------------------------------------------------
+
+void Tracking::start(Connection& connection, Scope& scope, Tracker::Options options,
+                     Scope::Done done) {
+  struct Join {
+    std::shared_ptr<Connection> connection;
+    Tracker::Options options;
+    Scope::Done done;
     size_t groups_left;
     Status status = {};
   };
-  const std::vector<GroupId> groups = context_.kv.groups_of(client.keyspace(), {});
-  const auto start =
-      std::make_shared<Starting>(place_of(client, ticket), std::move(options), groups.size());
-  const auto arrive = [this, start] {
-    if (--start->groups_left > 0) {
+  const std::vector<GroupId> groups = backend_.kv.groups_of(scope.keyspace(), {});
+  const auto join = std::make_shared<Join>(connection.shared_from_this(), std::move(options),
+                                           std::move(done), groups.size());
+  const auto on_group_done = [this, join, &scope] {
+    if (--join->groups_left > 0) {
       return;
     }
     --starting_;
-    if (!start->status.ok()) {
-      return start->place.fail(start->status);
+    if (join->status.ok() && join->connection->is_open()) {
+      add(*join->connection, scope, std::move(join->options));
     }
-    if (start->place.connection->is_open()) {
-      enter(start->place.client(), std::move(start->options));
-    }
-    start->place.finish([](Reply& reply) { reply.ok(); });
+    join->done(join->status);
   };
   ++starting_;
+  // The Feed starts at the current revision of each group, which only the leader knows.
   for (const GroupId group : groups) {
-    const auto take = [this, start, arrive, group](const Result<kv::Usage>& usage,
-                                                   const state::Origin&) {
+    const auto on_usage = [this, join, on_group_done, group](const Result<kv::Usage>& usage,
+                                                             const state::Origin&) {
       if (!usage.ok()) {
-        start->status = usage.status();
-        return arrive();
+        join->status = usage.status();
+        return on_group_done();
       }
-      groups_.insert(group);
-      context_.feed.reach(group, usage->revision, *this, arrive);
+      followed_.insert(group);
+      feed_.reach(group, usage->revision, *this, on_group_done);
     };
-    context_.kv.stats_of(group, {.keyspace = client.keyspace()}, {}, lifetime_.guard(take));
+    backend_.kv.stats_of(group, {.keyspace = scope.keyspace()}, {}, lifetime_.guard(on_usage));
   }
-  if (!std::exchange(is_beating_, true)) {
-    context_.wake_at(context_.clock.now() + Duration::seconds(1), [this] { beat(); });
-  }
-}
-
-void Tracking::enter(Client& client, Options options) {
-  const uint64_t id = client.connection().id();
-  Tracker& tracker = trackers_.try_emplace(id, Tracker{&client, client.keyspace()}).first->second;
-  tracker.options = std::move(options);
-  tracker.is_broken = false;
-  if (tracker.options.mode == Mode::kBroadcast) {
-    broadcast_.insert(id);
-  }
-  client.is_tracking = true;
-}
-
-void Tracking::on_closed(Client& client) {
-  trackers_.erase(client.connection().id());
-  broadcast_.erase(client.connection().id());
-  if (std::exchange(client.is_tracking, false) && trackers_.empty()) {
-    on_gap({});  // empties the table
+  if (!std::exchange(has_timer_, true)) {
+    backend_.run_after(kTrackingTick, [this] { tick(); });
   }
 }
 
-// Keeps the rights of clients up to date, and ends all work after the last one has gone.
-void Tracking::beat() {
-  const Instant now = context_.clock.now();
-  is_beating_ = !trackers_.empty() || starting_ > 0;
-  if (is_beating_) {
+void Tracking::add(Connection& connection, Scope& scope, Tracker::Options options) {
+  if (options.mode == Tracker::Mode::kBroadcast) {
+    broadcast_.insert(connection.id());
+  }
+  Tracker& tracker = trackers_.try_emplace(connection.id(), connection, scope).first->second;
+  tracker.set_options(std::move(options));
+}
+
+void Tracking::stop(uint64_t connection) {
+  broadcast_.erase(connection);
+  if (trackers_.erase(connection) > 0 && trackers_.empty()) {
+    on_gap({});  // frees the table
+  }
+}
+
+// Keeps the rights of idle clients up to date, and leaves the Feed when the last client has gone.
+void Tracking::tick() {
+  has_timer_ = !trackers_.empty() || starting_ > 0;
+  if (has_timer_) {
     for (const auto& [id, tracker] : trackers_) {
-      tracker.client->admit_again(now);
+      tracker.scope().recheck(backend_.clock.now());
     }
-    context_.wake_at(now + Duration::seconds(1), [this] { beat(); });
+    backend_.run_after(kTrackingTick, [this] { tick(); });
     return;
   }
-  for (const GroupId group : std::exchange(groups_, {})) {
-    context_.feed.leave(group, *this);
+  for (const GroupId group : std::exchange(followed_, {})) {
+    feed_.leave(group, *this);
   }
 }
 
-Tracking::Tracker* Tracking::find(Client& client) {
-  const auto found = trackers_.find(client.connection().id());
+Tracker* Tracking::find(uint64_t connection) {
+  const auto found = trackers_.find(connection);
   return found == trackers_.end() ? nullptr : &found->second;
 }
 
 Tracking::Stats Tracking::stats() const {
   Stats stats{trackers_.size(), readers_.size(), items_};
   for (const uint64_t id : broadcast_) {
-    stats.prefixes += trackers_.at(id).options.prefixes.size();
+    stats.prefixes += trackers_.at(id).options().prefixes.size();
   }
   return stats;
 }
 
-// ---- the table ----------------------------------------------------------------------------------
+// ---- Tracking: keys -----------------------------------------------------------------------------
 
-// The keys are tracked if it is in doubt which command CLIENT CACHING was meant for.
-void Tracking::before_read(Client& client, const redis::KeyUses& uses) {
-  Tracker& tracker = *find(client);
-  const Mode mode = tracker.options.mode;
-  if (tracker.caching_at && !tracker.cached_at) {
-    tracker.cached_at = client.commands();
-  }
-  const bool is_chosen = tracker.cached_at == client.commands();
-  if ((mode == Mode::kOptIn && !is_chosen) ||
-      (mode == Mode::kOptOut && is_chosen && *tracker.caching_at + 1 == client.commands())) {
+void Tracking::before_read(uint64_t connection, uint64_t command, const redis::KeyUses& uses) {
+  Tracker* const tracker = find(connection);
+  if (tracker == nullptr || !tracker->tracks(command)) {
     return;
   }
+  const Scope& scope = tracker->scope();
   for (const redis::KeyUse& use : uses) {
-    if (client.keyspace() != tracker.keyspace) {
-      note(tracker, "", use.key);  // its groups are not followed, so it must not be cached
-    } else if (mode != Mode::kBroadcast && client.may(rights::kRead, use.key)) {
-      std::set<uint64_t>& readers = readers_[{tracker.keyspace, std::string(use.key)}];
+    if (scope.keyspace() != tracker->keyspace()) {
+      // The groups of this keyspace are not followed, so the client must not cache the key.
+      tracker->invalidate("", use.key);
+      flush_soon(connection);
+    } else if (tracker->options().mode != Tracker::Mode::kBroadcast &&
+               scope.may(rights::kRead, use.key)) {
+      std::set<uint64_t>& readers = readers_[{scope.keyspace(), std::string(use.key)}];
       key_bytes_ += readers.empty() ? kTrackedBytes + use.key.size() : 0;
-      items_ += readers.insert(client.connection().id()).second ? 1 : 0;
+      items_ += readers.insert(connection).second ? 1 : 0;
     }
   }
   set_keys_max(keys_max_);
@@ -172,15 +259,19 @@ void Tracking::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Chang
   }
   for (const uint64_t id : broadcast_) {
     Tracker& tracker = trackers_.at(id);
-    auto prefix = tracker.options.prefixes.upper_bound(change.key);
-    if (prefix != tracker.options.prefixes.begin() && change.key.starts_with(*--prefix) &&
-        tracker.keyspace == parent && tracker.client->keyspace() == parent &&
-        tracker.client->may(rights::kRead, change.key)) {
-      note(tracker, *prefix, change.key);
+    // The prefixes do not overlap, so only the last one that is not after the key can match.
+    const auto& prefixes = tracker.options().prefixes;
+    auto prefix = prefixes.upper_bound(change.key);
+    if (prefix != prefixes.begin() && change.key.starts_with(*--prefix) &&
+        tracker.keyspace() == parent && tracker.scope().keyspace() == parent &&
+        tracker.scope().may(rights::kRead, change.key)) {
+      tracker.invalidate(*prefix, change.key);
+      flush_soon(id);
     }
   }
-  if (was_idle && !due_.empty()) {  // in this turn, before the commands that follow the write
-    context_.feed.reach(group, change.revision, *this, [this] { send_due(); });
+  // Flush in this turn of the loop, before the replies to the commands that follow the write.
+  if (was_idle && !due_.empty()) {
+    feed_.reach(group, change.revision, *this, [this] { flush(); });
   }
 }
 
@@ -188,109 +279,58 @@ void Tracking::on_gap(GroupId) {
   readers_.clear();
   items_ = key_bytes_ = 0;
   for (auto& [id, tracker] : trackers_) {
-    note_all(tracker);
+    tracker.invalidate_all();
+    flush_soon(id);
   }
 }
 
 void Tracking::invalidate(Readers::iterator entry) {
   const std::string& key = entry->first.second;
   for (const uint64_t id : entry->second) {
-    if (trackers_.contains(id) && !broadcast_.contains(id)) {
-      Tracker& tracker = trackers_.at(id);
-      tracker.client->may(rights::kRead, key) ? note(tracker, key, key) : note_all(tracker);
+    Tracker* const tracker = find(id);
+    if (tracker == nullptr || broadcast_.contains(id)) {
+      continue;
     }
+    // A client that has lost the right to the key must not learn that this key has changed.
+    if (tracker->scope().may(rights::kRead, key)) {
+      tracker->invalidate(key, key);
+    } else {
+      tracker->invalidate_all();
+    }
+    flush_soon(id);
   }
   items_ -= entry->second.size();
   key_bytes_ -= kTrackedBytes + key.size();
   readers_.erase(entry);
 }
 
-// ---- sending ------------------------------------------------------------------------------------
+// ---- Tracking: sending --------------------------------------------------------------------------
 
-void Tracking::note(Tracker& tracker, const std::string& message, std::string_view key) {
-  Invalid& fresh = tracker.fresh;
-  if (!fresh.is_all && fresh.keys[message].emplace(key).second) {
-    fresh.bytes += kTrackedBytes + key.size();
-  }
-  fresh.bytes > kInvalidBytesMax ? note_all(tracker) : send_soon(tracker);
-}
-
-void Tracking::note_all(Tracker& tracker) {
-  tracker.fresh = {.is_all = true};
-  send_soon(tracker);
-}
-
-void Tracking::send_soon(const Tracker& tracker) {
+void Tracking::flush_soon(uint64_t connection) {
   if (due_.empty()) {
-    context_.timer.defer(lifetime_.guard([this] { send_due(); }));
+    backend_.timer.defer(lifetime_.guard([this] { flush(); }));
   }
-  due_.insert(tracker.client->connection().id());
+  due_.insert(connection);
 }
 
-// A command that waits for long has no replies before it, and has not read its keys yet.
-void Tracking::send_due() {
+void Tracking::flush() {
   for (const uint64_t id : std::exchange(due_, {})) {
-    const auto found = trackers_.find(id);
-    if (found == trackers_.end() || !found->second.client->connection().is_open()) {
+    Tracker* const tracker = find(id);
+    if (tracker == nullptr || !tracker->connection().is_open()) {
       continue;
     }
-    Tracker& tracker = found->second;
-    const auto connection = tracker.client->connection().shared_from_this();
-    const auto [first, end] = connection->open_tickets();
-    while (!tracker.waiting.empty() || !tracker.fresh.empty()) {
-      if (tracker.waiting.empty()) {
-        tracker.waiting = std::exchange(tracker.fresh, {});
-        tracker.ticket = end;
-      }
-      if (first < tracker.ticket && !tracker.client->is_waiting()) {
-        await_reply(tracker);
-        break;
-      }
-      send(tracker);
+    const Tracker::State before = tracker->state();
+    tracker->flush(subscribers_, backend_.timer);
+    if (tracker->state() == Tracker::State::kAwaitingReply && before != tracker->state()) {
+      tracker->connection().notify_on_progress(lifetime_.guard([this, id] { resume(id); }));
     }
-  }
-}
-
-void Tracking::await_reply(Tracker& tracker) {
-  if (!std::exchange(tracker.awaits_reply, true)) {
-    Connection& connection = tracker.client->connection();
-    connection.notify_on_progress(lifetime_.guard([this, id = connection.id()] { resume(id); }));
   }
 }
 
 void Tracking::resume(uint64_t connection) {
-  const auto found = trackers_.find(connection);
-  if (found != trackers_.end() && std::exchange(found->second.awaits_reply, false)) {
-    send_soon(found->second);
-  }
-}
-
-void Tracking::send(Tracker& tracker) {
-  const Invalid invalid = std::exchange(tracker.waiting, {});
-  Connection& own = tracker.client->connection();
-  const uint64_t redirect = tracker.options.redirect;
-  const auto target = redirect == 0 ? own.shared_from_this() : tracker.options.target.lock();
-  if (target == nullptr || !target->is_open()) {
-    if (!std::exchange(tracker.is_broken, true) && own.protocol() == 3) {
-      own.push([redirect](Reply& reply) {
-        reply.push(2);
-        reply.field("tracking-redir-broken", redirect);
-      });
-    }
-    return;
-  }
-  const bool is_subscriber = static_cast<Client*>(target->session())->subscriptions > 0;
-  if (target->protocol() == 2 && (redirect == 0 || !is_subscriber)) {
-    return;  // it would take a message for a reply
-  }
-  if (target->output_bytes() > kUntakenBytesMax) {
-    return context_.timer.defer([target] { target->close(); });  // it may be the tracker's own
-  }
-  if (invalid.is_all) {
-    push_invalidation(*target, nullptr);
-  }
-  for (const auto& [message, keys] : invalid.keys) {
-    push_invalidation(*target, &keys);
+  Tracker* const tracker = find(connection);
+  if (tracker != nullptr && tracker->resume()) {
+    flush_soon(connection);
   }
 }
 

@@ -1,13 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tracking: tells the clients of this node when keys that they may have cached have changed.
+// CLIENT TRACKING. Tracking: finds the clients of this node that may have cached a changed key.
+// Tracker: sends the invalidations to one of them.
 //
-//   1. A key is entered before it is read, and the Feed has been following its group since before
-//      that. So no later change is missed; a replica that lags may report an earlier one.
-//   2. An invalidation is sent only after the replies that were in flight when it arose. So a
-//      client never stores a value after the invalidation that was meant for it.
-//   3. If keys cannot be named, after a gap or for a client that does not read, all are invalid.
+// Invariants:
+//   1. No change is missed. A key is registered before it is read, and the Feed has been following
+//      its group since before that. A lagging replica may also report an earlier change.
+//   2. An invalidation is sent only after the replies that were in flight when it was created. So a
+//      client never caches a value after the invalidation for that value.
+//   3. If the keys are unknown or too many, the client is told to invalidate all keys.
 //
-// The databases of a keyspace share the names of their keys here, as in Redis.
+// The states of a Tracker:
+//
+//           invalidate()                flush(): replies are in flight
+//   kIdle  ------------->  kPending  ----------------------------------->  kAwaitingReply
+//          <-------------            <-----------------------------------
+//          flush(): sent                          resume()
+//
+// As in Redis, keys with the same name in different databases are not distinguished.
 #pragma once
 
 #include <map>
@@ -17,100 +26,136 @@
 #include <string>
 
 #include "redis/command.h"
-#include "resp/command.h"
+#include "resp/backend.h"
+#include "resp/protocol/connection.h"
 #include "resp/pubsub/feed.h"
+#include "resp/pubsub/subscribers.h"
+#include "resp/scope.h"
 
 namespace quorate::resp {
 
-struct Context;
-
-class Tracking final : private Feed::Listener {
+class Tracker {
  public:
+  enum class State : uint8_t { kIdle, kPending, kAwaitingReply };
   enum class Mode : uint8_t { kAll, kOptIn, kOptOut, kBroadcast };
   struct Options {
     Mode mode = Mode::kAll;
-    uint64_t redirect = 0;  // the id of a connection; 0: none
+    uint64_t redirect = 0;  // the id of the target, or 0 for the client's own connection
     std::weak_ptr<Connection> target = {};
-    std::set<std::string, std::less<>> prefixes = {};  // none begins with another one
+    std::set<std::string, std::less<>> prefixes = {};  // none is a prefix of another
   };
+
+  Tracker(Connection& connection, Scope& scope)
+      : connection_(connection), scope_(scope), keyspace_(scope.keyspace()) {}
+
+  void set_options(Options options);
+  // CLIENT CACHING. Commands are identified by their number in the connection.
+  void set_caching(uint64_t command);
+  // True if the reads of this command must be tracked. Consumes a CLIENT CACHING.
+  [[nodiscard]] bool tracks(uint64_t command);
+
+  // The keys of one `message`, which is a key or a prefix, are sent in one push.
+  void invalidate(const std::string& message, std::string_view key);
+  void invalidate_all();
+  // Sends the invalidations as far as invariant 2 allows. A RESP2 connection only receives them if
+  // it is one of the subscribers.
+  void flush(const Subscribers& subscribers, env::Timer& timer);
+  // Returns true if it was waiting for a reply.
+  bool resume();
+
+  [[nodiscard]] State state() const { return state_; }
+  [[nodiscard]] const Options& options() const { return options_; }
+  // True if the previous command was CLIENT CACHING.
+  [[nodiscard]] bool is_caching(uint64_t command) const {
+    return caching_at_.has_value() && *caching_at_ + 1 == command;
+  }
+  [[nodiscard]] bool has_lost_target() const { return has_lost_target_; }
+  // The keyspace in which tracking was turned on.
+  [[nodiscard]] kv::KeyspaceId keyspace() const { return keyspace_; }
+  [[nodiscard]] Connection& connection() const { return connection_; }
+  [[nodiscard]] Scope& scope() const { return scope_; }
+
+ private:
+  struct Invalidations {
+    std::map<std::string, std::set<std::string>> keys = {};  // by message
+    size_t bytes = 0;
+    bool is_all = false;
+
+    [[nodiscard]] bool empty() const { return keys.empty() && !is_all; }
+  };
+
+  void send(const Invalidations& invalidations, const Subscribers& subscribers, env::Timer& timer);
+
+  Connection& connection_;
+  Scope& scope_;
+  const kv::KeyspaceId keyspace_;
+  Options options_;
+  State state_ = State::kIdle;
+  bool has_lost_target_ = false;
+  std::optional<uint64_t> caching_at_;  // the last CLIENT CACHING
+  std::optional<uint64_t> cached_at_;   // the first read after it
+  Invalidations waiting_;               // for the replies before waits_until_
+  Ticket waits_until_ = 0;
+  Invalidations fresh_;  // were created after those in waiting_
+};
+
+class Tracking final : private Feed::Listener {
+ public:
   struct Stats {
     size_t clients = 0;
     size_t keys = 0;
     size_t items = 0;  // pairs of a key and a client
     size_t prefixes = 0;
   };
-  struct Invalid {
-    std::map<std::string, std::set<std::string>> keys = {};  // one message for each prefix or key
-    size_t bytes = 0;
-    bool is_all = false;
-    [[nodiscard]] bool empty() const { return keys.empty() && !is_all; }
-  };
-  struct Tracker {
-    Client* client = nullptr;
-    kv::KeyspaceId keyspace = {};
-    Options options = {};
-    // The client's count of commands at CLIENT CACHING, and at the first read after it.
-    std::optional<uint64_t> caching_at = {};
-    std::optional<uint64_t> cached_at = {};
-    bool is_broken = false;  // the target has gone
-    Invalid fresh = {};
-    Invalid waiting = {};  // for the replies before `ticket`
-    Ticket ticket = 0;
-    bool awaits_reply = false;  // resume() follows
-  };
 
-  explicit Tracking(Context& context) : context_(context) {}
+  Tracking(Backend& backend, Feed& feed, const Subscribers& subscribers)
+      : backend_(backend), feed_(feed), subscribers_(subscribers) {}
 
-  // Turns tracking on, or replaces its options; answers the ticket.
-  void start(Client& client, Options options, Ticket ticket);
-  // REQUIRES: the client is tracking, and the read gets its ticket in this turn of the loop.
-  void before_read(Client& client, const redis::KeyUses& uses);
-  // Invalidations that wait for a reply to this connection may go on: the reply has come, or its
-  // command has begun to block.
+  // Turns tracking on or replaces its options, as soon as the Feed follows all groups of the
+  // keyspace. The connection must own the Scope.
+  void start(Connection& connection, Scope& scope, Tracker::Options options, Scope::Done done);
+  // Turns tracking off. Must be called before a connection is destroyed.
+  void stop(uint64_t connection);
+  // Registers the keys of a read if the connection tracks them. The read must get its ticket in
+  // this turn of the loop.
+  void before_read(uint64_t connection, uint64_t command, const redis::KeyUses& uses);
+  // The reply that invalidations were waiting for has been written, or its command has blocked.
   void resume(uint64_t connection);
-  // Turns tracking off.
-  void on_closed(Client& client);
-  // Invalidates keys until at most so many are tracked; 0: only their memory is limited.
+  // Invalidates keys until at most this many are tracked. With 0, only their memory is limited.
   void set_keys_max(size_t count);
 
-  [[nodiscard]] Tracker* find(Client& client);
+  [[nodiscard]] bool empty() const { return trackers_.empty(); }
+  // Null if the connection does not track.
+  [[nodiscard]] Tracker* find(uint64_t connection);
   [[nodiscard]] size_t keys_max() const { return keys_max_; }
   [[nodiscard]] Stats stats() const;
 
  private:
-  using Name = std::pair<kv::KeyspaceId, std::string>;
-  using Readers = std::map<Name, std::set<uint64_t>>;
+  // The connections that have read each key. Some may have stopped tracking since.
+  using Readers = std::map<std::pair<kv::KeyspaceId, std::string>, std::set<uint64_t>>;
 
   void on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) override;
   void on_gap(GroupId group) override;
-  void enter(Client& client, Options options);
+  void add(Connection& connection, Scope& scope, Tracker::Options options);
   void invalidate(Readers::iterator entry);
-  void note(Tracker& tracker, const std::string& message, std::string_view key);
-  void note_all(Tracker& tracker);
-  void send_soon(const Tracker& tracker);
-  void send_due();
-  void await_reply(Tracker& tracker);
-  void send(Tracker& tracker);
-  void beat();
+  void flush_soon(uint64_t connection);
+  void flush();
+  void tick();
 
-  Context& context_;
+  Backend& backend_;
+  Feed& feed_;
+  const Subscribers& subscribers_;
   std::map<uint64_t, Tracker> trackers_;  // by the id of the connection
-  std::set<uint64_t> broadcast_;          // trackers with prefixes
-  std::set<uint64_t> due_;                // trackers with invalidations; then a send_due() follows
-  Readers readers_;                       // may name connections that track no more
+  std::set<uint64_t> broadcast_;          // trackers in Mode::kBroadcast
+  std::set<uint64_t> due_;                // trackers to flush; a flush() is scheduled if any
+  Readers readers_;
   size_t items_ = 0;
   size_t key_bytes_ = 0;
   size_t keys_max_ = 1'000'000;
-  std::set<GroupId> groups_;  // that it follows
-  size_t starting_ = 0;       // clients
-  bool is_beating_ = false;
+  std::set<GroupId> followed_;
+  size_t starting_ = 0;  // calls of start() that have not ended
+  bool has_timer_ = false;
   Alive lifetime_;
 };
-
-// The subcommands of CLIENT.
-void start_client_tracking(Client& client, Arguments arguments, Ticket ticket);
-void run_client_caching(Client& client, Arguments arguments, Reply& reply);
-void run_client_getredir(Client& client, Arguments arguments, Reply& reply);
-void run_client_trackinginfo(Client& client, Arguments arguments, Reply& reply);
 
 }  // namespace quorate::resp

@@ -2,13 +2,14 @@
 // CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO.
 #include <algorithm>
 
+#include "resp/families.h"
 #include "resp/place.h"
 #include "resp/pubsub/tracking.h"
 
 namespace quorate::resp {
 namespace {
 
-using Mode = Tracking::Mode;
+using Mode = Tracker::Mode;
 
 constexpr size_t kPrefixesMax = 1'024;
 
@@ -49,10 +50,10 @@ std::string parse_tracking(Arguments arguments, TrackingWords& words) {
   return is_word(arguments[2], "on") || is_word(arguments[2], "off") ? "" : kSyntaxError;
 }
 
-std::string check_modes(const TrackingWords& words, const Tracking::Tracker* before) {
+std::string check_modes(const TrackingWords& words, const Tracker* before) {
   const std::string until =
       " before disabling tracking for this client, and then re-enabling it with a different mode.";
-  const Mode old = before == nullptr ? Mode::kAll : before->options.mode;
+  const Mode old = before == nullptr ? Mode::kAll : before->options().mode;
   if (!words.bcast && !words.prefixes.empty()) {
     return "ERR PREFIX option requires BCAST mode to be enabled";
   }
@@ -68,11 +69,13 @@ std::string check_modes(const TrackingWords& words, const Tracking::Tracker* bef
   if ((words.optin && old == Mode::kOptOut) || (words.optout && old == Mode::kOptIn)) {
     return "ERR You can't switch OPTIN/OPTOUT mode" + until;
   }
-  return words.noloop ? "ERR NOLOOP is not supported: a change does not name its connection" : "";
+  return words.noloop
+             ? "ERR NOLOOP is not supported: the log does not record which connection changed a key"
+             : "";
 }
 
-// Adds the prefixes to those that the client has.
-std::string add_prefixes(Arguments added, Tracking::Options& options) {
+// Adds prefixes to the options. Returns the text of an error, or nothing.
+std::string add_prefixes(Arguments added, Tracker::Options& options) {
   if (added.size() + options.prefixes.size() > kPrefixesMax) {
     return "TOOLARGE a client tracks at most " + std::to_string(kPrefixesMax) + " prefixes";
   }
@@ -105,11 +108,10 @@ std::string add_prefixes(Arguments added, Tracking::Options& options) {
 }
 
 // A client may only send invalidations to a connection of its own user.
-std::string find_target(Client& client, int64_t id, Tracking::Options& options) {
+std::string find_target(Client& client, int64_t id, Tracker::Options& options) {
   const auto user = [](Client& it) { return it.caller() == nullptr ? "" : it.caller()->name(); };
   for (const std::shared_ptr<Connection>& each : client.context().server.all()) {
-    if (each->id() == static_cast<uint64_t>(id) &&
-        user(*static_cast<Client*>(each->session())) == user(client)) {
+    if (each->id() == static_cast<uint64_t>(id) && user(client_of(*each)) == user(client)) {
       options.redirect = each->id();
       options.target = each;
       return {};
@@ -118,11 +120,11 @@ std::string find_target(Client& client, int64_t id, Tracking::Options& options) 
   return "ERR The client ID you want redirect to does not exist";
 }
 
-std::string plan_tracking(Client& client, const TrackingWords& words, Tracking::Options& options) {
-  const Tracking::Tracker* const before = client.context().tracking.find(client);
+std::string plan_tracking(Client& client, const TrackingWords& words, Tracker::Options& options) {
+  const Tracker* const before = client.context().tracking.find(client.connection().id());
   options.mode = words.mode();
   if (before != nullptr) {
-    options.prefixes = before->options.prefixes;
+    options.prefixes = before->options().prefixes;
   }
   std::string error = words.redirect ? find_target(client, *words.redirect, options) : "";
   error = error.empty() ? check_modes(words, before) : error;
@@ -135,21 +137,27 @@ void start_client_tracking(Client& client, Arguments arguments, Ticket ticket) {
   Tracking& tracking = client.context().tracking;
   const bool is_on = is_word(arguments[2], "on");
   TrackingWords words;
-  Tracking::Options options;
+  Tracker::Options options;
   std::string error = parse_tracking(arguments, words);
   error = error.empty() && is_on ? plan_tracking(client, words, options) : error;
   if (!error.empty()) {
     place_of(client, ticket).fail(error);
   } else if (is_on) {
-    tracking.start(client, std::move(options), ticket);
+    tracking.start(client.connection(), client.scope(), std::move(options),
+                   [place = place_of(client, ticket)](const Status& status) {
+                     if (!status.ok()) {
+                       return place.fail(status);
+                     }
+                     place.finish([](Reply& reply) { reply.ok(); });
+                   });
   } else {
-    tracking.on_closed(client);
+    tracking.stop(client.connection().id());
     place_of(client, ticket).finish([](Reply& reply) { reply.ok(); });
   }
 }
 
 void run_client_caching(Client& client, Arguments arguments, Reply& reply) {
-  Tracking::Tracker* const tracker = client.context().tracking.find(client);
+  Tracker* const tracker = client.context().tracking.find(client.connection().id());
   const bool is_yes = is_word(arguments[2], "yes");
   if (tracker == nullptr) {
     reply.error(
@@ -157,28 +165,26 @@ void run_client_caching(Client& client, Arguments arguments, Reply& reply) {
         "OPTIN or OPTOUT mode enabled");
   } else if (!is_yes && !is_word(arguments[2], "no")) {
     reply.error(kSyntaxError);
-  } else if (is_yes && tracker->options.mode != Mode::kOptIn) {
+  } else if (is_yes && tracker->options().mode != Mode::kOptIn) {
     reply.error("ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.");
-  } else if (!is_yes && tracker->options.mode != Mode::kOptOut) {
+  } else if (!is_yes && tracker->options().mode != Mode::kOptOut) {
     reply.error("ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.");
   } else {
-    tracker->caching_at = client.commands();
-    tracker->cached_at.reset();
+    tracker->set_caching(client.commands());
     reply.ok();
   }
 }
 
 void run_client_getredir(Client& client, Arguments, Reply& reply) {
-  const Tracking::Tracker* const tracker = client.context().tracking.find(client);
-  reply.integer(tracker == nullptr ? -1 : static_cast<int64_t>(tracker->options.redirect));
+  const Tracker* const tracker = client.context().tracking.find(client.connection().id());
+  reply.integer(tracker == nullptr ? -1 : static_cast<int64_t>(tracker->options().redirect));
 }
 
 void run_client_trackinginfo(Client& client, Arguments arguments, Reply& reply) {
-  const Tracking::Tracker* const found = client.context().tracking.find(client);
-  const Tracking::Tracker none;
-  const Tracking::Tracker& tracker = found == nullptr ? none : *found;
-  const Mode mode = tracker.options.mode;
-  const bool is_caching = tracker.caching_at && *tracker.caching_at + 1 == client.commands();
+  const Tracker* const found = client.context().tracking.find(client.connection().id());
+  const Tracker::Options options = found == nullptr ? Tracker::Options() : found->options();
+  const Mode mode = options.mode;
+  const bool is_caching = found != nullptr && found->is_caching(client.commands());
   const std::pair<std::string_view, bool> flags[] = {
       {"on", found != nullptr},
       {"off", found == nullptr},
@@ -186,7 +192,7 @@ void run_client_trackinginfo(Client& client, Arguments arguments, Reply& reply) 
       {"optin", mode == Mode::kOptIn},
       {"optout", mode == Mode::kOptOut},
       {mode == Mode::kOptIn ? "caching-yes" : "caching-no", is_caching},
-      {"broken_redirect", tracker.is_broken}};
+      {"broken_redirect", found != nullptr && found->has_lost_target()}};
   reply.map(3);
   reply.bulk("flags");
   reply.set(static_cast<size_t>(std::ranges::count_if(flags, [](auto it) { return it.second; })));
@@ -198,8 +204,8 @@ void run_client_trackinginfo(Client& client, Arguments arguments, Reply& reply) 
   reply.bulk("redirect");
   run_client_getredir(client, arguments, reply);
   reply.bulk("prefixes");
-  reply.array(tracker.options.prefixes.size());
-  for (const std::string& prefix : tracker.options.prefixes) {
+  reply.array(options.prefixes.size());
+  for (const std::string& prefix : options.prefixes) {
     reply.bulk(prefix);
   }
 }

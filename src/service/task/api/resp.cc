@@ -117,7 +117,7 @@ void start_register(Client& client, Arguments arguments, Ticket ticket) {
 }
 
 constexpr std::string_view kSince = "7.0.15";
-constexpr uint32_t kChange = kWrite | kNoScript | kNoMulti | kOnceToo;
+constexpr uint32_t kChange = kWrite | kNoScript | kNoMulti | kOnceToo | kNoInline;
 
 constexpr Row kTaskCommands[] = {
     {"task.submit", -4, kChange, 1, 1, 1, "task", kSince,

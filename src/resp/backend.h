@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+// Backend: the cluster, the time and the random numbers, as the parts of a connection see them.
+//
+// The parts get a Backend instead of the whole Context, so they cannot reach each other, and the
+// simulator controls everything that they depend on.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string_view>
+#include <utility>
+
+#include "base/prng.h"
+#include "env/clock.h"
+#include "env/timer.h"
+#include "kv/api.h"
+#include "kv/keyspaces.h"
+#include "listener/gate.h"
+
+namespace quorate::resp {
+
+// A member whose guarded callbacks do nothing after its owner has been destroyed.
+class Alive {
+ public:
+  Alive() = default;
+  Alive(const Alive&) = delete;
+  Alive& operator=(const Alive&) = delete;
+
+  template <class F>
+  [[nodiscard]] auto guard(F callback) const {
+    return [token = std::weak_ptr(token_),
+            callback = std::move(callback)](auto&&... arguments) mutable {
+      if (!token.expired()) {
+        callback(std::forward<decltype(arguments)>(arguments)...);
+      }
+    };
+  }
+
+ private:
+  const std::shared_ptr<bool> token_ = std::make_shared<bool>();
+};
+
+struct Backend {
+  // Runs the callback after the delay, unless it is cancelled or the Backend is destroyed first.
+  env::TimerId run_after(Duration delay, UniqueFunction<void()> callback) {
+    return timer.start(clock.now() + delay, lifetime.guard(std::move(callback)));
+  }
+  [[nodiscard]] uint64_t random() { return mix64(++random_state); }
+  [[nodiscard]] bool is_short_of_memory() const {
+    return kv.proposer().is_short_of_memory(state::ServiceId::kKv);
+  }
+
+  kv::Api& kv;
+  kv::Keyspaces& keyspaces;
+  const env::Clock& clock;
+  env::Timer& timer;
+  listener::Gate* gate = nullptr;  // null if access control is off
+  Duration idle_timeout = {};      // for connections; zero means no timeout
+  // Reports subscribers that were disconnected. May be empty.
+  std::function<void(size_t count, std::string_view why)> on_subscribers_dropped = {};
+  uint64_t random_state = 0;
+  redis::Lookups lookups = {};  // keyspace_hits and keyspace_misses of INFO
+  Alive lifetime = {};
+};
+
+}  // namespace quorate::resp

@@ -1,0 +1,365 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/blocked_pop.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "state/slots.h"
+
+namespace quorate::resp {
+namespace {
+
+// A pop is acknowledged this long after its reply. A client that fails together with its node has
+// this much time to store the element safely.
+constexpr Duration kAckDelay = Duration::seconds(1);
+constexpr Duration kAckInterval = Duration::millis(250);
+// A node that is this late with an acknowledgement has been paused. Its client may have seen a
+// timeout on its next command, and may have dropped the element.
+constexpr Duration kPauseThreshold = Duration::seconds(1);
+
+redis::Type type_awaited_by(const redis::Command& command) {
+  if (command.group == "list") {
+    return redis::Type::kList;
+  }
+  return command.group == "stream" ? redis::Type::kStream : redis::Type::kSortedSet;
+}
+
+}  // namespace
+
+// ---- BlockedPop ---------------------------------------------------------------------------------
+
+BlockedPop::BlockedPop(const Parts& parts, const redis::Command& command,
+                       UniqueFunction<void()> on_blocked, Done done)
+    : parts_(parts),
+      command_(command),
+      awaited_type_(type_awaited_by(command)),
+      on_blocked_(std::move(on_blocked)),
+      done_(std::move(done)),
+      owner_(parts.connection.shared_from_this()) {}
+
+void BlockedPop::start(Arguments arguments, const redis::KeyUses& uses, uint16_t slot) {
+  redis::append_command(arguments, words_);
+  slot_ = slot;
+  positions_ = parts_.queues.join(*this, parts_.scope.database(), uses);
+  // A pipelined pop does not prove that the client has received the previous reply. It starts a new
+  // series, so that it does not acknowledge the previous pop.
+  if (!parts_.connection.has_delivered(parts_.history.last_reply_end)) {
+    ++parts_.history.series;
+  }
+  send(parts_.history.last_was_immediate);
+}
+
+void BlockedPop::retry(bool expects_element) {
+  if (state_ != State::kWaiting) {
+    return;
+  }
+  state_ = State::kRetrying;
+  if (parts_.scope.caller() == nullptr) {
+    return send(expects_element);
+  }
+  // The user may have lost its rights during the wait.
+  parts_.scope.when_current([this, self = shared_from_this(), expects_element] {
+    Reader reader(words_);
+    std::vector<std::string_view> words;
+    const Status status =
+        redis::read_command(reader, words)
+            ? kv::Api::permit(parts_.scope.caller(), parts_.scope.keyspace(), command_, words)
+            : Status(Code::kInternal, "cannot decode the blocked command");
+    if (status.ok()) {
+      send(expects_element);
+    } else {
+      on_answer(status, {});
+    }
+  });
+}
+
+void BlockedPop::send(bool as_write) {
+  pop_id_ = parts_.history.next_id();
+  parts_.pipeline.start(
+      {.commands = words_,
+       .slot = slot_,
+       .writes = as_write && (command_.flags & redis::kWrite) != 0,
+       .done = [self = shared_from_this()](const Status& status,
+                                           const kv::Ran& ran) { self->on_answer(status, ran); },
+       .run = {.kind = kv::Run::Kind::kBlocking, .pop_id = pop_id_}});
+}
+
+void BlockedPop::on_answer(const Status& status, const kv::Ran& ran) {
+  const bool found_nothing = status.ok() && ran.end == kv::Ran::End::kBlocked;
+  parts_.history.last_was_immediate = state_ == State::kFirstAttempt && !found_nothing;
+  if (found_nothing) {
+    return wait(ran);
+  }
+  const bool key_was_replaced =
+      status.ok() && state_ == State::kRetrying &&
+      (ran.replies.starts_with("-WRONGTYPE") || ran.replies.starts_with("-NOGROUP"));
+  if (key_was_replaced && awaited_type_ == redis::Type::kStream && command_.may_change()) {
+    state_ = State::kWaiting;
+    return unblock("NOGROUP the consumer group this client was blocked on no longer exists");
+  }
+  // As in Redis, the client keeps waiting for a key that has another type now. That is impossible
+  // if the error may concern the destination of a move, or would hide the client's other keys.
+  if (key_was_replaced && positions_.size() == 1 && (command_.flags & redis::kDenyOom) == 0) {
+    return wait(ran);
+  }
+  if (ran.has_unacked_pop && (stop_ == Stop::kAbandoned || parts_.connection.is_closed())) {
+    parts_.unacked.put_back(group(), pop_id_);
+    return end(Status(Code::kUnavailable, "the client has disconnected"), {});
+  }
+  const std::shared_ptr<Connection> owner = owner_;  // end() releases owner_
+  end(status, ran.replies);
+  if (ran.has_unacked_pop) {
+    parts_.unacked.add(parts_.connection, parts_.history, group(), pop_id_);
+  }
+}
+
+void BlockedPop::wait(const kv::Ran& ran) {
+  if (std::exchange(state_, State::kWaiting) == State::kFirstAttempt) {
+    timeout_reply_ = ran.replies;
+    begin_timeout(ran.timeout_millis);
+    on_blocked_();
+  }
+  if (!ran.again.empty()) {
+    words_ = ran.again;  // XREAD has resolved the id "$"
+  }
+  if (stop_ != Stop::kNone) {
+    return end_if_waiting();
+  }
+  // The attempt has missed a change if a key was changed while it was in flight, or if the Feed
+  // only reports the changes after a later revision.
+  const Revision followed_after = parts_.queues.follow(group(), ran.revision);
+  if (std::max(std::exchange(changed_at_, {}), followed_after) > ran.revision) {
+    retry(false);
+  }
+}
+
+// A timeout that is zero, or longer than any TTL, never expires.
+void BlockedPop::begin_timeout(uint64_t millis) {
+  if (millis == 0 || millis > limits::kTtlMillisMax) {
+    return;
+  }
+  const Instant due = parts_.connection.used_at() + Duration::millis(static_cast<int64_t>(millis));
+  timer_ = parts_.backend.run_after(due - parts_.backend.clock.now(), [weak = weak_from_this()] {
+    if (const std::shared_ptr<BlockedPop> self = weak.lock()) {
+      self->timer_ = env::TimerId::kNone;
+      self->unblock();
+    }
+  });
+}
+
+void BlockedPop::unblock(std::string_view error) {
+  stop_ = std::max(stop_, Stop::kUnblocked);
+  error_reply_ = error.empty() ? "" : "-" + std::string(error) + "\r\n";
+  end_if_waiting();
+}
+
+void BlockedPop::abandon() {
+  stop_ = Stop::kAbandoned;
+  end_if_waiting();
+}
+
+void BlockedPop::end_if_waiting() {
+  if (state_ == State::kWaiting) {
+    end(Status(), error_reply_.empty() ? timeout_reply_ : error_reply_);
+  }
+}
+
+void BlockedPop::end(const Status& status, std::string_view reply) {
+  const std::shared_ptr<BlockedPop> self = shared_from_this();  // done_ drops the last reference
+  const std::shared_ptr<Connection> owner = std::move(owner_);
+  state_ = State::kDone;
+  if (timer_ != env::TimerId::kNone) {
+    parts_.backend.timer.cancel(timer_);
+  }
+  const WaitQueues::Pops successors = parts_.queues.leave(group(), positions_);
+  done_(status, reply);
+  // This command may have been woken for an element that it has not taken, so the next command of
+  // each queue must try. That is unnecessary after a plain timeout.
+  if (stop_ == Stop::kNone || !changed_at_.none()) {
+    for (const std::shared_ptr<BlockedPop>& successor : successors) {
+      successor->retry(false);
+    }
+  }
+}
+
+// ---- WaitQueues ---------------------------------------------------------------------------------
+
+WaitQueues::~WaitQueues() {
+  for (const auto& [group, waiting] : groups_) {
+    feed_.leave(group, *this);
+  }
+}
+
+WaitQueues::Positions WaitQueues::join(BlockedPop& pop, kv::KeyspaceId keyspace,
+                                       const redis::KeyUses& uses) {
+  Positions positions;
+  for (const redis::KeyUse& use : uses) {
+    if ((use.rights & rights::kRead) == 0) {
+      continue;  // the destination of a move
+    }
+    const auto entry = queues_.try_emplace({keyspace, std::string(use.key)}).first;
+    Queue& queue = entry->second;
+    if (queue.empty() || queue.back() != &pop) {  // a command may name a key twice
+      positions.emplace_back(entry, queue.insert(queue.end(), &pop));
+    }
+  }
+  ++groups_[pop.group()].pops;
+  return positions;
+}
+
+WaitQueues::Pops WaitQueues::leave(GroupId group, const Positions& positions) {
+  Pops successors;
+  for (const auto& [entry, position] : positions) {
+    Queue& queue = entry->second;
+    queue.erase(position);
+    const auto next = std::ranges::find(queue, BlockedPop::State::kWaiting, &BlockedPop::state);
+    if (next != queue.end()) {
+      successors.push_back((*next)->shared_from_this());
+    }
+    if (queue.empty()) {
+      queues_.erase(entry);
+    }
+  }
+  if (--groups_[group].pops == 0) {
+    groups_.erase(group);
+    feed_.leave(group, *this);
+  }
+  return successors;
+}
+
+Revision WaitQueues::follow(GroupId group, Revision after) {
+  std::optional<Revision>& followed_after = groups_[group].followed_after;
+  if (!followed_after.has_value()) {
+    followed_after = after;
+    feed_.follow(group, after, *this);
+  }
+  return *followed_after;
+}
+
+// Wakes one command for each element of a list or sorted set, and every reader of a stream. Stream
+// readers also react to a deletion. The commands are collected first, because a retry may complete
+// at once and change the queue.
+void WaitQueues::on_change(GroupId, kv::KeyspaceId keyspace, const kv::Change& change) {
+  const auto entry = change.kind > kv::Change::Kind::kExpire
+                         ? queues_.end()
+                         : queues_.find(std::tuple(keyspace, change.key));
+  if (entry == queues_.end()) {
+    return;
+  }
+  Pops woken;
+  uint64_t elements = change.count;
+  for (BlockedPop* const pop : entry->second) {
+    const bool reads_stream = pop->awaited_type() == redis::Type::kStream;
+    const bool can_pop = change.kind == kv::Change::Kind::kPut &&
+                         pop->awaited_type() == change.type &&
+                         (elements > 0 || pop->state() != BlockedPop::State::kWaiting);
+    if (reads_stream || can_pop) {
+      pop->note_change(change.revision);
+      woken.push_back(pop->shared_from_this());
+      elements -= elements > 0 ? 1 : 0;
+    }
+  }
+  for (const std::shared_ptr<BlockedPop>& pop : woken) {
+    pop->retry(pop->awaited_type() != redis::Type::kStream);
+  }
+}
+
+// Any key of the group may have changed, at an unknown revision.
+void WaitQueues::on_gap(GroupId group) {
+  Pops woken;
+  for (const auto& [key, queue] : queues_) {
+    for (BlockedPop* const pop : queue) {
+      if (pop->group() != group) {
+        continue;
+      }
+      if (pop->state() == BlockedPop::State::kWaiting) {
+        woken.push_back(pop->shared_from_this());
+      } else {
+        pop->note_change(Revision(UINT64_MAX));
+      }
+    }
+  }
+  for (const std::shared_ptr<BlockedPop>& pop : woken) {
+    pop->retry(false);
+  }
+}
+
+// ---- UnackedPops --------------------------------------------------------------------------------
+
+std::string PopHistory::next_id() {
+  std::string id;
+  Writer writer(id);
+  writer.u64(client + series);
+  writer.u64(process);
+  writer.varint(++attempts);
+  return id;
+}
+
+bool UnackedPops::Pop::has_arrived() const {
+  const std::shared_ptr<Connection> open = connection.lock();
+  return open != nullptr && open->has_delivered(reply_end);
+}
+
+bool UnackedPops::Pop::must_go_back(Instant now) const {
+  return now > due + kPauseThreshold || !has_arrived();
+}
+
+// The group has acknowledged the previous pop of this series, so its entry is replaced.
+void UnackedPops::add(Connection& connection, PopHistory& history, GroupId group,
+                      std::string pop_id) {
+  history.last_reply_end = connection.output_end();
+  pops_[{history.client, history.series, group}] = {std::move(pop_id), connection.weak_from_this(),
+                                                    history.last_reply_end,
+                                                    backend_.clock.now() + kAckDelay};
+  if (!std::exchange(has_timer_, true)) {
+    backend_.run_after(kAckDelay, [this] { release_due(); });
+  }
+}
+
+void UnackedPops::on_closed(const PopHistory& history) {
+  for (auto at = pops_.lower_bound({history.client, 0, GroupId()});
+       at != pops_.end() && std::get<0>(at->first) == history.client;) {
+    const auto pop = pops_.extract(at++);
+    send_release(std::get<GroupId>(pop.key()), {pop.mapped().id},
+                 pop.mapped().must_go_back(backend_.clock.now()));
+  }
+}
+
+void UnackedPops::release_due() {
+  const Instant now = backend_.clock.now();
+  std::map<std::pair<GroupId, bool>, std::vector<std::string>> due;
+  for (auto at = pops_.begin(); at != pops_.end();) {
+    Pop& pop = at->second;
+    if (pop.due <= now && !pop.connection.expired() && !pop.has_arrived()) {
+      pop.due = now + kAckDelay;  // the reply is still on its way
+    }
+    if (pop.due > now) {
+      ++at;
+      continue;
+    }
+    due[{std::get<GroupId>(at->first), pop.must_go_back(now)}].push_back(std::move(pop.id));
+    at = pops_.erase(at);
+  }
+  has_timer_ = !pops_.empty();
+  if (has_timer_) {
+    backend_.run_after(kAckInterval, [this] { release_due(); });
+  }
+  for (const auto& [kind, pop_ids] : due) {
+    send_release(kind.first, pop_ids, kind.second);
+  }
+}
+
+// A Release is not retried. If it is lost, the group puts the elements back after a timeout, so
+// they may be delivered twice, but are never lost.
+void UnackedPops::send_release(GroupId group, const std::vector<std::string>& pop_ids,
+                               bool puts_back) {
+  for (auto at = pop_ids.begin(); at != pop_ids.end();) {
+    const auto begin = at;
+    at += std::min<ptrdiff_t>(pop_ids.end() - at, limits::kExpireItemsMax);
+    backend_.kv.send_control(group, kv::Release{{begin, at}, puts_back},
+                             {.session = state::kOwnSession},
+                             [](const Result<kv::Settled>&, const state::Origin&) {});
+  }
+}
+
+}  // namespace quorate::resp

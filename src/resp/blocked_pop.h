@@ -1,0 +1,194 @@
+// SPDX-License-Identifier: Apache-2.0
+// BlockedPop: one blocking command, such as BLPOP or XREAD BLOCK. WaitQueues: all of them on this
+// node, by key. UnackedPops: the popped elements whose replies may still get lost.
+//
+// An attempt is the command itself. It is sent as a query if it will probably find nothing, so
+// waiting writes nothing to the log.
+//
+//                    found nothing              a key has changed
+//   kFirstAttempt  ---------------->  kWaiting  ----------------->  kRetrying
+//        |                               |      <-----------------      |
+//        |                               |        found nothing         |
+//        | reply                         | timeout, unblock(),          | reply
+//        |                               v abandon()                    |
+//        +--------------------------->  kDone  <------------------------+
+//
+// An attempt cannot be cancelled. If the wait is ended during one, the result of the attempt
+// counts.
+//
+// Invariants:
+//   1. No wakeup is lost. A command joins the queues of its keys before its first attempt, and the
+//      Feed reports every change after the revision of that attempt.
+//   2. The clients of one node are served in the order of their arrival.
+//   3. A popped element is delivered at least once. The group puts it back unless the reply has
+//      reached the client's machine, and this node has kept running for a second after that.
+#pragma once
+
+#include <algorithm>
+#include <list>
+#include <map>
+#include <memory>
+#include <optional>
+#include <string>
+#include <tuple>
+#include <vector>
+
+#include "resp/backend.h"
+#include "resp/pipeline.h"
+#include "resp/protocol/connection.h"
+#include "resp/pubsub/feed.h"
+#include "resp/scope.h"
+
+namespace quorate::resp {
+
+class BlockedPop;
+
+// The state that connects the blocking commands of one connection.
+struct PopHistory {
+  // Returns a new kv::Run::pop_id. The group acknowledges the previous pop of the same series when
+  // it applies the next one.
+  [[nodiscard]] std::string next_id();
+
+  uint64_t client = 0;   // random
+  uint64_t process = 0;  // distinguishes nodes whose random numbers overlap
+  uint64_t series = 0;
+  uint64_t attempts = 0;
+  uint64_t last_reply_end = 0;      // position in the output of the connection
+  bool last_was_immediate = false;  // the next command will probably find an element, too
+};
+
+class UnackedPops {
+ public:
+  explicit UnackedPops(Backend& backend) : backend_(backend) {}
+
+  // REQUIRES: the reply of the pop is the last one in the output of the connection.
+  void add(Connection& connection, PopHistory& history, GroupId group, std::string pop_id);
+  // Puts the elements back, because their client has disconnected.
+  void put_back(GroupId group, const std::string& pop_id) { send_release(group, {pop_id}, true); }
+  // Acknowledges or puts back all pops of a closed connection.
+  void on_closed(const PopHistory& history);
+
+ private:
+  struct Pop {
+    std::string id;
+    std::weak_ptr<Connection> connection;
+    uint64_t reply_end = 0;  // position in the output of the connection
+    Instant due;
+
+    [[nodiscard]] bool has_arrived() const;
+    [[nodiscard]] bool must_go_back(Instant now) const;
+  };
+
+  void release_due();
+  void send_release(GroupId group, const std::vector<std::string>& pop_ids, bool puts_back);
+
+  Backend& backend_;
+  std::map<std::tuple<uint64_t, uint64_t, GroupId>, Pop> pops_;  // by client, series and group
+  bool has_timer_ = false;
+};
+
+class WaitQueues final : private Feed::Listener {
+ public:
+  using Queue = std::list<BlockedPop*>;
+  using Queues = std::map<std::tuple<kv::KeyspaceId, std::string>, Queue, std::less<>>;
+  // The positions of one command in the queues of its keys.
+  using Positions = std::vector<std::pair<Queues::iterator, Queue::iterator>>;
+  using Pops = std::vector<std::shared_ptr<BlockedPop>>;
+
+  explicit WaitQueues(Feed& feed) : feed_(feed) {}
+  ~WaitQueues() override;
+
+  // Appends the command to the queue of each key that it reads.
+  [[nodiscard]] Positions join(BlockedPop& pop, kv::KeyspaceId keyspace,
+                               const redis::KeyUses& uses);
+  // Removes a command. Returns the first waiting command of each of its queues.
+  [[nodiscard]] Pops leave(GroupId group, const Positions& positions);
+  // Follows the changes of the group after this revision, unless it is followed already. Returns
+  // the revision after which all changes are reported.
+  [[nodiscard]] Revision follow(GroupId group, Revision after);
+
+ private:
+  struct Group {
+    size_t pops = 0;
+    std::optional<Revision> followed_after;
+  };
+
+  void on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) override;
+  void on_gap(GroupId group) override;
+
+  Feed& feed_;
+  Queues queues_;
+  std::map<GroupId, Group> groups_;
+};
+
+class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
+ public:
+  enum class State : uint8_t { kFirstAttempt, kWaiting, kRetrying, kDone };
+  // The connection must own its Scope, Pipeline and PopHistory.
+  struct Parts {
+    Backend& backend;
+    WaitQueues& queues;
+    UnackedPops& unacked;
+    Connection& connection;
+    Scope& scope;
+    Pipeline& pipeline;
+    PopHistory& history;
+  };
+  // Must write the reply, or report the failure, before it returns.
+  using Done = UniqueFunction<void(const Status&, std::string_view reply)>;
+
+  // `on_blocked` is called when the first attempt has found nothing.
+  BlockedPop(const Parts& parts, const redis::Command& command, UniqueFunction<void()> on_blocked,
+             Done done);
+
+  // The object must be owned by a shared_ptr.
+  void start(Arguments arguments, const redis::KeyUses& uses, uint16_t slot);
+  // Ends the wait with the reply for a timeout, or with the error if there is one.
+  void unblock(std::string_view error = {});
+  // Ends the wait because the client has disconnected.
+  void abandon();
+
+  [[nodiscard]] State state() const { return state_; }
+  [[nodiscard]] bool is_blocked() const {
+    return state_ == State::kWaiting || state_ == State::kRetrying;
+  }
+
+  // ---- for WaitQueues ---------------------------------------------------------------------------
+  void note_change(Revision revision) { changed_at_ = std::max(changed_at_, revision); }
+  // Starts another attempt if the state is kWaiting. An attempt that will probably succeed goes
+  // through the log at once.
+  void retry(bool expects_element);
+  [[nodiscard]] GroupId group() const { return parts_.pipeline.group(); }
+  [[nodiscard]] redis::Type awaited_type() const { return awaited_type_; }
+
+ private:
+  // A request to end the wait, which takes effect when no attempt is in flight.
+  enum class Stop : uint8_t { kNone, kUnblocked, kAbandoned };
+
+  void send(bool as_write);
+  void on_answer(const Status& status, const kv::Ran& ran);
+  void begin_timeout(uint64_t millis);
+  void wait(const kv::Ran& ran);
+  void end_if_waiting();
+  void end(const Status& status, std::string_view reply);
+
+  const Parts parts_;
+  const redis::Command& command_;
+  const redis::Type awaited_type_;
+  UniqueFunction<void()> on_blocked_;
+  Done done_;
+  std::shared_ptr<Connection> owner_;  // keeps the parts alive until kDone
+
+  State state_ = State::kFirstAttempt;
+  Stop stop_ = Stop::kNone;
+  uint16_t slot_ = 0;
+  std::string words_;   // the encoded command
+  std::string pop_id_;  // of the last attempt
+  WaitQueues::Positions positions_;
+  std::string timeout_reply_;
+  std::string error_reply_;  // replaces timeout_reply_
+  env::TimerId timer_ = env::TimerId::kNone;
+  Revision changed_at_;  // the last change of a key that no attempt has seen yet
+};
+
+}  // namespace quorate::resp

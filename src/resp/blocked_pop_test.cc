@@ -1,0 +1,133 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/blocked_pop.h"
+
+#include <gtest/gtest.h>
+
+#include "resp/rig_test.h"
+
+namespace quorate::resp {
+namespace {
+
+using PopState = BlockedPop::State;
+
+class BlockedPopTest : public ::testing::Test {
+ protected:
+  // Starts BLPOP on the connection "a". Its reply is also kept in reply_.
+  std::shared_ptr<BlockedPop> blpop(std::string_view timeout = "0") {
+    const std::vector<std::string_view> words = {"blpop", "q", timeout};
+    Context& context = rig_.context();
+    const auto pop = std::make_shared<BlockedPop>(
+        BlockedPop::Parts{context, context.wait_queues, context.unacked_pops, connection_,
+                          client_.scope(), pipeline_, history_},
+        *redis::find_command("blpop"), [this] { ++times_blocked_; },
+        [this, ticket = connection_.begin(nullptr)](const Status& status, std::string_view reply) {
+          reply_ = status.ok() ? reply : status.message();
+          connection_.finish(ticket, [&](Reply& out) { out.out().append(reply); });
+        });
+    pop->start(words, {{"q", redis::kReadWrite}}, slot_of("q"));
+    return pop;
+  }
+  void push() { rig_.ask("RPUSH q job", "b"); }
+  std::string length() { return rig_.ask("LLEN q", "b"); }
+
+  static constexpr char kJob[] = "*2\r\n$1\r\nq\r\n$3\r\njob\r\n";
+
+  Rig rig_;
+  TwoGroups& groups_ = rig_.groups;
+  Client& client_ = rig_.client("a");
+  Connection& connection_ = client_.connection();
+  Pipeline pipeline_{rig_.context(), connection_, client_.scope(),
+                     groups_.group_of_slot(slot_of("q"))};
+  PopHistory history_;
+  std::string reply_;
+  int times_blocked_ = 0;
+};
+
+TEST_F(BlockedPopTest, it_waits_without_writing_to_the_log_and_retries_after_a_push) {
+  groups_.holds = true;
+  const auto pop = blpop();
+  EXPECT_EQ(pop->state(), PopState::kFirstAttempt);
+  groups_.release(1);
+  rig_.run();
+  EXPECT_EQ(pop->state(), PopState::kWaiting);
+  EXPECT_EQ(groups_.proposals, 0u);
+  push();
+  groups_.release(1);
+  rig_.run();
+  EXPECT_EQ(pop->state(), PopState::kRetrying);
+  groups_.release(1);
+  EXPECT_EQ(pop->state(), PopState::kDone);
+  EXPECT_EQ(reply_, kJob);
+  EXPECT_EQ(times_blocked_, 1);
+}
+
+TEST_F(BlockedPopTest, it_times_out) {
+  const auto pop = blpop("2");
+  rig_.run(Duration::millis(1'999));
+  EXPECT_TRUE(pop->is_blocked());
+  rig_.run(Duration::millis(1));
+  EXPECT_EQ(reply_, "*-1\r\n");
+}
+
+TEST_F(BlockedPopTest, an_attempt_in_flight_wins_over_the_end_of_the_wait) {
+  const auto pop = blpop();
+  push();
+  groups_.holds = true;
+  rig_.run();
+  pop->unblock("UNBLOCKED");
+  EXPECT_EQ(pop->state(), PopState::kRetrying);
+  groups_.release(1);
+  EXPECT_EQ(reply_, kJob);
+}
+
+TEST_F(BlockedPopTest, the_wait_ends_after_an_attempt_that_finds_nothing) {
+  groups_.holds = true;
+  const auto pop = blpop();
+  pop->unblock("UNBLOCKED");
+  groups_.release(1);
+  EXPECT_EQ(reply_, "-UNBLOCKED\r\n");
+}
+
+TEST_F(BlockedPopTest, an_element_for_a_client_that_has_left_is_put_back) {
+  const auto pop = blpop();
+  push();
+  groups_.holds = true;
+  rig_.run();
+  pop->abandon();
+  groups_.holds = false;
+  groups_.release(1);
+  EXPECT_EQ(reply_, "the client has disconnected");
+  EXPECT_EQ(length(), ":1\r\n");
+}
+
+TEST_F(BlockedPopTest, a_pop_is_acknowledged_a_second_after_its_reply_has_arrived) {
+  push();
+  rig_.peer("a").set_delaying(true);
+  blpop();
+  const size_t proposals = groups_.proposals;
+  rig_.run(Duration::seconds(1));
+  EXPECT_EQ(groups_.proposals, proposals);
+  rig_.peer("a").set_delaying(false);
+  rig_.run(Duration::seconds(1));
+  EXPECT_EQ(groups_.proposals, proposals + 1);
+  EXPECT_EQ(length(), ":0\r\n");
+}
+
+TEST_F(BlockedPopTest, a_node_that_was_paused_puts_the_element_back) {
+  push();
+  blpop();
+  rig_.run(Duration::seconds(3));
+  EXPECT_EQ(length(), ":1\r\n");
+}
+
+TEST_F(BlockedPopTest, a_follower_learns_of_a_push_from_the_leader) {
+  groups_.led = false;
+  const auto pop = blpop();
+  rig_.run();
+  push();
+  rig_.run(Duration::millis(1));
+  EXPECT_EQ(reply_, kJob);
+}
+
+}  // namespace
+}  // namespace quorate::resp

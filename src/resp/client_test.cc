@@ -1,0 +1,195 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/client.h"
+
+#include <gtest/gtest.h>
+
+#include "resp/script_test.h"
+
+namespace quorate::resp {
+namespace {
+
+constexpr char kReplyTooLarge[] =
+    "-TOOLARGE the response would have more than 15 MiB; ask for less\r\n";
+
+std::string repeated(std::vector<std::string> words, const std::string& word, size_t count) {
+  words.insert(words.end(), count, word);
+  return command_of(words);
+}
+
+void put_keys(Rig& rig, size_t count, size_t bytes) {
+  for (size_t key = 0; key < count; ++key) {
+    rig.kv.write(kv::Put{.key = "{t}" + std::to_string(key) + std::string(bytes, 'a')}, {},
+                 [](const auto& result, const auto&) { EXPECT_TRUE(result.ok()); });
+  }
+}
+
+TEST(resp, transcripts) {
+  testing::check_transcripts(QUORATE_TESTDATA,
+                             [] { return std::make_unique<ScriptOf<OnlyKeys>>(); });
+}
+
+TEST(resp, the_row_of_a_command_says_how_it_is_routed) {
+  Rig rig;
+  const auto routing = [&](std::vector<std::string_view> words) {
+    return rig.context().table.named_by(words)->row->action.routing;
+  };
+  EXPECT_EQ(routing({"get"}), Routing::kLocalRead);
+  EXPECT_EQ(routing({"publish"}), Routing::kLocalRead);
+  EXPECT_EQ(routing({"set"}), Routing::kPipeline);
+  EXPECT_EQ(routing({"evalsha_ro"}), Routing::kPipeline);
+  EXPECT_EQ(routing({"blpop"}), Routing::kBlocking);
+  EXPECT_EQ(routing({"script"}), Routing::kContainer);
+  EXPECT_EQ(routing({"script", "load"}), Routing::kEveryGroup);
+  EXPECT_EQ(routing({"function", "kill"}), Routing::kStopScript);
+  EXPECT_EQ(routing({"client", "kill"}), Routing::kImmediate);
+  EXPECT_EQ(routing({"keys"}), Routing::kExclusive);
+  EXPECT_EQ(routing({"kv.put"}), Routing::kConcurrent);
+  EXPECT_EQ(routing({"once"}), Routing::kPrefix);
+}
+
+TEST(resp, hits_and_misses_count_keys_whatever_the_reply_is) {
+  for (const bool is_leader : {true, false}) {
+    Rig rig;
+    rig.ask("HSET {t}h f v");
+    rig.ask("SET {t}s v");
+    rig.groups.led = is_leader;
+    EXPECT_EQ(rig.ask("HEXISTS {t}h other"), ":0\r\n");
+    EXPECT_EQ(rig.ask("TTL {t}none"), ":-2\r\n");
+    rig.ask("MGET {t}s {t}none {t}s");
+    EXPECT_EQ(rig.context().lookups, (redis::Lookups{3, 2})) << is_leader;
+  }
+}
+
+TEST(resp, a_read_that_is_answered_at_once_counts_in_the_latencies) {
+  Rig rig;
+  EXPECT_EQ(rig.ask("GET k"), "$-1\r\n");
+  EXPECT_EQ(rig.groups.queries, 0u) << "nobody was asked";
+  const Histogram& seconds =
+      rig.metrics.histogram("quorate_resp_command_seconds", "", Unit::kNanos, {{"command", "get"}});
+  EXPECT_EQ(seconds.count(), 1u);
+}
+
+TEST(resp, names_that_clients_give_themselves_are_short) {
+  Rig rig;
+  const std::string longest(limits::kRespNameBytesMax, 'n');
+  EXPECT_EQ(rig.ask("CLIENT SETNAME " + longest), "+OK\r\n");
+  EXPECT_EQ(rig.ask("CLIENT SETINFO LIB-NAME " + longest), "+OK\r\n");
+  const std::string longer = " cannot be longer than 256 bytes.\r\n";
+  EXPECT_EQ(rig.ask("CLIENT SETNAME n" + longest), "-ERR Client names" + longer);
+  EXPECT_EQ(rig.ask("HELLO 3 SETNAME n" + longest), "-ERR Client names" + longer);
+  EXPECT_EQ(rig.ask("CLIENT SETINFO LIB-NAME n" + longest), "-ERR lib-name" + longer);
+  EXPECT_EQ(rig.ask("CLIENT SETINFO LIB-VER n" + longest), "-ERR lib-ver" + longer);
+  EXPECT_EQ(rig.ask("CLIENT GETNAME"), "$256\r\n" + longest + "\r\n");
+}
+
+// ---- no request may exhaust the memory or block the event loop ----------------------------------
+
+TEST(resp, a_reply_of_a_handler_has_at_most_15_mib) {
+  Rig rig;
+  EXPECT_EQ(rig.peer("a").ask(repeated({"COMMAND", "INFO"}, "client", 30'000)), kReplyTooLarge);
+  EXPECT_EQ(rig.peer("a").ask(repeated({"COMMAND", "DOCS"}, "client", 30'000)), kReplyTooLarge);
+  put_keys(rig, 4'100, 4'000);
+  rig.ask("KEYS *");
+  rig.run();
+  EXPECT_EQ(rig.peer("a").hear(), kReplyTooLarge);
+  EXPECT_EQ(rig.ask("PING"), "+PONG\r\n");
+}
+
+TEST(resp, the_handlers_in_one_exec_share_the_limit_of_a_reply) {
+  Rig rig;
+  for (int round = 0; round < 2; ++round) {
+    rig.ask("MULTI");
+    rig.ask("INCR n");
+    rig.peer("a").ask(repeated({"COMMAND", "DOCS"}, "client", 4'000));
+    rig.peer("a").ask(repeated({"COMMAND", "DOCS"}, "client", 4'000));
+    rig.ask("COMMAND DOCS get");
+    rig.ask("COMMAND");
+    rig.ask("CLIENT SETNAME done");
+    const std::string reply = rig.ask("EXEC");
+    EXPECT_TRUE(reply.starts_with("*6\r\n:" + std::to_string(round + 1) + "\r\n*8000\r\n"));
+    EXPECT_LT(reply.size(), limits::kRedisReplyBytesMax);
+    EXPECT_TRUE(reply.ends_with(std::string(kReplyTooLarge) + "+OK\r\n"));
+  }
+}
+
+TEST(resp, every_command_that_runs_on_the_event_loop_has_a_limit_of_arguments) {
+  Rig rig;
+  const std::vector<std::string> words(kHandlerArgumentsMax + 1, "1");
+  std::vector<std::string_view> arguments(words.begin(), words.end());
+  Client& client = rig.client("a");
+  for (const Table::Entry* const entry : rig.context().table.commands()) {
+    const Row& row = *entry->row;
+    const Routing routing = row.action.routing;
+    if (row.arity < 0 && entry->subcommands.empty() && entry->name != "kv.txn" &&
+        routing != Routing::kPrefix &&
+        (routing == Routing::kBlocking || !row.action.is_in_machine())) {
+      arguments[0] = entry->name;
+      ASSERT_EQ(client.take_command(arguments), Session::Taken::kYes);
+      EXPECT_EQ(rig.ask("PING"),
+                "-TOOLARGE '" + entry->name + "' accepts at most 32768 arguments\r\n+PONG\r\n");
+    }
+  }
+  EXPECT_EQ(rig.peer("a").ask(repeated({"RPUSH", "l"}, "x", kHandlerArgumentsMax)), ":32768\r\n");
+}
+
+TEST(resp, a_pattern_has_at_most_4096_bytes) {
+  Rig rig;
+  for (const std::string command :
+       {"KEYS ", "SCAN 0 MATCH ", "COMMAND LIST FILTERBY PATTERN ", "CONFIG GET ", "PSUBSCRIBE "}) {
+    EXPECT_TRUE(rig.ask(command + std::string(4'097, '?')).starts_with("-TOOLARGE ")) << command;
+    EXPECT_FALSE(rig.ask(command + std::string(4'096, '?')).starts_with("-")) << command;
+  }
+}
+
+TEST(resp, a_scan_with_a_costly_pattern_lets_other_clients_run) {
+  Rig rig;
+  put_keys(rig, 100, 4'000);
+  std::string pattern;
+  while (pattern.size() < 4'000) {
+    pattern += "*a";
+  }
+  EXPECT_EQ(rig.ask("KEYS " + pattern + "b"), "");
+  const size_t pages = rig.groups.queries;
+  EXPECT_EQ(rig.ask("PING", "b"), "+PONG\r\n");
+  rig.run();
+  EXPECT_EQ(rig.peer("a").hear(), "*0\r\n");
+  EXPECT_GE(rig.groups.queries, pages + 2);
+}
+
+TEST(resp, a_page_of_a_scan_fits_into_a_reply_whatever_its_count_is) {
+  Rig rig;
+  constexpr size_t kKeys = 3 * limits::kScanBytesMax / 4'000;
+  put_keys(rig, kKeys, 4'000);
+  std::string cursor = "0";
+  size_t bytes = 0;
+  do {
+    std::string page = rig.ask("SCAN " + cursor + " COUNT 1000000000");
+    rig.run();
+    page += rig.peer("a").hear();
+    ASSERT_TRUE(page.starts_with("*2\r\n$")) << page.substr(0, 100);
+    bytes += page.size();
+    const size_t begin = page.find('\n', 4) + 1;
+    cursor = page.substr(begin, page.find('\r', begin) - begin);
+  } while (cursor != "0");
+  EXPECT_GT(bytes, kKeys * 4'000);
+}
+
+TEST(resp, a_page_of_the_largest_values_fits_into_a_reply) {
+  Rig rig;
+  for (const std::string key : {"{t}a", "{t}b"}) {
+    rig.peer("a").ask(command_of({"SET", key, std::string(limits::kValueBytesMax - 100, 'v')}));
+  }
+  EXPECT_TRUE(rig.ask("KV.SCAN PREFIX {t}").starts_with("*3\r\n$4\r\n{t}a\r\n"));
+}
+
+TEST(resp, nothing_is_executed_after_the_start_of_a_tls_handshake) {
+  Rig rig;
+  EXPECT_EQ(rig.ask("\r\n\x16\x03\x01 hello\r\nSET k stolen"),
+            "-ERR Protocol error: control character in the first inline request\r\n");
+  EXPECT_TRUE(rig.peer("a").wire().finished);
+  EXPECT_EQ(rig.ask("GET k", "b"), "$-1\r\n");
+  EXPECT_EQ(rig.ask("SET k \x01", "b"), "+OK\r\n");
+}
+
+}  // namespace
+}  // namespace quorate::resp

@@ -1,0 +1,825 @@
+// SPDX-License-Identifier: Apache-2.0
+// The KV.* commands, which Redis does not have.
+//
+// Those on keys are also rows of the state machine's table (redis/plain/kv.cc), which is used
+// inside a MULTI. Outside, they bypass the Pipeline for three reasons: writes with ONCE run
+// concurrently, the keys of a batch may be in several groups, and a read reports the staleness of
+// its replica.
+#include <array>
+#include <memory>
+#include <optional>
+
+#include "base/limits.h"
+#include "redis/versioned.h"
+#include "resp/families.h"
+#include "resp/place.h"
+#include "resp/txn_words.h"
+
+namespace quorate::resp {
+namespace {
+
+using Taken = Session::Taken;
+
+// ---- options and replies ------------------------------------------------------------------------
+
+// The options of KV.SCAN, KV.FIND, KV.LIMIT and KV.WATCH.
+struct KvWords {
+  // The options that a command supports; any other one is a syntax error.
+  enum Word : uint32_t {
+    kBare = 1u << 0,    // NOVALUE
+    kPage = 1u << 1,    // COUNT n, REV, AFTER place
+    kKeys = 1u << 2,    // PREFIX key, FROM key, BELOW key
+    kValues = 1u << 3,  // EQUALS value, FROM value, ABOVE value, TO value, BELOW value
+    kCost = 1u << 4,    // COST n
+    kAfter = 1u << 5,   // PREFIX key, AFTER cursor
+  };
+
+  bool is_bare = false;
+  bool backwards = false;
+  uint64_t count = 0;
+  uint64_t cost = 1;
+  std::optional<std::string_view> after = {};
+  std::optional<std::string_view> prefix = {};
+  kv::ValueRange range = {};
+
+  // Parses the options from position `at` on. Returns the text of an error, or nothing.
+  [[nodiscard]] std::string read(Arguments arguments, size_t at, uint32_t known);
+
+ private:
+  [[nodiscard]] bool read_flag(std::string_view word, uint32_t known);
+  [[nodiscard]] bool read_text(std::string_view word, std::string_view text, uint32_t known);
+  [[nodiscard]] bool read_number(std::string_view word, std::string_view text, uint32_t known,
+                                 std::string& error);
+};
+
+using Text = std::optional<std::string_view>;
+
+struct TextWord {
+  std::string_view word;
+  uint32_t known;
+  Text& (*place)(KvWords& words);
+};
+constexpr TextWord kTexts[] = {
+    {"after", KvWords::kPage | KvWords::kAfter, [](KvWords& it) -> Text& { return it.after; }},
+    {"prefix", KvWords::kKeys | KvWords::kAfter, [](KvWords& it) -> Text& { return it.prefix; }},
+    {"equals", KvWords::kValues, [](KvWords& it) -> Text& { return it.range.equals; }},
+    {"from", KvWords::kKeys | KvWords::kValues, [](KvWords& it) -> Text& { return it.range.from; }},
+    {"above", KvWords::kValues, [](KvWords& it) -> Text& { return it.range.above; }},
+    {"to", KvWords::kValues, [](KvWords& it) -> Text& { return it.range.to; }},
+    {"below", KvWords::kKeys | KvWords::kValues,
+     [](KvWords& it) -> Text& { return it.range.below; }},
+};
+
+bool KvWords::read_flag(std::string_view word, uint32_t known) {
+  if (is_word(word, "novalue") && (known & kBare) != 0) {
+    is_bare = true;
+  } else if (is_word(word, "rev") && (known & kPage) != 0) {
+    backwards = true;
+  } else {
+    return false;
+  }
+  return true;
+}
+
+bool KvWords::read_text(std::string_view word, std::string_view text, uint32_t known) {
+  for (const TextWord& each : kTexts) {
+    if (is_word(word, each.word) && (known & each.known) != 0 && !each.place(*this).has_value()) {
+      each.place(*this) = text;
+      return true;
+    }
+  }
+  return false;
+}
+
+bool KvWords::read_number(std::string_view word, std::string_view text, uint32_t known,
+                          std::string& error) {
+  uint64_t number = 0;
+  const bool is_number = read_whole(text, number);
+  if (is_word(word, "count") && (known & kPage) != 0) {
+    count = number;
+  } else if (is_word(word, "cost") && (known & kCost) != 0) {
+    cost = number;
+  } else {
+    return false;
+  }
+  error = is_number ? error : kNotAnInteger;
+  return true;
+}
+
+// As in SET, a syntax error takes precedence over an invalid number.
+std::string KvWords::read(Arguments arguments, size_t at, uint32_t known) {
+  std::string error;
+  for (; at < arguments.size(); ++at) {
+    const std::string_view word = arguments[at];
+    if (read_flag(word, known)) {
+      continue;
+    }
+    if (at + 1 == arguments.size() || !(read_text(word, arguments[at + 1], known) ||
+                                        read_number(word, arguments[at + 1], known, error))) {
+      return kSyntaxError;
+    }
+    ++at;
+  }
+  return error;
+}
+
+// The maximum staleness of a read in milliseconds; -1 if it is unknown.
+int64_t staleness_millis(const state::Origin& origin) {
+  return origin.staleness < Duration::nanos(INT64_MAX) ? origin.staleness.millis() : -1;
+}
+
+// Writes the cursor of the next page (empty after the last one) and the items. The caller adds the
+// staleness.
+template <class Items, class ItemOf>
+void write_item_page(std::string_view resume, const Items& items, bool with_values, ItemOf item_of,
+                     Reply& reply) {
+  reply.array(3);
+  reply.bulk(resume);
+  reply.array(items.size());
+  for (const auto& each : items) {
+    const kv::Item item = item_of(each);
+    redis::write_kv_item(item.key, item.as_redis_key(), with_values, 0, reply);
+  }
+}
+
+// Returns a callback for the Api that finishes the ticket with the reply or the error.
+template <class Write>
+auto finish_with(Client& client, Ticket ticket, Write write_reply) {
+  return [place = place_of(client, ticket), write_reply](const auto& answer,
+                                                         const state::Origin& origin) {
+    place.finish([&](Reply& reply) {
+      if (!answer.ok()) {
+        write_refusal(answer.status(), reply);
+      } else if constexpr (requires { write_reply(*answer, origin, reply); }) {
+        write_reply(*answer, origin, reply);
+      } else {
+        write_reply(*answer, reply);
+      }
+    });
+  };
+}
+
+// A command, and the keys that it names.
+struct KeyedCommand {
+  const redis::Command& row;
+  Arguments arguments;
+  redis::KeyUses uses = {};
+  std::vector<std::string_view> keys = {};
+};
+
+using SendKeyed = Taken (*)(Client& client, const KeyedCommand& command);
+
+std::optional<Ticket> begin_keyed_write(Client& client, const KeyedCommand& command) {
+  size_t bytes = 0;
+  for (const std::string_view word : command.arguments) {
+    bytes += word.size();
+  }
+  return client.begin_write(client.database(), command.keys, bytes);
+}
+
+kv::Lifetime lifetime_from(const redis::Ttl& ttl) {
+  switch (ttl.kind) {
+    case redis::Ttl::Kind::kNone: break;
+    case redis::Ttl::Kind::kKeep: return kv::Lifetime::keep();
+    case redis::Ttl::Kind::kRelative: return kv::Lifetime::lasting(Duration::millis(ttl.millis));
+    case redis::Ttl::Kind::kAbsolute: return kv::Lifetime::until(Stamp::from_millis(ttl.millis));
+  }
+  return {};
+}
+
+// ---- one group ----------------------------------------------------------------------------------
+
+// A Run in flight. It owns the data that a repetition needs.
+struct KeyedRun {
+  Place place;
+  GroupId group;
+  kv::Run run;
+  kv::WriteOptions options;
+  std::string commands = {};
+  std::string lock = {};  // of the fence
+  bool uses_other_protocol = false;
+};
+
+void propose_keyed(std::unique_ptr<KeyedRun> keyed) {
+  KeyedRun& sent = *keyed;
+  sent.place.client().context().kv.run(
+      sent.group, sent.run, sent.options,
+      [keyed = std::move(keyed)](const Result<kv::Ran>& ran, const state::Origin&) mutable {
+        if (may_have_other_protocol(keyed->options, ran.status()) &&
+            !std::exchange(keyed->uses_other_protocol, true)) {
+          keyed->run.is_resp3 = !keyed->run.is_resp3;
+          keyed->options.caller = keyed->place.client().caller();
+          return propose_keyed(std::move(keyed));
+        }
+        keyed->place.finish([&](Reply& reply) {
+          if (!ran.ok()) {
+            write_refusal(ran.status(), reply);
+          } else if (keyed->uses_other_protocol) {
+            reply.out().append(convert_replies(ran->replies, reply.protocol()));
+          } else {
+            reply.out().append(ran->replies);
+          }
+        });
+      });
+}
+
+// Sends the command unchanged, as a Run of its own.
+Taken send_as_run(Client& client, const KeyedCommand& command) {
+  Route route;
+  if (!client.add_route(command.row, command.arguments, route)) {
+    return client.refuse("ERR the keys live in several groups: give them one {tag}");
+  }
+  const std::optional<Ticket> ticket = begin_keyed_write(client, command);
+  if (!ticket.has_value()) {
+    return Taken::kLater;
+  }
+  client.track_reads(command.row, command.uses);
+  auto keyed = std::make_unique<KeyedRun>(place_of(client, *ticket), route.group,
+                                          kv::Run{.keyspace = client.keyspace(),
+                                                  .db = client.scope().db(),
+                                                  .is_resp3 = client.connection().protocol() == 3},
+                                          client.write_options());
+  // A repetition of ONCE must have the same bytes, however it spells the name.
+  std::vector<std::string_view> words(command.arguments.begin(), command.arguments.end());
+  words.front() = command.row.name;
+  redis::append_command(words, keyed->commands);
+  keyed->run.commands = keyed->commands;
+  keyed->lock = keyed->options.fence.lock;
+  keyed->options.fence.lock = keyed->lock;
+  propose_keyed(std::move(keyed));
+  return Taken::kYes;
+}
+
+// ---- reads --------------------------------------------------------------------------------------
+
+// KV.GET key [NOVALUE]
+Taken send_get(Client& client, const KeyedCommand& command) {
+  redis::KvOptions options;
+  const std::string error =
+      redis::parse_kv_options(command.arguments, 2, redis::KvOptions::kNoValue, options);
+  if (!error.empty()) {
+    return client.refuse(error);
+  }
+  const std::optional<Ticket> ticket = client.begin_read();
+  if (!ticket.has_value()) {
+    return Taken::kLater;
+  }
+  client.track_reads(command.row, command.uses);
+  client.context().kv.get(
+      {client.database(), command.keys.front(), options.with_value}, client.read_options(),
+      [place = place_of(client, *ticket), with_value = options.with_value](
+          const Result<kv::Found>& found, const state::Origin& origin) {
+        place.finish([&](Reply& reply) {
+          if (!found.ok() && found.status().reason() != Reason::kNoSuchKey) {
+            return write_refusal(found.status(), reply);
+          }
+          const redis::Key key = found.ok() ? found->item.as_redis_key() : redis::Key();
+          redis::write_kv_get_reply(key, with_value, staleness_millis(origin), reply);
+        });
+      });
+  return Taken::kYes;
+}
+
+// KV.MGET key [key ...]
+Taken send_get_many(Client& client, const KeyedCommand& command) {
+  const std::optional<Ticket> ticket = client.begin_read();
+  if (!ticket.has_value()) {
+    return Taken::kLater;
+  }
+  client.track_reads(command.row, command.uses);
+  const auto write = [](const kv::Items& found, const state::Origin& origin, Reply& reply) {
+    reply.array(found.items.size());
+    for (const kv::Item& item : found.items) {
+      redis::write_kv_get_reply(item.as_redis_key(), true, staleness_millis(origin), reply);
+    }
+  };
+  client.context().kv.get_many({client.database(), command.keys}, client.read_options(),
+                               finish_with(client, *ticket, write));
+  return Taken::kYes;
+}
+
+// ---- batches, which the Api splits by group -----------------------------------------------------
+
+template <class Verb>
+using SendBatch = void (kv::Api::*)(const Verb&, const kv::WriteOptions&, verb::DoneOf<Verb>);
+
+template <class Verb>
+Taken send_batch(Client& client, const KeyedCommand& command, const Verb& batch,
+                 SendBatch<Verb> send) {
+  const std::optional<Ticket> ticket = begin_keyed_write(client, command);
+  if (!ticket.has_value()) {
+    return Taken::kLater;
+  }
+  const auto write = [](const typename Verb::Answer& answer, Reply& reply) {
+    reply.integer(static_cast<int64_t>(answer.count));
+  };
+  (client.context().kv.*send)(batch, client.write_options(), finish_with(client, *ticket, write));
+  return Taken::kYes;
+}
+
+// KV.MPUT count key value [key value ...] [options]
+Taken send_put_many(Client& client, const KeyedCommand& command) {
+  Arguments pairs;
+  redis::KvOptions options;
+  if (const std::string error = redis::parse_kv_mput(command.arguments, pairs, options);
+      !error.empty()) {
+    return client.refuse(error);
+  }
+  kv::PutMany batch{client.database(), options.condition.kind == kv::Condition::Kind::kAbsent};
+  for (size_t at = 0; at < pairs.size(); at += 2) {
+    batch.items.push_back({pairs[at], pairs[at + 1], lifetime_from(options.ttl)});
+  }
+  return send_batch(client, command, batch, &kv::Api::put_many);
+}
+
+// KV.MDEL key [key ...]
+Taken send_delete_many(Client& client, const KeyedCommand& command) {
+  return send_batch(client, command, kv::DeleteMany{client.database(), command.keys},
+                    &kv::Api::delete_many);
+}
+
+// KV.MTOUCH milliseconds|PERSIST key [key ...]
+Taken send_touch_many(Client& client, const KeyedCommand& command) {
+  redis::Ttl ttl;
+  if (const std::string error = redis::parse_kv_mtouch(command.arguments, ttl); !error.empty()) {
+    return client.refuse(error);
+  }
+  return send_batch(client, command,
+                    kv::TouchMany{client.database(), lifetime_from(ttl), command.keys},
+                    &kv::Api::touch_many);
+}
+
+// ---- the rows -----------------------------------------------------------------------------------
+
+template <SendKeyed kSend>
+Taken check_and_send(Client& client, Arguments arguments) {
+  KeyedCommand command{*redis::find_command(arguments[0]), arguments};
+  command.row.add_keys(arguments, command.uses);
+  std::string error = redis::check_kv_keys(command.uses);
+  if (error.empty()) {
+    error = client.command_error(command.row, arguments);
+  }
+  if (!error.empty()) {
+    return client.refuse(error);
+  }
+  for (const redis::KeyUse& use : command.uses) {
+    command.keys.push_back(use.key);
+  }
+  // A read with a fence updates the fence, so it must go through the log.
+  if (!command.row.may_change() && !client.write_options().fence.none()) {
+    return send_as_run(client, command);
+  }
+  return kSend(client, command);
+}
+
+template <SendKeyed kSend>
+Row keyed_row(std::string_view name) {
+  Row row = row_from(*redis::find_command(name));
+  row.flags |= kFencedToo;
+  row.action = check_and_send<kSend>;
+  return row;
+}
+
+// KV.USE keyspace
+void start_use(Client& client, Arguments arguments, Ticket ticket) {
+  auto done = [place = place_of(client, ticket)](const Status& status) {
+    place.finish([&](Reply& reply) {
+      if (status.ok()) {
+        reply.ok();
+      } else {
+        write_refusal(status, reply);
+      }
+    });
+  };
+  if (client.transaction().watched() != 0) {
+    return done(Status(Code::kInvalidArgument, "keys of another keyspace are watched"));
+  }
+  client.scope().use(std::string(arguments[1]), std::move(done));
+}
+
+// ---- KV.SCAN and KV.FIND ------------------------------------------------------------------------
+
+constexpr uint64_t kCountDefault = 100;
+// A page ends with the item that exceeds this size, and must still fit into a reply.
+constexpr uint64_t kKvPageBytesMax = limits::kScanBytesMax / 2;
+
+// Returns the expected size of a reply. A page may have megabytes of values, so only a few may be
+// in flight on one connection.
+size_t bytes_of(const KvWords& words) {
+  return words.is_bare ? Client::kUnknownBytes : limits::kRespOutputBytesMax / 4;
+}
+
+// KV.SCAN [options]
+Taken scan(Client& client, Arguments arguments) {
+  KvWords words;
+  const std::string error =
+      words.read(arguments, 1, KvWords::kPage | KvWords::kKeys | KvWords::kBare);
+  const bool has_range = words.range.from.has_value() || words.range.below.has_value();
+  if (!error.empty() || (has_range && words.prefix.has_value())) {
+    return client.refuse(error.empty() ? kSyntaxError : std::string_view(error));
+  }
+  const std::optional<Ticket> ticket = client.begin_read(bytes_of(words));
+  if (!ticket.has_value()) {
+    return Taken::kLater;
+  }
+  const std::string prefix_end = kv::prefix_end(words.prefix.value_or(""));
+  std::string behind;
+  kv::Scan query{.keyspace = client.database(),
+                 .range = {words.range.from.value_or(""), words.range.below.value_or("")},
+                 .backwards = words.backwards,
+                 .with_values = !words.is_bare,
+                 .limit = words.count == 0 ? kCountDefault : words.count,
+                 .bytes_max = kKvPageBytesMax};
+  if (words.prefix.has_value()) {
+    query.range = {*words.prefix, prefix_end};
+  }
+  if (words.after.has_value() && !words.after->empty()) {
+    query.range = kv::range_behind(query.range, *words.after, query.backwards, behind);
+  }
+  client.context().kv.scan(
+      query, client.read_options(),
+      finish_with(
+          client, *ticket,
+          [bare = words.is_bare](const kv::Page& page, const state::Origin& origin, Reply& reply) {
+            write_item_page(
+                page.resume, page.items, !bare, [](const kv::Item& item) { return item; }, reply);
+            reply.integer(staleness_millis(origin));
+          }));
+  return Taken::kYes;
+}
+
+// KV.FIND index [options]
+Taken find(Client& client, Arguments arguments) {
+  KvWords words;
+  const std::string error =
+      words.read(arguments, 2, KvWords::kPage | KvWords::kValues | KvWords::kBare);
+  if (!error.empty()) {
+    return client.refuse(error);
+  }
+  const Result<kv::FindBounds> bounds = kv::bounds_of(words.range);
+  if (!bounds.ok()) {
+    return client.refuse("ERR " + bounds.status().message());
+  }
+  const std::optional<Ticket> ticket = client.begin_read(bytes_of(words));
+  if (!ticket.has_value()) {
+    return Taken::kLater;
+  }
+  client.context().kv.find(
+      {.keyspace = client.database(),
+       .index = arguments[1],
+       .begin = bounds->begin,
+       .end = bounds->end,
+       .after = words.after.value_or(""),
+       .backwards = words.backwards,
+       .with_values = !words.is_bare,
+       .limit = words.count == 0 ? kCountDefault : words.count,
+       .bytes_max = kKvPageBytesMax},
+      client.read_options(),
+      finish_with(
+          client, *ticket,
+          [bare = words.is_bare](const kv::Hits& hits, const state::Origin& origin, Reply& reply) {
+            const auto item_of = [](const kv::Hit& hit) {
+              kv::Item item = hit.item;
+              item.key = hit.key();
+              return item;
+            };
+            write_item_page(hits.resume, hits.hits, !bare, item_of, reply);
+            reply.integer(staleness_millis(origin));
+          }));
+  return Taken::kYes;
+}
+
+// ---- indexes ------------------------------------------------------------------------------------
+
+constexpr auto write_changed = [](const kv::Settled& settled, Reply& reply) {
+  reply.integer(settled.steps > 0 ? 1 : 0);
+};
+
+// KV.CREATEINDEX index field [UNIQUE]
+Taken create_index(Client& client, Arguments arguments) {
+  const bool is_unique = arguments.size() == 4 && is_word(arguments[3], "unique");
+  if (arguments.size() > 3 && !is_unique) {
+    return client.refuse(kSyntaxError);
+  }
+  const std::optional<Ticket> ticket = client.begin_write(client.database(), {});
+  if (!ticket.has_value()) {
+    return Taken::kLater;
+  }
+  client.context().kv.create_index({.keyspace = client.database(),
+                                    .index = arguments[1],
+                                    .path = arguments[2],
+                                    .unique = is_unique},
+                                   client.write_options(),
+                                   finish_with(client, *ticket, write_changed));
+  return Taken::kYes;
+}
+
+// KV.DROPINDEX index
+Taken drop_index(Client& client, Arguments arguments) {
+  const std::optional<Ticket> ticket = client.begin_write(client.database(), {});
+  if (!ticket.has_value()) {
+    return Taken::kLater;
+  }
+  client.context().kv.drop_index({.keyspace = client.database(), .index = arguments[1]},
+                                 client.write_options(),
+                                 finish_with(client, *ticket, write_changed));
+  return Taken::kYes;
+}
+
+// KV.INDEXES
+Taken indexes(Client& client, Arguments) {
+  const std::optional<Ticket> ticket = client.begin_read();
+  if (!ticket.has_value()) {
+    return Taken::kLater;
+  }
+  client.context().kv.indexes(
+      {.keyspace = client.database()}, client.read_options(),
+      finish_with(client, *ticket, [](const kv::IndexList& list, Reply& reply) {
+        reply.array(list.indexes.size());
+        for (const kv::IndexList::Index& index : list.indexes) {
+          reply.map(5);
+          reply.field("index", index.name);
+          reply.field("field", index.path);
+          reply.field("unique", index.unique ? 1 : 0);
+          reply.field("state", kv::name_of(index.stage));
+          reply.field("entries", index.entries);
+        }
+      }));
+  return Taken::kYes;
+}
+
+// ---- KV.TXN -------------------------------------------------------------------------------------
+
+// KV.TXN [IF ...] ... THEN n command ... [ELSE n command ...]
+Taken txn(Client& client, Arguments arguments) {
+  if (client.connection().in_flight() > 0) {
+    return Taken::kLater;
+  }
+  const auto words = std::make_shared<TxnWords>();
+  std::string error = words->read(arguments.subspan(1));
+  Route route;
+  for (const TxnWords::Step& step : words->steps()) {
+    if (error.empty()) {
+      error = client.add_route(*step.command, step.arguments, route)
+                  ? client.command_error(*step.command, step.arguments)
+                  : kCrossSlot;
+    }
+    if (error.empty()) {
+      client.track_reads(*step.command, client.uses());
+    }
+  }
+  if (!error.empty()) {
+    return client.refuse(error);
+  }
+  const kv::Run run = words->run();
+  client.start(route.group,
+               {.commands = std::string(run.commands),
+                .slot = route.slot,
+                .writes = true,
+                .has_speculative = run.is_speculative,
+                .run = run},
+               [&client, ticket = *client.begin_exclusive(), words](const Status& status,
+                                                                    const kv::Ran& ran) {
+                 client.finish(ticket, status, OnUnanswered::kReplyWithError,
+                               [&](Reply& reply) { TxnWords::write(ran, reply); });
+               });
+  return Taken::kYes;
+}
+
+// ---- KV.LIMIT -----------------------------------------------------------------------------------
+
+void write_limit_result(const kv::Rated& rated, Reply& reply) {
+  reply.map(4);
+  reply.field("allowed", rated.allowed ? 1 : 0);
+  reply.field("tokens_left", rated.tokens_left);
+  reply.field("retry_after_ms", rated.retry_after.millis());
+  reply.field("full_after_ms", rated.full_after.millis());
+}
+
+// KV.LIMIT name burst tokens milliseconds [COST n]
+Taken limit(Client& client, Arguments arguments) {
+  kv::RateLimit command{.keyspace = client.database(), .name = arguments[1]};
+  KvWords words;
+  std::string error = words.read(arguments, 5, KvWords::kCost);
+  uint64_t millis = 0;
+  if (!read_whole(arguments[2], command.burst) || !read_whole(arguments[3], command.tokens) ||
+      !read_whole(arguments[4], millis) || millis > limits::kTtlMillisMax) {
+    error = kNotAnInteger;
+  }
+  command.period = Duration::millis(static_cast<int64_t>(millis));
+  command.cost = words.cost;
+  if (const Status status = verb::check(command); error.empty() && !status.ok()) {
+    error = error_text(status);
+  }
+  if (!error.empty()) {
+    return client.refuse(error);
+  }
+  const std::optional<Ticket> ticket = client.begin_write(command.keyspace, {&command.name, 1});
+  if (!ticket.has_value()) {
+    return Taken::kLater;
+  }
+  client.context().kv.write(command, client.write_options(),
+                            finish_with(client, *ticket, write_limit_result));
+  return Taken::kYes;
+}
+
+// ---- KV.WATCH -----------------------------------------------------------------------------------
+//
+//   KV.WATCH PREFIX user: AFTER 1:204,2:77
+//     ready CURSOR                                                        the reply
+//     put | delete | expire  CURSOR key value version revision previous   for each change
+//     progress CURSOR                                                     after an idle second
+//
+// Events are pushes in RESP3. In RESP2 they are arrays, and the connection then accepts few other
+// commands, as after SUBSCRIBE. A client that resumes with its last cursor, on any node, receives
+// every change exactly once, and the changes of one group in order.
+
+class WatchSink final : public kv::Watches::Sink {
+ public:
+  WatchSink(Connection& connection, Ticket ticket)
+      : connection_(connection.weak_from_this()), ticket_(ticket) {}
+
+  [[nodiscard]] bool is_over() const { return is_over_; }
+  [[nodiscard]] bool has_left() const override { return open_connection() == nullptr; }
+  [[nodiscard]] bool has_room() const override {
+    const std::shared_ptr<Connection> connection = open_connection();
+    return connection != nullptr && connection->output_bytes() < kRoomBytes &&
+           connection->has_room_for(limits::kRequestBytesMax);
+  }
+  [[nodiscard]] bool notify_on_room(UniqueFunction<void()> wake) override {
+    const std::shared_ptr<Connection> connection = open_connection();
+    if (connection == nullptr || connection->output_bytes() == 0) {
+      return false;
+    }
+    connection->notify_on_progress(std::move(wake));
+    return true;
+  }
+  [[nodiscard]] Result<const Caller*> caller(Instant now) override {
+    const std::shared_ptr<Connection> connection = open_connection();
+    if (connection != nullptr) {
+      client_of(*connection).scope().recheck(now);
+    }
+    if (connection == nullptr || client_of(*connection).scope().is_anonymous()) {
+      return Status(Code::kUnauthenticated, "Authentication required.");
+    }
+    return client_of(*connection).caller();
+  }
+
+  void on_start() override {
+    is_begun_ = true;
+    if (const std::shared_ptr<Connection> connection = connection_.lock()) {
+      connection->finish(ticket_, [this](Reply& reply) {
+        reply.array(2);
+        reply.bulk("ready");
+        reply.bulk(cursor());
+      });
+    }
+  }
+  void on_change(GroupId, const kv::Change& change) override {
+    has_sent_change_ = true;
+    push([&](Reply& reply) { write_change(change, reply); });
+  }
+  // Advances the cursor past changes that did not match. A client that gets no data for longer than
+  // a second assumes that the node has failed.
+  void on_heartbeat() override {
+    if (!std::exchange(has_sent_change_, false)) {
+      push([this](Reply& reply) {
+        reply.push(2);
+        reply.bulk("progress");
+        reply.bulk(cursor());
+      });
+    }
+  }
+  void on_end(const Status& status) override {
+    is_over_ = true;
+    const std::shared_ptr<Connection> connection = connection_.lock();
+    if (connection == nullptr) {
+      return;
+    }
+    if (!is_begun_) {
+      connection->finish(ticket_, [&](Reply& reply) { write_refusal(status, reply); });
+    } else {
+      connection->push([&](Reply& reply) { write_end(status, reply); });
+    }
+    client_of(*connection).key_watch = 0;
+  }
+
+ private:
+  [[nodiscard]] std::shared_ptr<Connection> open_connection() const {
+    const std::shared_ptr<Connection> connection = connection_.lock();
+    return connection != nullptr && connection->is_open() ? connection : nullptr;
+  }
+  template <class Write>
+  void push(Write&& write) {
+    if (const std::shared_ptr<Connection> connection = connection_.lock()) {
+      connection->push(std::forward<Write>(write));
+    }
+  }
+
+  static void write_if(bool exists, std::string_view value, Reply& reply) {
+    if (exists) {
+      reply.bulk(value);
+    } else {
+      reply.null();
+    }
+  }
+  void write_change(const kv::Change& change, Reply& reply) const {
+    constexpr size_t kBesides = 256;
+    reply.out().reserve(reply.out().size() + change.key.size() + change.value.size() +
+                        change.previous.size() + kBesides);
+    const bool is_collection = change.type != redis::Type::kString;
+    reply.push(is_collection ? 9 : 7);
+    reply.bulk(name_of(change.kind));
+    reply.bulk(cursor());
+    reply.bulk(change.key);
+    write_if(change.kind == kv::Change::Kind::kPut && !is_collection, change.value, reply);
+    reply.integer(static_cast<int64_t>(change.version));
+    reply.integer(static_cast<int64_t>(change.revision.value()));
+    write_if(change.had_previous, change.previous, reply);
+    if (is_collection) {
+      reply.bulk(redis::name_of(change.type));
+      reply.integer(static_cast<int64_t>(change.count));
+    }
+  }
+  static void write_end(const Status& status, Reply& reply) {
+    if (reply.protocol() == 3) {  // a plain error would look like the reply to a command
+      reply.push(2);
+      reply.bulk("error");
+    }
+    write_refusal(status, reply);
+  }
+
+  const std::weak_ptr<Connection> connection_;
+  const Ticket ticket_;
+  bool is_begun_ = false;
+  bool is_over_ = false;
+  bool has_sent_change_ = false;  // since the last heartbeat
+};
+
+// KV.WATCH [PREFIX key] [AFTER cursor]
+void start_kv_watch(Client& client, Arguments arguments, Ticket ticket) {
+  KvWords words;
+  std::string error = words.read(arguments, 1, KvWords::kAfter);
+  if (client.key_watch != 0) {
+    error = "ERR this connection already has a watch; end it with KV.UNWATCH";
+  }
+  if (!error.empty()) {
+    return client.connection().finish(ticket, [&](Reply& reply) { reply.error(error); });
+  }
+  kv::Watches& watches = client.context().key_watches;
+  const auto sink = std::make_shared<WatchSink>(client.connection(), ticket);
+  Result<kv::Watches::Spec> spec =
+      watches.admit(client.caller(), client.database(), words.prefix.value_or(""), words.after);
+  if (!spec.ok()) {
+    return sink->on_end(spec.status());
+  }
+  const uint64_t id = watches.start(std::move(*spec), sink);
+  client.key_watch = sink->is_over() ? 0 : id;  // it may have failed already
+}
+
+void run_kv_unwatch(Client& client, Arguments, Reply& reply) {
+  client.end_key_watch();
+  reply.ok();
+}
+
+}  // namespace
+
+std::span<const Row> kv_rows() {
+  static const std::array kRows = {
+      keyed_row<send_as_run>("kv.put"),
+      keyed_row<send_get>("kv.get"),
+      keyed_row<send_as_run>("kv.del"),
+      keyed_row<send_as_run>("kv.incr"),
+      keyed_row<send_put_many>("kv.mput"),
+      keyed_row<send_get_many>("kv.mget"),
+      keyed_row<send_delete_many>("kv.mdel"),
+      keyed_row<send_touch_many>("kv.mtouch"),
+      Row{"kv.use", 2, kAnyTime, 0, 0, 0, "kv", "0.1.0", "Selects the keyspace of this connection.",
+          start_use},
+      Row{"kv.scan", -1, kReadOnly, 0, 0, 0, "kv", "0.1.0",
+          "Returns a page of keys in order. Options: PREFIX, FROM, BELOW, AFTER, COUNT, REV, "
+          "NOVALUE.",
+          scan},
+      Row{"kv.find", -2, kReadOnly, 0, 0, 0, "kv", "0.1.0",
+          "Returns a page of keys by an index. Options: EQUALS, FROM, ABOVE, TO, BELOW, AFTER, "
+          "COUNT, REV, NOVALUE.",
+          find},
+      Row{"kv.createindex", -3, kWrite, 0, 0, 0, "kv", "0.1.0",
+          "Creates an index on a field of JSON values. Option: UNIQUE.", create_index},
+      Row{"kv.dropindex", 2, kWrite, 0, 0, 0, "kv", "0.1.0", "Drops an index.", drop_index},
+      Row{"kv.indexes", 1, kReadOnly, 0, 0, 0, "kv", "0.1.0", "Lists the indexes.", indexes},
+      Row{"kv.txn", -4, kWrite | kManyArguments, 0, 0, 0, "kv", "0.1.0",
+          "Compares keys and executes one of two branches atomically: IF key ..., THEN n command, "
+          "ELSE n command.",
+          txn},
+      Row{"kv.limit", -5, kWrite, 1, 1, 1, "kv", "0.1.0",
+          "Takes tokens from a rate limiter: name burst tokens milliseconds [COST n].", limit},
+      Row{"kv.watch", -1, kReadOnly, 0, 0, 0, "kv", "0.1.0",
+          "Streams the changes of keys. Options: PREFIX, AFTER.", start_kv_watch},
+      Row{"kv.unwatch", 1, kNoMulti | kInPushMode, 0, 0, 0, "kv", "0.1.0",
+          "Ends the stream of KV.WATCH.", run_kv_unwatch},
+  };
+  return kRows;
+}
+
+}  // namespace quorate::resp

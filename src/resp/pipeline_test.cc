@@ -1,0 +1,131 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/pipeline.h"
+
+#include <gtest/gtest.h>
+
+#include "resp/rig_test.h"
+
+namespace quorate::resp {
+namespace {
+
+class PipelineTest : public ::testing::Test {
+ protected:
+  void add(std::vector<std::string_view> words) {
+    pipeline_.add(*redis::find_command(words[0]), words, slot_of("t"),
+                  client_.connection().begin(nullptr));
+  }
+  bool has_room(std::vector<std::string_view> words, uint16_t slot = slot_of("t")) {
+    return pipeline_.has_room(*redis::find_command(words[0]), words, slot);
+  }
+  std::string received() { return rig_.peer("a").hear(); }
+
+  Rig rig_;
+  TwoGroups& groups_ = rig_.groups;
+  Client& client_ = rig_.client("a");
+  Pipeline pipeline_{rig_.context(), client_.connection(), client_.scope(),
+                     groups_.group_of_slot(slot_of("t"))};
+};
+
+TEST_F(PipelineTest, the_commands_that_arrive_during_a_run_form_the_next_one) {
+  groups_.holds = true;
+  add({"incr", "{t}n"});
+  EXPECT_TRUE(pipeline_.flush());
+  add({"incr", "{t}n"});
+  add({"get", "{t}n"});
+  EXPECT_FALSE(pipeline_.flush());
+  groups_.release(1);
+  EXPECT_EQ(received(), ":1\r\n");
+  groups_.release(1);
+  EXPECT_EQ(received(), ":2\r\n$1\r\n2\r\n");
+  EXPECT_EQ(groups_.proposals, 2u);
+  EXPECT_TRUE(pipeline_.is_idle());
+}
+
+TEST_F(PipelineTest, reads_need_no_entry_in_the_log) {
+  add({"get", "{t}n"});
+  add({"geodist", "{t}g", "a", "b"});
+  pipeline_.flush();
+  EXPECT_EQ(received(), "$-1\r\n$-1\r\n");
+  EXPECT_EQ(groups_.proposals, 0u);
+}
+
+TEST_F(PipelineTest, a_run_has_limits_unless_it_is_empty) {
+  const std::string large(2'000'000, 'v');
+  EXPECT_TRUE(has_room({"set", "{t}k", large}));
+  add({"incr", "{t}n"});
+  EXPECT_FALSE(has_room({"set", "{t}k", large}));
+  EXPECT_TRUE(has_room({"get", "other"}, 1));
+  EXPECT_FALSE(has_room({"eval", "return 1", "1", "other"}, 1));
+  groups_.short_of_memory = true;
+  EXPECT_FALSE(has_room({"set", "{t}k", "v"}));
+  groups_.short_of_memory = false;
+  for (int count = 1; count < 1'000; ++count) {
+    add({"incr", "{t}n"});
+  }
+  EXPECT_FALSE(has_room({"incr", "{t}n"}));
+}
+
+TEST_F(PipelineTest, the_rest_of_a_run_that_ended_early_is_sent_in_a_later_turn) {
+  rig_.peer("a").ask(command_of({"SET", "{t}k", std::string(1'100'000, 'v')}));
+  add({"get", "{t}k"});
+  add({"set", "{t}k", "small"});
+  pipeline_.flush();
+  EXPECT_TRUE(received().ends_with("v\r\n"));
+  rig_.run();
+  EXPECT_EQ(received(), "+OK\r\n");
+  EXPECT_EQ(rig_.ask("GET {t}k"), "$5\r\nsmall\r\n");
+}
+
+TEST_F(PipelineTest, a_run_that_was_not_executed_is_retried) {
+  groups_.failure = Status(Code::kUnavailable, "no leader");
+  add({"incr", "{t}n"});
+  pipeline_.flush();
+  rig_.run(Duration::seconds(9));
+  EXPECT_EQ(received(), "");
+  groups_.failure = {};
+  rig_.run(Duration::millis(50));
+  EXPECT_EQ(received(), ":1\r\n");
+}
+
+TEST_F(PipelineTest, the_connection_is_closed_after_ten_seconds_without_a_leader) {
+  groups_.failure = Status(Code::kUnavailable, "no leader");
+  add({"set", "{t}k", "v"});
+  pipeline_.flush();
+  rig_.run(Duration::seconds(10));
+  EXPECT_TRUE(rig_.peer("a").wire().closed);
+}
+
+TEST_F(PipelineTest, nothing_is_sent_after_an_unknown_outcome) {
+  groups_.holds = true;
+  add({"incr", "{t}n"});
+  pipeline_.flush();
+  add({"incr", "{t}n"});
+  groups_.failure = Status(Code::kUnknownOutcome, "the leader has failed");
+  groups_.release(1);
+  EXPECT_TRUE(rig_.peer("a").wire().closed);
+  EXPECT_EQ(groups_.proposals, 1u);
+}
+
+TEST_F(PipelineTest, started_batches_run_one_after_the_other) {
+  groups_.holds = true;
+  std::string replies;
+  for (const std::string_view step : {"1", "10"}) {
+    Batch batch{.done = [&](const Status&, const kv::Ran& ran) { replies += ran.replies; }};
+    batch.add(*redis::find_command("incrby"),
+              std::vector<std::string_view>{"incrby", "{t}n", step});
+    pipeline_.start(std::move(batch));
+  }
+  EXPECT_EQ(groups_.held(), 1u);
+  groups_.release(2, true);
+  EXPECT_EQ(replies, ":1\r\n:11\r\n");
+}
+
+TEST(resp, replies_are_converted_between_the_protocol_versions) {
+  const std::string resp3 = "%1\r\n+k\r\n~5\r\n_\r\n#t\r\n,1.5\r\n=6\r\ntxt:ab\r\n$3\r\n_\r\n\r\n";
+  EXPECT_EQ(convert_replies(resp3, 2),
+            "*2\r\n+k\r\n*5\r\n$-1\r\n:1\r\n$3\r\n1.5\r\n$2\r\nab\r\n$3\r\n_\r\n\r\n");
+  EXPECT_EQ(convert_replies("*3\r\n$-1\r\n*-1\r\n:-1\r\n", 3), "*3\r\n_\r\n_\r\n:-1\r\n");
+}
+
+}  // namespace
+}  // namespace quorate::resp

@@ -1,0 +1,154 @@
+// SPDX-License-Identifier: Apache-2.0
+// ONCE, FENCE and READ: each sets an option, and then runs the command in its remaining arguments.
+#include <algorithm>
+
+#include "base/limits.h"
+#include "resp/client.h"
+#include "resp/families.h"
+#include "state/sessions.h"
+
+namespace quorate::resp {
+namespace {
+
+constexpr size_t kOnceIdBytesMax = 256;
+constexpr uint64_t kOnceAgeMillisMax = 24 * 3'600 * 1'000;
+
+bool is_on_keys(const Row& row) {
+  return row.action.is_in_machine() || row.action.routing == Routing::kConcurrent;
+}
+
+// With a fence, even a read is a write, because it updates the fence. Locks do not support fences.
+bool may_follow_once(const Row& row, bool is_fenced) {
+  if (is_on_keys(row)) {
+    return (row.flags & (kWrite | kMayReplicate)) != 0 || is_fenced;
+  }
+  return (row.flags & kOnceToo) != 0 && !is_fenced;
+}
+
+bool may_follow_fence(const Row& row) {
+  return row.action.is_in_machine() || (row.flags & kFencedToo) != 0 ||
+         (is_on_keys(row) && (row.flags & kWrite) != 0);
+}
+
+// ONCE id [AGE ms] command: the cluster recognises a repetition by the id, and returns the first
+// reply again. AGE is the time since the command was first sent. If the id may have been forgotten
+// since then, the command fails instead of running twice.
+Session::Taken run_once(Client& client, Arguments arguments) {
+  const std::string_view id = arguments[1];
+  Arguments command = arguments.subspan(2);
+  uint64_t age = 0;
+  const bool has_age = is_word(command[0], "age") && command.size() > 2;
+  if (has_age) {
+    if (!read_whole(command[1], age)) {
+      return client.refuse(kNotAnInteger);
+    }
+    command = command.subspan(2);
+  }
+  if (id.empty() || id.size() > kOnceIdBytesMax) {
+    return client.refuse("ERR the id of ONCE must have 1 to " + std::to_string(kOnceIdBytesMax) +
+                         " bytes");
+  }
+  std::string error;
+  const Table::Entry* const entry = client.find(command, error);
+  if (entry == nullptr) {
+    return client.refuse(error);
+  }
+  CommandOptions options = client.options();
+  if (!may_follow_once(*entry->row, !options.fence.none())) {
+    return client.refuse("ERR ONCE must be followed by a command that writes keys or locks");
+  }
+  const Caller* const caller = client.caller();
+  options.once =
+      state::scoped_key({caller == nullptr ? std::string_view() : caller->name(), entry->name}, id);
+  if (has_age) {
+    // The command may wait at this node until its timeout, and be that much older when it is
+    // applied.
+    const auto since = static_cast<int64_t>(std::min(age, kOnceAgeMillisMax));
+    options.once =
+        state::repeated(options.once, Duration::millis(since) + state::Command().timeout);
+  }
+  return client.take_command_with(options, command);
+}
+
+// FENCE lock token [DOMAIN n] command: the command is a command on keys, a ONCE, or an EXEC.
+Session::Taken run_fence(Client& client, Arguments arguments) {
+  Arguments command = arguments.subspan(3);
+  uint64_t token = 0;
+  uint32_t domain = 0;
+  bool is_valid = read_whole(arguments[2], token);
+  if (is_word(command[0], "domain") && command.size() > 2) {
+    is_valid = is_valid && read_whole(command[1], domain);
+    command = command.subspan(2);
+  }
+  if (!is_valid) {
+    return client.refuse(kNotAnInteger);
+  }
+  const verb::Fence fence{verb::DomainId(domain), arguments[1], Token(token)};
+  if (const Status status = verb::check(fence); !status.ok()) {
+    return client.refuse("ERR " + status.message());
+  }
+  std::string error;
+  const Table::Entry* const entry = client.find(command, error);
+  if (entry == nullptr) {
+    return client.refuse(error);
+  }
+  const bool is_in_multi = client.transaction().is_open();
+  if (is_in_multi && (entry->row->flags & kCommitsMulti) == 0) {
+    return client.refuse("ERR inside a MULTI, FENCE must be followed by EXEC");
+  }
+  if (!is_in_multi && !may_follow_fence(*entry->row)) {
+    return client.refuse("ERR FENCE must be followed by a command on keys");
+  }
+  return client.take_command_with({.fence = fence}, command);
+}
+
+// READ LINEARIZABLE | FOLLOWER | BOUNDED ms | EVENTUAL command: sets the consistency level.
+Session::Taken run_read(Client& client, Arguments arguments) {
+  // In the order of state::Consistency.
+  static constexpr std::string_view kLevels[] = {"linearizable", "follower", "bounded", "eventual"};
+  const auto* const level = std::ranges::find_if(
+      kLevels, [&](std::string_view each) { return is_word(arguments[1], each); });
+  state::ReadMode mode{static_cast<state::Consistency>(level - std::begin(kLevels)), {}};
+  Arguments command = arguments.subspan(2);
+  bool is_valid = level != std::end(kLevels);
+  if (is_valid && mode.consistency == state::Consistency::kBounded) {
+    int64_t millis = 0;
+    is_valid = command.size() > 1 && read_whole(command[0], millis) && millis >= 0 &&
+               millis <= static_cast<int64_t>(limits::kTtlMillisMax);
+    mode.bound = Duration::millis(is_valid ? millis : 0);
+    command = command.subspan(1);
+  }
+  if (!is_valid) {
+    return client.refuse("ERR READ takes LINEARIZABLE, FOLLOWER, BOUNDED milliseconds or EVENTUAL");
+  }
+  std::string error;
+  const Table::Entry* const entry = client.find(command, error);
+  if (entry == nullptr) {
+    return client.refuse(error);
+  }
+  if ((entry->row->flags & kReadOnly) == 0 || !is_on_keys(*entry->row)) {
+    return client.refuse("ERR READ must be followed by a command that reads keys");
+  }
+  return client.take_command_with({.mode = mode}, command);
+}
+
+constexpr Row kPrefixCommands[] = {
+    {"once", -3, kWrite | kNoMulti | kFencedToo, 0, 0, 0, "generic", "0.1.0",
+     "Executes a command at most once for each id: ONCE id [AGE milliseconds since the first "
+     "attempt] command.",
+     Action(Routing::kPrefix, run_once)},
+    {"fence", -4, kWrite | kNoMulti | kNotQueued, 0, 0, 0, "generic", "0.1.0",
+     "Executes a command unless a later holder of the lock has written: FENCE lock token "
+     "[DOMAIN n] command. In a MULTI, the command must be EXEC.",
+     Action(Routing::kPrefix, run_fence)},
+    {"read", -3, kReadOnly | kNoMulti, 0, 0, 0, "generic", "0.1.0",
+     "Executes a read at a consistency level: LINEARIZABLE, FOLLOWER, BOUNDED milliseconds or "
+     "EVENTUAL.",
+     Action(Routing::kPrefix, run_read)},
+};
+
+}  // namespace
+
+std::span<const Row> prefix_rows() { return kPrefixCommands; }
+
+}  // namespace quorate::resp

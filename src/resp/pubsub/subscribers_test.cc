@@ -1,0 +1,127 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/pubsub/subscribers.h"
+
+#include <gtest/gtest.h>
+
+#include "resp/rig_test.h"
+
+namespace quorate::resp {
+namespace {
+
+using SubscriberState = Subscriber::State;
+
+class SubscriberTest : public ::testing::Test {
+ protected:
+  size_t begin(SubscriberState state, std::vector<std::string_view> channels) {
+    const Ticket ticket = client_.connection().begin(nullptr);
+    return subscriber_.begin(state, redis::Subscription::kChannel, channels, ticket).size();
+  }
+  bool send(const std::string& channel, uint64_t revision, std::string_view text) {
+    return subscriber_.send("c" + channel, kGroup,
+                            {kv::Change::Kind::kMessage, Revision(revision), channel, text});
+  }
+  size_t confirm(uint64_t revision) {
+    return subscriber_.confirm({{kGroup, Revision(revision)}}).size();
+  }
+  std::string received() { return rig_.peer("a").hear(); }
+  static std::string message(const std::string& channel, const std::string& text) {
+    return command_of({"message", channel, text});
+  }
+
+  static constexpr GroupId kGroup{1};
+
+  Rig rig_;
+  Client& client_ = rig_.client("a");
+  Subscriber subscriber_{client_.connection(), client_.scope()};
+};
+
+TEST_F(SubscriberTest, a_new_subscription_gets_the_messages_after_its_revision) {
+  EXPECT_EQ(begin(SubscriberState::kSubscribing, {"x", "x"}), 1u);
+  EXPECT_TRUE(send("x", 5, "early") && send("x", 7, "late"));
+  EXPECT_EQ(received(), "");
+  EXPECT_EQ(confirm(6), 0u);
+  const std::string confirmation = "*3\r\n$9\r\nsubscribe\r\n$1\r\nx\r\n:1\r\n";
+  EXPECT_EQ(received(), confirmation + confirmation + message("x", "late"));
+  EXPECT_EQ(subscriber_.state(), SubscriberState::kIdle);
+}
+
+TEST_F(SubscriberTest, an_ending_subscription_gets_the_messages_before_its_revision) {
+  begin(SubscriberState::kSubscribing, {"x", "y"});
+  confirm(1);
+  received();
+  EXPECT_EQ(begin(SubscriberState::kUnsubscribing, {"x"}), 1u);
+  EXPECT_TRUE(subscriber_.is_leaving("cx"));
+  EXPECT_TRUE(send("x", 5, "early") && send("x", 7, "late") && send("y", 8, "other"));
+  EXPECT_EQ(confirm(6), 1u);
+  EXPECT_EQ(received(), message("x", "early") + "*3\r\n$11\r\nunsubscribe\r\n$1\r\nx\r\n:1\r\n" +
+                            message("y", "other"));
+  EXPECT_EQ(subscriber_.topics(), Subscriber::Topics{"cy"});
+}
+
+TEST_F(SubscriberTest, buffered_messages_count_as_unread) {
+  begin(SubscriberState::kSubscribing, {"x"});
+  const std::string large(limits::kValueBytesMax, 'm');
+  EXPECT_TRUE(send("x", 1, large) && send("x", 2, large) && send("x", 3, large));
+  EXPECT_FALSE(send("x", 4, large));
+}
+
+TEST(subscribers, the_patterns_of_a_node_are_limited_because_each_message_meets_all) {
+  Rig rig;
+  std::vector<std::string> words = {"PSUBSCRIBE"};
+  for (int pattern = 0; pattern <= 10'000; ++pattern) {
+    words.push_back("*" + std::to_string(pattern));
+  }
+  EXPECT_EQ(rig.peer("a").ask(command_of(words)), "-OOM too many subscriptions at this node\r\n");
+}
+
+TEST(subscribers, the_feed_yields_after_a_message_that_took_long) {
+  struct SlowListener final : Feed::Listener {
+    explicit SlowListener(TestClock& time) : clock(time) {}
+    void on_change(GroupId, kv::KeyspaceId, const kv::Change&) override {
+      clock.advance(Duration::millis(50));
+      ++messages;
+    }
+    void on_gap(GroupId) override {}
+    TestClock& clock;
+    int messages = 0;
+  };
+  Rig rig;
+  rig.ask("SUBSCRIBE x");
+  rig.run();
+  Feed feed(rig.context(), Feed::Content::kMessages);
+  SlowListener listener(rig.clock);
+  rig.ask("PUBLISH x 1\r\nPUBLISH x 2\r\nPUBLISH x 3", "b");
+  feed.follow(rig.groups.group_of_slot(slot_of("x")), {}, listener);
+  rig.timer.fire(rig.clock.now());
+  EXPECT_EQ(listener.messages, 1);
+  rig.run();
+  EXPECT_EQ(listener.messages, 3);
+}
+
+TEST(subscribers, a_node_that_stops_disconnects_them_and_removes_their_rows) {
+  Rig rig;
+  rig.ask("SUBSCRIBE x");
+  rig.run();
+  bool has_stopped = false;
+  rig.context().subscribers.stop([&] { has_stopped = true; });
+  EXPECT_TRUE(has_stopped);
+  EXPECT_TRUE(rig.peer("a").wire().closed);
+  EXPECT_EQ(rig.ask("PUBLISH x 1", "b"), ":0\r\n");
+}
+
+TEST(subscribers, they_are_disconnected_if_the_node_cannot_renew_their_rows) {
+  Rig rig;
+  size_t dropped = 0;
+  rig.context().on_subscribers_dropped = [&](size_t count, std::string_view) { dropped += count; };
+  rig.ask("SUBSCRIBE x");
+  rig.run();
+  rig.groups.failure = Status(Code::kUnavailable, "no leader");
+  rig.run(Duration::seconds(9));
+  EXPECT_EQ(dropped, 0u);
+  rig.run(Duration::seconds(2));
+  EXPECT_EQ(dropped, 1u);
+  EXPECT_TRUE(rig.peer("a").wire().closed);
+}
+
+}  // namespace
+}  // namespace quorate::resp

@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/pubsub/tracking.h"
+
+#include <gtest/gtest.h>
+
+#include "resp/rig_test.h"
+
+namespace quorate::resp {
+namespace {
+
+class TrackerTest : public ::testing::Test {
+ protected:
+  TrackerTest() { connection_.set_protocol(3); }
+
+  std::string flush() {
+    tracker_.flush(rig_.context().subscribers, rig_.timer);
+    return rig_.peer("a").hear();
+  }
+  static std::string invalidation(const std::string& key) {
+    return ">2\r\n$10\r\ninvalidate\r\n" + command_of({key});
+  }
+
+  Rig rig_;
+  Connection& connection_ = rig_.client("a").connection();
+  Tracker tracker_{connection_, rig_.client("a").scope()};
+};
+
+TEST_F(TrackerTest, an_invalidation_waits_only_for_the_replies_that_were_in_flight) {
+  const Ticket earlier = connection_.begin(nullptr);
+  tracker_.invalidate("k", "k");
+  EXPECT_EQ(tracker_.state(), Tracker::State::kPending);
+  EXPECT_EQ(flush(), "");
+  EXPECT_EQ(tracker_.state(), Tracker::State::kAwaitingReply);
+  (void)connection_.begin(nullptr);
+  connection_.finish(earlier, [](Reply& reply) { reply.ok(); });
+  EXPECT_TRUE(tracker_.resume());
+  EXPECT_EQ(flush(), "+OK\r\n" + invalidation("k"));
+  EXPECT_EQ(tracker_.state(), Tracker::State::kIdle);
+  EXPECT_FALSE(tracker_.resume());
+}
+
+TEST_F(TrackerTest, too_many_invalidations_become_one_for_all_keys) {
+  for (int key = 0; key < 1'100; ++key) {
+    tracker_.invalidate("", std::to_string(key) + std::string(4'000, 'k'));
+  }
+  EXPECT_EQ(flush(), ">2\r\n$10\r\ninvalidate\r\n_\r\n");
+}
+
+TEST_F(TrackerTest, a_resp2_client_gets_no_push_that_it_would_take_for_a_reply) {
+  connection_.set_protocol(2);
+  tracker_.invalidate_all();
+  EXPECT_EQ(flush(), "");
+}
+
+TEST_F(TrackerTest, a_lost_target_is_reported_once) {
+  tracker_.set_options({.redirect = 9});
+  tracker_.invalidate_all();
+  EXPECT_EQ(flush(), ">2\r\n$21\r\ntracking-redir-broken\r\n:9\r\n");
+  tracker_.invalidate_all();
+  EXPECT_EQ(flush(), "");
+}
+
+TEST_F(TrackerTest, a_read_is_tracked_if_it_is_unclear_whether_client_caching_meant_it) {
+  tracker_.set_options({.mode = Tracker::Mode::kOptIn});
+  EXPECT_FALSE(tracker_.tracks(1));
+  tracker_.set_caching(2);
+  EXPECT_TRUE(tracker_.tracks(5));
+  EXPECT_FALSE(tracker_.tracks(6));
+  tracker_.set_options({.mode = Tracker::Mode::kOptOut});
+  tracker_.set_caching(7);
+  EXPECT_FALSE(tracker_.tracks(8));
+  tracker_.set_caching(9);
+  EXPECT_TRUE(tracker_.tracks(11));
+}
+
+}  // namespace
+}  // namespace quorate::resp

@@ -1,0 +1,284 @@
+// SPDX-License-Identifier: Apache-2.0
+// Test support: a real Frontend with connections that have no socket, in front of the real state
+// machines of two groups that have no consensus.
+#pragma once
+
+#include <deque>
+#include <map>
+#include <memory>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "kv/founded_test.h"
+#include "kv/state.h"
+#include "meta/state.h"
+#include "redis/lua/lua.h"
+#include "resp/client.h"
+#include "resp/families.h"
+#include "resp/frontend.h"
+#include "resp/protocol/testing.h"
+#include "state/listeners_test.h"
+
+namespace quorate::resp {
+
+// Serves each request at once, or when the test releases it.
+class TwoGroups final : public state::NotifyingProposer, public Topology {
+ public:
+  TwoGroups(const TestClock& clock, const state::Registry& registry)
+      : clock_(clock), machines_(registry, kv::kTestGroups) {
+    kv::found(machines_, clock.wall());
+  }
+
+  void propose(const state::Command& command, state::Done done) override {
+    ++proposals;
+    held_.push_back({command, std::string(command.body), {}, std::move(done)});
+    run();
+  }
+  void query(const state::Query& query, state::Done done) override {
+    ++queries;
+    held_.push_back({{}, std::string(query.body), query, std::move(done)});
+    run();
+  }
+  state::LocalRead read_here(GroupId group, state::ServiceId service,
+                             state::ReadMode mode) override {
+    const bool is_copy_enough =
+        mode.consistency == state::Consistency::kEventual ||
+        (mode.consistency == state::Consistency::kBounded && mode.bound >= kStaleness);
+    if (!led && !is_copy_enough) {
+      return {};
+    }
+    return {machines_.of(group).service(service),
+            clock_.wall(),
+            {group, machines_.index(), led ? Duration() : kStaleness, NodeId(1)}};
+  }
+  [[nodiscard]] bool is_short_of_memory(state::ServiceId) const override { return short_of_memory; }
+  [[nodiscard]] uint32_t groups() const override { return kv::kTestGroups; }
+  [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override {
+    return kv::test_group_of_slot(slot);
+  }
+
+  [[nodiscard]] ClusterView view() override {
+    ClusterView view;
+    view.self = NodeId(1);
+    view.cluster_id = 0xabc;
+    view.epoch = 7;
+    view.nodes = {{NodeId(1), "10.0.0.1", 7001, 9001, true},
+                  {NodeId(2), "10.0.0.2", 7002, 9002, true},
+                  {NodeId(3), "10.0.0.3", 7003, 9003, false}};
+    view.slots = {{0, 8191, NodeId(1), {NodeId(2), NodeId(3)}, group_of_slot(0)},
+                  {8192,
+                   16383,
+                   leaderless ? NodeId() : NodeId(2),
+                   {NodeId(1), NodeId(3)},
+                   group_of_slot(8192)}};
+    return view;
+  }
+  [[nodiscard]] bool leads(GroupId) override { return led; }
+
+  // Serves `count` of the held requests, starting with the oldest or the newest.
+  void release(size_t count, bool from_back = false) {
+    for (; count > 0 && !held_.empty(); --count) {
+      Held held = std::move(from_back ? held_.back() : held_.front());
+      from_back ? held_.pop_back() : held_.pop_front();
+      serve(held);
+    }
+  }
+  [[nodiscard]] size_t held() const { return held_.size(); }
+
+  static constexpr Duration kStaleness = Duration::millis(3);  // while this node follows
+
+  Status failure;           // if not ok, the result of every request
+  bool led = true;          // this node leads the groups
+  bool holds = false;       // requests wait for release()
+  bool leaderless = false;  // view() shows no leader for the second group
+  bool short_of_memory = false;
+  size_t proposals = 0;
+  size_t queries = 0;
+
+ private:
+  struct Held {
+    state::Command command;
+    std::string body;
+    std::optional<state::Query> query;
+    state::Done done;
+  };
+
+  void run() {
+    if (!holds) {
+      release(1, true);
+    }
+  }
+  void serve(Held& held) {
+    state::Machines::Said said{failure, {}};
+    const GroupId group = held.query ? held.query->group : held.command.group;
+    if (failure.ok() && held.query) {
+      held.query->body = held.body;
+      said = machines_.query(*held.query, clock_.wall());
+    } else if (failure.ok()) {
+      held.command.body = held.body;
+      said = machines_.apply(held.command, clock_.wall());
+    }
+    held.done(said.status, said.answer, {group, machines_.index(), {}, NodeId(1)});
+  }
+
+  const TestClock& clock_;
+  state::Machines machines_;
+  std::deque<Held> held_;
+};
+
+class TestTimer final : public env::Timer {
+ public:
+  explicit TestTimer(const TestClock& clock) : clock_(clock) {}
+
+  env::TimerId start(Instant when, Callback callback) override {
+    const auto id = static_cast<env::TimerId>(++last_id_);
+    timers_.emplace(id, std::pair(when, std::move(callback)));
+    return id;
+  }
+  void cancel(env::TimerId id) override { timers_.erase(id); }
+  void defer(Callback callback) override { start(clock_.now(), std::move(callback)); }
+  void post(Callback callback) override { defer(std::move(callback)); }
+
+  // Runs the existing timers that are due at this time, in the order of their creation. Returns
+  // false if there was none.
+  bool fire(Instant now = Instant::never()) {
+    std::vector<env::TimerId> due;
+    for (const auto& [id, timer] : timers_) {
+      if (timer.first <= now) {
+        due.push_back(id);
+      }
+    }
+    for (const env::TimerId id : due) {
+      if (auto timer = timers_.extract(id)) {
+        timer.mapped().second();
+      }
+    }
+    return !due.empty();
+  }
+
+ private:
+  const TestClock& clock_;
+  uint64_t last_id_ = 0;
+  std::map<env::TimerId, std::pair<Instant, Callback>> timers_;
+};
+
+// Knows the token "root", and the user "ann" with the password "secret" and the prefix "ann:".
+class TestGate final : public listener::Gate {
+ public:
+  void admit(const listener::Credentials& credentials, std::string_view, Admitted done) override {
+    if (waits_) {
+      waiting_.emplace_back(credentials, std::move(done));
+    } else {
+      answer(credentials, done);
+    }
+  }
+  void note(std::string_view, std::string_view, std::string_view, std::string_view) override {}
+  void wait(bool waits) { waits_ = waits; }
+  void answer_all() {
+    for (auto& [credentials, done] : std::exchange(waiting_, {})) {
+      answer(credentials, done);
+    }
+  }
+
+  bool knows_ann = true;
+
+ private:
+  void answer(const listener::Credentials& credentials, Admitted& done) const {
+    if (credentials.user.empty() && credentials.secret == "root") {
+      done(std::make_shared<const Caller>(
+          "root", std::vector<Caller::Grant>{{Caller::kEveryService, true, 0, "", rights::kAll}}));
+    } else if (knows_ann && credentials.user == "ann" && credentials.secret == "secret") {
+      const auto kv = static_cast<uint8_t>(state::ServiceId::kKv);
+      done(std::make_shared<const Caller>(
+          "ann", std::vector<Caller::Grant>{
+                     {kv, false, Caller::kDefaultScope, "ann:", rights::kRead | rights::kWrite}}));
+    } else {
+      done(Status(Code::kUnauthenticated, "wrong credentials"));
+    }
+  }
+
+  bool waits_ = false;
+  std::vector<std::pair<listener::Credentials, Admitted>> waiting_;
+};
+
+[[nodiscard]] inline std::string command_of(const std::vector<std::string>& words) {
+  std::string bytes = "*" + std::to_string(words.size()) + "\r\n";
+  for (const std::string& word : words) {
+    bytes += "$" + std::to_string(word.size()) + "\r\n" + word + "\r\n";
+  }
+  return bytes;
+}
+
+// The services of a rig, if it has only keys.
+struct OnlyKeys {
+  explicit OnlyKeys(state::Proposer&) {}
+
+  static state::Registry registry() {
+    state::Registry registry;
+    registry.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
+    registry.add(state::ServiceId::kKv, [] {
+      return state::host<kv::State>(kv::State::Options{.make_interpreter = redis::make_lua});
+    });
+    return registry;
+  }
+  static Table::Families families() {
+    static const std::vector<std::span<const Row>> kFamilies = core_families();
+    return kFamilies;
+  }
+  void poll(Instant) {}
+
+  std::span<const verb::AnyApi> apis;
+};
+
+template <class Services>
+struct RigOf {
+  // Connects on first use.
+  TestPeer& peer(const std::string& name) {
+    std::unique_ptr<TestPeer>& made = peers[name];
+    if (made == nullptr) {
+      made = std::make_unique<TestPeer>(loop, frontend.server());
+      connections[name] = frontend.server().all().back();
+    }
+    return *made;
+  }
+  Client& client(const std::string& name) {
+    peer(name);
+    return client_of(*connections.at(name).lock());
+  }
+  // Sends an inline command, and returns the replies that arrive without any timer.
+  std::string ask(std::string_view line, const std::string& name = "a") {
+    return peer(name).ask(std::string(line) + "\r\n");
+  }
+  // Lets the time pass, and runs the event loop until it has nothing to do.
+  void run(Duration time = {}) {
+    clock.advance(time);
+    do {
+      groups.notify();
+      loop.restart();
+      loop.poll();
+    } while (timer.fire(clock.now()));
+  }
+  Context& context() { return frontend.context(); }
+
+  boost::asio::io_context loop;
+  TestClock clock;
+  TestGate gate;
+  TestTimer timer{clock};
+  TwoGroups groups{clock, Services::registry()};
+  kv::Api kv{groups};
+  kv::Keyspaces keyspaces{kv, groups};
+  Services services{groups};
+  Metrics metrics;
+  Frontend frontend{
+      {loop, clock, timer, kv, keyspaces, services.apis, groups, Services::families(), &metrics},
+      {.server = {}, .version = "1.2.3", .process = 77, .process_stats = [] {
+         return ProcessStats{uint64_t{3} << 19, Duration::millis(1'500), Duration::micros(20)};
+       }}};
+  std::map<std::string, std::unique_ptr<TestPeer>> peers;
+  std::map<std::string, std::weak_ptr<Connection>> connections;
+};
+
+using Rig = RigOf<OnlyKeys>;
+
+}  // namespace quorate::resp

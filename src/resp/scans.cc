@@ -1,0 +1,429 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands that cover the keys of all groups: SCAN, KEYS, RANDOMKEY, DBSIZE, FLUSHALL, and the
+// subcommands of CLUSTER that list the keys of a slot. None of them is atomic.
+#include <algorithm>
+
+#include "base/codec.h"
+#include "base/glob.h"
+#include "base/limits.h"
+#include "resp/families.h"
+#include "resp/place.h"
+
+namespace quorate::resp {
+namespace {
+
+// A scan yields to the event loop after this much work: about 20 ms. The unit is that of
+// Glob::cost_per_byte().
+constexpr uint64_t kScanWorkPerTurn = 8 * 1024 * 1024;
+constexpr uint64_t kScanWorkPerKey = 512;
+
+// ---- KeyScan ------------------------------------------------------------------------------------
+
+// Reads the keys of some groups page by page, one group after the other. A key that exists during
+// the whole scan is seen exactly once.
+class KeyScan : public std::enable_shared_from_this<KeyScan> {
+ public:
+  struct Plan {
+    kv::KeyspaceId keyspace = {};
+    std::vector<GroupId> groups = {};  // must not be empty
+    std::string after = {};            // the first group is read after this key
+    std::string prefix = {};           // of all keys
+    uint64_t page_items = 0;           // 0 for the largest page
+    uint64_t random = 0;               // see kv::Scan
+    size_t cost_per_byte = 1;          // of processing a key
+  };
+  // Returning false ends the scan. The views in the page are only valid during the call.
+  using OnPage = UniqueFunction<bool(GroupId, const kv::Page&)>;
+  using WriteReply = UniqueFunction<void(Reply&)>;
+
+  // Finishes the command with `write_reply` or with an error, possibly before it returns.
+  static void start(const Place& place, Plan plan, OnPage on_page, WriteReply write_reply) {
+    const std::string end = kv::prefix_end(plan.prefix);
+    const kv::Scan all{.keyspace = plan.keyspace, .range = {plan.prefix, end}};
+    if (const Status status = kv::permit(place.client().caller(), all); !status.ok()) {
+      return place.fail(status);
+    }
+    std::make_shared<KeyScan>(place, std::move(plan), std::move(on_page), std::move(write_reply))
+        ->read_page();
+  }
+
+  KeyScan(Place place, Plan plan, OnPage on_page, WriteReply write_reply)
+      : place_(std::move(place)),
+        plan_(std::move(plan)),
+        on_page_(std::move(on_page)),
+        write_reply_(std::move(write_reply)),
+        begin_(plan_.after.empty() ? plan_.prefix : std::max(plan_.prefix, plan_.after + '\0')),
+        end_(kv::prefix_end(plan_.prefix)) {}
+
+ private:
+  void read_page() {
+    std::string body;
+    kv::encode(kv::Query(kv::Scan{.keyspace = plan_.keyspace,
+                                  .range = {begin_, end_},
+                                  .with_values = false,
+                                  .limit = plan_.page_items,
+                                  .bytes_max = kScanWorkPerTurn / plan_.cost_per_byte,
+                                  .random = plan_.random}),
+               body);
+    place_.client().context().kv.proposer().query(
+        {.group = plan_.groups[group_], .service = state::ServiceId::kKv, .mode = {}, .body = body},
+        [self = shared_from_this()](const Status& status, std::string_view answer,
+                                    const state::Origin&) {
+          self->on_answer(kv::result_of<kv::Page>(status, answer));
+        });
+  }
+
+  void on_answer(const Result<kv::Page>& page) {
+    if (!page.ok()) {
+      return place_.fail(page.status());
+    }
+    const bool wants_more = on_page_(plan_.groups[group_], *page);
+    begin_ = page->resume.empty() ? plan_.prefix : std::string(page->resume) + '\0';
+    group_ += page->resume.empty() ? 1 : 0;
+    if (!wants_more || group_ == plan_.groups.size() || place_.connection->is_closed()) {
+      return place_.finish(write_reply_);
+    }
+    // The leader answers within query(), so the pages would follow each other without a pause. Each
+    // page has a minimum cost, which also limits the depth of the recursion.
+    work_ += kScanWorkPerTurn / 32;
+    for (const kv::Item& item : page->items) {
+      work_ += kScanWorkPerKey + item.key.size() * plan_.cost_per_byte;
+    }
+    if (work_ < kScanWorkPerTurn) {
+      return read_page();
+    }
+    work_ = 0;
+    Context& context = place_.client().context();
+    context.timer.defer(context.lifetime.guard([self = shared_from_this()] { self->read_page(); }));
+  }
+
+  const Place place_;
+  const Plan plan_;
+  OnPage on_page_;
+  WriteReply write_reply_;
+  size_t group_ = 0;  // index in the plan
+  std::string begin_;
+  const std::string end_;
+  uint64_t work_ = 0;  // since the last yield
+};
+
+// Returns the plan for all keys of the selected database.
+KeyScan::Plan plan_of(Client& client) {
+  return {client.database(), client.context().kv.groups_of(client.database(), {})};
+}
+
+// The keys for a reply.
+struct KeyList {
+  std::vector<std::string> keys;
+  size_t bytes = 0;  // of the keys alone
+
+  void add(std::string_view key) {
+    keys.emplace_back(key);
+    bytes += key.size();
+  }
+  void write(Reply& reply) const {
+    reply.array(keys.size());
+    for (const std::string& key : keys) {
+      reply.bulk(key);
+    }
+  }
+};
+
+// ---- SCAN ---------------------------------------------------------------------------------------
+
+struct ScanOptions {
+  std::string_view pattern = "*";
+  uint64_t count = 10;
+  std::optional<std::string> type;
+};
+
+std::string parse_scan(Arguments arguments, ScanOptions& options) {
+  for (size_t at = 2; at < arguments.size(); at += 2) {
+    if (at + 1 == arguments.size()) {
+      return kSyntaxError;
+    }
+    const std::string_view value = arguments[at + 1];
+    int64_t count = 0;
+    if (is_word(arguments[at], "match")) {
+      options.pattern = value;
+    } else if (is_word(arguments[at], "type")) {
+      options.type = lower_case(value);
+    } else if (!is_word(arguments[at], "count")) {
+      return kSyntaxError;
+    } else if (!parse_integer(value, count)) {
+      return kNotAnInteger;
+    } else if (count < 1) {
+      return kSyntaxError;
+    } else {
+      options.count = static_cast<uint64_t>(count);
+    }
+  }
+  return {};
+}
+
+// Encodes the position of a cursor: the keyspace, a group, and the last key that was scanned in it.
+// The scan continues in the first group with at least that id.
+std::string position_of(kv::KeyspaceId keyspace, GroupId group, std::string_view after) {
+  std::string position;
+  Writer writer(position);
+  writer.id(keyspace);
+  writer.id(group);
+  writer.raw(after);
+  return position;
+}
+
+// Returns false if the position is empty, or belongs to another keyspace.
+bool resume_at(std::string_view position, KeyScan::Plan& plan) {
+  Reader reader(position);
+  const auto keyspace = reader.id<kv::KeyspaceId>();
+  const auto group = reader.id<GroupId>();
+  plan.after = reader.rest();
+  std::erase_if(plan.groups, [group](GroupId each) { return each < group; });
+  return !position.empty() && keyspace == plan.keyspace && !plan.groups.empty();
+}
+
+// One call of SCAN.
+struct ScanCall {
+  Glob pattern;
+  std::optional<std::string> type;
+  uint64_t keys_left;
+  kv::KeyspaceId keyspace;
+  GroupId last_group;
+  KeyList found = {};
+  std::string position = {};  // for the next call; empty if the scan is complete
+
+  // A page is always scanned completely, so a reply may have a few more keys than COUNT. It has
+  // fewer if the keys are long, so that it stays below the limit of a reply.
+  bool on_page(GroupId group, const kv::Page& page) {
+    keys_left -= std::min<uint64_t>(keys_left, page.items.size());
+    for (const kv::Item& item : page.items) {
+      if ((!type.has_value() || type == redis::name_of(item.type)) && pattern.matches(item.key)) {
+        found.add(item.key);
+      }
+    }
+    if (!page.resume.empty()) {
+      position = position_of(keyspace, group, page.resume);
+    } else {
+      position = group == last_group ? "" : position_of(keyspace, group + 1, {});
+    }
+    return keys_left > 0 &&
+           found.bytes + found.keys.size() * sizeof(std::string) < limits::kScanBytesMax / 2;
+  }
+};
+
+void start_scan(Client& client, Arguments arguments, Ticket ticket) {
+  Context& context = client.context();
+  const Place place = place_of(client, ticket);
+  uint64_t cursor = 0;
+  if (!parse_cursor(arguments[1], cursor)) {
+    return place.fail("ERR invalid cursor");
+  }
+  ScanOptions options;
+  if (const std::string error = parse_scan(arguments, options); !error.empty()) {
+    return place.fail(error);
+  }
+  std::optional<Glob> pattern = Glob::compile(options.pattern);
+  if (!pattern.has_value()) {
+    return place.fail(redis::kPatternTooLong);
+  }
+  KeyScan::Plan plan = plan_of(client);
+  plan.prefix = literal_prefix(options.pattern);
+  plan.page_items = std::min<uint64_t>(options.count, limits::kScanItemsMax);
+  plan.cost_per_byte = pattern->cost_per_byte();
+  const auto call = std::make_shared<ScanCall>(std::move(*pattern), options.type, options.count,
+                                               plan.keyspace, plan.groups.back());
+  const auto write_reply = [&context, call](Reply& reply) {
+    const uint64_t next = call->position.empty() ? 0 : context.cursors.remember(call->position);
+    reply.array(2);
+    reply.bulk(std::to_string(next));
+    call->found.write(reply);
+  };
+  auto scan_from = [=, plan = std::move(plan)](std::string_view position) mutable {
+    if (cursor != 0 && !resume_at(position, plan)) {
+      return place.fail("ERR invalid cursor");
+    }
+    KeyScan::start(
+        place, std::move(plan),
+        [call](GroupId group, const kv::Page& page) { return call->on_page(group, page); },
+        write_reply);
+  };
+  if (const std::optional<std::string> known = cursor == 0 ? "" : context.cursors.find(cursor)) {
+    scan_from(*known);
+  } else {
+    // The connections of one pool may belong to different processes of this machine.
+    context.topology.ask_for_cursor(cursor, std::move(scan_from));
+  }
+}
+
+// ---- KEYS and RANDOMKEY -------------------------------------------------------------------------
+
+void start_keys(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  std::optional<Glob> pattern = Glob::compile(arguments[1]);
+  if (!pattern.has_value()) {
+    return place.fail(redis::kPatternTooLong);
+  }
+  KeyScan::Plan plan = plan_of(client);
+  plan.prefix = literal_prefix(arguments[1]);
+  plan.cost_per_byte = pattern->cost_per_byte();
+  const auto found = std::make_shared<KeyList>();
+  // The scan stops when the reply is sure to exceed its limit. The connection then reports that.
+  auto on_page = [found, pattern = std::move(*pattern)](GroupId, const kv::Page& page) {
+    for (const kv::Item& item : page.items) {
+      if (pattern.matches(item.key)) {
+        found->add(item.key);
+      }
+    }
+    constexpr size_t kBulkFrameBytesMin = 6;  // "$1\r\n" and "\r\n"
+    return found->bytes + found->keys.size() * kBulkFrameBytesMin <= limits::kRedisReplyBytesMax;
+  };
+  KeyScan::start(place, std::move(plan), std::move(on_page),
+                 [found](Reply& reply) { found->write(reply); });
+}
+
+// Starts at a random group and skips empty ones. Within a group, all keys are equally likely.
+void start_randomkey(Client& client, Arguments, Ticket ticket) {
+  KeyScan::Plan plan = plan_of(client);
+  plan.page_items = 1;
+  plan.random = client.context().random() | 1;
+  const auto first = static_cast<std::ptrdiff_t>((plan.random >> 32) % plan.groups.size());
+  std::rotate(plan.groups.begin(), plan.groups.begin() + first, plan.groups.end());
+  const auto found = std::make_shared<std::string>();
+  const auto on_page = [found](GroupId, const kv::Page& page) {
+    if (!page.items.empty()) {
+      *found = page.items.front().key;
+    }
+    return page.items.empty();
+  };
+  KeyScan::start(place_of(client, ticket), std::move(plan), on_page, [found](Reply& reply) {
+    if (found->empty()) {
+      reply.null();
+    } else {
+      reply.bulk(*found);
+    }
+  });
+}
+
+// ---- the keys of a slot -------------------------------------------------------------------------
+
+std::optional<uint16_t> parse_slot(std::string_view text) {
+  int64_t slot = 0;
+  if (!parse_integer(text, slot) || slot < 0 || slot >= int64_t{kSlots}) {
+    return std::nullopt;
+  }
+  return static_cast<uint16_t>(slot);
+}
+
+// Keys are not indexed by slot, so this scans the whole group. Returning false from `visit` stops
+// it.
+void scan_slot(const Place& place, uint16_t slot, UniqueFunction<bool(std::string_view key)> visit,
+               KeyScan::WriteReply write_reply) {
+  const kv::KeyspaceId keyspace = place.client().keyspace();
+  auto on_page = [slot, visit = std::move(visit)](GroupId, const kv::Page& page) mutable {
+    return std::ranges::all_of(page.items, [&](const kv::Item& item) {
+      return slot_of(item.key) != slot || visit(item.key);
+    });
+  };
+  KeyScan::start(place, {keyspace, {place.client().context().kv.group_of_slot(keyspace, slot)}},
+                 std::move(on_page), std::move(write_reply));
+}
+
+// ---- DBSIZE, FLUSHDB and FLUSHALL ---------------------------------------------------------------
+
+void start_dbsize(Client& client, Arguments, Ticket ticket) {
+  client.context().kv.stats(
+      {.keyspace = client.database()}, {.caller = client.caller()},
+      [place = place_of(client, ticket)](const Result<kv::Usage>& usage, const state::Origin&) {
+        if (!usage.ok()) {
+          return place.fail(usage.status());
+        }
+        place.finish([&](Reply& reply) { reply.integer(static_cast<int64_t>(usage->keys)); });
+      });
+}
+
+// Deletes the keys of the databases from `db` up to `end`, in batches. Keys that are added
+// meanwhile may be deleted, too. Only the first batch checks the rights.
+void flush(const Place& place, redis::Db db, redis::Db end, const Caller* caller) {
+  place.client().context().kv.delete_range(
+      {.keyspace = kv::keyspace_of(place.client().keyspace(), db), .is_flush = true},
+      {.caller = caller},
+      [place, db, end](const Result<kv::Removed>& removed, const state::Origin&) {
+        if (!removed.ok()) {
+          return place.fail(removed.status());
+        }
+        const auto next = static_cast<redis::Db>(removed->more ? db : db + 1);
+        if (next < end) {
+          flush(place, next, end, nullptr);
+        } else {
+          place.finish([](Reply& reply) { reply.ok(); });
+        }
+      });
+}
+
+template <bool kAllDatabases>
+void start_flush(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  const bool is_valid =
+      arguments.size() == 1 || is_word(arguments[1], "async") || is_word(arguments[1], "sync");
+  if (!is_valid || arguments.size() > 2) {
+    return place.fail(kSyntaxError);
+  }
+  if (kAllDatabases && client.keyspace().none()) {
+    flush(place, 0, redis::kDatabases, client.caller());
+  } else {
+    flush(place, client.scope().db(), client.scope().db() + 1, client.caller());
+  }
+}
+
+constexpr Row kScanCommands[] = {
+    {"scan", -2, kReadOnly | kAfterCommit, 0, 0, 0, "generic", "2.8.0",
+     "Iterates over the keys with a cursor.", start_scan},
+    {"keys", 2, kReadOnly | kAfterCommit, 0, 0, 0, "generic", "1.0.0",
+     "Lists the keys that match a pattern.", start_keys},
+    {"dbsize", 1, kReadOnly | kFast | kAfterCommit, 0, 0, 0, "server", "1.0.0", "Counts the keys.",
+     start_dbsize},
+    {"randomkey", 1, kReadOnly | kAfterCommit, 0, 0, 0, "generic", "1.0.0", "Returns a random key.",
+     start_randomkey},
+    {"flushall", -1, kWrite, 0, 0, 0, "server", "1.0.0", "Deletes the keys of all databases.",
+     start_flush<true>},
+    {"flushdb", -1, kWrite, 0, 0, 0, "server", "1.0.0",
+     "Deletes the keys of the selected database.", start_flush<false>},
+};
+
+}  // namespace
+
+void start_countkeysinslot(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  const std::optional<uint16_t> slot = parse_slot(arguments[2]);
+  if (!slot.has_value()) {
+    return place.fail("ERR Invalid slot");
+  }
+  const auto count = std::make_shared<int64_t>(0);
+  const auto visit = [count](std::string_view) {
+    ++*count;
+    return true;
+  };
+  scan_slot(place, *slot, visit, [count](Reply& reply) { reply.integer(*count); });
+}
+
+void start_getkeysinslot(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  const std::optional<uint16_t> slot = parse_slot(arguments[2]);
+  int64_t wanted = 0;
+  if (!slot.has_value() || !parse_integer(arguments[3], wanted) || wanted < 0) {
+    return place.fail("ERR Invalid slot or number of keys");
+  }
+  const size_t count = std::min(static_cast<size_t>(wanted), limits::kBatchItemsMax);
+  const auto found = std::make_shared<KeyList>();
+  const auto visit = [found, count](std::string_view key) {
+    if (found->keys.size() < count) {
+      found->add(key);
+    }
+    return found->keys.size() < count;
+  };
+  scan_slot(place, *slot, visit, [found](Reply& reply) { found->write(reply); });
+}
+
+std::span<const Row> scan_rows() { return kScanCommands; }
+
+}  // namespace quorate::resp

@@ -1,0 +1,141 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/scope.h"
+
+#include <utility>
+
+#include "base/assert.h"
+
+namespace quorate::resp {
+namespace {
+
+constexpr Duration kRecheckInterval = Duration::seconds(1);
+
+// The caller before a login. It must not be null, because a null caller has all rights.
+const CallerRef& anonymous_caller() {
+  static const CallerRef kCaller = std::make_shared<const Caller>("", std::vector<Caller::Grant>());
+  return kCaller;
+}
+
+}  // namespace
+
+Scope::Scope(Backend& backend, Connection& connection)
+    : backend_(backend), connection_(connection) {
+  set_caller(nullptr);
+}
+
+void Scope::reset() {
+  set_caller(nullptr);
+  ++logins_;
+  credentials_ = {};
+  keyspace_name_.clear();
+  keyspace_ = {};
+  db_ = 0;
+  is_keyspace_dropped_ = false;
+}
+
+// ---- the user -----------------------------------------------------------------------------------
+
+void Scope::log_in(const listener::Credentials& credentials, Done done) {
+  ASSERT(backend_.gate != nullptr);
+  backend_.gate->admit(credentials, connection_.peer(),
+                       [this, owner = connection_.shared_from_this(), credentials,
+                        done = std::move(done)](Result<CallerRef> admitted) mutable {
+                         if (admitted.ok()) {
+                           set_caller(*admitted);
+                           ++logins_;
+                           credentials_ = credentials;
+                           checked_at_ = backend_.clock.now();
+                         } else {
+                           backend_.gate->note("", connection_.peer(),
+                                               "resp auth " + credentials.user, "refused");
+                         }
+                         done(admitted);
+                       });
+}
+
+void Scope::recheck(Instant now) {
+  if (caller_ == nullptr || is_anonymous() || is_checking() ||
+      now < checked_at_ + kRecheckInterval) {
+    return;
+  }
+  checked_at_ = now;
+  state_ = State::kChecking;
+  backend_.gate->admit(
+      credentials_, connection_.peer(),
+      [this, login = logins_, owner = connection_.shared_from_this()](Result<CallerRef> admitted) {
+        state_ = State::kCurrent;
+        // The old rights remain only if this node cannot read the users at present.
+        if (login == logins_ && admitted.status().code() != Code::kUnavailable) {
+          set_caller(admitted.ok() ? *admitted : nullptr);
+        }
+        for (UniqueFunction<void()>& then : std::exchange(waiting_for_check_, {})) {
+          then();
+        }
+      });
+}
+
+void Scope::when_current(UniqueFunction<void()> then) {
+  recheck(backend_.clock.now());
+  if (is_checking()) {
+    waiting_for_check_.push_back(std::move(then));
+  } else {
+    then();
+  }
+}
+
+void Scope::set_caller(CallerRef caller) {
+  caller_ = caller == nullptr && backend_.gate != nullptr ? anonymous_caller() : std::move(caller);
+  connection_.set_known(!is_anonymous());
+}
+
+bool Scope::is_anonymous() const {
+  return backend_.gate != nullptr && (caller_ == nullptr || caller_ == anonymous_caller());
+}
+
+bool Scope::may(uint8_t rights, std::string_view prefix) const {
+  return caller_ == nullptr ||
+         caller_->may(rights, {static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()},
+                      prefix);
+}
+
+void Scope::audit(std::string_view action, std::string_view outcome) const {
+  if (backend_.gate != nullptr && !is_anonymous()) {
+    backend_.gate->note(caller_->name(), connection_.peer(), "resp " + std::string(action),
+                        outcome);
+  }
+}
+
+// ---- the keyspace -------------------------------------------------------------------------------
+
+void Scope::use(const std::string& keyspace, Done done) {
+  backend_.keyspaces.resolve(
+      keyspace, [this, owner = connection_.shared_from_this(), keyspace, done = std::move(done)](
+                    const Status& status, kv::KeyspaceId found) mutable {
+        if (status.ok()) {
+          keyspace_ = kv::parent_keyspace(found);
+          db_ = kv::db_of(found);
+          keyspace_name_ = keyspace_.none() ? "" : keyspace;
+          is_keyspace_dropped_ = false;
+          resolved_at_ = backend_.clock.now();
+        }
+        done(status);
+      });
+}
+
+void Scope::resolve_again() {
+  const Instant now = connection_.used_at();
+  if (now < resolved_at_ + kRecheckInterval) {
+    return;
+  }
+  resolved_at_ = now;
+  backend_.keyspaces.resolve(
+      keyspace_name_, [this, name = keyspace_name_, owner = connection_.shared_from_this()](
+                          const Status& status, kv::KeyspaceId found) {
+        if (name == keyspace_name_) {  // otherwise the client has switched keyspaces meanwhile
+          keyspace_ = status.ok() ? found : keyspace_;
+          is_keyspace_dropped_ = status.code() == Code::kNotFound;
+        }
+      });
+}
+
+}  // namespace quorate::resp

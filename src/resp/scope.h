@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+// Scope: the user, the keyspace and the database with which the commands of a connection run.
+//
+// With access control, a connection always has a Caller, which has no rights before AUTH or HELLO.
+// The credentials are checked again if the last check is more than a second old, so that deleting
+// or changing a user also affects open connections.
+//
+//               recheck(), at most once a second
+//   kCurrent  ------------------------------------>  kChecking      commands wait in this state
+//             <------------------------------------
+//                      the Gate has answered
+//
+// The name of the keyspace is also resolved again each second, because a keyspace that was dropped
+// and created again has another id.
+#pragma once
+
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "resp/backend.h"
+#include "resp/protocol/connection.h"
+
+namespace quorate::resp {
+
+class Scope {
+ public:
+  using Done = UniqueFunction<void(const Status&)>;
+
+  // The connection must own the Scope: callbacks keep the Scope alive by holding the connection.
+  Scope(Backend& backend, Connection& connection);
+
+  // Logs out, and selects database 0 of the default keyspace.
+  void reset();
+
+  // ---- the user ---------------------------------------------------------------------------------
+  // Changes nothing if the credentials are invalid. REQUIRES: access control is on.
+  void log_in(const listener::Credentials& credentials, Done done);
+  // Starts to check the credentials again if that is due. A changed password is checked
+  // asynchronously.
+  void recheck(Instant now);
+  // Calls `then` as soon as the rights are up to date, which is usually at once.
+  void when_current(UniqueFunction<void()> then);
+  [[nodiscard]] bool is_checking() const { return state_ == State::kChecking; }
+  // Null if access control is off.
+  [[nodiscard]] const Caller* caller() const { return caller_.get(); }
+  // True if access control is on, and the client has not logged in or its user was deleted.
+  [[nodiscard]] bool is_anonymous() const;
+  // True if the user has these rights for all keys with this prefix.
+  [[nodiscard]] bool may(uint8_t rights, std::string_view prefix) const;
+  // Adds a line to the audit log.
+  void audit(std::string_view action, std::string_view outcome) const;
+
+  // ---- the keyspace -----------------------------------------------------------------------------
+  // Changes nothing if the keyspace does not exist.
+  void use(const std::string& keyspace, Done done);
+  // Resolves the name of the keyspace again if that is due.
+  void refresh_keyspace() {
+    if (!keyspace_name_.empty()) {
+      resolve_again();
+    }
+  }
+  void select(redis::Db db) { db_ = db; }
+  [[nodiscard]] kv::KeyspaceId keyspace() const { return keyspace_; }
+  [[nodiscard]] redis::Db db() const { return db_; }
+  // The keyspace that stores the selected database.
+  [[nodiscard]] kv::KeyspaceId database() const { return kv::keyspace_of(keyspace_, db_); }
+  [[nodiscard]] bool is_keyspace_dropped() const { return is_keyspace_dropped_; }
+
+ private:
+  enum class State : uint8_t { kCurrent, kChecking };
+
+  void set_caller(CallerRef caller);
+  void resolve_again();
+
+  Backend& backend_;
+  Connection& connection_;
+
+  State state_ = State::kCurrent;
+  CallerRef caller_;
+  listener::Credentials credentials_;
+  Instant checked_at_;
+  uint64_t logins_ = 0;  // including resets; identifies the login that a check belongs to
+  std::vector<UniqueFunction<void()>> waiting_for_check_;
+
+  std::string keyspace_name_;  // empty for the default keyspace
+  kv::KeyspaceId keyspace_;
+  redis::Db db_ = 0;
+  bool is_keyspace_dropped_ = false;
+  Instant resolved_at_;
+};
+
+}  // namespace quorate::resp

@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: Apache-2.0
+// Transaction: the commands that a connection has queued since MULTI, and the keys that it watches.
+//
+//            begin()               abort(): a command was rejected
+//   kNone  ---------->  kQueuing  --------------------------------->  kAborted
+//     ^                    |                                             |
+//     +--------------------+---------------------------------------------+
+//                             extract(): EXEC, DISCARD or RESET
+//
+// EXEC sends the data commands as one atomic kv::Run, which also compares the revisions and expiry
+// times that WATCH has seen. The connection runs the other commands after the commit.
+#pragma once
+
+#include <deque>
+#include <memory>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "listener/byte_budget.h"
+#include "resp/table.h"
+
+namespace quorate::resp {
+
+class Transaction {
+ public:
+  enum class State : uint8_t { kNone, kQueuing, kAborted };
+  struct Queued {
+    const Table::Entry* entry;
+    std::vector<std::string_view> arguments;  // views of Contents::bytes
+    bool is_in_machine;
+  };
+  struct Watched {
+    redis::Db db;
+    std::string key;
+    Revision modified;  // zero if the key did not exist
+    uint64_t ends;      // kv::Item::ends()
+    Revision since;     // of the group, if the key did not exist
+  };
+  struct Contents {
+    explicit Contents(listener::ByteShare memory) : share(std::move(memory)) {}
+
+    std::vector<Queued> commands;
+    std::vector<Watched> watched;
+    std::deque<std::string> bytes;
+    size_t command_bytes = 0;
+    size_t watched_bytes = 0;
+    size_t cluster_reads = 0;  // commands with kAfterCommit
+    size_t slow_commands = 0;  // commands of the connection without kFast
+    listener::ByteShare share;
+  };
+
+  // Queued commands and watched keys count against the budget of this share.
+  explicit Transaction(listener::ByteShare share) : share_(std::move(share)) {}
+
+  // REQUIRES: state() is kNone.
+  void begin() { state_ = State::kQueuing; }
+  // Makes EXEC fail. Does nothing outside a transaction.
+  void abort() {
+    if (state_ == State::kQueuing) {
+      state_ = State::kAborted;
+    }
+  }
+  // These return the text of an error, or nothing. After an error, nothing has changed.
+  [[nodiscard]] std::string_view queue(Table::Entry& entry, Arguments arguments,
+                                       bool is_in_machine);
+  [[nodiscard]] std::string_view watch(std::span<const Watched> keys);
+  // REQUIRES: state() is kNone.
+  void unwatch() { contents_.reset(); }
+  // Ends the transaction and all watches, and returns their data.
+  std::unique_ptr<Contents> extract();
+
+  [[nodiscard]] State state() const { return state_; }
+  [[nodiscard]] bool is_open() const { return state_ != State::kNone; }
+  [[nodiscard]] size_t queued() const { return contents_ ? contents_->commands.size() : 0; }
+  [[nodiscard]] size_t watched() const { return contents_ ? contents_->watched.size() : 0; }
+
+ private:
+  Contents& contents();
+
+  listener::ByteShare share_;  // stays empty; each Contents gets a share of the same budget
+  State state_ = State::kNone;
+  std::unique_ptr<Contents> contents_;  // null while nothing is queued or watched
+};
+
+}  // namespace quorate::resp
