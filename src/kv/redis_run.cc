@@ -137,7 +137,11 @@ Answer RedisPart::run_query(const Run& query, Stamp now) {
   const RedisStore view(*this, query.keyspace, now);
   redis::Session session{
       .view = view, .access = query.access, .now = now, .steps_max = limits::kRedisReadStepsMax};
-  return answer_of(perform(query, session));
+  Result<Ran> ran = perform(query, session);
+  if (ran.ok()) {
+    ran->lookups = session.lookups;
+  }
+  return answer_of(std::move(ran));
 }
 
 Answer RedisPart::run(const Run& command, const ApplyContext& context) {
@@ -295,9 +299,6 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   ran.revision = log_.revision();
   ran.replies = replies_;
   ran.has_unacked_pop = has_unacked_pop_;
-  if (session.store == nullptr) {
-    ran.lookups = session.lookups;
-  }
   return ran;
 }
 

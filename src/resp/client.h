@@ -103,14 +103,14 @@ class Client final : public Session {
   }
   void audit_denial() const { audit(last_command(), "403"); }
 
-  // ---- tickets for kConcurrent handlers: none is returned if the command must wait ---------------
+  // ---- tickets for kConcurrent handlers: none is returned if the command must wait --------------
   [[nodiscard]] std::optional<Ticket> begin_read(size_t expected_bytes = kUnknownBytes);
   // `bytes` is the size of the values.
   [[nodiscard]] std::optional<Ticket> begin_write(kv::KeyspaceId keyspace, Arguments keys,
                                                   size_t bytes = 0);
   [[nodiscard]] std::optional<Ticket> begin_exclusive();
 
-  // ---- commands that wait, possibly for long -----------------------------------------------------
+  // ---- commands that wait, possibly for long ----------------------------------------------------
   // `give_up` must finish the command's ticket. It is called if the client disconnects.
   void begin_wait(UniqueFunction<void()> give_up) { give_up_ = std::move(give_up); }
   void end_wait() { give_up_ = nullptr; }
@@ -118,7 +118,7 @@ class Client final : public Session {
   // See BlockedPop::unblock(). REQUIRES: is_blocked().
   void unblock(std::string_view error) { blocked_->unblock(error); }
 
-  // ---- for handlers that send data commands ------------------------------------------------------
+  // ---- for handlers that send data commands -----------------------------------------------------
   // Returns the text of an error if the client may not run the command now, or nothing.
   [[nodiscard]] std::string command_error(const redis::Command& command, Arguments arguments);
   // These add keys to a route. They return false if a key is in another group.

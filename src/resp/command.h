@@ -26,7 +26,7 @@ namespace quorate::resp {
 
 class Client;
 
-// Where a command runs, and how it is ordered with the other commands of its connection.
+// Routing says where a command runs, and how it is ordered with the others of its connection.
 // Client::dispatch() has one case for each value.
 enum class Routing : uint8_t {
   kContainer,  // only its subcommands can run
