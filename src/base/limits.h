@@ -195,8 +195,6 @@ inline constexpr size_t kRespQueuedMax = 10'000;
 inline constexpr size_t kRespQueuedBytesMax = 8 * 1024 * 1024;
 // SCAN cursors that a node remembers for all its clients. Each stores a key.
 inline constexpr size_t kRespCursorsMax = 4'096;
-// The response to one KEYS. Larger keyspaces need SCAN.
-inline constexpr size_t kRespKeysBytesMax = 64 * 1024 * 1024;
 // Names that a client gives to its connection and to its library: each is a part of a line of
 // CLIENT LIST, and stays as long as the connection.
 inline constexpr size_t kRespNameBytesMax = 256;
