@@ -120,7 +120,7 @@ void copy_key(Call& call) {
 
 // ---- OBJECT and MEMORY --------------------------------------------------------------------------
 
-// The name of the form in which Redis would keep a new key with this content.
+// Returns the encoding that Redis would use for a new key with this content.
 std::string_view encoding_of(Call& call, std::string_view name, const Key& key) {
   constexpr size_t kEmbeddedBytesMax = 44;
   if (key.type == Type::kString) {
@@ -187,7 +187,8 @@ void list_subcommands(Call& call) {
 
 // ---- all keys -----------------------------------------------------------------------------------
 
-// Visits the keys of a database from this name on, until `visit` returns false. It may remove them.
+// Visits the keys of a database from `first` on, until `visit` returns false. `visit` may remove
+// the key.
 using VisitKey = std::function<bool(std::string_view name, Type type)>;
 bool for_each_key(Call& call, Db db, std::string_view first, const VisitKey& visit) {
   const View& view = call.session.view;
@@ -200,13 +201,17 @@ bool for_each_key(Call& call, Db db, std::string_view first, const VisitKey& vis
     if (const Key key = call.find(Address{db, name}); key.found && !visit(name, key.type)) {
       return false;
     }
-    revision == view.revision() ? at.next() : void(at = view.table().at_or_after(place + '\0'));
+    if (revision == view.revision()) {
+      at.next();
+    } else {
+      at = view.table().at_or_after(place + '\0');  // the change has invalidated the cursor
+    }
   }
   return true;
 }
 
-// The ranks of the selected database in the table. As in Redis, expired keys count until they have
-// been removed.
+// The range of table ranks that the selected database occupies. As in Redis, expired keys count
+// until they are removed.
 Span ranks_of_keys(const Call& call) {
   const std::string prefix = call.session.view.keys_prefix(call.session.db);
   const state::Table& table = call.session.view.table();
@@ -229,7 +234,8 @@ void tell_keys(Call& call, const ScanOptions& options) {
 
 void match_keys(Call& call) { tell_keys(call, {Pattern(call, call[1])}); }
 
-// A connection has cursors of its own. In a script or transaction, the first page has everything.
+// SCAN inside a script or transaction returns all keys in one page. The connection layer implements
+// cursors for a plain SCAN.
 void scan_keys(Call& call) {
   (void)scan_cursor(call, 1);
   const ScanOptions options = scan_options(call, 2, true);
@@ -256,6 +262,7 @@ void randomkey(Call& call) {
     call.reply.bulk(name);
     return false;
   };
+  // The chosen key may have expired. Take the next live key, wrapping around at the end.
   if (for_each_key(call, db, drawn, tell) && for_each_key(call, db, {}, tell)) {
     call.reply.null();
   }
