@@ -16,6 +16,7 @@
 #include "base/status.h"
 #include "base/time.h"
 #include "kv/pages.h"
+#include "redis/command.h"
 
 namespace quorate::kv {
 
@@ -121,6 +122,7 @@ struct Ran {  // run
   bool has_unacked_pop = false;      // see Run::pop_id
   uint64_t timeout_millis = 0;       // for kBlocked; 0 means no timeout
   std::string_view again = {};       // for kBlocked: the command to retry; empty if unchanged
+  redis::Lookups lookups = {};       // counted for a query; zero for a command
   static void fields(auto& self, auto& io) {
     io("end", self.end);
     io("held", self.held);
@@ -129,6 +131,8 @@ struct Ran {  // run
     io("replies", self.replies);
     io("sizes", self.sizes);
     io("is_holding", self.has_unacked_pop);
+    io("hits", self.lookups.hits);
+    io("misses", self.lookups.misses);
     if (self.end == End::kBlocked) {
       io("timeout_millis", self.timeout_millis);
       io("again", self.again);

@@ -123,7 +123,7 @@ Effort RedisPart::effort_of(std::string_view command) {
 }
 
 redis::Outcome RedisPart::read(const Run& run, redis::Arguments words, Stamp now,
-                               redis::Reply& reply) {
+                               redis::Reply& reply, redis::Lookups& lookups) {
   const RedisStore view(*this, run.keyspace, now);
   redis::Session session{.view = view,
                          .access = run.access,
@@ -131,7 +131,11 @@ redis::Outcome RedisPart::read(const Run& run, redis::Arguments words, Stamp now
                          .db = run.db,
                          .seed = run.seed,
                          .steps_max = limits::kRedisReadStepsMax};
-  return redis::execute(session, words, reply);
+  const redis::Outcome outcome = redis::execute(session, words, reply);
+  if (outcome == redis::Outcome::kDone) {
+    lookups += session.lookups;
+  }
+  return outcome;
 }
 
 // ---- runs ---------------------------------------------------------------------------------------
@@ -143,7 +147,11 @@ Answer RedisPart::run_query(const Run& query, Stamp now) {
   const RedisStore view(*this, query.keyspace, now);
   redis::Session session{
       .view = view, .access = query.access, .now = now, .steps_max = limits::kRedisReadStepsMax};
-  return answer_of(perform(query, session));
+  Result<Ran> ran = perform(query, session);
+  if (ran.ok()) {
+    ran->lookups = session.lookups;
+  }
+  return answer_of(std::move(ran));
 }
 
 Answer RedisPart::run(const Run& command, const ApplyContext& context) {

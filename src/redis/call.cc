@@ -318,6 +318,7 @@ void Call::charge_changes() {
 // An invalid key name cannot exist. Reads treat it as missing, and only writes reject it.
 Key Call::find(Address at, bool with_value) {
   const Key key = key_error(at.key).empty() ? session.view.find(at, with_value) : Key();
+  ++(key.found ? session.lookups.hits : session.lookups.misses);
   // The value is not copied here, so it is normally free. But a read cannot yield, and so must not
   // return many large values. The cap ensures that a read of a single value is never over budget.
   constexpr size_t kCountedBytesMax = 1024 * 1024;

@@ -40,6 +40,7 @@ inline constexpr char kNotAFloat[] = "ERR value is not a valid float";
 inline constexpr char kNotAnInteger[] = "ERR value is not an integer or out of range";
 inline constexpr char kNotPositive[] = "ERR value is out of range, must be positive";
 inline constexpr char kNoSuchKey[] = "ERR no such key";
+inline constexpr char kPatternTooLong[] = "TOOLARGE the pattern is too long";
 inline constexpr char kWrongType[] =
     "WRONGTYPE Operation against a key holding the wrong kind of value";
 inline constexpr char kCrossSlot[] = "CROSSSLOT Keys in request don't hash to the same slot";
@@ -118,6 +119,7 @@ struct Session {
   uint64_t changed_bytes = 0;    // the last Store::Cost::memory_bytes
   uint64_t temporary_bytes = 0;  // allocated by the running commands
   Db effects_db = 0;             // the database that is selected at the end of `effects`
+  Lookups lookups = {};
 };
 
 enum class Outcome : uint8_t {
