@@ -7,7 +7,6 @@
 #include "kv/api.h"
 #include "programs/sim/workloads/registers.h"
 #include "programs/sim/workloads/services.h"
-#include "programs/sim/workloads/store_frontend.h"
 #include "programs/sim/world/cluster.h"
 
 namespace quorate::sim {

@@ -8,10 +8,8 @@
 #include <map>
 
 #include "kv/api.h"
-#include "programs/sim/workloads/lock_frontend.h"
 #include "programs/sim/workloads/registers.h"
 #include "programs/sim/workloads/services.h"
-#include "programs/sim/workloads/store_frontend.h"
 #include "programs/sim/world/nemesis.h"
 #include "programs/sim/world/register_machine.h"
 #include "service/lock/api.h"

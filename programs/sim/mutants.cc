@@ -1,5 +1,4 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "programs/sim/mutants.h"
 
 #include <algorithm>
 #include <cstdio>

@@ -8,10 +8,13 @@
 #pragma once
 
 #include <cstdint>
+#include <span>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "programs/sim/run.h"
+#include "programs/sim/world/plan.h"
 
 namespace quorate::sim {
 
@@ -51,5 +54,20 @@ inline constexpr uint64_t kSeedsPerUndecided = 100;
 
 // One seed in a child process: what it reported, or how it died.
 [[nodiscard]] Report run_isolated(const Plan& plan, uint64_t seed, const RunnerOptions& options);
+
+// The mutation table: deliberate bugs, and how soon some plan must catch each. A mutant that lives
+// past its bound means that the checkers are blind there.
+
+struct MutantRow {
+  std::string_view name;  // as in MUTANT(name)
+  std::string_view plan;  // where it shows
+  uint64_t bound;         // seeds of that plan within which it must be caught
+  std::string_view mistake;
+};
+
+// Runs the table and prints it; the number of survivors. Each seed that catches a mutant is run
+// again without it, and counts only if it passes then.
+[[nodiscard]] size_t run_mutants(const std::vector<Plan>& plans, std::string_view only,
+                                 size_t jobs);
 
 }  // namespace quorate::sim

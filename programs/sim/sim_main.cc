@@ -9,7 +9,6 @@
 
 #include "base/mutant.h"
 #include "base/text.h"
-#include "programs/sim/mutants.h"
 #include "programs/sim/runner.h"
 
 namespace quorate::sim {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "listener/output.h"
+#include "listener/connection.h"
 
 #include <gtest/gtest.h>
 

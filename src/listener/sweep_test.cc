@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "listener/sweep.h"
+#include "listener/connections.h"
 
 #include <gtest/gtest.h>
 

@@ -17,7 +17,6 @@
 #include "node/node.h"
 #include "programs/sim/world/disk.h"
 #include "programs/sim/world/net.h"
-#include "programs/sim/world/process.h"
 #include "programs/sim/world/world.h"
 #include "rpc/frame.h"
 #include "state/group_machine.h"

@@ -17,7 +17,6 @@
 #include "node/placement.h"
 #include "programs/sim/world/disk.h"
 #include "programs/sim/world/net.h"
-#include "programs/sim/world/process.h"
 #include "programs/sim/world/world.h"
 #include "state/registry.h"
 

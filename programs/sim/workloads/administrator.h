@@ -16,7 +16,7 @@
 #include <cstdint>
 #include <string>
 
-#include "programs/sim/world/frontend.h"
+#include "programs/sim/world/cluster.h"
 #include "programs/sim/world/workload.h"
 #include "service/queue/state.h"
 #include "verb/api.h"

@@ -20,7 +20,7 @@
 #include <vector>
 
 #include "kv/api.h"
-#include "programs/sim/workloads/lock_frontend.h"
+#include "programs/sim/workloads/services.h"
 #include "programs/sim/world/cluster.h"
 #include "programs/sim/world/workload.h"
 

@@ -25,8 +25,8 @@
 #include <utility>
 #include <vector>
 
+#include "programs/sim/workloads/services.h"
 #include "programs/sim/world/cluster.h"
-#include "programs/sim/world/verb_frontend.h"
 #include "programs/sim/world/workload.h"
 #include "service/task/state.h"
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests with stories of granted tokens; the last line shows whether a token was granted twice.
-#include "programs/sim/workloads/given.h"
+#include "programs/sim/workloads/locks.h"
 
 #include <gtest/gtest.h>
 

@@ -21,8 +21,8 @@
 #include <string_view>
 #include <vector>
 
+#include "programs/sim/workloads/services.h"
 #include "programs/sim/world/cluster.h"
-#include "programs/sim/world/verb_frontend.h"
 #include "programs/sim/world/workload.h"
 #include "service/stream/state.h"
 

@@ -2,9 +2,115 @@
 #include "programs/sim/workloads/locks.h"
 
 #include <algorithm>
+#include <iterator>
 #include <utility>
 
+#include "kv/commands.h"
+
 namespace quorate::sim {
+
+void Fenced::write(LockFrontend& via, const LockKey& lock, Token token) {
+  Resource& resource = resources_[lock];
+  resource.sent = std::max(resource.sent, token);
+  const std::string key = "guarded-" + std::to_string(lock.first) + "-" + lock.second;
+  const std::string value = std::to_string(token.value());
+  via.kv().write(
+      kv::Put{.key = key, .value = value},
+      {.timeout = Duration::seconds(1), .fence = {verb::DomainId(lock.first), lock.second, token}},
+      [this, lock, token](const Result<kv::Written>& written, const state::Origin&) {
+        if (written.ok()) {
+          on_written(lock, token, written->revision);
+        } else if (written.status().code() == Code::kPreconditionFailed) {
+          on_refused(lock, token);
+        }
+      });
+}
+
+void Fenced::on_written(const LockKey& lock, Token token, Revision revision) {
+  world_.count("lock_fenced_write");
+  std::map<Revision, Token>& written = resources_[lock].written;
+  const auto here = written.emplace(revision, token).first;
+  const bool follows = here == written.begin() || std::prev(here)->second <= token;
+  const bool leads = std::next(here) == written.end() || token <= std::next(here)->second;
+  if ((!follows || !leads) && complaint_.empty()) {
+    complaint_ = "the token " + std::to_string(token.value()) + " of " + lock.second +
+                 " wrote after a greater one, at revision " + std::to_string(revision.value());
+  }
+}
+
+void Fenced::on_refused(const LockKey& lock, Token token) {
+  world_.count("lock_fenced_off");
+  if (token >= resources_[lock].sent && complaint_.empty()) {
+    complaint_ = "the token " + std::to_string(token.value()) + " of " + lock.second +
+                 " was refused, and is the newest";
+  }
+}
+
+using service::lock::Acquire;
+using service::lock::Mode;
+
+Given::Kind Given::note(GroupId group, const Acquire& asked, Token token, Instant now) {
+  if (!tokens_[group].insert(token).second) {
+    return may_have_entered(asked, token) ? Kind::kEntered : Kind::kTwice;
+  }
+  for (const Acquire::Item& item : asked.items) {
+    const LockKey key(asked.who.domain.value(), std::string(item.name));
+    told_[key][token] = {.owner = std::string(asked.who.owner), .mode = item.mode, .at = now};
+  }
+  return Kind::kNew;
+}
+
+void Given::lost(const std::string& owner, uint32_t domain, Instant asked) {
+  for (auto& [key, tokens] : told_) {
+    for (auto& [token, told] : tokens) {
+      const bool is_meant = key.first == domain && told.owner == owner && told.at <= asked;
+      told.is_over = told.is_over || is_meant;
+    }
+  }
+}
+
+bool Given::was_entered(const Acquire& asked, const Acquire::Item& item, Token token) const {
+  const auto found = told_.find(LockKey(asked.who.domain.value(), std::string(item.name)));
+  if (found == told_.end() || item.mode == Mode::kPermits) {
+    return false;
+  }
+  const Tokens& tokens = found->second;
+  const auto own =
+      std::find_if(std::make_reverse_iterator(tokens.lower_bound(token)), tokens.rend(),
+                   [&](const auto& entry) { return entry.second.owner == asked.who.owner; });
+  return own != tokens.rend() && has_still(tokens, std::prev(own.base()));
+}
+
+bool Given::may_have_entered(const Acquire& asked, Token token) const {
+  bool is_of_one = false;
+  for (const Acquire::Item& item : asked.items) {
+    const auto found = told_.find(LockKey(asked.who.domain.value(), std::string(item.name)));
+    if (found == told_.end()) {
+      return false;
+    }
+    const Tokens& tokens = found->second;
+    const auto is_own = [&](const auto& entry) { return entry.second.owner == asked.who.owner; };
+    const auto own =
+        std::find_if(std::make_reverse_iterator(tokens.upper_bound(token)), tokens.rend(), is_own);
+    if (own == tokens.rend() || !has_still(tokens, std::prev(own.base()))) {
+      return false;
+    }
+    is_of_one = is_of_one || own->first == token;
+  }
+  return is_of_one;
+}
+
+// The owner itself may have received a larger token, for this lock and another one at once. But
+// changing a shared lock to an exclusive one takes an upgrade, from which on it has another token.
+bool Given::has_still(const Tokens& tokens, Tokens::const_iterator own) {
+  const Told& mine = own->second;
+  return !mine.is_over && std::none_of(std::next(own), tokens.end(), [&](const auto& entry) {
+    const Told& later = entry.second;
+    const bool excludes = later.mode == Mode::kExclusive || mine.mode == Mode::kExclusive;
+    return excludes && (later.owner != mine.owner || mine.mode == Mode::kShared);
+  });
+}
+
 namespace {
 
 namespace lock = service::lock;
@@ -475,6 +581,176 @@ void Locks::note(const Client& client, const std::string& what) {
     text += " " + std::string(item.name) + (item.mode == lock::Mode::kShared ? " (shared)" : "");
   }
   world_.trace(client.node, text + " in domain " + std::to_string(client.asked.who.domain.value()));
+}
+
+// The checks of the lock clients that use the states of the replicas.
+namespace {
+
+namespace lock = service::lock;
+
+constexpr Duration kWaitCheckInterval = Duration::millis(10);
+// How long a deadlock may last on a healthy cluster in one region.
+constexpr Duration kDeadlockMax = Duration::millis(100);
+
+void add(const lock::State& state, uint32_t domain, std::string_view name, Waits& waits) {
+  const lock::Answer answer = state.query(lock::Info{lock::DomainId(domain), name}, Stamp());
+  if (const auto* const details = std::get_if<lock::LockDetails>(&answer)) {
+    waits.add({domain, std::string(name)}, *details);
+  }
+}
+
+// The waits in a domain, according to one replica.
+Waits waits_in(const lock::State& state, uint32_t domain) {
+  Waits waits;
+  const lock::Answer answer = state.query(lock::List{.domain = lock::DomainId(domain)}, Stamp());
+  for (const lock::LockSummary& summary : std::get<lock::LockPage>(answer).locks) {
+    if (summary.waiters != 0) {
+      add(state, domain, summary.name, waits);
+    }
+  }
+  return waits;
+}
+
+lock::Usage usage_of(const lock::State* state) {
+  return state == nullptr ? lock::Usage()
+                          : std::get<lock::Usage>(state->query(lock::Stats{}, Stamp()));
+}
+
+}  // namespace
+
+GroupId Locks::group_of(uint32_t domain) const {
+  for (const NodeId id : cluster_.ids()) {
+    if (cluster_.running(id)) {
+      return cluster_.frontend<LockFrontend>(id)->api().group_of(lock::DomainId(domain));
+    }
+  }
+  return GroupId(1);
+}
+
+const lock::State* Locks::state_of(GroupId group) {
+  return state::typed<lock::State>(newest(group, state::ServiceId::kLock).machine);
+}
+
+// A deadlock begins when an owner begins to wait, so it is only checked then.
+void Locks::after_event(NodeId id) {
+  const node::Node* const node = clients_.empty() ? nullptr : cluster_.node(id);
+  if (node == nullptr) {
+    return;
+  }
+  uint64_t applied = 0;
+  for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
+    const node::Group* const group = node->group(GroupId(number));
+    applied += group == nullptr ? 0 : group->applied().value();
+  }
+  if (std::exchange(applied_[id], applied) == applied) {
+    return;
+  }
+  uint64_t queued = 0;
+  for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
+    queued += usage_of(state_of(GroupId(number))).queued;
+  }
+  if (std::exchange(queued_, queued) != queued) {
+    Waits all;
+    for (const Waits& waits : waits_by_domain()) {
+      all.join(waits);
+    }
+    ever_stuck_.merge(all.stuck());
+  }
+}
+
+std::vector<Waits> Locks::waits_by_domain() {
+  std::vector<Waits> found;
+  for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
+    const lock::State* const state = state_of(GroupId(number));
+    for (uint32_t domain = 0; domain < cluster_.plan().lock_domains; ++domain) {
+      if (usage_of(state).waits != 0) {
+        found.push_back(waits_in(*state, domain));
+      }
+    }
+  }
+  return found;
+}
+
+void Locks::check_waits() {
+  if (!fenced_.complaint().empty()) {
+    complain(fenced_.complaint());
+  }
+  Waits all;
+  for (const Waits& waits : waits_by_domain()) {
+    check_domain(waits);
+    all.join(waits);
+  }
+  check_cycles(all.in_circles());
+  world_.after(kWaitCheckInterval, [this] { check_waits(); });
+}
+
+void Locks::check_domain(const Waits& waits) {
+  for (const auto& [owner, domain] : waits.all()) {
+    for (Client& client : clients_) {
+      if (client.owner == owner && client.queued == Instant::never() &&
+          client.asked.who.domain.value() == domain && !client.resting) {
+        client.queued = world_.now();
+        world_.count("lock_queued");
+      }
+    }
+  }
+  for (const auto& [owner, domain] : waits.needless()) {
+    complain(owner + " stands in a queue for what is free");
+  }
+  for (const std::string& owner : waits.stuck()) {
+    complain("a deadlock within one domain, of " + owner + " and others");
+  }
+}
+
+void Locks::check_cycles(const std::set<std::string>& owners) {
+  std::map<std::pair<std::string, uint64_t>, Instant> since;
+  for (const std::string& owner : owners) {
+    const auto client = std::find_if(clients_.begin(), clients_.end(),
+                                     [&](const Client& one) { return one.owner == owner; });
+    const std::pair key(owner, client == clients_.end() ? 0 : client->step);
+    const auto found = stuck_since_.find(key);
+    since[key] = found == stuck_since_.end() ? world_.now() : found->second;
+    if (cluster_.plan().faults.empty() && cluster_.plan().distances.empty() &&
+        world_.now() - since[key] > kDeadlockMax) {
+      complain("a deadlock is not broken, of " + owner + " and others");
+    }
+  }
+  stuck_since_ = std::move(since);
+}
+
+void Locks::judge_deadlock(const Client& client, const Status& status,
+                           const state::Origin& origin) {
+  const bool waited = client.queued != Instant::never();
+  world_.count(waited ? "lock_deadlock_between_domains" : "lock_deadlock_in_domain");
+  if (ever_stuck_.contains(client.owner)) {
+    return;  // also if it waited for less time than lies between two looks at the queues
+  }
+  if (waited) {
+    complain(client.owner + " is called deadlocked and never was: " + status.message());
+  } else {
+    check_refused(client, status, origin);
+  }
+}
+
+// A wait is refused when it begins, and a refusal changes nothing. So as long as no other entry has
+// been applied since, the cause of the refusal is still in the state.
+void Locks::check_refused(const Client& client, const Status& status, const state::Origin& origin) {
+  const GroupId group = group_of(client.asked.who.domain.value());
+  const state::LocalRead here = newest(group, state::ServiceId::kLock);
+  const auto* const state = state::typed<lock::State>(here.machine);
+  if (state == nullptr || here.origin.index != origin.index) {
+    return;
+  }
+  world_.count("lock_refusal_judged");
+  const uint32_t domain = client.asked.who.domain.value();
+  Waits waits = waits_in(*state, domain);
+  for (const std::string& name : client.names) {
+    add(*state, domain, name, waits);
+  }
+  waits.ask(client.asked, client.is_upgrade);
+  if (!waits.stuck().contains(client.owner)) {
+    complain(client.owner + " was refused a wait that would have ended: " + status.message());
+  }
 }
 
 }  // namespace quorate::sim

@@ -14,7 +14,7 @@
 //               remembers the largest token refuses all clients that have lost the lock
 //   leases      a client that loses its lease had it for the promised time
 //   once        no token is granted twice; an owner that enters a lock that it still has receives
-//               it once more (given.h)
+//               it once more (Given)
 //   fencing     writes to keys under these tokens take effect in their order, however late they
 //               come (fenced.h)
 //   fairness    owners in a queue are granted before those that request the same later
@@ -34,15 +34,99 @@
 #include <utility>
 #include <vector>
 
-#include "programs/sim/workloads/fenced.h"
-#include "programs/sim/workloads/given.h"
-#include "programs/sim/workloads/lock_frontend.h"
+#include "base/ids.h"
+#include "base/status.h"
+#include "base/time.h"
+#include "programs/sim/workloads/services.h"
 #include "programs/sim/workloads/waits.h"
 #include "programs/sim/world/cluster.h"
 #include "programs/sim/world/workload.h"
+#include "programs/sim/world/world.h"
+#include "service/lock/commands.h"
 #include "service/lock/state.h"
 
 namespace quorate::sim {
+
+// Fenced: keys that clients of the locks write while they believe that they hold one, and sometimes
+// later.
+//
+// Each write has a fence with the token of its lock, which is mostly in another group than the key.
+// The checks, of the writes that were acknowledged, are:
+//
+//   order     tokens never decrease in the order in which a key was written, however late a write
+//   cause     a write is only refused if a larger token was granted
+
+class Fenced {
+ public:
+  using LockKey = std::pair<uint32_t, std::string>;  // domain, name
+
+  explicit Fenced(World& world) : world_(world) {}
+
+  // Writes through a running process. The token is that of an exclusive hold, which may have
+  // expired.
+  void write(LockFrontend& via, const LockKey& lock, Token token);
+  // The first problem, or "".
+  [[nodiscard]] const std::string& complaint() const { return complaint_; }
+
+ private:
+  struct Resource {
+    Token sent;                         // the greatest
+    std::map<Revision, Token> written;  // of the answered ones
+  };
+
+  void on_written(const LockKey& lock, Token token, Revision revision);
+  void on_refused(const LockKey& lock, Token token);
+
+  World& world_;
+  std::map<LockKey, Resource> resources_;
+  std::string complaint_;
+};
+
+// Given: the tokens of locks that clients received, with their owners and locks.
+//
+// A token is granted once. An owner may receive it again if it enters a lock that it has. Clients
+// do that when the lease has expired by their own clock but not by the cluster's. All of the
+// following must hold then, or a token was granted twice:
+//
+//   owner    the same owner received the token before, and was not told since that it is lost
+//   locks    for each requested lock, the owner has received this token or a smaller one, and for
+//            one of them exactly this one. The same holds for permits, which are added up
+//   nobody   since then no client received a token of such a lock that excludes the owner's hold:
+//            that grant would have ended the hold, and the token with it
+//
+// Only the answers to clients are examined, not the state of any replica.
+
+class Given {
+ public:
+  using LockKey = Fenced::LockKey;
+  enum class Kind : uint8_t { kNew, kEntered, kTwice };
+
+  // The owner receives the token now: it belongs to the group, and is the answer to this request.
+  [[nodiscard]] Kind note(GroupId group, const service::lock::Acquire& asked, Token token,
+                          Instant now);
+  // True if the owner already had this item of the request with the new token, and entered it
+  // before all waiters.
+  [[nodiscard]] bool was_entered(const service::lock::Acquire& asked,
+                                 const service::lock::Acquire::Item& item, Token token) const;
+  // The owner, as requested at `asked`, does not exist any more: it has lost all locks that it
+  // received until then.
+  void lost(const std::string& owner, uint32_t domain, Instant asked);
+
+ private:
+  struct Told {
+    std::string owner;
+    service::lock::Mode mode = service::lock::Mode::kExclusive;
+    Instant at;
+    bool is_over = false;  // the owner was told that it is lost
+  };
+  using Tokens = std::map<Token, Told>;
+
+  [[nodiscard]] bool may_have_entered(const service::lock::Acquire& asked, Token token) const;
+  [[nodiscard]] static bool has_still(const Tokens& tokens, Tokens::const_iterator own);
+
+  std::map<GroupId, std::set<Token>> tokens_;
+  std::map<LockKey, Tokens> told_;
+};
 
 class Locks final : public Workload {
  public:

@@ -23,7 +23,7 @@
 #include <vector>
 
 #include "programs/sim/world/cluster.h"
-#include "programs/sim/world/verb_frontend.h"
+#include "programs/sim/workloads/services.h"
 #include "programs/sim/world/workload.h"
 #include "service/queue/state.h"
 

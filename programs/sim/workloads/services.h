@@ -2,9 +2,73 @@
 // The services of a simulation. A plan has those that it names clients for.
 #pragma once
 
-#include "programs/sim/world/frontend.h"
+#include "kv/api.h"
+#include "kv/watches.h"
+#include "programs/sim/world/cluster.h"
+#include "service/lock/api.h"
+#include "service/lock/detector.h"
+#include "verb/api.h"
 
 namespace quorate::sim {
+
+// LockFrontend: the Api of the locks, the search for deadlocks, and the keys that are written under
+// locks.
+
+class LockFrontend final : public Frontend {
+ public:
+  explicit LockFrontend(node::Node& node) : api_(node), detector_(node), kv_(node) {}
+
+  [[nodiscard]] service::lock::Api& api() { return api_; }
+  [[nodiscard]] kv::Api& kv() { return kv_; }
+  [[nodiscard]] const service::lock::Detector& detector() const { return detector_; }
+  void poll(Instant now) override {
+    poll_if_due(api_, now);
+    poll_if_due(detector_, now);
+  }
+
+ private:
+  service::lock::Api api_;
+  service::lock::Detector detector_;
+  kv::Api kv_;
+};
+
+// StoreFrontend: the Api of the keys and their watches. Each group has a keyspace of its own, with
+// its number: unique indexes need one group, and so has every answer a revision.
+
+class StoreFrontend final : public Frontend {
+ public:
+  explicit StoreFrontend(node::Node& node) : api_(node), watches_(api_) {
+    for (uint32_t number = 1; number <= node.groups(); ++number) {
+      api_.define(kv::KeyspaceId(number), {GroupId(number)});
+    }
+  }
+
+  [[nodiscard]] kv::Api& api() { return api_; }
+  [[nodiscard]] kv::Watches& watches() { return watches_; }
+  void poll(Instant now) override { poll_if_due(watches_.loop(), now); }
+
+ private:
+  kv::Api api_;
+  kv::Watches watches_;
+};
+
+// VerbFrontend: the Api of a machine with declared verbs, and the clients that wait at it.
+
+template <class Machine>
+class VerbFrontend final : public Frontend {
+ public:
+  explicit VerbFrontend(node::Node& node) : api_(node) {
+    if constexpr (requires { api_.set_front(node.cache()); }) {
+      api_.set_front(node.cache());
+    }
+  }
+
+  [[nodiscard]] verb::ApiOf<Machine>& api() { return api_; }
+  void poll(Instant now) override { api_.poll(now); }
+
+ private:
+  verb::ApiOf<Machine> api_;
+};
 
 [[nodiscard]] SimulatedServices simulated_services();
 

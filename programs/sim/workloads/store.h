@@ -14,7 +14,7 @@
 #include <string>
 #include <vector>
 
-#include "programs/sim/workloads/store_frontend.h"
+#include "programs/sim/workloads/services.h"
 #include "programs/sim/workloads/store_judge.h"
 #include "programs/sim/world/cluster.h"
 #include "programs/sim/world/workload.h"

@@ -15,8 +15,8 @@
 #include <vector>
 
 #include "base/prng.h"
+#include "programs/sim/workloads/services.h"
 #include "programs/sim/world/cluster.h"
-#include "programs/sim/world/verb_frontend.h"
 #include "programs/sim/world/workload.h"
 #include "programs/sim/world/world.h"
 #include "service/cache/caches.h"

@@ -7,7 +7,7 @@
 #include <unordered_map>
 
 #include "base/prng.h"
-#include "programs/sim/world/times.h"
+#include "programs/sim/world/world.h"
 
 namespace quorate::sim {
 namespace {

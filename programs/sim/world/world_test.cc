@@ -7,7 +7,6 @@
 #include <memory>
 
 #include "programs/sim/world/net.h"
-#include "programs/sim/world/process.h"
 
 namespace quorate::sim {
 namespace {

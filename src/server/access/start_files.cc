@@ -5,7 +5,7 @@
 
 #include <filesystem>
 
-#include "listener/tls.h"
+#include "listener/listener.h"
 #include "os/tls.h"
 #include "server/access/certificates.h"
 #include "server/access/root_token.h"
