@@ -72,7 +72,7 @@ void Server::Shared::queue_work(UniqueFunction<void()> next) {
 }
 
 void Server::Shared::run_work() {
-  boost::asio::post(loop_, [self = weak_from_this()] {
+  loop_.post([self = weak_from_this()] {
     const auto shared = std::static_pointer_cast<Shared>(self.lock());
     if (!shared || shared->work.empty()) {
       return;

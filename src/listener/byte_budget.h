@@ -22,10 +22,10 @@ namespace quorate::listener {
 
 class ByteBudget {
  public:
-  // Sixteen of the largest requests at once; a machine with 2 GiB can bear that on each port.
+  // Enough for sixteen of the largest requests. A machine with 2 GiB can afford that on each port.
   static constexpr size_t kBytesMax = size_t{256} * 1024 * 1024;
-  // The free amount of each share: the buffer of a busy connection, or the largest head with a
-  // small body.
+  // The amount of each share that is not counted. It covers the buffer of a busy connection, or the
+  // largest HTTP header with a small body.
   static constexpr size_t kFreeBytes = 32 * 1024;
 
   explicit ByteBudget(size_t bytes_max) : bytes_max_(bytes_max) {}

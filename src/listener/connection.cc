@@ -14,13 +14,14 @@ namespace {
 // The limit of one write call, so that the write timeout measures progress and not size.
 constexpr size_t kWriteBytesMax = 256 * 1024;
 constexpr size_t kWritePiecesMax = 32;
-// A longer answer is not copied.
+// A longer response is not copied.
 constexpr size_t kCopiedBytesMax = 4 * 1024;
-// A piece of this size gets no further answers.
+// No further responses are appended to a piece of this size.
 constexpr size_t kPieceBytes = 256 * 1024;
-// Memory that stays for the next answers, although thousands of connections may be idle.
+// The capacity that is kept for later responses. It is small because thousands of connections may
+// be idle.
 constexpr size_t kKeptBytesMax = 16 * 1024;
-// More than a string can hold inside itself.
+// Larger than the inline buffer of a string, so that the bytes stay in place when a piece is moved.
 constexpr size_t kPieceBytesMin = 64;
 
 }  // namespace
@@ -92,7 +93,7 @@ void Output::drop() {
 
 namespace {
 
-// After so many requests, or long responses, other connections have their turn.
+// A connection yields to the others after this many requests, or after long responses.
 constexpr int kRequestsAtOnce = 32;
 constexpr size_t kLingerBytesMax = 4 * 1024 * 1024;
 constexpr Duration kLingerTimeout = Duration::seconds(2);
@@ -159,7 +160,7 @@ void Connection::advance() {
       queue_up();
       return;
     }
-    // A request that has not arrived whole never will.
+    // After the end of the input, an incomplete request can never be completed.
     const bool is_over =
         input_ended_ || (all_->is_draining() && input_bytes() == 0 && !is_within_request());
     if (is_over && can_take() && wants_input()) {
@@ -220,7 +221,8 @@ void Connection::drop_input() {
   input_share_.drop();
 }
 
-// The part that was not taken stays; the buffer grows as it fills, whatever length was claimed.
+// Unconsumed input is kept. The buffer grows only as bytes arrive, whatever length a request
+// claims.
 void Connection::make_room() {
   const Room room = plan_room();
   if (input_begin_ == input_end_) {
@@ -253,7 +255,7 @@ void Connection::read() {
     return;
   }
   if (input_end_ == input_.size()) {
-    return;  // no request can be taken now, and there is no room for more of them
+    return;  // the buffer is full, and no request can be started now
   }
   reading_ = true;
   stream_->read_some(
@@ -275,7 +277,11 @@ void Connection::on_read(const IoError& error, size_t size) {
     on_input_end();
   } else if (phase_ == Phase::kLingering) {
     lingered_bytes_ += size;
-    error || lingered_bytes_ > kLingerBytesMax ? close() : read();
+    if (error || lingered_bytes_ > kLingerBytesMax) {
+      close();
+    } else {
+      read();
+    }
   }
 }
 
@@ -319,7 +325,7 @@ void Connection::note_progress() {
   }
 }
 
-// Each completed response and each ended write leads here.
+// Called after each completed response and each completed write.
 void Connection::flush() {
   if (!wakes_.empty()) {
     note_progress();
@@ -328,7 +334,7 @@ void Connection::flush() {
     return;
   }
   if (!hold_output(output_bytes())) {
-    close();  // what it has asked for may or may not have been done: no other answer would be true
+    close();  // its requests may have been executed, so an error response could be wrong
     return;
   }
   count_output();
@@ -409,8 +415,9 @@ void Connection::close() {
   if (phase_ == Phase::kClosed) {
     return;
   }
-  const std::shared_ptr<Connection> self = shared_from_this();  // forget() may drop the last one
-  (void)has_delivered(written_);                                // a closed stream cannot tell
+  // forget() may drop the last reference
+  const std::shared_ptr<Connection> self = shared_from_this();
+  (void)has_delivered(written_);  // a closed stream cannot be asked
   phase_ = Phase::kClosed;
   stream_->close();
   on_closed();

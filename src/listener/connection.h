@@ -1,18 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// Connection: one client of a server, whatever protocol it speaks. It reads, writes, limits and
-// closes. A protocol derives from it: it takes requests from the input and appends answers to the
+// Connection: one client of a server, for any protocol. It reads, writes, enforces limits and
+// closes. A protocol derives from it, parses requests from the input and appends responses to the
 // output.
 //
 //   handshake -> open -> closing -> lingering -> closed
 //
-// "Closing" writes the last answers. "Lingering" has ended the output and reads on for a moment: if
-// a socket is closed with unread input, TCP may discard the last answers.
+// A closing connection writes its last responses. A lingering one has shut down its output and
+// keeps reading briefly, because TCP may discard the last responses if a socket is closed with
+// unread input.
 //
-//   input_   [taken | input() | room]       a request may wait here until another one is answered
-//   output   answers in their order; those of one turn of the loop leave in one write
+//   input_   [consumed | input() | free]    a request may wait here for an earlier response
+//   output   responses in their order; those of one turn of the loop are sent in one write
 //
-// A client that does not read its answers is not read either: that is the back-pressure. A client
-// that sends many requests at once gives way to others after kRequestsAtOnce of them.
+// If a client does not read its responses, the server stops reading its requests (backpressure). A
+// client that sends many requests at once yields to others after kRequestsAtOnce of them.
 #pragma once
 
 #include <boost/asio/buffer.hpp>
@@ -36,15 +37,14 @@ namespace quorate::listener {
 //   pieces_  [being written ... | open for more]
 //             ^ offset_ bytes of the first one are sent
 //
-// Short answers are appended to the last piece, so that those of a whole turn leave in one write. A
-// long one becomes a piece of its own and is never copied. While a write is under way, its pieces
-// neither move nor change.
-
+// Short responses are appended to the last piece, so that those of a whole turn are sent in one
+// write. A long one becomes a piece of its own and is never copied. While a write is in progress,
+// its pieces neither move nor change.
 class Output {
  public:
-  // The string to append to. Good until the next call.
+  // Returns the string to append to. It is valid until the next call.
   [[nodiscard]] std::string& end();
-  // Leaves `bytes` empty. It keeps its memory if it is short.
+  // Leaves `bytes` empty. A short string is copied and keeps its capacity.
   void add(std::string&& bytes);
 
   [[nodiscard]] size_t bytes() const;
@@ -56,14 +56,14 @@ class Output {
   [[nodiscard]] boost::asio::const_buffer first() const;
   // Begins a write of the buffers that it returns. It lasts until sent().
   [[nodiscard]] std::vector<boost::asio::const_buffer> begin_write();
-  // So many bytes were written.
+  // Removes the bytes that were written.
   void sent(size_t size);
   // Drops everything that is not being written.
   void drop();
 
  private:
-  std::vector<std::string> pieces_;  // each has its own memory, which stays when the list grows
-  size_t writing_ = 0;               // pieces that belong to the write under way
+  std::vector<std::string> pieces_;  // their bytes stay in place when the vector grows
+  size_t writing_ = 0;               // the number of pieces in the current write
   size_t offset_ = 0;
 };
 
@@ -72,13 +72,13 @@ class Connections;
 class Connection : public std::enable_shared_from_this<Connection> {
  public:
   struct Origin {
-    uint64_t id = 0;    // grows from 1, never used again
-    uint16_t port = 0;  // that it came to
+    uint64_t id = 0;    // starts at 1 and is never reused
+    uint16_t port = 0;  // the server's port
   };
   virtual ~Connection();
 
   // ---- for Connections ------------------------------------------------------------------------
-  // With `refuse`, the client is told that there are too many connections.
+  // With `refuse`, the client receives an error that there are too many connections.
   void start(bool refuse);
   void on_woken();
   void on_turn();
@@ -102,20 +102,21 @@ class Connection : public std::enable_shared_from_this<Connection> {
   [[nodiscard]] bool is_open() const { return phase_ == Phase::kOpen; }
   [[nodiscard]] size_t input_bytes() const { return input_end_ - input_begin_; }
   [[nodiscard]] size_t input_room() const { return input_.size() - input_bytes(); }
-  // Answers that the client has not read yet.
+  // The size of the responses that the client has not read yet.
   [[nodiscard]] size_t output_bytes() const { return early_bytes_ + output_.bytes(); }
-  // The bytes of all answers so far, and whether the client's machine has acknowledged so many.
+  // The size of all responses so far, and whether the client's machine has acknowledged that many
+  // bytes.
   [[nodiscard]] uint64_t output_end() const { return written_ + output_.bytes(); }
   [[nodiscard]] bool has_delivered(uint64_t bytes);
-  // True if the server has memory for an answer of this size to this client. Ask before the answer
-  // is made. If there is no room, clients that have stopped reading are closed.
+  // True if the server has memory for a response of this size. Call it before building the
+  // response. If memory is short, it closes clients that have stopped reading.
   [[nodiscard]] bool has_room_for(size_t bytes);
 
  protected:
   enum class Refusal : uint8_t { kTlsExpected, kTooManyConnections, kTooMuchInput };
   // The size of the input buffer.
   struct Room {
-    size_t wanted;    // while no input waits
+    size_t wanted;    // the size of an empty buffer
     size_t kept_max;  // a larger buffer shrinks to `wanted`
     size_t max;       // for the largest request
   };
@@ -125,25 +126,26 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // ---- the protocol ---------------------------------------------------------------------------
   // Called once, after the handshake.
   virtual void on_open() {}
-  // Answers with an error, and ends the connection by end_requests().
+  // Responds with an error, and ends the connection with end_requests().
   virtual void refuse(Refusal why) = 0;
-  // True if a request may be taken, whether or not one has arrived.
+  // True if a request may be started, whether or not one has arrived.
   [[nodiscard]] virtual bool may_take() const = 0;
-  // Takes the next request, or a part of it, from input() by consume(). Returns false if it must
-  // wait for more input or for the answer to another one.
+  // Consumes the next request, or a part of it, from input(). Returns false if it must wait for
+  // more input or for an earlier response.
   [[nodiscard]] virtual bool take_next() = 0;
-  // No further request can be taken at present. Returns true if the call has changed that.
+  // Called when no further request can be started. Returns true if the call has changed that.
   [[nodiscard]] virtual bool on_pause() { return false; }
-  // True if more input is of use: for the next request, or only to see the client leave.
+  // True if the connection should read: for the next request, or to detect that the client has
+  // left.
   [[nodiscard]] virtual bool wants_input() const = 0;
-  // True if a part of a request was taken, and the rest has not arrived.
+  // True if a part of a request was consumed, and the rest has not arrived.
   [[nodiscard]] virtual bool is_within_request() const { return false; }
-  // True if answers are still to come, for which a connection that ends must wait.
+  // True if responses are outstanding. A closing connection waits for them.
   [[nodiscard]] virtual bool owes_answers() const { return false; }
-  // The client sends nothing more.
+  // Called when the client will send nothing more.
   virtual void on_input_end() = 0;
   virtual void check_time(Instant now) = 0;
-  // The server stops.
+  // Called when the server begins to shut down.
   virtual void on_drain() = 0;
   virtual void on_closed() = 0;
   [[nodiscard]] virtual Room plan_room() = 0;
@@ -157,7 +159,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void consume(size_t size) { input_begin_ += size; }
   // True if the last read filled the buffer: there is probably more.
   [[nodiscard]] bool was_filled() const { return filled_; }
-  // The share of the request that was just taken, whose handler keeps its memory.
+  // Passes the memory budget of the current request to its handler.
   [[nodiscard]] ByteShare take_input_share() { return std::move(input_share_); }
 
   [[nodiscard]] Output& output() { return output_; }
@@ -166,26 +168,27 @@ class Connection : public std::enable_shared_from_this<Connection> {
   [[nodiscard]] bool is_writing() const { return writing_; }
   [[nodiscard]] bool is_closed() const { return phase_ == Phase::kClosed; }
 
-  // Takes requests until one has to wait, and sends the answers.
+  // Starts requests until one has to wait, and sends the responses.
   void advance();
   [[nodiscard]] bool is_advancing() const { return advancing_; }
   // Continues at the end of this turn of the loop, together with all others.
   void wake();
-  // An answer to nothing also counts as use of the connection.
+  // Resets the idle timer, for example after a push message.
   void note_use(Instant now) { used_at_ = now; }
   void flush();
   void read();
-  // Takes no more requests. The connection ends when all answers have left: call flush() or wake().
+  // Accepts no more requests. The caller must then call flush() or wake(), and the connection ends
+  // when all responses are sent.
   void end_requests();
-  // Frees what has arrived.
+  // Discards the buffered input.
   void drop_input();
 
   [[nodiscard]] Instant deadline() const { return deadline_; }
   void set_deadline(Instant deadline) { deadline_ = deadline; }
   [[nodiscard]] bool has_peer_left() const { return stream_->peer_left(); }
 
-  size_t early_bytes_ = 0;     // of answers that wait for those before them
-  size_t expected_bytes_ = 0;  // of answers that are being made
+  size_t early_bytes_ = 0;     // size of responses that wait for earlier ones
+  size_t expected_bytes_ = 0;  // estimated size of responses in progress
 
  private:
   enum class Phase : uint8_t { kHandshake, kOpen, kClosing, kLingering, kClosed };
@@ -219,14 +222,14 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool woken_ = false;
   bool queued_ = false;
 
-  std::string input_;  // [input_begin_, input_end_) has arrived and is not taken
+  std::string input_;  // [input_begin_, input_end_) has arrived and is not consumed
   size_t input_begin_ = 0;
   size_t input_end_ = 0;
   ByteShare input_share_;
   Output output_;
   ByteShare output_share_;
   uint64_t written_ = 0;
-  uint64_t delivered_ = 0;  // of those, when the stream was last asked
+  uint64_t delivered_ = 0;  // acknowledged bytes, when the stream was last asked
   size_t lingered_bytes_ = 0;
   std::vector<UniqueFunction<void()>> wakes_;
 };

@@ -2,8 +2,6 @@
 #include "listener/connections.h"
 
 #include <algorithm>
-#include <boost/asio/post.hpp>
-#include <chrono>
 #include <utility>
 
 #include "base/assert.h"
@@ -21,23 +19,21 @@ Duration sweep_interval(Duration shortest_timeout) {
 
 }  // namespace
 
-Connections::Connections(boost::asio::io_context& loop, const env::Clock& clock,
-                         const Limits& limits)
-    : loop_(loop),
+Connections::Connections(EventLoop loop, const env::Clock& clock, const Limits& limits)
+    : loop_(std::move(loop)),
       clock_(clock),
       limits_(limits),
       input_(std::make_shared<ByteBudget>(limits.input_bytes_max)),
-      output_(std::make_shared<ByteBudget>(limits.output_bytes_max)),
-      sweeper_(loop) {}
+      output_(std::make_shared<ByteBudget>(limits.output_bytes_max)) {}
 
 Connections::~Connections() = default;
 
-// ---- who comes and goes -------------------------------------------------------------------------
+// ---- opening and closing ------------------------------------------------------------------------
 
 Result<uint16_t> Connections::listen(const ListenOptions& options) {
   auto port = std::make_shared<uint16_t>(0);
-  Result<std::unique_ptr<Listener>> listener = Listener::open(
-      loop_, options, [self = weak_from_this(), port](std::unique_ptr<Stream> stream) {
+  Result<std::unique_ptr<Listener>> listener =
+      loop_.listen(options, [self = weak_from_this(), port](std::unique_ptr<Stream> stream) {
         if (const std::shared_ptr<Connections> all = self.lock()) {
           all->accept(std::move(stream), *port);
         }
@@ -95,33 +91,32 @@ void Connections::drain(UniqueFunction<void()> done) {
 
 void Connections::finish_drain_if_empty() {
   if (draining_ && connections_.empty() && drained_) {
-    boost::asio::post(loop_, std::exchange(drained_, nullptr));
+    loop_.post(std::exchange(drained_, nullptr));
   }
 }
 
 void Connections::stop() {
   listeners_.clear();
   stopped_ = true;
-  sweeper_.cancel();
+  loop_.cancel_alarm();
   draining_ = true;
   drained_ = nullptr;
   for (const std::shared_ptr<Connection>& connection : all()) {
     connection->close();
   }
-  // The end of this turn may never come, and the callbacks own objects that own them.
+  // The end of this turn may never come, and these lists would keep a reference cycle alive.
   woken_.clear();
   waiting_.clear();
 }
 
-// ---- time-outs ----------------------------------------------------------------------------------
+// ---- timeouts -----------------------------------------------------------------------------------
 
 void Connections::start_sweeping() {
   const Duration pause =
       sweep_.pause(sweep_interval(limits_.shortest_timeout), connections_.size());
-  sweeper_.expires_after(std::chrono::nanoseconds(pause.nanos()));
-  sweeper_.async_wait([self = weak_from_this()](const IoError& error) {
+  loop_.set_alarm(clock_.now(), pause, [self = weak_from_this()] {
     const std::shared_ptr<Connections> all = self.lock();
-    if (!error && all && !all->stopped_) {
+    if (all && !all->stopped_) {
       all->sweep();
       all->start_sweeping();
     }
@@ -152,7 +147,7 @@ void Connections::wake(std::shared_ptr<Connection> connection) {
   if (at_end_of_turn_) {
     at_end_of_turn_(std::move(run));
   } else {
-    boost::asio::post(loop_, std::move(run));
+    loop_.post(std::move(run));
   }
 }
 
@@ -175,14 +170,14 @@ void Connections::post_queue() {
   if (std::exchange(waiting_posted_, true)) {
     return;
   }
-  boost::asio::post(loop_, [self = weak_from_this()] {
+  loop_.post([self = weak_from_this()] {
     if (const std::shared_ptr<Connections> all = self.lock()) {
       all->run_queue();
     }
   });
 }
 
-// Runs only a few: between handlers the loop checks the clock and other nodes.
+// Serves only a few connections, because the loop handles timers and peers only between handlers.
 void Connections::run_queue() {
   waiting_posted_ = false;
   for (size_t left = std::min(waiting_.size(), kTurnsAtOnce); left > 0; --left) {

@@ -1,13 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Connections: all clients of one server: their limits, their turns, their time-outs and their end.
-// A server derives from it, and adds what its protocol's connections share.
-//
-// One timer sweeps the connections for time-outs, a few at a time, so that a request costs no timer
-// of its own; a time-out may therefore come one round of the sweep late.
+// Connections: all clients of one server. It limits them, schedules them fairly, checks their
+// timeouts and shuts them down. A server derives from it and adds the state that the connections of
+// its protocol share.
 #pragma once
-
-#include <boost/asio/io_context.hpp>
-#include <boost/asio/steady_timer.hpp>
 
 #include <algorithm>
 #include <deque>
@@ -29,18 +24,17 @@ namespace quorate::listener {
 
 // Sweep: decides which connections of a server are checked next for timeouts.
 //
-// One timer serves all connections, so that a request costs none of its own. Checking thousands of
-// them at once would delay all clients. So each sweep checks a few, continues where the last one
-// ended, and comes so often that a round still takes one interval.
+// One timer serves all connections, so that a request needs no timer of its own. Checking thousands
+// of them at once would delay all clients. So each sweep checks a few, continues where the last one
+// ended, and runs so often that a round still takes one interval. A timeout may be one round late.
 //
 // Invariant: a connection that exists during a whole round is checked in it.
-
 template <class Key, class Connection>
 class Sweep {
  public:
   using Connections = std::map<Key, std::shared_ptr<Connection>>;
 
-  // The next few. Copies, for a connection that ends leaves the map.
+  // Returns the next few connections. They are copied, because closing one removes it from the map.
   [[nodiscard]] std::vector<std::shared_ptr<Connection>> next(const Connections& connections) {
     std::vector<std::shared_ptr<Connection>> few;
     auto at = begun_ ? connections.upper_bound(last_) : connections.begin();
@@ -60,7 +54,7 @@ class Sweep {
   }
 
  private:
-  Key last_{};  // the next is the one after it, once a round has begun
+  Key last_{};  // the last connection that was checked in this round
   bool begun_ = false;
 };
 
@@ -69,9 +63,9 @@ class Connections : public std::enable_shared_from_this<Connections> {
   struct Limits {
     size_t connections_max;
     size_t input_bytes_max;   // of requests, over all connections
-    size_t output_bytes_max;  // of answers, likewise
-    // A connection takes no further requests while so many bytes of its answers are being made, or
-    // while its client has not read so many.
+    size_t output_bytes_max;  // of responses, over all connections
+    // A connection starts no further requests while this many bytes of its responses are in
+    // progress, or have not been read by its client.
     size_t answer_bytes_max;
     size_t unread_bytes_max;
     Duration handshake_timeout;
@@ -83,12 +77,12 @@ class Connections : public std::enable_shared_from_this<Connections> {
   using AtEndOfTurn = UniqueFunction<void(UniqueFunction<void()>)>;
 
   // The loop and the clock must outlive it.
-  Connections(boost::asio::io_context& loop, const env::Clock& clock, const Limits& limits);
+  Connections(EventLoop loop, const env::Clock& clock, const Limits& limits);
   virtual ~Connections();
 
   // ---- for the server -------------------------------------------------------------------------
   void start_sweeping();
-  // Without this, answers that had to wait leave in the loop's next turn.
+  // Without this, delayed responses are sent in the loop's next turn.
   void set_end_of_turn(AtEndOfTurn at_end_of_turn) { at_end_of_turn_ = std::move(at_end_of_turn); }
   // Returns the port. May be called for several addresses.
   [[nodiscard]] Result<uint16_t> listen(const ListenOptions& options);
@@ -96,12 +90,12 @@ class Connections : public std::enable_shared_from_this<Connections> {
   // Stops listening, closes idle connections and lets current requests finish. `done` runs when no
   // connection is left.
   void drain(UniqueFunction<void()> done);
-  // Closes everything now. The server calls this before it goes.
+  // Closes everything now. The server must call this before it is destroyed.
   void stop();
 
   // ---- for connections ------------------------------------------------------------------------
   void wake(std::shared_ptr<Connection> connection);
-  // The connection has had its turn, and continues after those before it in the queue.
+  // Lets a connection that has yielded continue after the others in the queue.
   void queue(std::shared_ptr<Connection> connection);
   // After this the connection lives only as long as a read or write of it is under way.
   void forget(const Connection& connection);
@@ -109,13 +103,13 @@ class Connections : public std::enable_shared_from_this<Connections> {
   // ---- views ----------------------------------------------------------------------------------
   [[nodiscard]] const Limits& limits() const { return limits_; }
   [[nodiscard]] Instant now() const { return clock_.now(); }
-  // When the first of those that run at the end of this turn was woken.
+  // The time of the first wake() in this turn.
   [[nodiscard]] Instant woken_at() const { return woken_at_; }
   [[nodiscard]] bool is_draining() const { return draining_; }
   [[nodiscard]] size_t size() const { return connections_.size(); }
   [[nodiscard]] uint64_t accepted() const { return accepted_; }
   [[nodiscard]] uint64_t refused() const { return refused_; }
-  // In the order in which they came.
+  // Returns the connections in the order in which they were accepted.
   [[nodiscard]] std::vector<std::shared_ptr<Connection>> all() const;
   [[nodiscard]] const std::shared_ptr<ByteBudget>& input() const { return input_; }
   [[nodiscard]] const std::shared_ptr<ByteBudget>& output() const { return output_; }
@@ -126,9 +120,9 @@ class Connections : public std::enable_shared_from_this<Connections> {
                                                          Connection::Origin origin) = 0;
   virtual void on_sweep() {}
 
-  boost::asio::io_context& loop_;
+  EventLoop loop_;
   const env::Clock& clock_;
-  // Null, or counted here.
+  // The metrics that a protocol wants to have updated; each may be null.
   Gauge* open_gauge_ = nullptr;
   Counter* accepted_total_ = nullptr;
   Counter* refused_total_ = nullptr;
@@ -144,7 +138,6 @@ class Connections : public std::enable_shared_from_this<Connections> {
   const std::shared_ptr<ByteBudget> input_;
   const std::shared_ptr<ByteBudget> output_;
   std::vector<std::unique_ptr<Listener>> listeners_;
-  boost::asio::steady_timer sweeper_;
   Sweep<uint64_t, Connection> sweep_;
   decltype(sweep_)::Connections connections_;  // by their number
   uint64_t accepted_ = 0;

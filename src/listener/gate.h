@@ -29,10 +29,9 @@ class Gate {
   // password that was not seen before is checked by another thread. `peer` is "address:port", for
   // the audit log.
   virtual void admit(const Credentials& credentials, std::string_view peer, Admitted done) = 0;
-  // An error if the cluster itself must not be changed here at present.
+  // Returns an error if this node must not change the cluster's configuration at present.
   [[nodiscard]] virtual Status may_change() const { return {}; }
-  // Adds an action to the audit log, successful or not, that changes or concerns the cluster
-  // itself.
+  // Adds an administrative action to the audit log, whether it has succeeded or not.
   virtual void note(std::string_view caller, std::string_view peer, std::string_view action,
                     std::string_view outcome) = 0;
 };

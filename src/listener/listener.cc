@@ -9,6 +9,7 @@
 #include <chrono>
 #include <limits>
 
+#include "base/assert.h"
 #include "listener/poller.h"
 
 namespace quorate::listener {
@@ -155,8 +156,8 @@ struct Listener::State : std::enable_shared_from_this<State> {
 
   tcp::acceptor acceptor;
   asio::steady_timer timer;
-  std::shared_ptr<const Tls> tls;  // null: in the clear
-  std::shared_ptr<Poller> poller;  // of connections in the clear
+  std::shared_ptr<const Tls> tls;  // null: plaintext
+  std::shared_ptr<Poller> poller;  // for plaintext connections
   Accepted accepted;
   uint16_t port = 0;
 };
@@ -194,6 +195,35 @@ void Listener::stop() {
   IoError ignored;
   state_->acceptor.close(ignored);
   state_->timer.cancel();
+}
+
+void EventLoop::set_alarm(Instant now, Duration delay, UniqueFunction<void()> callback) {
+  if (context_ == nullptr) {
+    alarm_id_ = timer_->start(now + delay, std::move(callback));
+    return;
+  }
+  if (alarm_ == nullptr) {
+    alarm_ = std::make_shared<asio::steady_timer>(*context_);
+  }
+  alarm_->expires_after(std::chrono::nanoseconds(delay.nanos()));
+  alarm_->async_wait([callback = std::move(callback)](const IoError& error) mutable {
+    if (!error) {
+      callback();
+    }
+  });
+}
+
+void EventLoop::cancel_alarm() {
+  if (context_ == nullptr) {
+    timer_->cancel(alarm_id_);
+  }
+  alarm_.reset();
+}
+
+Result<std::unique_ptr<Listener>> EventLoop::listen(const ListenOptions& options,
+                                                    Listener::Accepted accepted) {
+  ASSERT(context_ != nullptr, "only Asio has sockets");
+  return Listener::open(*context_, options, std::move(accepted));
 }
 
 }  // namespace quorate::listener

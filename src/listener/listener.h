@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // Listener: a bound port that passes on each accepted connection as a Stream.
 //
-// It never gives up: if the process is out of descriptors, or a peer has disappeared during the
-// handshake of TCP, it waits a moment and continues. The protocol limits the number of connections,
-// because only the protocol can send an error that its clients understand.
+// If accepting fails, for example because the process is out of descriptors, it retries after a
+// short pause. The protocol limits the number of connections, because only the protocol can send an
+// error that its clients understand.
 #pragma once
 
 #include <boost/asio/io_context.hpp>
+#include <boost/asio/post.hpp>
+#include <boost/asio/steady_timer.hpp>
 
 #include <cstdint>
 #include <memory>
@@ -15,6 +17,8 @@
 
 #include "base/function.h"
 #include "base/status.h"
+#include "base/time.h"
+#include "env/timer.h"
 #include "listener/stream.h"
 
 namespace boost::asio::ssl {
@@ -31,10 +35,10 @@ struct TlsFiles {
   std::string client_authority;  // PEM; if set, a client must show a certificate signed by it
 };
 
-// Listeners share it. TLS 1.2 and later.
+// The TLS configuration, which listeners share. It allows TLS 1.2 and later.
 class Tls {
  public:
-  // Fails with what is wrong with which file.
+  // An error names the file and the problem.
   [[nodiscard]] static Result<std::shared_ptr<Tls>> load(const TlsFiles& files);
 
   // Reads the files again, for new connections. After a failure nothing has changed.
@@ -57,7 +61,7 @@ namespace quorate::listener {
 struct ListenOptions {
   std::string address = "127.0.0.1";  // numeric, or "localhost"
   uint16_t port = 0;                  // 0: any free one
-  std::shared_ptr<const Tls> tls;     // null: in the clear
+  std::shared_ptr<const Tls> tls;     // null: plaintext
   bool is_shared = false;             // with other processes; the kernel spreads the connections
 };
 
@@ -68,7 +72,7 @@ class Listener {
  public:
   using Accepted = UniqueFunction<void(std::unique_ptr<Stream>)>;
 
-  // Binds at once, so that a taken port is an error here and now. `loop` must outlive it.
+  // Binds at once, so that it fails if the port is in use. `loop` must outlive it.
   [[nodiscard]] static Result<std::unique_ptr<Listener>> open(boost::asio::io_context& loop,
                                                               const ListenOptions& options,
                                                               Accepted accepted);
@@ -85,6 +89,38 @@ class Listener {
   explicit Listener(std::shared_ptr<State> state) : state_(std::move(state)) {}
 
   std::shared_ptr<State> state_;
+};
+
+// The loop on which a server runs its deferred work and its sweeps. With Asio, that work is queued
+// among the handlers of the sockets, so that all clients get their turn. With an env::Timer, the
+// server has no sockets and serves only the streams that it is given; the simulator uses that.
+class EventLoop {
+ public:
+  // The argument must outlive it.
+  EventLoop(boost::asio::io_context& context) : context_(&context) {}  // NOLINT: the usual loop
+  explicit EventLoop(env::Timer& timer) : timer_(&timer) {}
+
+  // Runs the callback soon, but not inside this call.
+  template <class Callback>
+  void post(Callback&& callback) {
+    if (context_ != nullptr) {
+      boost::asio::post(*context_, std::forward<Callback>(callback));
+    } else {
+      timer_->post(std::forward<Callback>(callback));
+    }
+  }
+  // Runs the callback at `now + delay`. REQUIRES: no other alarm is pending.
+  void set_alarm(Instant now, Duration delay, UniqueFunction<void()> callback);
+  // The callback may still run if its time has come already.
+  void cancel_alarm();
+  [[nodiscard]] Result<std::unique_ptr<Listener>> listen(const ListenOptions& options,
+                                                         Listener::Accepted accepted);
+
+ private:
+  boost::asio::io_context* context_ = nullptr;  // exactly one of these two is set
+  env::Timer* timer_ = nullptr;
+  std::shared_ptr<boost::asio::steady_timer> alarm_;
+  env::TimerId alarm_id_ = env::TimerId::kNone;
 };
 
 }  // namespace quorate::listener

@@ -144,7 +144,7 @@ void Poller::post(std::unique_ptr<Batch> batch) {
 
 void Poller::run(std::unique_ptr<Batch> batch) {
   if (batch_ == batch.get()) {
-    batch_ = nullptr;  // what is asked for from here on is for the next one
+    batch_ = nullptr;  // completions that are added from now on go into the next batch
   }
   size_t left = kClientsAtOnce;
   for (; batch->ended_done < batch->ended.size() && left > 0; --left) {
@@ -161,7 +161,7 @@ void Poller::run(std::unique_ptr<Batch> batch) {
   }
 }
 
-// A stream in the clear: the socket's own calls, told by the Poller when they are worth making.
+// A plaintext stream. It calls the socket directly when the Poller reports that it is ready.
 namespace {
 
 namespace asio = boost::asio;
@@ -226,13 +226,13 @@ class PlainStream final : public Stream, private Poller::Watched {
   int descriptor_ = -1;
   Poller::Token token_ = Poller::kNone;
   bool readable_ = false;  // there may be something to read
-  bool hung_up_ = false;   // no further change will be told: the end is already in the socket
+  bool hung_up_ = false;   // the peer has closed, so epoll will report no further event
 
   Done reading_;
   asio::mutable_buffer into_;
   Done writing_;
   std::vector<asio::const_buffer> pieces_;
-  size_t piece_ = 0;  // of pieces_: those before it are written
+  size_t piece_ = 0;  // the first piece that is not completely written
   size_t written_ = 0;
 };
 

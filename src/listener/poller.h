@@ -1,18 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// Poller: which plain connections are ready, told once per change and for all of them in one call.
+// Poller: reports which plaintext connections are ready, with one system call for all of them.
 //
-// Asio looks at a socket again after every read, for it does not know that the socket is empty:
-// with one command per read that is a system call and an operation too many each. A plain
-// connection therefore stands in an epoll set of its own, inside the loop's. The set is
-// edge-triggered, and a read that did not fill its buffer has emptied the socket, so that a command
-// and its answer cost one read and one write.
+// Asio tries to read a socket again after every read, because it does not know that the socket is
+// empty. With one command per read, that wastes a system call and an operation for each command. So
+// plaintext connections are in an epoll set of their own, which is nested in the loop's. The set is
+// edge-triggered, and a read that does not fill its buffer has emptied the socket. A command and
+// its response then cost one read and one write.
 //
-//   loop's epoll <- this set <- descriptors          poll_events(): all that is ready, one system
-//   call
-//                                                    later(): completions, as few handlers
-//
-// A client may have sent hundreds of commands at once. So a handler serves a few of them only, and
-// leaves the rest to the next: between handlers the loop looks at the clock and at other nodes.
+// A client may have sent hundreds of commands at once. So a handler serves only a few clients and
+// leaves the rest to the next handler, which lets the loop handle timers and peers in between.
 //
 // All calls must be made on one thread. A watched object removes itself before it closes its
 // descriptor.
@@ -35,7 +31,8 @@ class Poller : public std::enable_shared_from_this<Poller> {
  public:
   class Watched {
    public:
-    // `events` as of epoll; none if it was asked for by again(). It may destroy itself in the call.
+    // `events` are those of epoll, or zero after again(). The object may destroy itself in the
+    // call.
     virtual void on_ready(uint32_t events) = 0;
 
    protected:
@@ -48,7 +45,7 @@ class Poller : public std::enable_shared_from_this<Poller> {
   Poller(const Poller&) = delete;
   Poller& operator=(const Poller&) = delete;
 
-  // Reading, writing and the end of the peer, each change once. kNone: the kernel refused.
+  // Watches for reading, writing and the peer's close, edge-triggered. Returns kNone on failure.
   [[nodiscard]] Token add(int descriptor, Watched& watched);
   void remove(Token token, int descriptor);
   // Calls on_ready() soon, if it is still watched then.
@@ -67,14 +64,14 @@ class Poller : public std::enable_shared_from_this<Poller> {
     IoError error;
     size_t size;
   };
-  // Owned by the handler that runs it: what is not run when the loop goes, goes with the loop.
+  // The handler that runs a batch owns it, so a batch that never runs is destroyed with the loop.
   struct Batch {
     std::vector<Ended> ended;
     std::vector<Token> again;
     size_t ended_done = 0;
     size_t again_done = 0;
   };
-  // A place is used again for another descriptor; the count tells late events from new ones.
+  // Places are reused. The count of uses identifies late events for an earlier descriptor.
   struct Place {
     Watched* watched = nullptr;
     uint32_t uses = 0;
@@ -96,7 +93,7 @@ class Poller : public std::enable_shared_from_this<Poller> {
   std::array<epoll_event, kEventsMax> events_;
   size_t events_count_ = 0;
   size_t events_done_ = 0;
-  Batch* batch_ = nullptr;  // on its way, not yet run
+  Batch* batch_ = nullptr;  // posted, but not yet run
 };
 
 }  // namespace quorate::listener

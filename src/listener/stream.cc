@@ -69,7 +69,7 @@ class TlsStream final : public Stream {
     pollfd asked{socket().native_handle(), POLLRDHUP, 0};
     return ::poll(&asked, 1, 0) > 0;
   }
-  // Records are longer than their contents, so this is never too little.
+  // TLS records are longer than their contents, so this never underestimates.
   [[nodiscard]] size_t unacknowledged() override {
     return unacknowledged_of(socket().native_handle());
   }
@@ -98,7 +98,7 @@ class TlsStream final : public Stream {
 
   std::shared_ptr<asio::ssl::context> context_;  // outlives the stream that was made by it
   asio::ssl::stream<tcp::socket> stream_;
-  bool clear_ = false;  // the peer speaks no TLS; it is told so, and nothing else
+  bool clear_ = false;  // the peer does not speak TLS, and only receives an error
   std::string peer_;
 };
 

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Stream: one accepted connection, in the clear or under TLS, so that protocols are written once.
+// Stream: one accepted connection, in plaintext or with TLS, so that each protocol is written once.
 //
-// One read and one write may be under way at a time. The stream must live until their callbacks
+// One read and one write may be in progress at a time. The stream must live until their callbacks
 // have run; close() makes them run soon, with an error. Callbacks run on the loop, never inside the
-// call. Not for several threads.
+// call. A stream is not thread-safe.
 #pragma once
 
 #include <boost/asio/buffer.hpp>
@@ -27,23 +27,23 @@ class Stream {
   using Done = UniqueFunction<void(const IoError&, size_t)>;
   virtual ~Stream() = default;
 
-  // Before the first read or write; for a plain stream it succeeds at once. Of a peer that begins
-  // in the clear where TLS is spoken it tells is_in_the_clear(): then the owner may say so, in the
-  // clear, and has to close; whatever the peer sent is not to be taken.
+  // Must be called before the first read or write. If a peer sends plaintext to a TLS port, the
+  // error satisfies is_in_the_clear(). The owner may then write an error message, must ignore the
+  // input, and must close the stream.
   virtual void handshake(UniqueFunction<void(const IoError&)> done) = 0;
   virtual void read_some(boost::asio::mutable_buffer into, Done done) = 0;
   // Writes all of it. The bytes must stay as they are until `done` has run.
   virtual void write(std::vector<boost::asio::const_buffer> pieces, Done done) = 0;
-  // Writes what can be taken at once, without a callback; 0 also if something is wrong, which
-  // write() then tells. REQUIRES: no write is under way.
+  // Writes as much as possible without blocking, and returns the size. After an error it returns 0,
+  // and write() reports the error. REQUIRES: no write is in progress.
   [[nodiscard]] virtual size_t write_now(boost::asio::const_buffer) { return 0; }
   // Tells the peer that no more data follows; reading continues.
   virtual void finish_writing() = 0;
   virtual void close() = 0;
-  // Nothing more will come from the peer, though what came may still be unread: for who does not
-  // read now and wants to know whether anybody is left.
+  // True if the peer has closed its side, even if input is still unread. This lets an owner that
+  // does not read at present detect that its client has left.
   [[nodiscard]] virtual bool peer_left() = 0;
-  // At most so many of the written bytes have not been acknowledged by the peer's machine.
+  // An upper bound of the written bytes that the peer's machine has not acknowledged.
   [[nodiscard]] virtual size_t unacknowledged() = 0;
   // "address:port" of the other side, for logs.
   [[nodiscard]] virtual std::string peer() const = 0;

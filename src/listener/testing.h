@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// For tests of the protocols: time that passes when the test says so.
+// A clock and a timer that the tests of the protocols control.
 #pragma once
 
 #include <utility>
@@ -10,7 +10,7 @@
 
 namespace quorate::listener {
 
-// Its wall clock is the one by which the test's machines live.
+// Its wall clock is the one that the state machines of the test use.
 class StampClock final : public env::Clock {
  public:
   explicit StampClock(const Stamp& wall) : wall_(wall) {}
@@ -23,7 +23,7 @@ class StampClock final : public env::Clock {
   const Stamp& wall_;
 };
 
-// Timers that go off when the test says so.
+// Its timers fire only when the test calls fire().
 class HandTimer final : public env::Timer {
  public:
   env::TimerId start(Instant, Callback callback) override {

@@ -68,7 +68,9 @@ Node::Node(const World& world, Options settings)
 }
 
 // Waiting callers are notified while all parts exist, because their callbacks may use the node.
-Node::~Node() {
+Node::~Node() { shut_down(); }
+
+void Node::shut_down() {
   *alive_ = false;
   net_.set_handler(nullptr);
   replicas_.for_each([](Group& each) { each.abandon(); });

@@ -52,6 +52,9 @@ class Node final : public state::Proposer,
   [[nodiscard]] static Result<std::unique_ptr<Node>> open(const World& world,
                                                           const Options& options);
   ~Node() override;
+  // Fails the requests that wait in this node's replicas. Afterwards the node may only be
+  // destroyed. The destructor does the same, but the callers of the requests may be gone by then.
+  void shut_down();
 
   // ---- state::Proposer ------------------------------------------------------------------------
   void propose(const state::Command& command, state::Done done) override {

@@ -51,7 +51,7 @@ constexpr char kNoPassword[] =
     "your configuration is correct?";
 
 // The default user of Redis has no password; here its password is a token.
-Credentials credentials_of(std::string_view user, std::string_view secret) {
+listener::Credentials credentials_of(std::string_view user, std::string_view secret) {
   return {user == "default" ? "" : std::string(user), std::string(secret)};
 }
 

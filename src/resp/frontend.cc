@@ -25,13 +25,14 @@ Frontend::Frontend(const Parts& parts, Options options)
   // Far from where other processes begin, and with all its successors a whole number of a double:
   // some clients have no others.
   context_.cursors.begin_at((mix64(wall ^ options.process) >> 12) + 1);
-  server_.set_sessions([this](Connection& connection) {
-    return std::make_unique<Client>(context_, connection);
-  });
+  server_.set_sessions(
+      [this](Connection& connection) { return std::make_unique<Client>(context_, connection); });
 }
 
 // A client uses the context when its connection is closed.
-Frontend::~Frontend() {
+Frontend::~Frontend() { close_connections(); }
+
+void Frontend::close_connections() {
   for (const std::shared_ptr<Connection>& connection : server_.all()) {
     connection->close();
   }

@@ -16,7 +16,7 @@ class Frontend {
  public:
   // The parts that it uses; all must outlive it. `metrics` may be null.
   struct Parts {
-    boost::asio::io_context& loop;
+    listener::EventLoop loop;
     const env::Clock& clock;
     env::Timer& timer;
     kv::Api& kv;
@@ -42,6 +42,9 @@ class Frontend {
 
   [[nodiscard]] Result<uint16_t> listen(const listener::ListenOptions& options);
   void drain(UniqueFunction<void()> done);
+  // Closes all connections at once. Their requests to the node stay pending and refer to this
+  // object, so the node must end them before this object is destroyed.
+  void close_connections();
   // The lines of CLIENT LIST for another node.
   [[nodiscard]] std::string list_clients();
   // The position that a cursor of this node stands for; empty if it has none.

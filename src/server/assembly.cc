@@ -160,8 +160,15 @@ Result<std::unique_ptr<Assembly>> Assembly::open(const Config& config, const Log
 }
 
 Assembly::~Assembly() {
-  // Connections hold answers that refer to the node, so they are closed first.
+  // The callbacks of pending requests use the frontends, and the frontends use the node. So the
+  // connections are closed first, then the node fails their requests, and then both are destroyed.
   http_.reset();
+  if (resp_ != nullptr) {
+    resp_->close_connections();
+  }
+  if (node_ != nullptr) {
+    node_->shut_down();
+  }
   resp_.reset();
   if (spill_ != nullptr) {
     spill_->end();

@@ -28,9 +28,9 @@ listener::Connections::Limits limits_of(const ServerOptions& options) {
 
 }  // namespace
 
-Server::Shared::Shared(boost::asio::io_context& loop, const env::Clock& clock, ServerOptions limit,
+Server::Shared::Shared(listener::EventLoop loop, const env::Clock& clock, ServerOptions limit,
                        Metrics* metrics)
-    : listener::Connections(loop, clock, limits_of(limit)), options(std::move(limit)) {
+    : listener::Connections(std::move(loop), clock, limits_of(limit)), options(std::move(limit)) {
   if (metrics != nullptr) {
     open_gauge_ = &metrics->gauge("quorate_resp_connections", "Open connections of Redis clients.");
     accepted_total_ = &metrics->counter("quorate_resp_connections_accepted_total",
@@ -67,10 +67,10 @@ std::shared_ptr<listener::Connection> Server::Shared::make(std::unique_ptr<liste
   return connection;
 }
 
-Server::Server(boost::asio::io_context& loop, const env::Clock& clock, ServerOptions options,
+Server::Server(listener::EventLoop loop, const env::Clock& clock, ServerOptions options,
                Metrics* metrics) {
   auto at_end_of_turn = std::move(options.at_end_of_turn);
-  shared_ = std::make_shared<Shared>(loop, clock, std::move(options), metrics);
+  shared_ = std::make_shared<Shared>(std::move(loop), clock, std::move(options), metrics);
   shared_->set_end_of_turn(std::move(at_end_of_turn));
   shared_->start_sweeping();
 }

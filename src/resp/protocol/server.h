@@ -12,7 +12,6 @@
 // What all of them hold for peers that do not read is bounded by output_bytes_max.
 #pragma once
 
-#include <boost/asio/io_context.hpp>
 #include <cstdint>
 #include <memory>
 #include <string>
@@ -54,7 +53,7 @@ struct ServerOptions {
 class Server {
  public:
   // All must outlive it. `metrics` may be null.
-  Server(boost::asio::io_context& loop, const env::Clock& clock, ServerOptions options,
+  Server(listener::EventLoop loop, const env::Clock& clock, ServerOptions options,
          Metrics* metrics);
   ~Server();
   Server(const Server&) = delete;

@@ -13,8 +13,7 @@
 namespace quorate::resp {
 
 struct Server::Shared final : listener::Connections {
-  Shared(boost::asio::io_context& loop, const env::Clock& clock, ServerOptions limit,
-         Metrics* metrics);
+  Shared(listener::EventLoop loop, const env::Clock& clock, ServerOptions limit, Metrics* metrics);
 
   [[nodiscard]] std::shared_ptr<listener::Connection> make(
       std::unique_ptr<listener::Stream> stream, listener::Connection::Origin origin) override;
