@@ -2,7 +2,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Prints, by folder, which share of the lines the unit tests in build/coverage have executed.
 
-It fails if a folder that the layer table calls pure is below 90 %.
+The unit tests of programs/sim run one seed of every plan, so the simulator counts too. It fails if
+a folder that the layer table calls pure is below 90 %, or if src/resp as a whole is below 80 %.
 """
 import argparse
 import collections
@@ -18,6 +19,7 @@ import sys
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 BUILD = ROOT / "build/coverage"
 PURE_PERCENT_MIN = 90
+RESP_PERCENT_MIN = 80
 TEST_CODE = re.compile(r"_test\.(cc|h)$|testing\.h$|^src/testing/")
 
 
@@ -87,8 +89,15 @@ def main():
     for folder, lines in sorted(each for each in folders.items() if each[1]):
         percent, pure = 100 * sum(lines) // len(lines), is_pure(folder, kinds)
         print(f"{folder:28}{len(lines):7}  {percent:6} %{'  pure' * pure}")
-        too_low += [folder] if pure and percent < PURE_PERCENT_MIN else []
-    return f"coverage: below {PURE_PERCENT_MIN} %: {', '.join(too_low)}" if too_low else 0
+        if pure and percent < PURE_PERCENT_MIN:
+            too_low.append(f"{folder} is below {PURE_PERCENT_MIN} %")
+    resp = [hit for name, lines in files.items() if name.startswith("src/resp/")
+            for hit in lines.values()]
+    percent = 100 * sum(resp) // max(len(resp), 1)
+    print(f"{'resp with its subfolders':28}{len(resp):7}  {percent:6} %")
+    if percent < RESP_PERCENT_MIN:
+        too_low.append(f"src/resp is below {RESP_PERCENT_MIN} %")
+    return f"coverage: {', '.join(too_low)}" if too_low else 0
 
 
 if __name__ == "__main__":
