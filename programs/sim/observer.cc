@@ -157,10 +157,10 @@ void Observer::observe(NodeId id) {
   }
 }
 
-// Called for the first look at the data that a new process, or a new replica, found on its disk.
+// Checks the data that a new process, or a new replica, has found on its disk.
 void Observer::meet(NodeId id, const node::Group& group) {
   if (group.raft().suspect()) {
-    promises_.forget(id, group.id());  // its disk was lost, and it knows that
+    promises_.forget(id, group.id());  // the replica knows that its disk was lost
   }
   const std::string forgotten = promises_.check(id, group.id(), group.raft());
   if (!forgotten.empty() && !cluster_.damaged(id)) {

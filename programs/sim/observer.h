@@ -4,15 +4,14 @@
 //
 //   1. election safety       at most one node leads a group in a term
 //   2. log matching          committed entries of equal index and term are equal everywhere
-//   3. leader completeness   a leader has every entry that was committed in an earlier term (not in
-//                            a later one: a process that slept through its election wakes to lead,
-//                            for a moment, a term that is over)
+//   3. leader completeness   a leader has every entry that was committed in an earlier term. (A
+//                            process that was paused may briefly lead a term that is over.)
 //   4. committed prefix      what is committed at an index never differs and never changes
-//   5. state machine safety  machines that applied as far have equal digests
-//   6. monotony              term and commit of a process never go back
+//   5. state machine safety  machines with the same applied index have equal digests
+//   6. monotonicity          the term and the commit index of a process never decrease
 //   7. leases                nobody begins to lead while the lease of an earlier term still runs
 //   8. promises              a vote and an acknowledgement outlive the process that gave them
-//   9. configurations        the newest in a replica's log is in effect, committed or not
+//   9. configurations        a replica uses the newest one in its log, committed or not
 //  10. releases              only a node that was downgraded meets a command that it does not know
 // A violation ends the run; its text names the node, the group and the problem.
 #pragma once
@@ -39,15 +38,13 @@ namespace quorate::sim {
 //                       leader had them replaced
 //
 // Promises are read from the frames that leave a node, so they are exactly those on which its peers
-// rely, whatever the node itself believes. A broken promise only does harm if several things go
-// wrong together; here it is found at once.
-
+// rely. A broken promise only does harm if several things go wrong together, but this check finds
+// it at once.
 class Promises {
  public:
   // Records a frame that leaves `from`. Returns "" or the promise that it breaks.
   [[nodiscard]] std::string note(NodeId from, NodeId to, std::string_view frame);
-  // Called for the first look at a replica of a new process. Returns "" or the promise that it has
-  // forgotten.
+  // Checks a replica of a new process. Returns "" or the promise that it has forgotten.
   [[nodiscard]] std::string check(NodeId id, GroupId group, const raft::Node& raft) const;
   // The replica or its disk was lost, so its promises do not count any more. It will not vote
   // before it has entries of the last term in which it may have voted, and then it only votes for
@@ -83,7 +80,7 @@ class Observer {
   struct Committed {
     Term term;
     Term committed_in;  // of the leader that committed it
-    uint64_t hash = 0;  // zero: nobody showed it yet
+    uint64_t hash = 0;  // zero: no replica has shown the entry yet
     NodeId first_seen_at;
   };
   // Everything known about a group, over all nodes and times.

@@ -12,6 +12,8 @@
 #include "programs/sim/workloads/fleet.h"
 #include "programs/sim/workloads/jobs.h"
 #include "programs/sim/workloads/locks.h"
+#include "programs/sim/workloads/messages.h"
+#include "programs/sim/workloads/pops.h"
 #include "programs/sim/workloads/queues.h"
 #include "programs/sim/workloads/registers.h"
 #include "programs/sim/workloads/services.h"
@@ -47,6 +49,8 @@ class Simulation {
         unlogged_(cluster_),
         written_back_(cluster_),
         commands_(cluster_),
+        pops_(cluster_),
+        messages_(cluster_),
         administrator_(cluster_) {
     world_.set_after_event([this](LifeId life) { after_event(life); });
   }
@@ -102,7 +106,7 @@ class Simulation {
  private:
   struct Load {
     Workload& workload;
-    std::string_view when_left;  // what a healed cluster does if the workload is not idle
+    std::string_view when_left;  // describes the failure if the workload does not become idle
   };
   // This is a member so that tracing is set before the constructors of the later members run.
   struct Tracing {
@@ -155,7 +159,7 @@ class Simulation {
             "a healed cluster " + std::string(load.when_left) + ": " + load.workload.unfinished();
       }
     }
-    // The replicas only have to be equal at one moment, because a group's own work may never stop.
+    // The replicas only have to be equal once, because a group's background work may never stop.
     const Instant last = world_.now() + Duration::seconds(2);
     std::string why = observer_.differences();
     while (world_.now() < last && broken().empty() && !why.empty()) {
@@ -203,8 +207,10 @@ class Simulation {
   Unlogged unlogged_;
   WrittenBack written_back_;
   Commands commands_;
+  Pops pops_;
+  Messages messages_;
   Administrator administrator_;
-  const Load loads_[11] = {{registers_, "does not answer"},
+  const Load loads_[13] = {{registers_, "does not answer"},
                            {locks_, "keeps locks"},
                            {queues_, "does not empty its queues"},
                            {jobs_, "does not finish its jobs"},
@@ -214,6 +220,8 @@ class Simulation {
                            {unlogged_, "leaves cached values unwritten"},
                            {written_back_, "leaves cached values unsaved"},
                            {commands_, "leaves the clients of Redis waiting"},
+                           {pops_, "loses a job"},
+                           {messages_, "does not notify its Redis clients"},
                            {administrator_, "leaves the administrator waiting"}};
   std::string failure_;
 };

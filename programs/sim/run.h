@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// run: one plan, one seed, from an empty cluster to a verdict.
+// Runs one plan with one seed, from an empty cluster to a verdict. A run has three phases:
 //
-//   faults and load      for the plan's duration; the observer looks after each event
+//   faults and load      for the plan's duration; the observer checks the state after each event
 //   healing              no faults, no load: within the plan's time every group has a leader, every
 //                        member has applied everything, and their digests are equal
 //   last reads           every register once; then the histories are checked
@@ -19,7 +19,7 @@ namespace quorate::sim {
 struct Report {
   std::string plan;
   uint64_t seed = 0;
-  std::string failure;  // "" or what was broken
+  std::string failure;  // empty if the run has passed
   uint64_t hash = 0;
   uint64_t events = 0;
   uint64_t operations = 0;
@@ -38,7 +38,7 @@ struct RunOptions {
 
 [[nodiscard]] Report run(const Plan& plan, uint64_t seed, const RunOptions& options = {});
 
-// One line, for the pipe between the runner and its workers.
+// Encodes a report for the pipe between the runner and its workers.
 [[nodiscard]] std::string encode(const Report& report);
 [[nodiscard]] bool decode(const std::string& line, Report& report);
 

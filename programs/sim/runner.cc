@@ -48,7 +48,7 @@ class Worker {
     ASSERT(child_ >= 0);
     if (child_ == 0) {
       ::close(ends[0]);
-      // The last output of the child (of an ASSERT) is part of the report.
+      // The child's error output, such as a failed assertion, becomes part of the report.
       ::dup2(ends[1], STDERR_FILENO);
       // The limit is CPU time, so that a seed that waits for a busy machine does not look like an
       // endless loop.

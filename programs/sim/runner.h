@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Runner: many seeds over many plans, in processes of their own, so that an ASSERT of the code
-// under test is one failed seed and not the end of the run.
+// Runner: runs many seeds of many plans, each in a child process, so that a failed assertion ends
+// only one seed.
 //
-// Seed i runs plan i mod count, or the one plan that was asked for. Each failure is printed with
-// the command that replays it. A plan's must_reach counters are summed over its seeds; one that
-// chance has kept from a path is given more seeds before it is said never to get there.
+// Seed i runs plan i mod count, or the one plan that was requested. Each failure is printed with
+// the command that replays it. The must_reach counters of a plan are summed over its seeds. If one
+// of them is still zero, the plan gets more seeds before it fails.
 #pragma once
 
 #include <cstdint>
@@ -20,13 +20,13 @@ namespace quorate::sim {
 
 struct RunnerOptions {
   uint64_t first = 1;
-  uint64_t seeds = 0;  // zero, the gate: as many as hold each plan to what it must reach
+  uint64_t seeds = 0;  // zero: the gate, which runs until each plan has reached its counters
   std::string plan;    // empty: all
   std::string mutant;  // the deliberate bug to run with; empty: none
   size_t jobs = 2;
   bool stop_at_failure = false;
   bool quiet = false;         // print nothing
-  uint64_t seconds_max = 20;  // of processor time, then it is killed: a loop without end
+  uint64_t seconds_max = 20;  // of processor time; a seed that needs more is in an endless loop
 };
 
 struct Totals {
@@ -44,29 +44,28 @@ struct Totals {
   uint64_t first_failure_seed = 0;
 };
 
-// A register whose history has too many possible pasts is left undecided, and proves nothing. One
-// is borne in each hundred seeds that were begun; in 3,000 seeds of all plans there was none.
+// The checker gives up on a register whose history has too many possible orders. One such register
+// is tolerated per this many seeds.
 inline constexpr uint64_t kSeedsPerUndecided = 100;
 
 [[nodiscard]] bool passed(const Totals& totals);
 
 [[nodiscard]] Totals run_many(const std::vector<Plan>& plans, const RunnerOptions& options);
 
-// One seed in a child process: what it reported, or how it died.
+// Runs one seed in a child process. Returns its report, or how it died.
 [[nodiscard]] Report run_isolated(const Plan& plan, uint64_t seed, const RunnerOptions& options);
 
-// The mutation table: deliberate bugs, and how soon some plan must catch each. A mutant that lives
-// past its bound means that the checkers are blind there.
-
+// A deliberate bug, and how soon a plan must catch it. A mutant that survives its bound shows a gap
+// in the checkers or in the plan.
 struct MutantRow {
   std::string_view name;  // as in MUTANT(name)
-  std::string_view plan;  // where it shows
+  std::string_view plan;  // the plan that must catch it
   uint64_t bound;         // seeds of that plan within which it must be caught
   std::string_view mistake;
 };
 
-// Runs the table and prints it; the number of survivors. Each seed that catches a mutant is run
-// again without it, and counts only if it passes then.
+// Runs the mutation table, prints it, and returns the number of survivors. A seed that catches a
+// mutant counts only if it passes without the mutant.
 [[nodiscard]] size_t run_mutants(const std::vector<Plan>& plans, std::string_view only,
                                  size_t jobs);
 

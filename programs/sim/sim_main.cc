@@ -158,8 +158,8 @@ int main_of(const std::vector<std::string_view>& words) {
 }  // namespace quorate::sim
 
 int main(int argc, char** argv) {
-  // Virtual disks grow and go all the time; to give their memory back to the system, and to get it
-  // again page by page, takes longer than to use it.
+  // Virtual disks are allocated and freed all the time. Returning their memory to the system, and
+  // faulting it in again, would take longer than the simulation.
   constexpr int kKeepBytes = 32 * 1024 * 1024;
   mallopt(M_MMAP_THRESHOLD, kKeepBytes);
   mallopt(M_TRIM_THRESHOLD, kKeepBytes);

@@ -72,7 +72,11 @@ void Administrator::on_answer(const Result<Answer>& answer) {
     return complain("a request about " + queue_ + " was refused: " + answer.status().to_string());
   }
   is_sure_ = false;
-  is_final ? begin_round() : attempt_later();
+  if (is_final) {
+    begin_round();
+  } else {
+    attempt_later();
+  }
 }
 
 void Administrator::on_answer(const Result<queue::QueueDetails>& details) {

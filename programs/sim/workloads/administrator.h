@@ -23,12 +23,10 @@
 
 namespace quorate::sim {
 
-// No client waits at this door.
+// It needs no polls, because the administrator sends no request that waits.
 class AdministratorFrontend final : public Frontend {
  public:
   explicit AdministratorFrontend(node::Node& node) : queues(node) {}
-  [[nodiscard]] bool needs_polls() const override { return false; }
-  void poll(Instant) override {}
 
   verb::Api<service::queue::State> queues;
 };

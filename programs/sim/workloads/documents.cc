@@ -14,7 +14,7 @@ constexpr kv::KeyspaceId kSpace{7};
 constexpr GroupId kHome{1};
 constexpr Duration kTimeout = Duration::seconds(1);
 constexpr Duration kDocumentTimeout =
-    Duration::millis(1'500);  // a process may die with its question
+    Duration::millis(1'500);  // a process may die before it responds
 constexpr uint64_t kDocuments = 16;
 constexpr uint64_t kDocumentOwners = 4;
 constexpr uint64_t kBadges = 24;
@@ -47,8 +47,7 @@ void Documents::start() {
 
 void Documents::rest(Client& client) {
   const uint64_t step = ++client.step;
-  // The watcher sleeps for long now and then: its place in the history may be gone when it wakes
-  // up.
+  // The watcher sometimes sleeps for long, so that its revision may be compacted meanwhile.
   const bool sleeps = client.number == 0 && !stopped_ && prng_.bernoulli(1, 30);
   const Duration max = sleeps ? Duration::seconds(4) : cluster_.plan().think * 2;
   world_.after(Duration::nanos(prng_.between(0, max.nanos())), [this, &client, step] {
@@ -83,7 +82,11 @@ void Documents::begin(Client& client) {
   if (via == nullptr) {
     rest(client);
   } else if (client.number == 0) {
-    watch_is_lost_ ? start_watch_anew(client, *via) : watch(client, *via);
+    if (watch_is_lost_) {
+      start_watch_anew(client, *via);
+    } else {
+      watch(client, *via);
+    }
   } else if (needs_badges_ || prng_.bernoulli(1, 16)) {
     declare(client, *via);
   } else if (stopped_ || prng_.bernoulli(1, 3)) {
@@ -141,7 +144,7 @@ void Documents::note_written(Revision revision, const Document& document) {
   world_.count("document_written");
   newest_ = std::max(newest_, revision);
   if (revision <= begun_) {
-    return;  // behind what the watch was told to be gone
+    return;  // the watcher was told that this revision is compacted
   }
   written_[revision] = document;
   if (revision <= watched_) {

@@ -5,12 +5,12 @@
 // badge, which an index keeps unique; the index of owners is dropped and rebuilt now and then. The
 // checks, at any node and with any kind of read, are:
 //
-//   entries     whatever an index gives has the value by which it was found
+//   entries     each document that an index returns has the value that was searched for
 //   complete    an index and a scan of one revision have the same documents, in order of values
 //   unique      no two documents have one badge
-//   watch       revisions grow; each write that was answered is seen once, with what it wrote, or
-//               the watcher was told that its place is gone (compacted)
-//   no way back a linearizable read has reached every revision that was answered before it began
+//   watch       revisions grow; each acknowledged write is seen once with its value, unless the
+//               watcher was told that its revision is compacted
+//   freshness   a linearizable read includes every revision that was acknowledged before it began
 #pragma once
 
 #include <map>
@@ -40,12 +40,12 @@ class Documents final : public Workload {
   using Document = std::pair<std::string, std::string>;  // key, value
   struct Client {
     uint32_t number = 0;
-    uint64_t step = 0;  // grows: answers to earlier ones are not heard
+    uint64_t step = 0;  // responses to earlier steps are ignored
   };
   // An index and a scan that were requested at the same time.
   struct Comparison {
     std::string index;
-    Revision least;  // what a linearizable read has to have reached
+    Revision least;  // the minimum revision of a linearizable read
     bool failed = false;
     int answers_left = 2;
     Revision found_at;
@@ -77,10 +77,10 @@ class Documents final : public Workload {
   // The acknowledged writes. A document without a value was deleted.
   std::map<Revision, Document> written_;
   std::map<Revision, Document> seen_;  // by the watcher
-  Revision newest_;                    // that was answered
-  Revision begun_;                     // the watch began here, or anew
+  Revision newest_;                    // the newest acknowledged revision
+  Revision begun_;                     // where the watch last started
   Revision watched_;
-  bool watch_is_lost_ = false;  // compacted: a new place has to be asked for
+  bool watch_is_lost_ = false;  // compacted: the watch must start again
   // No client writes before the index of badges exists. If it were created later, it would mostly
   // be refused, because two documents would already have the same badge.
   bool needs_badges_ = false;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// People: they submit runs, cancel some, and follow all of them to their ends. The workers are in
+// The users, who submit runs, cancel some, and follow all of them to their ends. The workers are in
 // workers.cc.
 #include "programs/sim/workloads/fleet.h"
 
@@ -73,7 +73,7 @@ void Fleet::submit() {
   }
 }
 
-// In parts, each again and again until the cluster has it.
+// Sends the tasks in parts, and repeats each part until it is acknowledged.
 void Fleet::send(uint64_t number) {
   Run& run = runs_.at(number);
   if (run.sent == run.tasks.size()) {
@@ -106,7 +106,9 @@ void Fleet::send(uint64_t number) {
                     if (answer.ok() && end > sent.sent) {
                       world_.count(answer->known > 0 ? "task_known" : "task_submitted");
                       const bool is_first = std::exchange(sent.sent, end) == 0;
-                      is_first ? follow(number) : static_cast<void>(0);
+                      if (is_first) {
+                        follow(number);
+                      }
                       send(number);
                     } else if (!answer.ok() && sent.is_cancelled &&
                                answer.status().code() == Code::kPreconditionFailed) {

@@ -9,8 +9,8 @@
 //   no loss      a healed cluster ends every run, and each of its tasks has a verdict
 //   truth        the verdict is the one that was reported by the attempt that counts
 //   order        a task begins after those that it waits for
-//   room         no worker has more than it can hold, and no two tasks have the same lock; nor have
-//                two processes, also if one of them is to be stopped
+//   capacity     no worker has more than it can hold; no two tasks or processes have the same lock,
+//                even if one of them is being stopped
 //   events       a client that follows a run, at any nodes, sees the end of each task exactly once
 //   leases       a worker whose heartbeat arrived is not lost before its lease has expired
 //
@@ -54,7 +54,7 @@ class Fleet final : public Workload {
     uint64_t cpu = 1;
     std::string lock = {};
     std::vector<TaskNumber> after = {};
-    bool needs_success = false;  // of those
+    bool needs_success = false;  // of the tasks that it waits for
     Attempt counted = {};
   };
   struct Run {
@@ -63,8 +63,8 @@ class Fleet final : public Workload {
     std::vector<Task> tasks = {};
     uint64_t retries = 0;
     uint64_t sent = 0;          // tasks that the cluster has
-    bool is_cancelled = false;  // somebody has asked for that
-    Sequence seen = {};         // by who follows it
+    bool is_cancelled = false;  // a user has requested that
+    Sequence seen = {};         // the last event that its follower has seen
     std::set<TaskNumber> ended = {};
     bool is_over = false;
   };
@@ -85,8 +85,8 @@ class Fleet final : public Workload {
     Sequence instance = {};
     uint64_t takes = 0;
     bool is_pushed = false;  // it gets tasks without asking ...
-    Sequence last = {};      // ... behind this one of its leases
-    Instant heard = {};      // when the last beat was sent that was answered; zero: none
+    Sequence last = {};      // ... after this lease
+    Instant heard = {};      // when the last acknowledged heartbeat was sent; zero: never
     std::set<Attempt> running = {};
     std::set<Attempt> done = {};  // their results are on the disk
     std::set<Attempt> stopping = {};

@@ -106,7 +106,7 @@ void Jobs::cancel() {
 
 // ---- workers ------------------------------------------------------------------------------------
 
-// A process with a name of its own, as each one has.
+// Starts a worker process with a unique name.
 void Jobs::begin(Worker& worker) {
   const std::string_view pool = worker.pool;
   worker = Worker{.life = world_.begin_life(),
@@ -122,7 +122,7 @@ void Jobs::begin(Worker& worker) {
         [this, &worker] { disturb(worker); });
 }
 
-// It stalls for longer than its lease, or it ends, with a word or without.
+// The worker stalls for longer than its lease, or it exits, with or without telling the cluster.
 void Jobs::disturb(Worker& worker) {
   if (stopped_) {
     return;
@@ -241,7 +241,7 @@ void Jobs::on_beat(Worker& worker, const Beat& beat, const Result<stream::Beaten
     const auto known = worker.missing.find(job.token);
     const Instant since = known == worker.missing.end() ? world_.now() : known->second;
     missing[job.token] = since;
-    // The answer to request_jobs() may still be on its way for as long as it may take.
+    // The response to request_jobs() may still arrive until its timeout.
     if (world_.now() - since > kJobTimeout * 3) {
       return_job(worker, job.name, job.token);
     }
@@ -377,7 +377,7 @@ void Jobs::note(uint64_t number, const Event& event) {
   Job& job = jobs_.at(number);
   for (const Event& other : job.events) {
     if (other.at == event.at) {
-      continue;  // commands of one entry: which was first is not known
+      continue;  // the order of commands within one entry is unknown
     }
     const Event& before = other.at < event.at ? other : event;
     const Event& after = other.at < event.at ? event : other;

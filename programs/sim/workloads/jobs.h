@@ -55,15 +55,15 @@ class Jobs final : public Workload {
     uint64_t length = 0;   // in checkpoints
     bool is_slow = false;  // a checkpoint takes longer than a lease
     bool is_hopeless = false;
-    bool is_submitted = false;    // somebody was told so
-    bool may_have_ended = false;  // somebody has asked for its end
+    bool is_submitted = false;    // the submission was acknowledged
+    bool may_have_ended = false;  // a client has requested its end
     uint64_t failures = 0;
     std::vector<Event> events = {};
     std::map<uint64_t, std::string> states = {};  // of the complete checkpoints
   };
   struct Attempt {
     uint64_t job = 0;
-    uint64_t complete = 0;  // the newest checkpoint that is known to be
+    uint64_t complete = 0;  // the newest checkpoint that is known to be complete
     uint64_t sent = 0;
     Instant since = {};
   };
@@ -73,14 +73,14 @@ class Jobs final : public Workload {
     std::string_view pool = {};
     uint64_t slots = 1;
     Duration lease = {};
-    Instant heard = {};  // when the last beat was sent that was answered; zero: none
+    Instant heard = {};  // when the last acknowledged heartbeat was sent; zero: never
     std::map<Token, Attempt> attempts = {};
-    std::map<Token, Instant> missing = {};  // since when the cluster names what is not here
+    std::map<Token, Instant> missing = {};  // jobs that only the cluster lists, and since when
   };
 
   struct Beat {
     Instant sent;
-    Instant heard;  // as the worker knew it when it sent this one
+    Instant heard;  // Worker::heard when this was sent
   };
 
   void submit();

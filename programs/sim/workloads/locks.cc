@@ -269,7 +269,11 @@ void Locks::check_belief(const Client& client, const Held& held) {
 void Locks::step(Client& client) {
   const uint64_t step = ++client.step;
   if (stopped_ || client.steps_left-- <= 0) {
-    prng_.bernoulli(1, 6) ? abandon(client) : give_back(client);
+    if (prng_.bernoulli(1, 6)) {
+      abandon(client);
+    } else {
+      give_back(client);
+    }
     return;
   }
   world_.after(Duration::nanos(prng_.between(0, cluster_.plan().think.nanos())),
@@ -289,8 +293,8 @@ void Locks::write(Client& client) {
   }
 }
 
-// Releases one of its locks and, as soon as that is answered, requests another. So a waiter for the
-// first lock is granted it at the moment in which this client begins to wait. The order matters: a
+// Releases one lock and requests another as soon as that is acknowledged. A waiter for the first
+// lock is then granted it just when this client begins to wait. The order matters, because a
 // waiting owner releases nothing.
 void Locks::part_with_one(Client& client) {
   LockFrontend* const via = frontend(client);
@@ -314,7 +318,7 @@ void Locks::part_with_one(Client& client) {
       });
   world_.after(kLockTimeout, [this, &client, step] {
     if (client.step == step) {
-      give_back(client);  // what became of it is not known
+      give_back(client);  // the outcome is unknown
     }
   });
 }
@@ -439,13 +443,21 @@ void Locks::on_answer(Client& client, const Result<lock::Acquired>& answer,
   }
   const bool is_known =
       row_of(status.code()).retry == Retry::kNo && status.code() != Code::kLeaseLost;
-  is_known ? step(client) : give_back(client);
+  if (is_known) {
+    step(client);
+  } else {
+    give_back(client);
+  }
 }
 
 void Locks::granted(Client& client, Token token) {
   const uint32_t domain = client.asked.who.domain.value();
   const bool is_first = is_given_first(client, token);
-  is_first ? check_fair(client, token) : world_.count("lock_entered_again");
+  if (is_first) {
+    check_fair(client, token);
+  } else {
+    world_.count("lock_entered_again");
+  }
   renew(client, domain, client.sent);
   world_.count("lock_granted");
   note(client, "has token " + std::to_string(token.value()) + " of");
@@ -535,8 +547,12 @@ void Locks::abandon(Client& client) {
   const Duration sleep = client.lease * prng_.between(1, 4);
   world_.after(sleep, [this, &client, step] {
     if (client.step == step) {
-      write(client);  // by now mostly somebody else has what it has
-      prng_.bernoulli(1, 2) ? give_back(client) : rest(client);
+      write(client);  // another client probably holds its locks by now
+      if (prng_.bernoulli(1, 2)) {
+        give_back(client);
+      } else {
+        rest(client);
+      }
     }
   });
 }
@@ -583,7 +599,7 @@ void Locks::note(const Client& client, const std::string& what) {
   world_.trace(client.node, text + " in domain " + std::to_string(client.asked.who.domain.value()));
 }
 
-// The checks of the lock clients that use the states of the replicas.
+// ---- checks that use the state of the replicas --------------------------------------------------
 namespace {
 
 namespace lock = service::lock;
@@ -723,7 +739,7 @@ void Locks::judge_deadlock(const Client& client, const Status& status,
   const bool waited = client.queued != Instant::never();
   world_.count(waited ? "lock_deadlock_between_domains" : "lock_deadlock_in_domain");
   if (ever_stuck_.contains(client.owner)) {
-    return;  // also if it waited for less time than lies between two looks at the queues
+    return;  // the wait may have been too short to be observed
   }
   if (waited) {
     complain(client.owner + " is called deadlocked and never was: " + status.message());

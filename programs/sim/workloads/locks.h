@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Locks: random clients of the lock service that use random nodes, like an edge.
+// Locks: random clients of the lock service that use random nodes.
 //
 // A client has one session after the other. In each it is a new owner, which acquires locks of
 // several domains one after the other (shared, exclusive, two at once, permits; upgrades some),
@@ -16,7 +16,7 @@
 //   once        no token is granted twice; an owner that enters a lock that it still has receives
 //               it once more (Given)
 //   fencing     writes to keys under these tokens take effect in their order, however late they
-//               come (fenced.h)
+//               come (Fenced)
 //   fairness    owners in a queue are granted before those that request the same later
 //   no loss     no owner waits for a lock that is free
 //   deadlocks   never within a domain; across several, each ends in time (in plans without faults),
@@ -55,7 +55,6 @@ namespace quorate::sim {
 //
 //   order     tokens never decrease in the order in which a key was written, however late a write
 //   cause     a write is only refused if a larger token was granted
-
 class Fenced {
  public:
   using LockKey = std::pair<uint32_t, std::string>;  // domain, name
@@ -70,8 +69,8 @@ class Fenced {
 
  private:
   struct Resource {
-    Token sent;                         // the greatest
-    std::map<Revision, Token> written;  // of the answered ones
+    Token sent;                         // the largest
+    std::map<Revision, Token> written;  // the acknowledged writes
   };
 
   void on_written(const LockKey& lock, Token token, Revision revision);
@@ -95,7 +94,6 @@ class Fenced {
 //            that grant would have ended the hold, and the token with it
 //
 // Only the answers to clients are examined, not the state of any replica.
-
 class Given {
  public:
   using LockKey = Fenced::LockKey;
@@ -133,8 +131,8 @@ class Locks final : public Workload {
   explicit Locks(Cluster& cluster);
 
   void start() override;
-  // Called for a running process after each event, because a deadlock may come and be broken
-  // between two regular looks.
+  // Checks after each event, because a deadlock may arise and be broken between two periodic
+  // checks.
   void after_event(NodeId id) override;
   // Every client releases its locks; idle() is true when the machines have no trace of them.
   [[nodiscard]] bool idle() override;
@@ -146,29 +144,29 @@ class Locks final : public Workload {
     LockKey key;
     service::lock::Mode mode = service::lock::Mode::kExclusive;
     Token token;
-    Instant since;  // when it was told
+    Instant since;  // when it was granted
   };
   struct Client {
     uint32_t number = 0;
-    uint64_t session = 0;  // grows: answers to earlier ones are not heard
-    uint64_t step = 0;     // grows: nor those to earlier steps
+    uint64_t session = 0;  // responses to earlier sessions are ignored
+    uint64_t step = 0;     // likewise
     std::string owner;
     NodeId node;
     Duration lease;
     int steps_left = 0;
     bool silent = false;  // it sends no heartbeats
     bool resting = true;
-    std::map<uint32_t, Instant> valid;  // until when it believes, by domain
+    std::map<uint32_t, Instant> valid;  // until when the client relies on its lease, by domain
     std::vector<Held> held;
-    std::set<LockKey> parted;  // given back in this session, and not asked for again
+    std::set<LockKey> parted;  // released in this session, and not requested again
     // The present acquire or upgrade.
     service::lock::Acquire asked;
-    std::vector<std::string> names;  // what `asked` views
+    std::vector<std::string> names;  // the bytes that `asked` refers to
     bool is_upgrade = false;
     Instant sent;
-    std::map<LockKey, Token> floors;                     // greatest token told by then
-    Instant queued;                                      // seen in the queue first; never: not seen
-    std::vector<std::pair<uint32_t, Token>> overtakers;  // asked later, by client and token
+    std::map<LockKey, Token> floors;  // the largest tokens granted before the request
+    Instant queued;                   // when it was first seen in the queue
+    std::vector<std::pair<uint32_t, Token>> overtakers;  // later requests, by client and token
   };
   struct Told {
     Token greatest;
@@ -218,7 +216,7 @@ class Locks final : public Workload {
   std::map<std::pair<std::string, uint64_t>, Instant> stuck_since_;  // by owner and step
   std::set<std::string> ever_stuck_;                                 // owners
   std::map<NodeId, uint64_t> applied_;  // entries of all groups, when last seen
-  uint64_t queued_ = 0;                 // waits begun in all groups, when last looked at
+  uint64_t queued_ = 0;                 // waits begun in all groups, at the last check
 };
 
 }  // namespace quorate::sim

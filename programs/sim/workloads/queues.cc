@@ -33,7 +33,11 @@ Queues::Queues(Cluster& cluster)
 
 void Queues::start() {
   for (uint32_t client = 0; client < clients_; ++client) {
-    world_.after(pause(), [this, client] { client % 2 == 0 ? produce(client) : consume(client); });
+    if (client % 2 == 0) {
+      produce(client);
+    } else {
+      consume(client);
+    }
   }
   if (clients_ != 0) {
     redrive();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Queues: random producers and consumers that use random nodes, like an edge.
+// Queues: random producers and consumers that use random nodes.
 //
 // A producer repeats a message until it gets an answer, each time with the same id. A consumer
 // waits for messages, keeps them for a while, and acknowledges them, returns them, extends their
@@ -22,8 +22,8 @@
 #include <string_view>
 #include <vector>
 
-#include "programs/sim/world/cluster.h"
 #include "programs/sim/workloads/services.h"
+#include "programs/sim/world/cluster.h"
 #include "programs/sim/world/workload.h"
 #include "service/queue/state.h"
 
@@ -44,9 +44,9 @@ class Queues final : public Workload {
     uint64_t number = 0;
     size_t queue = 0;
     std::string key = {};
-    service::queue::MessageId id = {};  // none: nobody was told it yet
-    bool is_taken = false;              // the producer was told so
-    bool is_settling = false;           // somebody has asked for its end
+    service::queue::MessageId id = {};  // none: no client has seen it yet
+    bool is_taken = false;              // it was acknowledged to the producer
+    bool is_settling = false;           // a client has requested its end
     Index done = {};                    // the index of its end; zero: it is not known to have ended
     service::queue::DeliveryNumber last = {};  // of the deliveries that were seen
     Index last_at = {};
@@ -59,7 +59,7 @@ class Queues final : public Workload {
     Token token;  // of the fence; none: there is none
   };
   struct Fences {
-    std::map<Index, Token> used;  // the greatest that was heard of by then
+    std::map<Index, Token> used;  // the largest token seen up to each index
   };
 
   void produce(uint32_t client);
@@ -81,7 +81,7 @@ class Queues final : public Workload {
   std::vector<Fences> fences_;  // of each queue
   Token last_token_;
   uint64_t last_number_ = 0;
-  bool has_partitions_ = false;  // the queue that is to have them
+  bool has_partitions_ = false;  // the third queue has got its partitions
 };
 
 }  // namespace quorate::sim

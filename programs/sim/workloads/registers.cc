@@ -2,15 +2,17 @@
 #include "programs/sim/workloads/registers.h"
 
 #include <algorithm>
+#include <utility>
 
+#include "kv/api.h"
 #include "programs/sim/world/register_machine.h"
+#include "service/cache/kv_rule.h"
 #include "state/slots.h"
 
 namespace quorate::sim {
 namespace {
 
-constexpr state::ServiceId kService = kRegisters;
-// The node's own timeout comes first; this one is for nodes that died or are suspended.
+// The client's timeout, relative to the plan's `attempt`, which is the timeout of the node.
 constexpr int64_t kTimeoutPerMille = 1250;
 constexpr Duration kGiveUpAfter = Duration::seconds(8);
 constexpr Duration kBounds[] = {Duration::millis(50), Duration::millis(300), Duration::seconds(2)};
@@ -19,17 +21,44 @@ constexpr int64_t kBoundSlackPerMille = 100;
 
 bool is_counter(uint32_t key) { return key % 2 == 1; }
 
+int64_t register_value(const RedisReply& reply) {
+  return reply.kind == '_' ? kAbsent : leading_number(reply.text);
+}
+
+RedisConnection::Words read_prefix(const state::ReadMode& mode) {
+  switch (mode.consistency) {
+    case state::Consistency::kLinearizable: break;
+    case state::Consistency::kFollower: return {"READ", "FOLLOWER"};
+    case state::Consistency::kBounded:
+      return {"READ", "BOUNDED", std::to_string(mode.bound.millis())};
+    case state::Consistency::kEventual: return {"READ", "EVENTUAL"};
+  }
+  return {};
+}
+
 }  // namespace
 
 Registers::Registers(Cluster& cluster)
     : Workload(cluster, cluster.plan().clients),
       clients_(cluster.plan().clients),
-      histories_(cluster.plan().keys),
-      padding_(cluster.plan().value_bytes * 2, 'p') {
+      histories_(cluster.plan().keys) {
   for (uint32_t i = 0; i < clients_.size(); ++i) {
     clients_[i].number = i + 1;
   }
+  for (uint32_t key = 0; key < histories_.size(); ++key) {
+    names_.push_back(key_in(cluster.plan(), group_of(key), "register" + std::to_string(key)));
+  }
 }
+
+// The older of two releases cannot add, and only the RegisterMachine has two releases.
+bool Registers::is_in_redis(uint32_t key) const {
+  if (!cluster_.has_services()) {
+    return false;
+  }
+  return cluster_.plan().releases != 0 ? !is_counter(key) : key % 8 < 6;
+}
+
+// ---- choosing operations ------------------------------------------------------------------------
 
 void Registers::start() {
   for (Client& client : clients_) {
@@ -38,318 +67,447 @@ void Registers::start() {
 }
 
 void Registers::rest(Client& client) {
-  client.stage = Stage::kResting;
-  Duration rest = pause();
+  Duration rest = pause() * client.pauses;
+  // All clients are idle together at the beginning of each period, so that groups can go quiet.
   const Duration period = Duration::seconds(8);
   const int64_t into = (world_.now() - Instant()).nanos() % period.nanos();
   const int64_t idle = period.nanos() / 100 * static_cast<int64_t>(cluster_.plan().idle_percent);
-  if (into < idle && !finishing_) {
+  if (into < idle) {
     rest = rest + Duration::nanos(idle - into);
   }
-  world_.after(rest, [this, &client, operation = client.operation] {
-    if (client.operation == operation && client.stage == Stage::kResting) {
-      begin(client);
-    }
-  });
+  world_.after(rest, [this, &client] { begin(client); });
 }
 
+// Starts one request, or a pipeline of a few. The next rest is longer in proportion.
 void Registers::begin(Client& client) {
-  ++client.operation;
-  client.final_read = finishing_;
-  client.op = Operation{};
-  client.op.client = client.number;
-  client.mode = {};
-  client.is_cached = false;
-  if (finishing_) {
-    if (to_read_.empty()) {
-      return;
-    }
-    client.key = to_read_.back();
-    to_read_.pop_back();
-  } else if (stopped_) {
+  if (stopped_) {
     return;
-  } else {
-    client.key = static_cast<uint32_t>(prng_.below(cluster_.plan().keys));
-    if (prng_.bernoulli(cluster_.plan().reads_percent, 100)) {
-      choose_read(client);
-    } else {
-      choose_write(client);
-    }
   }
-  launch(client);
+  if (prng_.bernoulli(1, 8)) {
+    client.node = NodeId();
+  }
+  client.pauses = prng_.bernoulli(1, 8) ? prng_.between(2, 4) : 1;
+  for (int64_t count = 0; count < client.pauses; ++count) {
+    Request& request = add_request(client, static_cast<uint32_t>(prng_.below(histories_.size())));
+    request.is_awaited = true;
+    request.give_up = world_.now() + kGiveUpAfter;
+    ++client.awaited;
+    if (prng_.bernoulli(cluster_.plan().reads_percent, 100)) {
+      choose_read(request);
+    } else {
+      choose_write(request, client.pauses == 1);
+    }
+    attempt(request);
+  }
 }
 
-void Registers::choose_read(Client& client) {
-  const uint64_t cached_percent = cluster_.plan().cached_percent;
-  if (cached_percent != 0 && prng_.bernoulli(cached_percent, 100)) {
-    client.is_cached = true;
+Registers::Request& Registers::add_request(Client& client, uint32_t key) {
+  Request& request = requests_[++operations_];
+  request.id = operations_;
+  request.client = &client;
+  request.key = key;
+  request.op.client = client.number;
+  request.op.start = world_.now();
+  return request;
+}
+
+void Registers::choose_read(Request& request) {
+  if (is_in_redis(request.key) && prng_.bernoulli(cluster_.plan().cached_percent, 100)) {
+    request.is_cached = true;
     return;
   }
   const uint64_t draw = prng_.below(10);
   if (draw < 5) {
-    client.mode.consistency = state::Consistency::kLinearizable;
+    request.mode.consistency = state::Consistency::kLinearizable;
   } else if (draw < 8) {
-    client.mode.consistency = state::Consistency::kFollower;
+    request.mode.consistency = state::Consistency::kFollower;
   } else if (draw < 9) {
-    client.mode.consistency = state::Consistency::kBounded;
-    client.mode.bound = kBounds[prng_.below(std::size(kBounds))];
+    request.mode.consistency = state::Consistency::kBounded;
+    request.mode.bound = kBounds[prng_.below(std::size(kBounds))];
   } else {
-    client.mode.consistency = state::Consistency::kEventual;
+    request.mode.consistency = state::Consistency::kEventual;
   }
 }
 
-void Registers::choose_write(Client& client) {
-  Operation& op = client.op;
-  const uint64_t way = prng_.below(16);
-  client.dedup = way < 11 ? Dedup::kSlot : way < 15 ? Dedup::kKey : Dedup::kNone;
-  op.argument = next_value_++;
+// A transaction must be alone on its connection, because any EXEC ends a WATCH.
+void Registers::choose_write(Request& request, bool is_alone) {
+  const uint64_t way = prng_.below(4);
+  if (way == 0) {
+    request.dedup = Dedup::kKey;
+  } else if (way == 1 && is_in_redis(request.key)) {
+    request.is_transaction = is_alone;
+  } else if (way == 1) {
+    request.dedup = Dedup::kNone;
+  }
+  Operation& op = request.op;
   const uint64_t draw = prng_.below(10);
-  if (is_counter(client.key)) {
-    op.kind = draw < 9 ? OpKind::kAdd : OpKind::kDelete;
+  if (draw == 9) {
+    op.kind = OpKind::kDelete;
+    return;
+  }
+  if (is_counter(request.key)) {
+    op.kind = OpKind::kAdd;
     op.argument = 1;
     return;
   }
-  written_[op.argument] = world_.now();
-  if (draw < 5) {
-    op.kind = OpKind::kWrite;
-  } else if (draw < 9) {
-    op.kind = OpKind::kCas;
-    // A recent value, as far as this workload knows.
-    const std::vector<Operation>& past = histories_[client.key];
-    op.expected = past.empty() || prng_.bernoulli(1, 10) ? kAbsent
-                  : past.back().kind == OpKind::kRead    ? past.back().result
-                                                         : past.back().argument;
-  } else {
-    op.kind = OpKind::kDelete;
+  written_to_.push_back(request.key);
+  op.argument = static_cast<int64_t>(written_to_.size());
+  op.kind = draw < 5 ? OpKind::kWrite : OpKind::kCas;
+  // A compare-and-swap mostly expects the last value that this workload has seen.
+  const std::vector<Operation>& past = histories_[request.key];
+  if (op.kind == OpKind::kCas) {
+    const bool expects_absent =
+        past.empty() || past.back().kind == OpKind::kDelete || prng_.bernoulli(1, 10);
+    op.expected = expects_absent                      ? kAbsent
+                  : past.back().kind == OpKind::kRead ? past.back().result
+                                                      : past.back().argument;
   }
 }
 
-void Registers::launch(Client& client) {
-  ++operations_;
-  client.stage = Stage::kBusy;
-  client.op.start = world_.now();
-  client.give_up = world_.now() + kGiveUpAfter;
-  RegisterCommand command;
-  command.kind = client.op.kind;
-  command.key = client.key;
-  command.argument = client.op.argument;
-  command.expected = client.op.expected;
-  if (client.op.kind != OpKind::kRead) {
-    command.padding = std::string_view(padding_).substr(0, prng_.below(padding_.size() + 1));
-  }
-  client.body = encode(command);
-  attempt(client);
+// The padding gives logs and snapshots a size. A retry must send the same bytes.
+std::string Registers::padding_of(uint64_t number) const {
+  return std::string(mix64(number) % (2 * cluster_.plan().value_bytes + 1), 'p');
 }
 
-// Sends the request as an event of that node's process: a paused node answers late, a dead one
-// never.
-void Registers::attempt(Client& client) {
-  const uint64_t number = ++client.attempt;
-  if (client.node.none() || !cluster_.running(client.node) || prng_.bernoulli(1, 8)) {
+std::string Registers::text_of(int64_t value) const {
+  return std::to_string(value) + ":" + padding_of(static_cast<uint64_t>(value));
+}
+
+// ---- attempts -----------------------------------------------------------------------------------
+
+void Registers::attempt(Request& request) {
+  Client& client = *request.client;
+  if (client.node.none()) {
     client.node = cluster_.any_entry_node(prng_);
   }
-  if (!cluster_.running(client.node)) {
-    retry(client);
-    return;
+  if (!cluster_.speaks(client.node)) {
+    return retry(request);
   }
-  world_.after(cluster_.life(client.node), Duration(), [this, &client, number] {
-    if (client.attempt == number && cluster_.speaks(client.node)) {
-      send(client, *cluster_.node(client.node));
+  const Attempt attempt{request.id, ++request.attempt, client.node};
+  world_.after(cluster_.plan().attempt * kTimeoutPerMille / 1000, [this, attempt] {
+    if (Request* const late = find(attempt)) {
+      on_timeout(*late);
     }
   });
-  world_.after(cluster_.plan().attempt * kTimeoutPerMille / 1000, [this, &client, number] {
-    if (client.attempt == number) {
-      on_failure(client, Status(Code::kUnknownOutcome, "no answer"));
-    }
-  });
-}
-
-void Registers::retry(Client& client) {
-  ++client.attempt;
-  client.node = NodeId();
-  const uint64_t operation = client.operation;
-  world_.after(Duration::nanos(prng_.between(1'000'000, 60'000'000)), [this, &client, operation] {
-    if (client.operation == operation && client.stage != Stage::kResting) {
-      if (world_.now() >= client.give_up && !client.final_read) {
-        conclude(client, false);
-      } else {
-        attempt(client);
-      }
+  if (is_in_redis(request.key) && !request.is_cached) {
+    return send_to_redis(request, attempt);
+  }
+  // The call is an event of the node's process: a paused node answers late, a dead one never.
+  world_.after(cluster_.life(client.node), Duration(), [this, attempt] {
+    const Request* const current = find(attempt);
+    if (current != nullptr && current->is_cached) {
+      read_cached(*current, attempt);
+    } else if (current != nullptr) {
+      send_to_node(*current, attempt);
     }
   });
 }
 
-void Registers::send(Client& client, node::Node& node) {
-  const Asked asked{client.attempt, client.node};
-  const auto done = [this, &client, asked](const Status& status, std::string_view answer,
-                                           const state::Origin& origin) {
-    on_answer(client, asked, status, answer, origin);
-  };
-  const GroupId group = group_of(client.key);
-  if (client.op.kind == OpKind::kRead) {
-    state::Query query;
-    query.group = group;
-    query.service = kService;
-    query.mode = client.mode;
-    query.body = client.body;
-    query.timeout = cluster_.plan().attempt;
-    if (client.is_cached) {
-      node.cache().read({query, line_of(client.key)}, done);
+Registers::Request* Registers::find(const Attempt& attempt) {
+  const auto found = requests_.find(attempt.request);
+  const bool counts = found != requests_.end() && found->second.attempt == attempt.number;
+  return counts ? &found->second : nullptr;
+}
+
+void Registers::retry(Request& request) {
+  request.client->node = NodeId();
+  const Attempt waiting{request.id, ++request.attempt, NodeId()};
+  world_.after(Duration::nanos(prng_.between(1'000'000, 60'000'000)), [this, waiting] {
+    Request& again = *find(waiting);
+    if (world_.now() >= again.give_up) {
+      end_unknown(again);
     } else {
-      node.query(query, done);
+      attempt(again);
     }
-    return;
+  });
+}
+
+// A node works on a Redis command for much longer than a client waits. The client goes on with a
+// new connection, and mostly keeps the old one open: a late reply tells the checker more than none.
+void Registers::on_timeout(Request& request) {
+  Client& client = *request.client;
+  if (const std::shared_ptr<RedisConnection> old = std::move(client.connection)) {
+    if (prng_.bernoulli(1, 8)) {
+      old->reset();
+    } else {
+      old->close_when_idle();
+    }
+  }
+  if (is_in_redis(request.key) && request.op.kind != OpKind::kRead &&
+      request.dedup == Dedup::kSlot) {
+    client.node = NodeId();
+    release_client(request);
+  } else {
+    on_failure(request, Status(Code::kUnknownOutcome, "no response"));
+  }
+}
+
+// ---- through the node's Proposer ----------------------------------------------------------------
+
+void Registers::send_to_node(const Request& request, const Attempt& attempt) {
+  const auto done = [this, attempt](const Status& status, std::string_view bytes,
+                                    const state::Origin& origin) {
+    Request* const current = find(attempt);
+    if (current == nullptr || !cluster_.speaks(attempt.node)) {
+      return;
+    }
+    if (!status.ok()) {
+      return on_failure(*current, status);
+    }
+    const Result<RegisterAnswer> answer = decode_register_answer(bytes);
+    if (!answer.ok()) {
+      return complain("cannot decode the response of a register: " + answer.status().to_string());
+    }
+    check_monotonic(*current, attempt.node, origin);
+    on_result(*current, answer->ok, answer->value);
+  };
+  const Operation& op = request.op;
+  const std::string padding = op.kind == OpKind::kRead ? "" : padding_of(request.id);
+  const std::string body =
+      encode(RegisterCommand{op.kind, request.key, op.argument, op.expected, padding});
+  node::Node& node = *cluster_.node(attempt.node);
+  const Plan& plan = cluster_.plan();
+  if (op.kind == OpKind::kRead) {
+    return node.query({group_of(request.key), kRegisters, request.mode, body, plan.attempt}, done);
   }
   state::Command command;
-  command.group = group;
-  command.service = kService;
-  if (client.dedup == Dedup::kSlot) {
+  command.group = group_of(request.key);
+  command.service = kRegisters;
+  if (request.dedup == Dedup::kSlot) {
     command.session = state::kOwnSession;
-  } else if (client.dedup == Dedup::kKey) {
-    command.key = state::CommandKey::of(std::to_string(client.number) + "/" +
-                                        std::to_string(client.operation));
+  } else if (request.dedup == Dedup::kKey) {
+    command.key = state::CommandKey::of(std::to_string(request.id));
   }
-  command.body = client.body;
-  command.timeout = cluster_.plan().attempt;
-  // Only the newer release supports additions.
-  const bool is_new = cluster_.plan().releases != 0 && client.op.kind == OpKind::kAdd;
-  command.level = is_new ? Cluster::kNewerLevel : 0;
+  command.body = body;
+  command.timeout = plan.attempt;
+  command.level = plan.releases != 0 && op.kind == OpKind::kAdd ? Cluster::kNewerLevel : 0;
   node.propose(command, done);
 }
 
-void Registers::on_answer(Client& client, const Asked& asked, const Status& status,
-                          std::string_view answer, const state::Origin& origin) {
-  if (client.attempt != asked.attempt || !cluster_.speaks(asked.node)) {
-    return;
+void Registers::read_cached(const Request& request, const Attempt& attempt) {
+  const auto done = [this, attempt](const Status& status, std::string_view bytes,
+                                    const state::Origin&) {
+    Request* const current = find(attempt);
+    if (current == nullptr || !cluster_.speaks(attempt.node)) {
+      return;
+    }
+    const Result<kv::Found> found = kv::result_of<kv::Found>(status, bytes);
+    if (found.ok()) {
+      on_result(*current, true, leading_number(found->item.value));
+    } else if (found.status().code() == Code::kNotFound) {
+      on_result(*current, false, kAbsent);
+    } else {
+      on_failure(*current, found.status());
+    }
+  };
+  const std::string& name = names_[request.key];
+  std::string body;
+  kv::encode(kv::Get{.key = name}, body);
+  const state::Query query{
+      group_of(request.key), state::ServiceId::kKv, {}, body, cluster_.plan().attempt};
+  cluster_.node(attempt.node)->cache().read({query, service::cache::line_of({}, name)}, done);
+}
+
+// ---- through a Redis connection -----------------------------------------------------------------
+
+void Registers::send_to_redis(const Request& request, const Attempt& attempt) {
+  std::shared_ptr<RedisConnection>& connection = request.client->connection;
+  if (connection == nullptr || !connection->is_open() || connection->node() != attempt.node) {
+    if (connection != nullptr) {
+      connection->close_when_idle();
+    }
+    connection = RedisConnection::open(cluster_, attempt.node, prng_, {});
   }
-  if (status.ok()) {
-    on_value(client, asked.node, answer, origin);
+  auto done = [this, attempt](const RedisReply* reply) { on_reply(attempt, reply); };
+  if (!request.is_transaction) {
+    connection->send(command_of(request), done);
+  } else if (request.op.kind == OpKind::kCas) {
+    watch_and_swap(request, attempt);
   } else {
-    on_failure(client, status);
+    const Words pad = {"SET", names_[request.key] + ":padding", padding_of(request.id)};
+    connection->send_all({{"MULTI"}, command_of(request), pad, {"EXEC"}}, done);
   }
 }
 
-void Registers::on_failure(Client& client, const Status& status) {
-  const Retry advice = row_of(status.code()).retry;
-  if (world_.tracing()) {
-    world_.trace(NodeId(), "c" + std::to_string(client.number) + " n" +
-                               std::to_string(client.node.value()) + ": " + status.to_string());
+Registers::Words Registers::command_of(const Request& request) const {
+  const Operation& op = request.op;
+  const std::string& name = names_[request.key];
+  Words words = read_prefix(request.mode);
+  if (request.dedup == Dedup::kKey) {
+    words = {"ONCE", std::to_string(request.id)};
   }
-  if (advice == Retry::kSafe || client.op.kind == OpKind::kRead) {
-    retry(client);
+  const auto with = [&words](const Words& more) {
+    words.insert(words.end(), more.begin(), more.end());
+    return std::move(words);
+  };
+  switch (op.kind) {
+    case OpKind::kRead: return with({"GET", name});
+    case OpKind::kWrite: return with({"SET", name, text_of(op.argument)});
+    case OpKind::kDelete: return with({"DEL", name});
+    case OpKind::kAdd: return with({"INCR", name});
+    case OpKind::kCas: break;
+  }
+  return op.expected == kAbsent
+             ? with({"SET", name, text_of(op.argument), "NX"})
+             : with({"KV.PUT", name, text_of(op.argument), "IFVALUE", text_of(op.expected)});
+}
+
+void Registers::watch_and_swap(const Request& request, const Attempt& attempt) {
+  RedisConnection& connection = *request.client->connection;
+  const std::string& name = names_[request.key];
+  connection.send({"WATCH", name}, [&connection](const RedisReply* reply) {
+    if (reply != nullptr && reply->kind == '-') {
+      connection.reset();
+    }
+  });
+  connection.send({"GET", name}, [this, attempt, &connection, &name](const RedisReply* reply) {
+    Request& current = *find(attempt);
+    if (!status_of(reply).ok()) {
+      if (reply != nullptr) {
+        connection.reset();  // ends the WATCH
+      }
+      on_failure(current, Status(Code::kUnavailable, "the transaction was not sent"));
+    } else if (register_value(*reply) != current.op.expected) {
+      connection.send({"UNWATCH"}, [](const RedisReply*) {});
+      on_result(current, false, 0);
+    } else {
+      connection.send_all({{"MULTI"}, {"SET", name, text_of(current.op.argument)}, {"EXEC"}},
+                          [this, attempt](const RedisReply* exec) { on_reply(attempt, exec); });
+    }
+  });
+}
+
+void Registers::on_reply(const Attempt& attempt, const RedisReply* reply) {
+  Request* const request = find(attempt);
+  if (request == nullptr) {
     return;
+  }
+  const OpKind kind = request->op.kind;
+  const Status status = status_of(reply);
+  if (kind == OpKind::kCas &&
+      (status.code() == Code::kPreconditionFailed || status.code() == Code::kNotFound)) {
+    return on_result(*request, false, 0);
+  }
+  if (!status.ok() && row_of(status.code()).retry == Retry::kNo) {
+    return complain("a command on " + names_[request->key] + " was refused: " + reply->text);
+  }
+  if (!status.ok()) {
+    return on_failure(*request, status);
+  }
+  if (request->is_transaction && reply->elements.empty()) {
+    // The key has changed since WATCH, perhaps to the same value, so the history learns nothing.
+    world_.count("redis_exec_aborted");
+    ++answered_;
+    return end(*request);
+  }
+  const RedisReply& result = request->is_transaction ? reply->elements.front() : *reply;
+  world_.count(kind == OpKind::kRead ? "redis_register_read" : "redis_register_written");
+  const bool ok = kind == OpKind::kDelete ? result.number == 1 : result.kind != '_';
+  on_result(*request, ok, register_value(result));
+}
+
+// ---- outcomes -----------------------------------------------------------------------------------
+
+void Registers::on_failure(Request& request, const Status& status) {
+  if (world_.tracing()) {
+    world_.trace(NodeId(), "key " + std::to_string(request.key) + " " + show(request.op) + ": " +
+                               status.to_string());
+  }
+  const Retry advice = row_of(status.code()).retry;
+  if (request.op.kind == OpKind::kRead || (advice == Retry::kSafe && request.is_awaited)) {
+    return retry(request);
+  }
+  if (advice == Retry::kSafe) {
+    return end(request);  // nothing was done, and its client has gone on
+  }
+  if (advice == Retry::kWithKey && request.dedup == Dedup::kKey) {
+    world_.count("retried_by_key");
+    return retry(request);
   }
   if (status.code() == Code::kPreconditionFailed) {
     world_.count("refused_by_release");
   }
-  if (advice == Retry::kWithKey && client.dedup == Dedup::kKey) {
-    world_.count("retried_by_key");
-    retry(client);
-    return;
-  }
-  conclude(client, false);
+  end_unknown(request);
 }
 
-void Registers::on_value(Client& client, NodeId asked, std::string_view bytes,
-                         const state::Origin& origin) {
-  const Result<RegisterAnswer> answer = decode_register_answer(bytes);
-  if (!answer.ok()) {
-    complain("c" + std::to_string(client.number) +
-             " got a strange answer: " + answer.status().to_string());
-    return;
-  }
-  client.op.ok = answer->ok;
-  client.op.result = answer->value;
+void Registers::on_result(Request& request, bool ok, int64_t value) {
+  Operation& op = request.op;
+  op.ok = ok;
+  op.result = value;
+  op.end = world_.now();
   ++answered_;
   if (world_.tracing()) {
-    client.op.end = world_.now();
-    world_.trace(asked, "key " + std::to_string(client.key) + " " + show(client.op));
+    world_.trace(NodeId(), "key " + std::to_string(request.key) + " " + show(op));
   }
-  if (client.mode.consistency == state::Consistency::kEventual) {
-    check_eventual(client, asked, origin);
-    rest(client);
-    return;
+  if (request.mode.consistency == state::Consistency::kEventual) {
+    world_.count("eventual_read");
+    const auto place = static_cast<uint64_t>(value) - 1;
+    const bool was_written = place < written_to_.size() && written_to_[place] == request.key;
+    if (!is_counter(request.key) && value != kAbsent && !was_written) {
+      complain("an eventual read saw a value that nobody wrote: " + show(op));
+    }
+    return end(request);
   }
-  if (client.mode.consistency == state::Consistency::kBounded) {
-    const int64_t bound = client.mode.bound.nanos() / 1000 * (1000 + kBoundSlackPerMille);
-    client.op.start = Instant::from_nanos(std::max<int64_t>(0, client.op.start.nanos() - bound));
+  if (request.mode.consistency == state::Consistency::kBounded) {
+    const int64_t bound = request.mode.bound.nanos() / 1000 * (1000 + kBoundSlackPerMille);
+    op.start = Instant::from_nanos(std::max<int64_t>(0, op.start.nanos() - bound));
     world_.count("bounded_read");
   }
-  conclude(client, true);
+  histories_[request.key].push_back(op);
+  end(request);
 }
 
-void Registers::conclude(Client& client, bool known) {
-  ++client.attempt;
-  client.op.unknown = !known;
-  client.op.end = world_.now();
-  if (!known && client.op.kind == OpKind::kRead) {
-    rest(client);
+void Registers::check_monotonic(const Request& request, NodeId asked, const state::Origin& origin) {
+  if (request.mode.consistency != state::Consistency::kEventual || origin.node != asked) {
     return;
   }
-  if (!known) {
-    ++unknown_;
-    world_.count("unknown_outcome");
+  const GroupId group = group_of(request.key);
+  Index& seen = seen_index_[{cluster_.life(asked), group, cluster_.birth(asked, group)}];
+  if (origin.index < seen) {
+    complain("eventual reads of one process went back in time: " + show(request.op));
   }
-  histories_[client.key].push_back(client.op);
-  rest(client);
+  seen = origin.index;
 }
 
-void Registers::check_eventual(const Client& client, NodeId asked, const state::Origin& origin) {
-  world_.count("eventual_read");
-  if (!is_counter(client.key) && client.op.result != kAbsent) {
-    const auto it = written_.find(client.op.result);
-    if (it == written_.end()) {
-      complain("an eventual read saw a value that nobody wrote: " + show(client.op));
-    }
+void Registers::end_unknown(Request& request) {
+  if (request.op.kind != OpKind::kRead) {
+    ++unknown_;
+    world_.count("unknown_outcome");
+    request.op.unknown = true;
+    request.op.end = world_.now();
+    histories_[request.key].push_back(request.op);
   }
-  const GroupId group = group_of(client.key);
-  if (origin.node == asked) {
-    Index& seen = seen_index_[{cluster_.life(asked), group, cluster_.birth(asked, group)}];
-    if (origin.index < seen) {
-      complain("eventual reads of one process went back in time: " + show(client.op));
-    }
-    seen = origin.index;
+  end(request);
+}
+
+void Registers::end(Request& request) {
+  release_client(request);
+  requests_.erase(uint64_t{request.id});
+}
+
+void Registers::release_client(Request& request) {
+  if (std::exchange(request.is_awaited, false) && --request.client->awaited == 0) {
+    rest(*request.client);
   }
 }
+
+// ---- the end of a run ---------------------------------------------------------------------------
 
 void Registers::finish() {
   stopped_ = true;
-  finishing_ = true;
-  for (uint32_t key = 0; key < cluster_.plan().keys; ++key) {
-    to_read_.push_back(key);
+  for (uint32_t key = 0; key < histories_.size(); ++key) {
+    attempt(add_request(clients_[key % clients_.size()], key));
   }
-  for (Client& client : clients_) {
-    // A client that rests for good is woken; a busy one notices by itself.
-    if (client.stage == Stage::kResting) {
-      begin(client);
-    }
-  }
-}
-
-bool Registers::idle() {
-  return to_read_.empty() && std::all_of(clients_.begin(), clients_.end(), [](const Client& c) {
-           return c.stage == Stage::kResting;
-         });
 }
 
 std::string Registers::unfinished() {
-  for (const Client& client : clients_) {
-    if (client.stage != Stage::kResting) {
-      return "c" + std::to_string(client.number) + " still waits, register " +
-             std::to_string(client.key) + ": " + show(client.op);
-    }
-  }
-  return "";
+  const Request& request = requests_.begin()->second;
+  return "register " + std::to_string(request.key) + " still waits for " + show(request.op);
 }
 
 std::string Registers::check() {
-  // A client that still waits has an operation with an unknown outcome.
-  for (Client& client : clients_) {
-    if (client.stage == Stage::kBusy && client.op.kind != OpKind::kRead) {
-      client.op.unknown = true;
-      histories_[client.key].push_back(client.op);
-      client.stage = Stage::kResting;
-    }
+  while (!requests_.empty()) {
+    end_unknown(requests_.begin()->second);
   }
   for (uint32_t key = 0; key < histories_.size(); ++key) {
     const Verdict verdict = check_linearizable(histories_[key]);

@@ -1,25 +1,26 @@
 // SPDX-License-Identifier: Apache-2.0
-// Registers: random clients on the RegisterMachine, through the node's Proposer, as an edge would.
+// Registers: the main workload, which runs in every plan. Random clients read and write registers
+// through random nodes. Even registers hold values that are written only once; odd ones are
+// counters.
 //
-//   run     each client does one operation at a time on a random register, by a random node. Most
-//           writes leave their retries to that node (kOwnSession), as those of Redis clients do.
-//           Others carry an idempotency key: whatever is not known to have failed is sent again,
-//           by another node, until it is answered or the client gives up. A few carry nothing, and
-//           are never sent twice.
-//   finish  every register is read once more, when the cluster has healed.
-//   check   per register: linearizable, with unknown outcomes. Bounded reads are part of it, their
-//           start moved back by their bound. Eventual reads: a value that was written, and per node
-//           process an applied index that never goes back.
+// Most registers are keys of Redis. Their clients send RESP bytes to the real connection code:
+// single commands, pipelines, MULTI, WATCH, ONCE, and READ with each consistency. The others live
+// in the RegisterMachine and are reached through the node's Proposer. They test what Redis clients
+// cannot: commands of a newer release, commands without deduplication, and the origin of a read.
 //
-// Even registers hold values that are written once only; odd ones are counters.
+// The checks:
+//   - The history of each register is linearizable. A bounded read takes part with its start moved
+//     back by its bound. When the cluster has healed, every register is read once more.
+//   - An eventual read returns a value that was written, and never goes back within one process.
 #pragma once
 
 #include <map>
+#include <memory>
 #include <string>
 #include <tuple>
 #include <vector>
 
-#include "programs/sim/world/cluster.h"
+#include "programs/sim/workloads/redis_connection.h"
 #include "programs/sim/world/linearizable.h"
 #include "programs/sim/world/workload.h"
 
@@ -30,11 +31,11 @@ class Registers final : public Workload {
   explicit Registers(Cluster& cluster);
 
   void start() override;
-  // Reads every register once; done() when all have their answer.
+  // Reads every register once; idle() is true when all reads have been answered.
   void finish();
-  [[nodiscard]] bool idle() override;
+  [[nodiscard]] bool idle() override { return requests_.empty(); }
   [[nodiscard]] std::string unfinished() override;
-  // "" or the story of the first violation.
+  // Returns a description of the first violation, or "".
   [[nodiscard]] std::string check();
   [[nodiscard]] uint64_t operations() const { return operations_; }
   [[nodiscard]] uint64_t unknown() const { return unknown_; }
@@ -42,59 +43,79 @@ class Registers final : public Workload {
   [[nodiscard]] uint64_t answered() const { return answered_; }
 
  private:
-  enum class Stage : uint8_t { kResting, kBusy };
+  using Words = RedisConnection::Words;
   // How the group recognises the retry of a write.
-  enum class Dedup : uint8_t { kNone, kSlot, kKey };
+  enum class Dedup : uint8_t {
+    kSlot,  // the node retries it; the client does not
+    kKey,   // the client retries it on another node, with the same idempotency key
+    kNone,  // nobody retries it once it may have been applied
+  };
   struct Client {
     uint32_t number = 0;
-    Stage stage = Stage::kResting;
-    NodeId node;  // asked last
-    // The present operation.
-    uint64_t operation = 0;  // grows: answers to earlier ones are not heard
-    uint64_t attempt = 0;    // grows: nor those to earlier attempts
-    Operation op;
-    uint32_t key = 0;
-    state::ReadMode mode;
-    bool is_cached = false;  // reads through the node's memory
-    Dedup dedup = Dedup::kNone;
-    bool final_read = false;
-    Instant give_up;
-    std::string body;
+    NodeId node;  // none: the next attempt chooses one
+    std::shared_ptr<RedisConnection> connection;
+    size_t awaited = 0;  // requests that must end before the client rests
+    int64_t pauses = 1;  // the length of that rest
   };
-
-  // Identifies the attempt to which an answer belongs.
-  struct Asked {
+  struct Request {
+    uint64_t id = 0;
+    Client* client = nullptr;
+    uint32_t key = 0;
+    Operation op;
+    state::ReadMode mode;
+    Dedup dedup = Dedup::kSlot;
+    bool is_cached = false;       // a read through the node's cache
+    bool is_transaction = false;  // a write in MULTI; a compare-and-swap also uses WATCH
+    bool is_awaited = false;      // it counts in Client::awaited
+    Instant give_up = Instant::never();
     uint64_t attempt = 0;
+  };
+  // Identifies the attempt to which a response belongs. Only the latest attempt counts.
+  struct Attempt {
+    uint64_t request = 0;
+    uint64_t number = 0;
     NodeId node;
   };
 
+  void rest(Client& client);
+  void begin(Client& client);
+  Request& add_request(Client& client, uint32_t key);
+  void choose_read(Request& request);
+  void choose_write(Request& request, bool is_alone);
+  void attempt(Request& request);
+  void retry(Request& request);
+  void on_timeout(Request& request);
+
+  void send_to_node(const Request& request, const Attempt& attempt);
+  void read_cached(const Request& request, const Attempt& attempt);
+  void send_to_redis(const Request& request, const Attempt& attempt);
+  void watch_and_swap(const Request& request, const Attempt& attempt);
+  [[nodiscard]] Words command_of(const Request& request) const;
+  void on_reply(const Attempt& attempt, const RedisReply* reply);
+
+  void on_failure(Request& request, const Status& status);
+  void on_result(Request& request, bool ok, int64_t value);
+  void check_monotonic(const Request& request, NodeId asked, const state::Origin& origin);
+  void end_unknown(Request& request);
+  void end(Request& request);
+  void release_client(Request& request);
+
+  // Returns null if the attempt no longer counts.
+  [[nodiscard]] Request* find(const Attempt& attempt);
+  [[nodiscard]] bool is_in_redis(uint32_t key) const;
   [[nodiscard]] GroupId group_of(uint32_t key) const {
     return GroupId(1 + key % static_cast<uint32_t>(cluster_.plan().groups));
   }
-  void rest(Client& client);
-  void begin(Client& client);
-  void choose_write(Client& client);
-  void choose_read(Client& client);
-  void launch(Client& client);
-  void attempt(Client& client);
-  void send(Client& client, node::Node& node);
-  void retry(Client& client);
-  void on_answer(Client& client, const Asked& asked, const Status& status, std::string_view answer,
-                 const state::Origin& origin);
-  void on_failure(Client& client, const Status& status);
-  void on_value(Client& client, NodeId asked, std::string_view answer, const state::Origin& origin);
-  void conclude(Client& client, bool known);
-  void check_eventual(const Client& client, NodeId asked, const state::Origin& origin);
+  [[nodiscard]] std::string padding_of(uint64_t number) const;
+  [[nodiscard]] std::string text_of(int64_t value) const;
 
   std::vector<Client> clients_;
+  std::map<uint64_t, Request> requests_;           // those that have not ended, by id
+  std::vector<std::string> names_;                 // the key of each register in Redis
   std::vector<std::vector<Operation>> histories_;  // by register
-  std::map<int64_t, Instant> written_;             // when the write of a value began
-  // The key is the process, the group, and the number of its replica there.
+  // The highest index that eventual reads have seen, by process, group and birth of its replica.
   std::map<std::tuple<LifeId, GroupId, uint64_t>, Index> seen_index_;
-  std::vector<uint32_t> to_read_;  // registers left to finish()
-  std::string padding_;
-  int64_t next_value_ = 1;
-  bool finishing_ = false;
+  std::vector<uint32_t> written_to_;  // for each value, the register that it was sent to
   uint64_t operations_ = 0;
   uint64_t answered_ = 0;
   uint64_t unknown_ = 0;

@@ -5,6 +5,7 @@
 #include "kv/state.h"
 #include "meta/state.h"
 #include "programs/sim/workloads/administrator.h"
+#include "programs/sim/workloads/redis_connection.h"
 #include "redis/lua/lua.h"
 #include "service/cache/caches.h"
 #include "service/cache/kv_rule.h"
@@ -36,8 +37,8 @@ void add_keys(const Plan& plan, state::SpillDisk&, state::Registry& registry) {
 }
 
 template <class D>
-std::unique_ptr<Frontend> open_frontend(node::Node& node) {
-  return std::make_unique<D>(node);
+std::unique_ptr<Frontend> open_frontend(const Frontend::Parts& parts) {
+  return std::make_unique<D>(parts.node);
 }
 
 constexpr SimulatedService kSimulated[] = {
@@ -45,6 +46,10 @@ constexpr SimulatedService kSimulated[] = {
      .add =
          [](const Plan&, state::SpillDisk&, state::Registry& registry) {
            registry.add(state::ServiceId::kCache, [] { return state::host<coherence::State>(); });
+         },
+     .cached =
+         [](coherence::Rules& rules) {
+           rules.add(state::ServiceId::kKv, service::cache::kv_rule());
          }},
     {.is_used = [](const Plan& plan) { return plan.lock_clients + plan.document_clients != 0; },
      .add = add_machine<service::lock::State>,
@@ -60,13 +65,7 @@ constexpr SimulatedService kSimulated[] = {
     {.is_used = [](const Plan& plan) { return plan.task_workers != 0; },
      .add = add_machine<service::task::State>,
      .open = open_frontend<VerbFrontend<service::task::State>>},
-    {.is_used =
-         [](const Plan& plan) {
-           return plan.lock_clients + plan.document_clients + plan.store_clients +
-                      plan.redis_clients + plan.write_back_clients !=
-                  0;
-         },
-     .add = add_keys},
+    {.is_used = [](const Plan&) { return true; }, .add = add_keys, .open = open_redis_frontend},
     {.is_used = [](const Plan& plan) { return plan.store_clients != 0; },
      .open = open_frontend<StoreFrontend>},
     {.is_used = [](const Plan& plan) { return plan.write_back_clients != 0; },
@@ -74,11 +73,7 @@ constexpr SimulatedService kSimulated[] = {
          [](const Plan&, state::SpillDisk&, state::Registry& registry) {
            registry.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
          },
-     .open = open_frontend<VerbFrontend<service::cache::Verbs>>,
-     .cached =
-         [](coherence::Rules& rules) {
-           rules.add(state::ServiceId::kKv, service::cache::kv_rule());
-         }},
+     .open = open_frontend<VerbFrontend<service::cache::Verbs>>},
 };
 
 }  // namespace

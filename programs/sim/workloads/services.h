@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The services of a simulation. A plan has those that it names clients for.
+// The services of a simulation, and the frontends through which their clients reach them.
 #pragma once
 
 #include "kv/api.h"
@@ -13,7 +13,6 @@ namespace quorate::sim {
 
 // LockFrontend: the Api of the locks, the search for deadlocks, and the keys that are written under
 // locks.
-
 class LockFrontend final : public Frontend {
  public:
   explicit LockFrontend(node::Node& node) : api_(node), detector_(node), kv_(node) {}
@@ -21,6 +20,7 @@ class LockFrontend final : public Frontend {
   [[nodiscard]] service::lock::Api& api() { return api_; }
   [[nodiscard]] kv::Api& kv() { return kv_; }
   [[nodiscard]] const service::lock::Detector& detector() const { return detector_; }
+  [[nodiscard]] bool needs_polls() const override { return true; }
   void poll(Instant now) override {
     poll_if_due(api_, now);
     poll_if_due(detector_, now);
@@ -32,9 +32,8 @@ class LockFrontend final : public Frontend {
   kv::Api kv_;
 };
 
-// StoreFrontend: the Api of the keys and their watches. Each group has a keyspace of its own, with
-// its number: unique indexes need one group, and so has every answer a revision.
-
+// StoreFrontend: the Api of the keys and their watches. Each group has a keyspace with the group's
+// number, because unique indexes and revisions need a keyspace of one group.
 class StoreFrontend final : public Frontend {
  public:
   explicit StoreFrontend(node::Node& node) : api_(node), watches_(api_) {
@@ -45,6 +44,7 @@ class StoreFrontend final : public Frontend {
 
   [[nodiscard]] kv::Api& api() { return api_; }
   [[nodiscard]] kv::Watches& watches() { return watches_; }
+  [[nodiscard]] bool needs_polls() const override { return true; }
   void poll(Instant now) override { poll_if_due(watches_.loop(), now); }
 
  private:
@@ -53,7 +53,6 @@ class StoreFrontend final : public Frontend {
 };
 
 // VerbFrontend: the Api of a machine with declared verbs, and the clients that wait at it.
-
 template <class Machine>
 class VerbFrontend final : public Frontend {
  public:
@@ -64,6 +63,7 @@ class VerbFrontend final : public Frontend {
   }
 
   [[nodiscard]] verb::ApiOf<Machine>& api() { return api_; }
+  [[nodiscard]] bool needs_polls() const override { return true; }
   void poll(Instant now) override { api_.poll(now); }
 
  private:

@@ -116,8 +116,11 @@ void Store::begin(Client& client) {
     StoreFrontend* const frontend = cluster_.frontend<StoreFrontend>(client.node);
     if (client.operation == operation && frontend != nullptr && cluster_.speaks(client.node)) {
       const uint64_t step = prepared_[client.group];
-      step < kStepsOfPreparing ? prepare(client, frontend->api(), step)
-                               : act(client, frontend->api());
+      if (step < kStepsOfPreparing) {
+        prepare(client, frontend->api(), step);
+      } else {
+        act(client, frontend->api());
+      }
     }
   });
   world_.after(cluster_.plan().attempt * 5 / 4, [this, &client, operation] {

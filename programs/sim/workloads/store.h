@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Store: random clients and watchers of the key-value service that use random nodes, like an edge.
+// Store: random clients and watchers of the key-value service that use random nodes.
 //
 // Each group has a keyspace of its own with a quota and two indexes, one of them unique, that are
 // created before the first key; a third is created and dropped under load. Clients put, delete, put
@@ -30,7 +30,7 @@ class Store final : public Workload {
   // No client waits, and every watcher has come to the end.
   [[nodiscard]] bool idle() override;
   [[nodiscard]] std::string unfinished() override;
-  // "" or the story of the first violation.
+  // Returns a description of the first violation, or "".
   [[nodiscard]] std::string check();
   [[nodiscard]] uint64_t operations() const { return operations_; }
   [[nodiscard]] uint64_t answered() const { return answered_; }
@@ -38,11 +38,11 @@ class Store final : public Workload {
  private:
   class Ear;
   struct Client {
-    uint64_t operation = 0;  // grows: answers to earlier ones are not heard
+    uint64_t operation = 0;  // responses to earlier operations are ignored
     bool busy = false;
     NodeId node;
     GroupId group;
-    uint64_t floor = 0;  // what was known to be applied when it asked
+    uint64_t floor = 0;  // the revision known to be applied when it was sent
   };
   struct Watcher {
     uint64_t number = 0;

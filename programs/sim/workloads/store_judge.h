@@ -45,7 +45,7 @@ struct StoreValue {
 class StoreJudge {
  public:
   using Change = kv::Change;
-  struct Told {  // of a write
+  struct Told {  // the response to a write
     uint64_t revision = 0;
     std::string key;
     std::string value;
@@ -70,7 +70,7 @@ class StoreJudge {
     std::optional<uint64_t> wanted;  // none: every key that has the field
     std::vector<Hit> hits;
   };
-  struct Refusal {  // the value of a unique index was another's
+  struct Refusal {  // a write that violated the unique index
     uint64_t floor = 0;
     Instant answered;
     std::string key;

@@ -57,7 +57,11 @@ void Unlogged::begin(Client& client) {
   const uint64_t step = ++client.step;
   world_.after(cluster_.life(id), Duration(), [this, &client, id, step, reads] {
     if (client.step == step && cluster_.speaks(id)) {
-      reads ? read(client, *cluster_.node(id)) : write(client, *cluster_.node(id));
+      if (reads) {
+        read(client, *cluster_.node(id));
+      } else {
+        write(client, *cluster_.node(id));
+      }
     }
   });
   world_.after(kUnloggedTimeout, [this, &client, step, reads] {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Unlogged: clients of cached values that no log has, which live in the memory of a leader.
+// Unlogged: clients of cached values that are in no log, and live only in the memory of a leader.
 //
 // Each client counts up a key of its own and reads those of others, at any node. A value may be
 // lost with its leader. What is checked: a read returns nothing, or at least
@@ -28,11 +28,11 @@ class Unlogged final : public Workload {
  private:
   struct Client {
     uint32_t number = 0;
-    uint64_t step = 0;   // grows: answers to earlier ones are not heard
+    uint64_t step = 0;   // responses to earlier steps are ignored
     uint64_t epoch = 0;  // of the key: a write of unknown outcome may come at any time later
     uint64_t written = 0;
     uint64_t acknowledged = 0;
-    uint64_t floor = 0;  // what reads must reach from now on
+    uint64_t floor = 0;  // the minimum that later reads must return
   };
   using Answered = UniqueFunction<void(const Status& status, std::string_view answer)>;
 

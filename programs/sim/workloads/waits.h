@@ -1,11 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Waits: the graph of who waits for whom, and the owners that can never continue, by a rule of its
-// own.
+// Waits: computes the wait-for graph and the deadlocked owners, independently of the lock service.
 //
-// The service under test has its own graph of waits, which decides who is refused. This class does
-// not use it. It records the holders and the queue of each lock, and then plays on: every owner
-// that does not wait releases its locks, and every owner that is not blocked any more gets its
-// lock. Those that still wait when nothing changes any more are stuck.
+// It records the holders and the queue of each lock, and then simulates the future: every owner
+// that does not wait releases its locks, and every owner that is no longer blocked gets its lock.
+// Owners that still wait when nothing changes any more are stuck.
 //
 // Owners of one name are one client, in whatever domains it holds and waits.
 #pragma once
@@ -31,7 +29,7 @@ class Waits {
   void add(const LockKey& key, const service::lock::LockDetails& shown);
   // Adds the waits of other domains.
   void join(const Waits& other);
-  // A wait that is not there, as it would be. REQUIRES: its locks that are in use were added.
+  // Adds a hypothetical wait. REQUIRES: those of its locks that are in use were added.
   void ask(const service::lock::Acquire& asked, bool is_upgrade);
 
   // All waiting owners, including those that wait for no other one.
@@ -39,7 +37,7 @@ class Waits {
   [[nodiscard]] std::set<Who> needless() const;
   // The owners that can never continue.
   [[nodiscard]] std::set<std::string> stuck() const;
-  // The stuck that wait for themselves, by however many others; the rest wait for one of these.
+  // The stuck owners that are part of a cycle. The other stuck owners wait for one of these.
   [[nodiscard]] std::set<std::string> in_circles() const;
 
  private:

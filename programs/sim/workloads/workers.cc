@@ -106,7 +106,7 @@ void Fleet::request_tasks(Worker& worker) {
   }
   ++worker.takes;
   const bool is_next = worker.is_pushed && !prng_.bernoulli(1, 4);
-  worker.is_pushed = is_next;  // a take decides that anew, once its response has come
+  worker.is_pushed = is_next;  // the response to a request for tasks decides that again
   const auto heard = std::make_shared<bool>(false);
   const auto on_answer = [this, &worker, heard, life = worker.life, number = worker.takes](
                              const Result<task::Taken>& taken, const state::Origin& origin) {
@@ -116,7 +116,7 @@ void Fleet::request_tasks(Worker& worker) {
     }
     if (taken.ok()) {
       worker.last = taken->last;
-      // A wait that was in vain names no lease: the next take compares what both sides know.
+      // A wait without a result names no lease. The next request for tasks compares both sides.
       worker.is_pushed = !taken->last.none();
       on_taken(worker, *taken, origin.index);
     } else if (taken.status().code() == Code::kNotFound) {
@@ -274,7 +274,7 @@ void Fleet::stop_process(Worker& worker, const Attempt& attempt) {
   });
 }
 
-// If this is lost, the next take says the same.
+// If this is lost, the next request for tasks reports the same.
 void Fleet::confirm_stop(const Worker& worker, const Attempt& attempt) {
   NodeId node;
   if (TaskFrontend* const via = any_frontend<TaskFrontend>(node)) {
@@ -284,7 +284,7 @@ void Fleet::confirm_stop(const Worker& worker, const Attempt& attempt) {
   }
 }
 
-// At this index the cluster took these attempts of the worker for those that count.
+// Records the attempts of the worker that the cluster considered current at this index.
 void Fleet::check_living(const Worker& worker, const std::vector<Attempt>& living, Index at) {
   uint64_t cpu = 0;
   for (const Attempt& attempt : living) {

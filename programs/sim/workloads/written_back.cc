@@ -45,7 +45,7 @@ void WrittenBack::configure() {
     return;
   }
   world_.after(cluster_.life(id), Duration(), [this, id] {
-    // Settings of regions stand in the catalogue of a cluster. Repeating this changes nothing.
+    // The settings of regions are in the cluster's catalogue. This request is idempotent.
     meta::Bootstrap cluster;
     cluster.settings.cluster_id = 1;
     cluster.groups = static_cast<uint32_t>(cluster_.plan().groups);
@@ -68,8 +68,8 @@ void WrittenBack::configure() {
   });
 }
 
-// An administrator removes the settings and makes them again, at any node and whatever has become
-// of the last request. The values move between the homes and the log each time.
+// An administrator drops and recreates the settings through any node, whatever the outcome of the
+// last request. The values move between the cache and the log each time.
 void WrittenBack::move() {
   if (stopped_) {
     return;
@@ -87,8 +87,11 @@ void WrittenBack::move() {
       world_.count(done.ok() ? "saved_later_moved" : "saved_later_not_moved");
     };
     auto& api = cluster_.frontend<CacheFrontend>(id)->api();
-    removes ? api.call(service::cache::Drop{kSavedRegion}, {}, count)
-            : api.call(kSavedSettings, {}, count);
+    if (removes) {
+      api.call(service::cache::Drop{kSavedRegion}, {}, count);
+    } else {
+      api.call(kSavedSettings, {}, count);
+    }
   });
 }
 
@@ -114,8 +117,11 @@ void WrittenBack::begin(Client& client) {
   const uint64_t step = ++client.step;
   world_.after(cluster_.life(id), Duration(), [this, &client, id, step, reads] {
     if (client.step == step && cluster_.speaks(id)) {
-      reads ? read(client, *cluster_.frontend<CacheFrontend>(id))
-            : write(client, *cluster_.frontend<CacheFrontend>(id));
+      if (reads) {
+        read(client, *cluster_.frontend<CacheFrontend>(id));
+      } else {
+        write(client, *cluster_.frontend<CacheFrontend>(id));
+      }
     }
   });
   world_.after(kSavedTimeout, [this, &client, step, reads] {

@@ -35,7 +35,7 @@ class WrittenBack final : public Workload {
   using Floors = std::map<Term, uint64_t>;  // what reads must reach, by the leader's term
   struct Client {
     uint32_t number = 0;
-    uint64_t step = 0;   // grows: answers to earlier ones are not heard
+    uint64_t step = 0;   // responses to earlier steps are ignored
     uint64_t epoch = 0;  // of the key: a write of unknown outcome may come at any time later
     uint64_t written = 0;
     Floors floors = {};

@@ -68,6 +68,20 @@ void Cluster::retire(NodeId id) {
   std::erase(ids_, id);
 }
 
+// The order is that of server::Assembly.
+Cluster::Process::~Process() {
+  for (const std::unique_ptr<Frontend>& frontend : frontends) {
+    frontend->close_connections();
+  }
+  if (node != nullptr) {
+    node->shut_down();
+  }
+  frontends.clear();
+  placement.reset();
+  spill->end();
+  node.reset();
+}
+
 Cluster::~Cluster() { end_all(); }
 
 void Cluster::end_all() {
@@ -102,15 +116,12 @@ node::Options Cluster::options_of(NodeId id, uint64_t start) const {
   options.snapshot_log_bytes = plan_.snapshot_log_bytes;
   options.snapshot_machine_percent = 0;
   options.snapshot_step_bytes = plan_.chunk_bytes;
-  // Few groups pass for a crowd at every second start, so that both ways of a turn are taken.
+  // Every second process treats even a few groups as many, so that both kinds of turns are tested.
   if ((start + id.value()) % 2 == 0) {
     options.crowd = 1;
     options.block = 2;
   }
   options.yield_points_per_turn = static_cast<uint32_t>(1 + (start + id.value()) % 3);
-  if (plan_.cached_percent != 0) {
-    options.cache.rules.add(kRegisters, register_rule());
-  }
   for (const SimulatedService& service : services_) {
     if (service.cached != nullptr && service.is_used(plan_)) {
       service.cached(options.cache.rules);
@@ -180,7 +191,8 @@ bool Cluster::start(NodeId id) {
 void Cluster::enter(NodeId id, Process& process) {
   for (const SimulatedService& service : services_) {
     if (service.open != nullptr && service.is_used(plan_)) {
-      process.frontends.push_back(service.open(*process.node));
+      process.frontends.push_back(
+          service.open({plan_, *process.node, *process.timer, process.life}));
       if (process.frontends.back()->needs_polls()) {
         poll(process.life, *process.frontends.back());
       }

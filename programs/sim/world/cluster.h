@@ -31,16 +31,22 @@
 
 namespace quorate::sim {
 
-// SimulatedService: a service that the processes of a plan have beside their registers. The
-// workload of the service names it; the list is in programs/sim/workloads/services.h.
-
-// Door: what a process has of a service beside its node, as a server has it: the Api, and whatever
-// a timer drives.
+// The interface through which clients reach a service in one process: its Api, and whatever a timer
+// drives. The node outlives it.
 class Frontend {
  public:
+  struct Parts {
+    const Plan& plan;
+    node::Node& node;
+    env::Timer& timer;
+    LifeId life;
+  };
+
   virtual ~Frontend() = default;
-  [[nodiscard]] virtual bool needs_polls() const { return true; }
-  virtual void poll(Instant now) = 0;
+  [[nodiscard]] virtual bool needs_polls() const { return false; }
+  virtual void poll(Instant) {}
+  // Called when the process ends, before the node fails its pending requests.
+  virtual void close_connections() {}
 
  protected:
   // Polls only when a server's timer would, so that a lost wake-up delays a client here, too.
@@ -51,13 +57,14 @@ class Frontend {
   }
 };
 
+// A service that the processes of a plan may run. The list is in workloads/services.cc.
 struct SimulatedService {
   bool (*is_used)(const Plan& plan);
-  // Adds the machine. Null: another service has it.
+  // Adds the state machine. Null if another entry adds it.
   void (*add)(const Plan& plan, state::SpillDisk& disk, state::Registry& registry) = nullptr;
-  // Null: clients do not reach it through a door. The node outlives the door.
-  std::unique_ptr<Frontend> (*open)(node::Node& node) = nullptr;
-  // Null: no node caches its answers.
+  // Null if clients need no frontend.
+  std::unique_ptr<Frontend> (*open)(const Frontend::Parts& parts) = nullptr;
+  // Adds the caching rule. Null if no node caches the service's responses.
   void (*cached)(coherence::Rules& rules) = nullptr;
 };
 using SimulatedServices = std::span<const SimulatedService>;
@@ -66,11 +73,11 @@ class Cluster {
  public:
   // How a process ends.
   enum class End : uint8_t {
-    kKill,      // the process alone: what it wrote is safe in the machine's memory
-    kPowerCut,  // the machine: what was not synced is at chance's mercy
+    kKill,      // only the process; its writes stay in the page cache
+    kPowerCut,  // the machine; unsynced writes may be lost or torn
   };
 
-  // `services`: those that its processes have if the plan uses them.
+  // The processes run those of the `services` that the plan uses.
   Cluster(World& world, const Plan& plan, SimulatedServices services = {});
   ~Cluster();
 
@@ -114,7 +121,8 @@ class Cluster {
   [[nodiscard]] bool has_run_newer(NodeId id) const { return machine(id).has_run_newer; }
   // Null while no process runs, and without placement.
   [[nodiscard]] node::Placement* placement(NodeId id);
-  // The door of this type. Null while no process runs, and in plans that do not use its service.
+  // The frontend of this type. Null while no process runs, and in plans that do not use its
+  // service.
   template <class D>
   [[nodiscard]] D* frontend(NodeId id) {
     const Machine& m = machine(id);
@@ -137,12 +145,13 @@ class Cluster {
   // if there are none and no replica lacks anything.
   [[nodiscard]] std::string unsettled();
   [[nodiscard]] bool is_spare(NodeId id) const { return id.value() > plan_.nodes; }
-  // The node that believes to lead the group, with the highest term.
+  // Returns the node that acts as the group's leader in the highest term, or none.
   [[nodiscard]] NodeId leader_of(GroupId group);
   [[nodiscard]] Network& network() { return network_; }
   [[nodiscard]] DiskImage& disk(NodeId id) { return machine(id).image; }
   [[nodiscard]] ClockModel& clock(NodeId id) { return machine(id).clock; }
   [[nodiscard]] const Plan& plan() const { return plan_; }
+  [[nodiscard]] bool has_services() const { return !services_.empty(); }
   [[nodiscard]] World& world() { return world_; }
   // The reason to end a run early: an impossible state of a process, or damage that no fault has
   // caused.
@@ -176,19 +185,14 @@ class Cluster {
     std::unique_ptr<node::Node> node;
     std::unique_ptr<node::Placement> placement;
     std::vector<std::unique_ptr<Frontend>> frontends;
-    ~Process() {
-      frontends.clear();
-      placement.reset();
-      spill->end();
-      node.reset();
-    }
+    ~Process();
   };
   struct Machine {
     explicit Machine(World& world) : clock(world), image(world) {}
     ClockModel clock;
     DiskImage image;
     std::unique_ptr<Process> process;
-    std::vector<uint64_t> births;  // by group; odd: it is here
+    std::vector<uint64_t> births;  // by group; odd while a replica exists
     uint64_t starts = 0;
     uint64_t boots = 0;
     bool is_off = true;     // it boots before its next process
@@ -197,7 +201,7 @@ class Cluster {
     bool has_run_newer = false;
     bool retired = false;
     bool refused = false;
-    bool damaged = false;  // synced bytes were rotted: it may refuse
+    bool damaged = false;  // a fault has damaged synced bytes, so the node may refuse to start
   };
 
   Machine& machine(NodeId id) { return *machines_.at(id.value() - 1); }
@@ -225,7 +229,7 @@ class Cluster {
   bool upgraded_ = false;
   Prng prng_;
   std::vector<std::unique_ptr<Machine>> machines_;  // by number, from 1 on
-  std::vector<NodeId> lives_;                       // by life: whose process it is
+  std::vector<NodeId> lives_;                       // by life: the node of that process
   std::vector<NodeId> ids_;
   std::string complaint_;
 };

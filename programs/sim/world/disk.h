@@ -77,7 +77,7 @@ class DiskImage {
   std::string garble(const std::string& part);
   void wipe();
   // A snapshot of the machine's disk, and its restoration. REQUIRES: no process uses the image.
-  using Copy = std::map<std::string, std::optional<std::string>>;  // nothing: a directory
+  using Copy = std::map<std::string, std::optional<std::string>>;  // a directory has no content
   [[nodiscard]] Copy copy() const {
     Copy copy;
     for (const auto& [path, inode] : now_) {
@@ -119,9 +119,9 @@ class DiskImage {
   struct Inode {
     std::string now;
     std::string durable;
-    std::vector<Change> unsynced;   // done, not covered by a sync
+    std::vector<Change> unsynced;   // completed, but not covered by a sync
     std::vector<Change> limbo;      // a sync of these has failed
-    std::vector<Change> under_way;  // submitted, not done
+    std::vector<Change> under_way;  // submitted, but not completed
     std::deque<Span> newest;        // what the last syncs covered
   };
   using InodeRef = std::shared_ptr<Inode>;

@@ -12,8 +12,8 @@
 namespace quorate::sim {
 namespace {
 
-// The number of operations in progress at one moment, unknown ones included; a slot is reused after
-// a return.
+// The maximum number of concurrent operations, including unknown ones. A slot is reused when its
+// operation returns.
 constexpr size_t kSlots = 256;
 using Slots = std::bitset<kSlots>;
 

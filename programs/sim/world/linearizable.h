@@ -1,20 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-// Checks whether there is an order of the operations on one key that explains every answer.
+// Checks whether some order of the operations on one key explains every response.
 //
-// Each operation took effect at one moment between its start and its end, or, if its outcome is
-// unknown, at some moment after its start or never. The question is NP-hard in general; it is quick
-// here because a key is a small machine and the search is pruned:
+// Each operation took effect at one instant between its start and its end. If its outcome is
+// unknown, it took effect at some time after its start, or never. The question is NP-hard in
+// general. It is fast here because a key has little state and the search is pruned.
 //
-//   The history is walked by time. A set of configurations is kept, each a possible past: the
-//   key's state, and which of the operations under way have taken effect in it. An operation that
-//   returns must have taken effect: configurations in which it has not are extended by every
-//   sequence of operations under way that ends with it (just-in-time linearization, Lowe 2017;
-//   the set makes it the memoised form of Wing and Gong's search).
-//   1. An operation that changes nothing and whose answer fits the state is taken at once: having
-//      done so never closes a way (absorption). So reads never branch.
-//   2. Of two configurations with equal state and equal known operations, the one that has used up
-//      fewer unknown ones can do all that the other can: the other is dropped (domination). Of
-//      unknown operations that say the same, the first is used first.
+// The checker walks the history by time and keeps a set of configurations. Each is a possible past:
+// the key's state, and which of the pending operations have taken effect. When an operation
+// returns, each configuration in which it has not taken effect is extended by every sequence of
+// pending operations that ends with it. (This is the just-in-time linearization of Lowe 2017, a
+// memoised form of Wing and Gong's search.) Two rules prune the set:
+//   1. Absorption. An operation that changes nothing, and whose response fits the state, takes
+//      effect at once. That excludes no later order, so reads never branch.
+//   2. Domination. If two configurations have the same state and the same known operations, the one
+//      that has used more unknown operations is dropped. Equal unknown operations are used in
+//      order.
 //
 // An empty set of configurations is a violation; the first return that empties it is named.
 #pragma once
@@ -47,7 +47,7 @@ struct Operation {
   int64_t expected = 0;
   int64_t result = 0;
   bool ok = false;
-  bool unknown = false;  // no answer, or one that does not tell
+  bool unknown = false;  // the client does not know whether it took effect
   uint32_t client = 0;
   Instant start;
   Instant end;  // ignored if unknown
@@ -62,7 +62,7 @@ struct Verdict {
 };
 
 struct CheckLimits {
-  // Beyond this many configurations at one moment the check gives up (kUndecided).
+  // The check gives up (kUndecided) if it has more configurations than this at once.
   size_t configurations_max = 20'000;
 };
 

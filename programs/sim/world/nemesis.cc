@@ -370,8 +370,7 @@ void Nemesis::hunt_again(GroupId group, Term seen, Instant until) {
   world_.after(Duration::millis(1), [this, group, term, until] { hunt_again(group, term, until); });
 }
 
-// After `delay` the node only reaches `told` other nodes; after `length` it loses power for a
-// moment.
+// After `delay`, the node reaches only `told` other nodes. After `length`, it briefly loses power.
 void Nemesis::silence(NodeId id, uint64_t told, Duration delay, Duration length) {
   std::vector<NodeId> others = cluster_.ids();
   std::erase(others, id);
@@ -506,7 +505,7 @@ void Nemesis::bit_rot(const FaultRule& rule) {
 void Nemesis::drift(const FaultRule&) {
   constexpr int64_t kDriftPpmMax = 45'000;
   const NodeId id = any_node();
-  // Leases are most likely to fail at the edge of the allowed drift, so that is tried most.
+  // Leases are most likely to fail at the limit of the allowed drift, so that is chosen most often.
   const int64_t drift = prng_.bernoulli(1, 3)   ? prng_.between(-kDriftPpmMax, kDriftPpmMax)
                         : prng_.bernoulli(1, 2) ? kDriftPpmMax
                                                 : -kDriftPpmMax;
@@ -552,8 +551,7 @@ void Nemesis::start_late(NodeId id, const FaultRule& rule) {
                          around(rule.length));
 }
 
-// The nemesis as an administrator with bad timing: it moves leaders, exchanges members, and adds
-// and removes machines, whatever else is broken at the moment.
+// ---- administration with bad timing: leaders, members and machines ------------------------------
 
 void Nemesis::transfer(const FaultRule&) {
   const GroupId group(static_cast<uint32_t>(prng_.below(cluster_.plan().groups + 1)));
@@ -579,8 +577,8 @@ void Nemesis::hand_over(GroupId group, NodeId leader, NodeId target) {
   });
 }
 
-// Leadership is transferred, and the old leader is cut off at once: the moment in which two nodes
-// may believe that they lead.
+// Transfers leadership and cuts off the old leader at once, so that two nodes may both act as
+// leader.
 void Nemesis::transfer_and_cut(const FaultRule& rule) {
   const GroupId group(static_cast<uint32_t>(prng_.below(cluster_.plan().groups + 1)));
   const NodeId leader = cluster_.leader_of(group);
@@ -596,8 +594,8 @@ void Nemesis::transfer_and_cut(const FaultRule& rule) {
   });
 }
 
-// The leader of a group reaches the nodes without a replica of the group, and no others. It goes on
-// to answer those until it notices that it leads nobody, while the others elect another leader.
+// The leader of a group reaches only the nodes without a replica of the group. It keeps answering
+// them until it steps down, while the other replicas elect a new leader.
 void Nemesis::exile_leader(const FaultRule& rule) {
   const GroupId group(1 + static_cast<uint32_t>(prng_.below(cluster_.plan().groups)));
   const NodeId leader = cluster_.leader_of(group);
@@ -613,8 +611,8 @@ void Nemesis::exile_leader(const FaultRule& rule) {
   mend_after(rule, [this, leader, voters] { cut_off(leader, voters, false); });
 }
 
-// Leadership goes to another node, and comes back as soon as that one may have written something
-// that other nodes do not cache any more. Meanwhile one node hears nothing of the first leader.
+// Leadership moves to another node, and returns as soon as that node may have invalidated cached
+// values. Meanwhile one node receives nothing from the first leader.
 void Nemesis::there_and_back(const FaultRule&) {
   const GroupId group(1 + static_cast<uint32_t>(prng_.below(cluster_.plan().groups)));
   const NodeId leader = cluster_.leader_of(group);
@@ -647,15 +645,18 @@ void Nemesis::there_and_back(const FaultRule&) {
 void Nemesis::cut_off(NodeId id, const std::vector<NodeId>& others, bool cut) {
   for (const NodeId other : others) {
     for (const auto& [from, to] : {std::pair(id, other), std::pair(other, id)}) {
-      cut ? cluster_.network().cut(from, to) : cluster_.network().heal(from, to);
+      if (cut) {
+        cluster_.network().cut(from, to);
+      } else {
+        cluster_.network().heal(from, to);
+      }
     }
   }
 }
 
-// One random step adds a member, removes one, or both at once; now and then two of each, so that
-// the old and the new majority only share one voter. New voters are learners first, as with
-// placement: a group whose new voters are empty and whose leader dies could not elect another, and
-// rightly so.
+// One random step adds a member, removes one, or does both. Sometimes it changes two of each, so
+// that the old and the new majority share only one voter. New voters start as learners, as with
+// placement, because a group whose new voters are empty could not replace a dead leader.
 void Nemesis::membership(const FaultRule&) {
   const GroupId group(static_cast<uint32_t>(prng_.below(cluster_.plan().groups + 1)));
   change_members(group);
@@ -734,8 +735,8 @@ raft::ConfigChange Nemesis::random_change(const raft::Node& leader, std::string&
   return outlives_rot(inside) ? change : raft::ConfigChange();
 }
 
-// Rot may take the disks of its victims for good, and a group of which half the voters are victims
-// would rightly never elect again; no administrator is to be blamed with having made one.
+// Bit rot may destroy the disks of its victims. A group in which half of the voters are victims
+// could then never elect a leader, so no such group is created.
 bool Nemesis::outlives_rot(const std::vector<NodeId>& voters) const {
   const bool rots = std::any_of(rules_.begin(), rules_.end(),
                                 [](const FaultRule& rule) { return rule.kind == "bit_rot"; });
@@ -768,7 +769,11 @@ void Nemesis::lose_zone(const FaultRule& rule) {
   note("zone " + std::to_string(zone) + (loses_power ? " loses its power" : " is cut off"));
   world_.count("zone_lost");
   for (const NodeId id : inside) {
-    loses_power ? cluster_.end(id, Cluster::End::kPowerCut) : cut_off(id, outside, true);
+    if (loses_power) {
+      cluster_.end(id, Cluster::End::kPowerCut);
+    } else {
+      cut_off(id, outside, true);
+    }
   }
   world_.after(rule.length, [=, this, faults = injected_, &plan] {
     for (uint32_t g = 0; was_well && !stopped_ && injected_ == faults && g <= plan.groups; ++g) {
@@ -779,7 +784,11 @@ void Nemesis::lose_zone(const FaultRule& rule) {
       world_.count("zone_survived");
     }
     for (const NodeId id : inside) {
-      loses_power ? void(cluster_.start(id)) : cut_off(id, outside, false);
+      if (loses_power) {
+        cluster_.start(id);
+      } else {
+        cut_off(id, outside, false);
+      }
     }
   });
 }
@@ -793,9 +802,9 @@ void Nemesis::lose_directory(const FaultRule& rule) {
     operator_.lose_directory(victim, around(rule.length));
     return;
   }
-  // The hard way: what was acknowledged lately is on the victim and on one other, which loses power
-  // when the victim's disk is gone. The third does not have it, and must not lead with an empty
-  // one.
+  // The worst case: recent writes are only on the victim and on one other node, which loses power
+  // when the victim's disk is gone. The third node lacks them, and must not be elected with the
+  // victim's vote.
   std::vector<NodeId> others = cluster_.ids();
   std::erase(others, victim);
   const NodeId behind = others[prng_.below(2)];

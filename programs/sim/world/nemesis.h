@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// Nemesis: works through the fault rules of a plan.
+// Nemesis: injects the faults of a plan.
 //
-// Each rule has its own stream of chance: after an exponential-like wait around its mean it strikes
-// a random victim, and (if it has a length) mends what it broke after a random length around that
-// mean. What may be broken, and why no more:
+// Each rule has its own random stream. After a random wait around the rule's mean, it hits a random
+// victim. If the rule has a length, the fault is repaired after a random time around that length.
+// Only faults that a cluster must survive are injected:
 //
-//   anything unsynced, on any number of disks at once; any message; any clock within the drift that
-//   the lease margin allows; any number of processes at once. Raft promises safety under all of it.
-//   synced bytes (bit rot): only on a minority of the machines, chosen once a run. An acknowledged
-//   write is synced on a majority, but perhaps only there: damage on one machine must leave one
-//   that has it. Damage that a majority of a group's disks share is loss, not a fault to be masked.
+//   - Raft must be safe under any loss of unsynced writes, messages or processes, and under any
+//     clock drift within the lease margin.
+//   - Synced bytes rot only on a minority of the machines, chosen once per run. An acknowledged
+//     write may be on no more than a majority, and one intact copy must remain.
 //
 // stop() repairs all faults: afterwards the cluster must recover by itself.
 #pragma once
@@ -41,7 +40,7 @@ class Nemesis {
   void schedule(size_t rule);
   void strike(size_t rule);
   void note(const std::string& what);
-  // Mends after about the rule's length, unless the nemesis was stopped, which mends everything.
+  // Repairs the fault after about the rule's length, unless stop() has repaired everything by then.
   void mend_after(const FaultRule& rule, UniqueFunction<void()> mend);
   [[nodiscard]] Duration around(Duration mean);
   [[nodiscard]] NodeId any_node();

@@ -10,7 +10,7 @@ namespace {
 
 constexpr Duration kReconnectMin = Duration::millis(2);
 constexpr Duration kReconnectMax = Duration::millis(60);
-// How long unacknowledged bytes are borne before the transport gives the link up.
+// The transport closes a link whose bytes stay unacknowledged for this long.
 constexpr Duration kLinkTimeoutMin = Duration::millis(500);
 constexpr Duration kLinkTimeoutMax = Duration::seconds(4);
 
@@ -212,9 +212,9 @@ void Net::transmit(NodeId peer, Link& link, Link::Channel& channel, std::string 
   deliver(peer, link, arrival, std::move(frame));
 }
 
-// The event is the world's: it must find the receiver's process of that moment. If that is another
-// one than the link was made with, or has closed its end, which the sender did not hear of because
-// it was cut off, the frame is lost and the link reset.
+// This is an event of the world, because the receiver's process may change before the frame
+// arrives. If that process is not the one that the link was made with, or has closed its end
+// unnoticed, the frame is lost and the link is reset.
 void Net::deliver(NodeId peer, const Link& link, Instant when, std::string frame) {
   Network* network = &network_;
   world_.at(when, [network, from = self_, life = life_, peer, expected = link.target,

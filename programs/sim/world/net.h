@@ -6,9 +6,9 @@
 //                 under way; it is remade in the background
 //   open / cut    not known to them: a cut direction swallows frames. After a while the transport
 //                 notices that nothing is acknowledged, and the link goes down.
-// Between open ends a frame takes the time of its bytes, then a random delay; it keeps its order
-// unless chance says otherwise; it may be lost or doubled. Frames may even reach a later process of
-// the same node: no protocol above may rely on a connection.
+// On an open link, a frame takes the transmission time of its bytes plus a random delay. It may be
+// reordered, lost or duplicated. Frames may even reach a later process of the same node, so no
+// protocol may rely on a connection.
 //
 // Like the real net (os/net.h), a node can be called by a peer that it does not know, and answers
 // over the link that the peer made, for as long as that lives.
@@ -105,12 +105,12 @@ class Net : public env::Net {
   struct Link {
     std::string address;
     bool up = false;
-    bool stalled = false;  // cut, and the transport's patience is running
-    bool inbound = false;  // made by the peer alone: never remade from here
-    uint64_t epoch = 0;    // grows when the link goes down: frames of before are lost
-    LifeId target{};       // the process at the other end: one that follows it resets the link
+    bool stalled = false;  // cut, and the transport's timeout is running
+    bool inbound = false;  // opened by the peer; this side does not reconnect
+    uint64_t epoch = 0;    // grows when the link goes down; earlier frames are lost
+    LifeId target{};       // the process at the other end; its successor resets the link
     size_t queued_bytes = 0;
-    // Urgent frames have a lane of their own, so that they can overtake the others.
+    // Urgent frames have their own queue, so that they can overtake the others.
     struct Channel {
       Instant free_at;  // when the last byte queued so far will have left
       Instant last_arrival;

@@ -9,7 +9,7 @@ namespace quorate::sim {
 namespace {
 
 constexpr Duration kWorkInterval = Duration::millis(400);
-// Beyond those that the cluster was born with.
+// The limit counts only the nodes beyond the cluster's original size.
 constexpr size_t kExtraNodesMax = 2;
 
 }  // namespace
@@ -62,7 +62,7 @@ void Operator::rest(Duration length) {
 void Operator::replace() {
   const NodeId lost = choose_loss();
   if (lost.none()) {
-    return;  // perhaps because another loss is on its way, which stays so
+    return;  // another loss may be pending
   }
   losing_ = false;
   const NodeId id = cluster_.admit();
@@ -78,7 +78,7 @@ void Operator::replace() {
   begin(Kind::kJoin, id, lost);
 }
 
-// Only one that the cluster can replace by itself.
+// The victim must be a node that the cluster can replace by itself.
 void Operator::lose_node() {
   const NodeId lost = choose_loss();
   if (lost.none()) {
@@ -200,8 +200,8 @@ void Operator::answered(const Errand& errand, const Status& status) {
   }
 }
 
-// Uses the map, and not just a single command at the end of the rest: a command to drain whose
-// answer was lost may still be applied after the one to resume.
+// This follows the map instead of sending one command, because a drain command whose response was
+// lost may still be applied after the command to resume.
 void Operator::resume_rested(const meta::Map& map) {
   for (const meta::Node& node : map.nodes) {
     const bool rests = std::find(resting_.begin(), resting_.end(), node.id) != resting_.end();

@@ -6,7 +6,7 @@
 //   fault crash every 4s for 1s      a kind of fault, its mean interval, its mean length
 //   must_reach leader_change         counters that must have changed after enough seeds of the plan
 //
-// All settings with their defaults are in the table of plan.cc, and in docs/internals/sim.md.
+// plan.cc lists all settings.
 #pragma once
 
 #include <cstdint>
@@ -36,7 +36,7 @@ struct Plan {
   uint64_t placement = 0;  // 1: node::Placement decides who holds what
   uint64_t groups = 2;
   uint64_t replication = 0;  // zero: all nodes
-  uint64_t zones = 0;        // the first nodes fill one after the other; zero: nodes have none
+  uint64_t zones = 0;        // the first nodes are divided among them in order; zero: no zones
   Duration replace_after;    // see PlacementOptions::evict_after
   Duration lease = Duration::millis(150);
   Duration quiet_after;
@@ -46,7 +46,7 @@ struct Plan {
   uint64_t cached_bytes = 64 * 1024;
   uint64_t chunk_bytes = 4 * 1024;
   uint64_t lease_reads = 1;
-  uint64_t mixed_presets = 0;  // 1: a third of the starts are with timeouts twice as long
+  uint64_t mixed_presets = 0;  // 1: a third of the processes use timeouts twice as long
   uint64_t releases = 0;       // 1: there are two; all nodes begin with the older one
   // The load.
   uint64_t clients = 8;
@@ -54,24 +54,24 @@ struct Plan {
   uint64_t value_bytes = 100;  // mean padding of a value
   Duration think = Duration::millis(20);
   uint64_t reads_percent = 40;
-  uint64_t cached_percent = 0;    // of the reads: through the asked node's memory
-  uint64_t unlogged_clients = 0;  // of cached values that no log has; needs cached_percent
-  uint64_t write_back_clients =
-      0;                      // of a cache whose values are saved later; none: it is not there
-  uint64_t idle_percent = 0;  // share of the time in which all clients rest together
-  uint64_t lock_clients = 0;  // of the locks; none: the service is not there
+  uint64_t cached_percent = 0;  // share of the reads that use the node's cache
+  uint64_t idle_percent = 0;    // share of the time in which all clients rest together
+  // The clients of each workload in workloads/. A workload without clients does not run.
+  uint64_t unlogged_clients = 0;  // needs cached_percent
+  uint64_t write_back_clients = 0;
+  uint64_t lock_clients = 0;
   uint64_t lock_domains = 3;
-  uint64_t locks = 3;              // of each domain, beside a semaphore
-  uint64_t document_clients = 0;   // of the store, under indexes; none: the service is not there
-  uint64_t queue_clients = 0;      // of the queues; none: the service is not there
-  uint64_t stream_workers = 0;     // that run jobs; none: the service is not there
-  uint64_t task_workers = 0;       // that run tasks; none: the service is not there
-  uint64_t store_clients = 0;      // of the store, see workloads/store.h
-  uint64_t redis_clients = 0;      // of the store, see workloads/commands.h
-  uint64_t cleanup_items = 1'000;  // keys of a step that builds an index, or takes one away
-  Duration attempt = Duration::millis(1500);  // how long a client waits for one node's answer
+  uint64_t locks = 3;  // per domain, besides one semaphore
+  uint64_t document_clients = 0;
+  uint64_t queue_clients = 0;
+  uint64_t stream_workers = 0;
+  uint64_t task_workers = 0;
+  uint64_t store_clients = 0;
+  uint64_t redis_clients = 0;                 // also enables the workloads Pops and Messages
+  uint64_t cleanup_items = 1'000;             // keys per step that builds or drops an index
+  Duration attempt = Duration::millis(1500);  // how long a client waits for a node
   Duration duration = Duration::seconds(20);
-  Duration heal = Duration::seconds(40);  // how long a cluster without faults may take
+  Duration heal = Duration::seconds(40);  // how long recovery may take after the last fault
   // The world.
   LinkModel link;
   // Round trips between the zones 1-2, 1-3, ..., 2-3, ...; none: all are near.
@@ -83,7 +83,7 @@ struct Plan {
   std::vector<std::string> must_reach;
   uint64_t reach_seeds = 8;
 
-  // From 0. Spares go to the zones in turn.
+  // Zones count from 0. Spares are assigned round-robin.
   [[nodiscard]] uint64_t zone_of(NodeId node) const;
   [[nodiscard]] Duration round_trip(NodeId from, NodeId to) const;
 };

@@ -15,21 +15,7 @@ std::string name_of(uint32_t key) {
   return name;
 }
 
-void add_touched(std::string_view bytes, coherence::TouchedLines& touched) {
-  const Result<RegisterCommand> command = RegisterMachine::decode_command(bytes);
-  if (command.ok()) {
-    touched.lines.push_back(line_of(command->key));
-  }
-}
-
-std::optional<coherence::Keepable> keepable(const state::Hosted&, std::string_view bytes, Stamp) {
-  const Result<RegisterCommand> query = RegisterMachine::decode_command(bytes);
-  return query.ok() ? std::optional(coherence::Keepable{line_of(query->key)}) : std::nullopt;
-}
-
 }  // namespace
-
-coherence::Rule register_rule() { return {add_touched, keepable}; }
 
 std::string encode(const RegisterCommand& command) {
   std::string out;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// RegisterMachine: the smallest service that can show every fault of the core: numbered registers
-// with read, write, delete, compare-and-swap and add. Each value drags some padding along, so that
-// logs and snapshots have a size. Its state is one Table, as that of every service.
+// RegisterMachine: a minimal state machine with numbered registers: read, write, delete,
+// compare-and-swap and add. Values are padded so that logs and snapshots have a realistic size.
+// Unlike the real services, it exists in two releases.
 //
 //   command  = kind u8, key u32, argument u64, expected u64, padding (the rest)
 //   answer   = status, ok u8, value u64          (value: before a delete or swap, after an add)
@@ -13,14 +13,13 @@
 #include <string_view>
 
 #include "base/status.h"
-#include "coherence/rules.h"
 #include "programs/sim/world/linearizable.h"
 #include "state/machine.h"
 #include "state/table.h"
 
 namespace quorate::sim {
 
-// A number that no service has.
+// A service id that no real service uses.
 inline constexpr state::ServiceId kRegisters{state::kServicesMax - 1};
 
 struct RegisterCommand {
@@ -41,10 +40,6 @@ struct RegisterAnswer {
 
 [[nodiscard]] std::string encode(const RegisterCommand& command);
 [[nodiscard]] Result<RegisterAnswer> decode_register_answer(std::string_view bytes);
-
-// A line for each register.
-[[nodiscard]] inline coherence::LineId line_of(uint32_t key) { return coherence::LineId(key + 1); }
-[[nodiscard]] coherence::Rule register_rule();
 
 class RegisterMachine {
  public:
@@ -77,7 +72,7 @@ class RegisterMachine {
   state::Table table_;
 };
 
-// The machine of the release before, which does not know additions yet.
+// The machine of the older release, which does not support additions.
 class OlderRegisterMachine : public RegisterMachine {
  public:
   [[nodiscard]] static Result<Command> decode_command(std::string_view bytes);

@@ -13,15 +13,15 @@ namespace quorate::sim {
 
 class Workload {
  public:
-  // `clients`: of the plan. Without any, the workload takes no random numbers from the world, so
-  // that those of the other workloads do not depend on it.
+  // A workload without `clients` draws no random numbers from the world, so that it does not change
+  // the runs of other workloads.
   Workload(Cluster& cluster, uint64_t clients);
   virtual ~Workload() = default;
   Workload(const Workload&) = delete;
   Workload& operator=(const Workload&) = delete;
 
   virtual void start() = 0;
-  // Begins nothing new. What has begun continues until idle().
+  // Starts no new operations. Pending ones continue until idle().
   virtual void stop() { stopped_ = true; }
   // Called after each event of a process whose messages may still arrive.
   virtual void after_event(NodeId) {}
@@ -35,7 +35,7 @@ class Workload {
   void complain(const std::string& text);
   // The random time for which a client rests.
   [[nodiscard]] Duration pause();
-  // Chooses a node. Returns its door, or null if it cannot be asked now.
+  // Chooses a node. Returns its frontend, or null if it is not running or is paused.
   template <class D>
   [[nodiscard]] D* any_frontend(NodeId& node) {
     node = cluster_.any_entry_node(prng_);

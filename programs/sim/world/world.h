@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // World: virtual time. One queue of events ordered by (time, number), one seed, one thread.
 //
-// Everything that happens in a simulation is an event of this queue, and every random choice is
-// drawn from a stream that was forked from the world's seed, so a run is a function of its seed. A
-// running hash over all events (and over the bytes that nodes send and write, folded in by the
-// network and the disks) says so: two runs of one seed end with the same hash.
+// Everything that happens in a simulation is an event of this queue, and every random choice
+// derives from the world's seed. So a run is a function of its seed. A hash of all events, and of
+// the bytes that nodes send and write, verifies that: two runs of one seed must end with the same
+// hash.
 //
 // A Life is one run of a process. Events belong to a life, or to the world itself. When a life ends
 // its events are dropped, never run. While a life is paused (SIGSTOP) its events wait, in order,
@@ -26,9 +26,7 @@
 
 namespace quorate::sim {
 
-// How times look in timelines and reports.
-
-// "1.234567s", for timelines and reports.
+// Formats a duration as "1.234567s", for timelines and reports.
 [[nodiscard]] std::string show(Duration duration);
 
 // Zero is the world itself.
@@ -76,7 +74,7 @@ class World {
   [[nodiscard]] uint64_t hash() const { return hash_; }
   [[nodiscard]] uint64_t events() const { return events_; }
   [[nodiscard]] Instant now() const { return now_; }
-  // Counts that something rare was reached; plans name what they must reach.
+  // Counts that a rare path was reached. Plans list such counters under must_reach.
   void count(std::string_view path, uint64_t times = 1);
   [[nodiscard]] const std::map<std::string, uint64_t, std::less<>>& counts() const {
     return counts_;
@@ -85,7 +83,7 @@ class World {
   // ---- timeline -----------------------------------------------------------------------------
   void set_tracing(bool print) { print_ = print; }
   [[nodiscard]] bool tracing() const { return print_; }
-  // One line: the time, who (0 is the world), what. Build `what` only if tracing().
+  // Prints a line of the timeline. Node zero is the world. Build `what` only if tracing().
   void trace(NodeId who, const std::string& what);
 
  private:
@@ -131,8 +129,8 @@ class World {
 // parts per million, which may change while it runs) and its wall clock jumps. Clock and Timer are
 // what a node sees of it. A timer is due by the node's own monotonic clock.
 //
-// defer() runs a little after the instant at hand: between nothing and kTurnDelayMax later, so that
-// the batch of inputs that one turn takes in varies from seed to seed.
+// defer() runs its callback up to kTurnDelayMax later, so that the inputs of one turn vary from
+// seed to seed.
 
 inline constexpr Duration kTurnDelayMax = Duration::micros(40);
 

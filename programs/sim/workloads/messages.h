@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+// Messages: what a node pushes to Redis clients, which are published messages and invalidations.
+//
+// Each channel has one publisher. It sends numbered messages one at a time, and increments a
+// counter with each. Subscribers join and leave channels, stop reading, and break their
+// connections. Trackers cache the counters with CLIENT TRACKING.
+//
+// The checks:
+//   - Within one connection, no message is repeated, and none overtakes an acknowledged one.
+//   - A subscriber receives every acknowledged message between its SUBSCRIBE and its UNSUBSCRIBE,
+//     unless it is disconnected. It receives none outside of them.
+//   - When the cluster has healed, no tracker keeps an old value.
+#pragma once
+
+#include <array>
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <set>
+#include <string>
+#include <vector>
+
+#include "programs/sim/workloads/redis_connection.h"
+#include "programs/sim/world/workload.h"
+
+namespace quorate::sim {
+
+class Messages final : public Workload {
+ public:
+  explicit Messages(Cluster& cluster) : Workload(cluster, cluster.plan().redis_clients) {}
+
+  void start() override;
+  [[nodiscard]] bool idle() override { return unfinished().empty(); }
+  [[nodiscard]] std::string unfinished() override;
+
+ private:
+  static constexpr size_t kChannels = 2;
+
+  struct Channel {
+    std::string name;  // also the key of its counter
+    std::shared_ptr<RedisConnection> publisher;
+    std::vector<bool> is_acknowledged;  // for each message that was sent
+    int64_t counter = 0;                // the highest value that the publisher has seen
+  };
+  struct Subscription {
+    enum class State : uint8_t { kNone, kJoining, kActive, kLeaving };
+    State state = State::kNone;
+    size_t begin = 0;  // the first message that must still arrive, if it was acknowledged
+    size_t end = 0;    // while leaving: the first message that need not arrive
+    std::set<size_t> received;
+  };
+  struct Subscriber {
+    std::shared_ptr<RedisConnection> connection;
+    bool uses_patterns = false;
+    std::array<Subscription, kChannels> subscriptions;
+  };
+  struct Tracker {
+    std::shared_ptr<RedisConnection> connection;
+    std::array<std::optional<int64_t>, kChannels> cached;
+  };
+
+  void publish_later(Channel& channel);
+  void publish(Channel& channel);
+
+  void run_subscriber(Subscriber& subscriber);
+  void toggle(Subscriber& subscriber, size_t channel);
+  void on_push(Subscriber& subscriber, const RedisReply& push);
+  void on_message(const Channel& channel, Subscription& subscription, size_t number);
+  // Describes the first acknowledged message before `end` that has not arrived, or returns "".
+  [[nodiscard]] static std::string find_gap(const Channel& channel,
+                                            const Subscription& subscription, size_t end);
+
+  void track_later(Tracker& tracker);
+  void track(Tracker& tracker);
+  void on_invalidation(Tracker& tracker, const RedisReply& push);
+
+  // Returns kChannels if there is no such channel.
+  [[nodiscard]] size_t index_of(std::string_view name) const;
+
+  std::array<Channel, kChannels> channels_;
+  std::vector<Subscriber> subscribers_;
+  std::vector<Tracker> trackers_;
+};
+
+}  // namespace quorate::sim

@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/sim/workloads/pops.h"
+
+namespace quorate::sim {
+namespace {
+
+constexpr size_t kPopWorkers = 6;
+// A node does not return a job to its queue so soon after the pop, unless the connection breaks.
+constexpr Duration kHeldForCertain = Duration::millis(900);
+// Longer than the second after which a node releases the jobs that it has delivered.
+constexpr Duration kWorkerStallMax = Duration::seconds(2);
+
+}  // namespace
+
+void Pops::start() {
+  if (cluster_.plan().redis_clients == 0) {
+    return;
+  }
+  workers_.resize(kPopWorkers);
+  for (size_t at = 0; at < workers_.size(); ++at) {
+    workers_[at].uses_list = at % 2 == 0;
+    pop_later(workers_[at]);
+  }
+  push_later();
+}
+
+std::string Pops::queue_name(bool is_list) const {
+  const Plan& plan = cluster_.plan();
+  return is_list ? key_in(plan, GroupId(1), "jobs")
+                 : key_in(plan, GroupId(static_cast<uint32_t>(plan.groups)), "ranked_jobs");
+}
+
+void Pops::push_later() {
+  world_.after(pause(), [this] { push(); });
+}
+
+void Pops::push() {
+  if (stopped_) {
+    return;
+  }
+  if (producer_ == nullptr || !producer_->is_open()) {
+    producer_ = RedisConnection::open(cluster_, cluster_.any_entry_node(prng_), prng_, {});
+  }
+  if (producer_ == nullptr) {
+    return push_later();
+  }
+  const std::string job = std::to_string(++jobs_);
+  RedisConnection::Words command = {"RPUSH", queue_name(true), job};
+  if (prng_.bernoulli(1, 2)) {
+    command = {"ZADD", queue_name(false), job, job};
+  }
+  producer_->send(command, [this, job = jobs_](const RedisReply* reply) {
+    if (status_of(reply).ok() && !delivered_.contains(job)) {
+      undelivered_.insert(job);
+    }
+    push_later();
+  });
+}
+
+void Pops::pop_later(Worker& worker) {
+  world_.after(pause(), [this, &worker] { pop(worker); });
+}
+
+// After the faults, workers block without a timeout, so that a lost wake-up leaves a job behind.
+void Pops::pop(Worker& worker) {
+  if (worker.connection == nullptr || !worker.connection->is_open()) {
+    worker.connection = RedisConnection::open(cluster_, cluster_.any_entry_node(prng_), prng_,
+                                              {.is_resp3 = prng_.bernoulli(1, 2)});
+    worker.last = {};
+  }
+  if (worker.connection == nullptr) {
+    return pop_later(worker);
+  }
+  if (!stopped_ && prng_.bernoulli(1, 8)) {
+    const Duration stall = world_.between(Duration(), kWorkerStallMax);
+    worker.connection->stall(stall);
+    if (prng_.bernoulli(2, 3)) {
+      worker.connection->reset_after(prng_.bernoulli(1, 2) ? stall : stall / 500);
+    }
+  }
+  const std::string timeout = stopped_ || prng_.bernoulli(1, 2) ? "0" : "0.1";
+  const RedisConnection::Words command = {worker.uses_list ? "BLPOP" : "BZPOPMIN",
+                                          queue_name(worker.uses_list), timeout};
+  for (int64_t left = prng_.bernoulli(1, 4) ? 3 : 1; left > 0; --left) {
+    worker.connection->send(command, [this, &worker, left, previous = worker.last,
+                                      asked = world_.now()](const RedisReply* reply) {
+      if (reply != nullptr && reply->kind == '-') {
+        complain("a blocking pop got an error: " + reply->text);
+      } else if (reply != nullptr && !reply->elements.empty()) {
+        worker.last = {leading_number(reply->elements.at(1).text), asked};
+        on_job(worker.last, previous);
+      }
+      if (left == 1) {
+        pop_later(worker);
+      }
+    });
+  }
+}
+
+// The worker had received `previous` on the same connection before it sent this pop.
+void Pops::on_job(const Delivery& delivery, const Delivery& previous) {
+  // A stalled worker may receive an old delivery late, so only later pops count.
+  const auto acknowledged = acknowledged_.find(delivery.job);
+  if (acknowledged != acknowledged_.end() && acknowledged->second < delivery.asked) {
+    complain("job " + std::to_string(delivery.job) + " was delivered after it was acknowledged");
+  }
+  world_.count(delivered_.insert(delivery.job).second ? "redis_job_delivered"
+                                                      : "redis_job_delivered_again");
+  undelivered_.erase(delivery.job);
+  if (previous.job != 0 && world_.now() - previous.asked < kHeldForCertain) {
+    acknowledged_.emplace(previous.job, world_.now());
+  }
+}
+
+}  // namespace quorate::sim

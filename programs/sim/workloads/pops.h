@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+// Pops: a producer pushes jobs to a list and to a sorted set, and workers take them with blocking
+// pops, alone or in pipelines. Workers stop reading, and their connections break.
+//
+// The checks:
+//   - Each job whose push was acknowledged reaches a worker at least once.
+//   - A job is not delivered again after its worker has acknowledged it by popping the next one.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <memory>
+#include <set>
+#include <string>
+#include <vector>
+
+#include "programs/sim/workloads/redis_connection.h"
+#include "programs/sim/world/workload.h"
+
+namespace quorate::sim {
+
+class Pops final : public Workload {
+ public:
+  explicit Pops(Cluster& cluster) : Workload(cluster, cluster.plan().redis_clients) {}
+
+  void start() override;
+  [[nodiscard]] bool idle() override { return undelivered_.empty(); }
+  [[nodiscard]] std::string unfinished() override {
+    return "job " + std::to_string(*undelivered_.begin()) + " was never delivered";
+  }
+
+ private:
+  struct Delivery {
+    int64_t job = 0;  // zero: none
+    Instant asked;    // when the pop was sent
+  };
+  struct Worker {
+    bool uses_list = false;
+    std::shared_ptr<RedisConnection> connection;
+    Delivery last;  // on this connection
+  };
+
+  void push_later();
+  void push();
+  void pop_later(Worker& worker);
+  void pop(Worker& worker);
+  void on_job(const Delivery& delivery, const Delivery& previous);
+  [[nodiscard]] std::string queue_name(bool is_list) const;
+
+  std::shared_ptr<RedisConnection> producer_;
+  std::vector<Worker> workers_;
+  int64_t jobs_ = 0;
+  std::set<int64_t> undelivered_;  // jobs whose push was acknowledged
+  std::set<int64_t> delivered_;
+  std::map<int64_t, Instant> acknowledged_;  // jobs that the group no longer holds, and since when
+};
+
+}  // namespace quorate::sim

@@ -1,0 +1,397 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/sim/workloads/redis_connection.h"
+
+#include <algorithm>
+#include <boost/asio/error.hpp>
+#include <cstring>
+#include <utility>
+
+#include "base/hash.h"
+#include "base/text.h"
+#include "redis/call.h"
+#include "redis/wire/part.h"
+#include "resp/families.h"
+#include "resp/frontend.h"
+#include "resp/kv_families.h"
+
+namespace quorate::sim {
+namespace {
+
+constexpr uint16_t kRedisPort = 6379;
+
+bool controls_access(const Plan& plan) { return plan.redis_clients != 0; }
+
+resp::Table::Families simulated_commands() {
+  static const std::span<const resp::Row> kFamilies[] = {
+      resp::transaction_rows(), resp::connection_rows(), resp::kv_rows(), resp::subscriber_rows()};
+  return kFamilies;
+}
+
+// Plays the part of server::Assembly: it connects a resp::Frontend to the node.
+class RedisFrontend final : public Frontend, private resp::Topology, private listener::Gate {
+ public:
+  explicit RedisFrontend(const Parts& parts)
+      : node_(parts.node),
+        kv_(node_),
+        keyspaces_(kv_, node_),
+        frontend_({.loop = listener::EventLoop(parts.timer),
+                   .clock = node_.clock(),
+                   .timer = parts.timer,
+                   .kv = kv_,
+                   .keyspaces = keyspaces_,
+                   .services = {},
+                   .topology = *this,
+                   .commands = simulated_commands(),
+                   .metrics = nullptr},
+                  options_of(parts)) {
+    std::vector<GroupId> groups;
+    for (uint32_t number = 1; number <= parts.plan.groups; ++number) {
+      groups.emplace_back(number);
+    }
+    kv_.define({}, groups);
+  }
+
+  void close_connections() override { frontend_.close_connections(); }
+  [[nodiscard]] resp::Server& server() { return frontend_.server(); }
+
+ private:
+  resp::Frontend::Options options_of(const Parts& parts) {
+    resp::Frontend::Options options;
+    options.process = parts.life.value();
+    options.gate = controls_access(parts.plan) ? this : nullptr;
+    options.server.at_end_of_turn = [&timer = parts.timer](UniqueFunction<void()> callback) {
+      timer.defer(std::move(callback));
+    };
+    // Every second process stops serving a slow reader after a few replies.
+    if (parts.life.value() % 2 == 0) {
+      options.server.unread_bytes_max = 512;
+    }
+    return options;
+  }
+
+  resp::ClusterView view() override {
+    resp::ClusterView view;
+    view.self = node_.id();
+    return view;
+  }
+  bool leads(GroupId id) override {
+    const node::Group* const group = node_.group(id);
+    return group != nullptr && group->leads();
+  }
+
+  void admit(const listener::Credentials& credentials, std::string_view, Admitted done) override {
+    const Caller::Grant grant{.every_scope = true,
+                              .prefix = credentials.user == kGuest ? credentials.user : "",
+                              .rights = rights::kAll};
+    done(std::make_shared<const Caller>(credentials.user, std::vector{grant}));
+  }
+  void note(std::string_view, std::string_view, std::string_view, std::string_view) override {}
+
+  node::Node& node_;
+  kv::Api kv_;
+  kv::Keyspaces keyspaces_;
+  resp::Frontend frontend_;
+};
+
+}  // namespace
+
+std::unique_ptr<Frontend> open_redis_frontend(const Frontend::Parts& parts) {
+  return std::make_unique<RedisFrontend>(parts);
+}
+
+// ---- replies and keys ---------------------------------------------------------------------------
+
+std::optional<RedisReply> parse_reply(std::string_view& bytes) {
+  std::string_view rest = bytes;
+  redis::Part part;
+  if (!redis::take_part(rest, part)) {
+    return std::nullopt;
+  }
+  RedisReply reply{part.kind, std::string(part.text), part.number, {}};
+  const bool is_aggregate = std::string_view("*~>%").find(part.kind) != std::string_view::npos;
+  const int64_t count = part.kind == '%' ? 2 * part.number : part.number;
+  for (int64_t at = 0; is_aggregate && at < count; ++at) {
+    std::optional<RedisReply> element = parse_reply(rest);
+    if (!element) {
+      return std::nullopt;
+    }
+    reply.elements.push_back(std::move(*element));
+  }
+  bytes = rest;
+  return reply;
+}
+
+Status status_of(const RedisReply* reply) {
+  if (reply == nullptr) {
+    return {Code::kUnknownOutcome, "the connection has ended"};
+  }
+  return reply->kind == '-' ? redis::parse_error(reply->text) : Status();
+}
+
+int64_t leading_number(std::string_view text) {
+  int64_t number = 0;
+  return read_whole(text.substr(0, text.find(':')), number) ? number : -1;
+}
+
+std::string key_in(const Plan& plan, GroupId group, std::string_view name) {
+  for (uint64_t number = 0;; ++number) {
+    std::string tag = "{" + std::to_string(number) + "}";
+    if (1 + slot_of(tag) * plan.groups / kSlots == group.value()) {
+      return tag.append(name);
+    }
+  }
+}
+
+// ---- the server's end ---------------------------------------------------------------------------
+
+// Its callbacks run as events of the server's process, so they wait while that is paused.
+class RedisConnection::ServerEnd final : public listener::Stream {
+ public:
+  explicit ServerEnd(std::shared_ptr<RedisConnection> link)
+      : link_(std::move(link)), buffer_bytes_(size_t{64} << link_->prng_.below(10)) {
+    link_->server_ = this;
+  }
+
+  void handshake(UniqueFunction<void(const listener::IoError&)> done) override {
+    complete(
+        [done = std::move(done)](const listener::IoError& error, size_t) mutable { done(error); },
+        {}, 0);
+  }
+  void read_some(boost::asio::mutable_buffer into, Done done) override {
+    into_ = into;
+    reading_ = std::move(done);
+    if (!arrived_.empty() || has_peer_left_) {
+      link_->schedule_upstream();
+    }
+  }
+  void write(std::vector<boost::asio::const_buffer> pieces, Done done) override {
+    writing_ = std::move(done);
+    writing_bytes_ = 0;
+    for (const boost::asio::const_buffer& piece : pieces) {
+      writing_bytes_ += transmit(piece);
+    }
+    continue_write();
+  }
+  size_t write_now(boost::asio::const_buffer bytes) override {
+    const size_t room = buffer_bytes_ - std::min(buffer_bytes_, link_->in_flight_.size());
+    return has_peer_left_ ? 0 : transmit(boost::asio::buffer(bytes, room));
+  }
+  void finish_writing() override { close(); }
+  void close() override {
+    if (std::exchange(link_->server_, nullptr) == nullptr) {
+      return;
+    }
+    for (Done* const pending : {&reading_, &writing_}) {
+      if (*pending) {
+        complete(std::exchange(*pending, nullptr), boost::asio::error::operation_aborted, 0);
+      }
+    }
+    if (link_->prng_.bernoulli(1, 2)) {
+      link_->in_flight_.resize(link_->prng_.below(link_->in_flight_.size() + 1));
+    }
+    link_->schedule_downstream();
+  }
+  bool peer_left() override { return has_peer_left_; }
+  size_t unacknowledged() override { return link_->in_flight_.size() + lost_bytes_; }
+  std::string peer() const override { return "192.0.2.1:4000"; }
+
+  // The read callback may destroy this object, so it comes last.
+  void on_arrival(std::string_view bytes, bool is_last) {
+    arrived_.append(bytes);
+    has_peer_left_ = is_last;
+    continue_write();
+    if (!reading_ || (arrived_.empty() && !has_peer_left_)) {
+      return;
+    }
+    const size_t size = arrived_.copy(static_cast<char*>(into_.data()), into_.size());
+    arrived_.erase(0, size);
+    const listener::IoError end = boost::asio::error::eof;
+    std::exchange(reading_, nullptr)(size == 0 ? end : listener::IoError(), size);
+  }
+  // A write ends when the rest of its bytes fit into the send buffer.
+  void continue_write() {
+    if (writing_ && has_peer_left_) {
+      complete(std::exchange(writing_, nullptr), boost::asio::error::broken_pipe, 0);
+    } else if (writing_ && link_->in_flight_.size() <= buffer_bytes_) {
+      complete(std::exchange(writing_, nullptr), {}, writing_bytes_);
+    }
+  }
+
+ private:
+  // A process that has crashed in the middle of an event runs on, but sends nothing.
+  size_t transmit(boost::asio::const_buffer bytes) {
+    if (link_->cluster_.speaks(link_->node_)) {
+      link_->in_flight_.append(static_cast<const char*>(bytes.data()), bytes.size());
+      link_->schedule_downstream();
+    } else {
+      lost_bytes_ += bytes.size();
+    }
+    return bytes.size();
+  }
+  void complete(Done done, listener::IoError error, size_t size) {
+    link_->world_.after(link_->life_, Duration(),
+                        [done = std::move(done), error, size]() mutable { done(error, size); });
+  }
+
+  const std::shared_ptr<RedisConnection> link_;
+  const size_t buffer_bytes_;
+  std::string arrived_;
+  bool has_peer_left_ = false;
+  boost::asio::mutable_buffer into_;
+  Done reading_;
+  Done writing_;
+  size_t writing_bytes_ = 0;
+  size_t lost_bytes_ = 0;
+};
+
+// ---- the client's end ---------------------------------------------------------------------------
+
+std::shared_ptr<RedisConnection> RedisConnection::open(Cluster& cluster, NodeId node, Prng& prng,
+                                                       const Login& login) {
+  if (!cluster.speaks(node)) {
+    return nullptr;
+  }
+  auto connection = std::make_shared<RedisConnection>(cluster, node, prng.fork());
+  cluster.frontend<RedisFrontend>(node)->server().adopt(std::make_unique<ServerEnd>(connection),
+                                                        kRedisPort);
+  if (controls_access(cluster.plan())) {
+    connection->send({"AUTH", std::string(login.user), "secret"}, [](const RedisReply*) {});
+  }
+  if (login.is_resp3) {
+    connection->send({"HELLO", "3"}, [](const RedisReply*) {});
+  }
+  return connection;
+}
+
+RedisConnection::RedisConnection(Cluster& cluster, NodeId node, Prng prng)
+    : cluster_(cluster),
+      world_(cluster.world()),
+      node_(node),
+      life_(cluster.life(node)),
+      prng_(prng) {}
+
+void RedisConnection::send(const Words& words, OnReply on_reply) {
+  ASSERT(is_open());
+  redis::Reply command(unsent_, 2);
+  command.array(words.size());
+  for (const std::string& word : words) {
+    command.bulk(word);
+  }
+  if (on_reply) {
+    awaited_.push_back(std::move(on_reply));
+  }
+  schedule_upstream();
+}
+
+void RedisConnection::send_all(const std::vector<Words>& commands, OnReply on_reply) {
+  for (size_t at = 0; at + 1 < commands.size(); ++at) {
+    send(commands[at], [](const RedisReply*) {});
+  }
+  send(commands.back(), std::move(on_reply));
+}
+
+void RedisConnection::stall(Duration time) { stalled_until_ = world_.now() + time; }
+
+void RedisConnection::close_when_idle() {
+  if (awaited_.empty()) {
+    reset();
+  } else {
+    state_ = State::kClosing;
+  }
+}
+
+void RedisConnection::reset() {
+  if (std::exchange(state_, State::kClosed) == State::kClosed) {
+    return;
+  }
+  unsent_.resize(prng_.below(unsent_.size() + 1));
+  schedule_upstream();
+  if (!awaited_.empty()) {
+    world_.count("redis_connection_broken");
+    world_.after(Duration(), [awaited = std::exchange(awaited_, {})]() mutable {
+      for (OnReply& on_reply : awaited) {
+        on_reply(nullptr);
+      }
+    });
+  }
+}
+
+void RedisConnection::reset_after(Duration delay) {
+  world_.after(delay, [self = shared_from_this()] { self->reset(); });
+}
+
+void RedisConnection::schedule_upstream() {
+  if (server_ != nullptr && !std::exchange(is_upstream_scheduled_, true)) {
+    world_.after(life_, delay(), [self = shared_from_this()] { self->carry_upstream(); });
+  }
+}
+
+void RedisConnection::carry_upstream() {
+  is_upstream_scheduled_ = false;
+  if (server_ == nullptr) {
+    return;
+  }
+  const std::string segment = unsent_.substr(0, segment_of(unsent_.size()));
+  unsent_.erase(0, segment.size());
+  if (!unsent_.empty()) {
+    schedule_upstream();
+  }
+  server_->on_arrival(segment, unsent_.empty() && !is_open());
+}
+
+void RedisConnection::schedule_downstream() {
+  if (is_open() && !std::exchange(is_downstream_scheduled_, true)) {
+    world_.at(std::max(world_.now() + delay(), stalled_until_),
+              [self = shared_from_this()] { self->carry_downstream(); });
+  }
+}
+
+void RedisConnection::carry_downstream() {
+  is_downstream_scheduled_ = false;
+  if (!is_open() || world_.now() < stalled_until_) {
+    return schedule_downstream();
+  }
+  const size_t size = segment_of(in_flight_.size());
+  world_.fold(hash64(std::string_view(in_flight_).substr(0, size), 0));
+  received_.append(in_flight_, 0, size);
+  in_flight_.erase(0, size);
+  if (server_ != nullptr) {
+    server_->continue_write();
+  }
+  dispatch_replies();
+  if (!in_flight_.empty()) {
+    schedule_downstream();
+  } else if (server_ == nullptr || (state_ == State::kClosing && awaited_.empty())) {
+    reset();
+  }
+}
+
+// A client handles all that it has acknowledged, unless a callback closes the connection.
+void RedisConnection::dispatch_replies() {
+  std::string_view rest = received_;
+  while (is_open()) {
+    const std::optional<RedisReply> reply = parse_reply(rest);
+    if (!reply) {
+      break;
+    }
+    if (reply->kind != '>' && !awaited_.empty()) {
+      OnReply on_reply = std::move(awaited_.front());
+      awaited_.pop_front();
+      on_reply(&*reply);
+    } else if (on_push_) {
+      on_push_(*reply);
+    } else {
+      cluster_.complain("a Redis client received a reply without a command: " + reply->text);
+    }
+  }
+  received_.erase(0, received_.size() - rest.size());
+}
+
+Duration RedisConnection::delay() { return Duration::nanos(prng_.between(20'000, 200'000)); }
+
+// Returns how many of the waiting bytes arrive together.
+size_t RedisConnection::segment_of(size_t size) {
+  return size > 1 && prng_.bernoulli(1, 8) ? 1 + prng_.below(size - 1) : size;
+}
+
+}  // namespace quorate::sim

@@ -1,0 +1,111 @@
+// SPDX-License-Identifier: Apache-2.0
+// RedisConnection: a client's TCP connection to the real resp::Frontend of a simulated node.
+//
+//   send() -> unsent_ -> [delay, split anywhere] -> listener::Stream -> parser, session, pipeline
+//   callback <- received_ <- [delay, split anywhere, stall] <- in_flight_ <- listener::Stream
+//
+// The send buffer of the server is small, so a client that stalls causes backpressure. A byte is
+// acknowledged when the client receives it. If either side closes, bytes in flight may be lost.
+// There is no timeout: the server must answer each command or close the connection.
+#pragma once
+
+#include <cstdint>
+#include <deque>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/function.h"
+#include "programs/sim/world/cluster.h"
+
+namespace quorate::sim {
+
+struct RedisReply {
+  char kind = 0;  // see redis::Part
+  std::string text;
+  int64_t number = 0;
+  std::vector<RedisReply> elements;
+};
+
+// Removes one reply from the front of `bytes`. Returns nothing if the reply is incomplete.
+[[nodiscard]] std::optional<RedisReply> parse_reply(std::string_view& bytes);
+// Returns the error of a reply. A missing reply is an unknown outcome.
+[[nodiscard]] Status status_of(const RedisReply* reply);
+// Returns the number at the beginning of a text such as "17:padding", or -1.
+[[nodiscard]] int64_t leading_number(std::string_view text);
+
+// Prefixes the name with a hash tag that places the key in this group.
+[[nodiscard]] std::string key_in(const Plan& plan, GroupId group, std::string_view name);
+
+// In plans with `redis_clients`, nodes control access. This user may only use its own name as key.
+inline constexpr std::string_view kGuest = "guest";
+
+// The resp::Frontend of one process, with all that it needs.
+[[nodiscard]] std::unique_ptr<Frontend> open_redis_frontend(const Frontend::Parts& parts);
+
+class RedisConnection : public std::enable_shared_from_this<RedisConnection> {
+ public:
+  using Words = std::vector<std::string>;
+  // The reply is null if the connection has ended first. The callback must not own the connection.
+  using OnReply = UniqueFunction<void(const RedisReply* reply)>;
+  using OnPush = UniqueFunction<void(const RedisReply& push)>;
+  struct Login {
+    std::string_view user = "admin";
+    bool is_resp3 = false;
+  };
+
+  // Returns null if the node does not run.
+  [[nodiscard]] static std::shared_ptr<RedisConnection> open(Cluster& cluster, NodeId node,
+                                                             Prng& prng, const Login& login);
+  RedisConnection(Cluster& cluster, NodeId node, Prng prng);
+
+  // Sends a command without waiting for earlier ones. The callback runs once, in a later event. It
+  // is null for a command that is answered by push messages. REQUIRES: is_open().
+  void send(const Words& words, OnReply on_reply);
+  // Sends several commands, and passes on the reply to the last one.
+  void send_all(const std::vector<Words>& commands, OnReply on_reply);
+  // Sets the receiver of push messages. Without one, such a message fails the run.
+  void on_push(OnPush on_push) { on_push_ = std::move(on_push); }
+  // Receives nothing for this long.
+  void stall(Duration time);
+  // Closes the connection when all commands have been answered.
+  void close_when_idle();
+  // Breaks the connection now, or after a delay.
+  void reset();
+  void reset_after(Duration delay);
+
+  [[nodiscard]] bool is_open() const { return state_ != State::kClosed; }
+  [[nodiscard]] NodeId node() const { return node_; }
+
+ private:
+  class ServerEnd;
+  enum class State : uint8_t { kOpen, kClosing, kClosed };
+
+  void schedule_upstream();
+  void carry_upstream();
+  void schedule_downstream();
+  void carry_downstream();
+  void dispatch_replies();
+  [[nodiscard]] Duration delay();
+  [[nodiscard]] size_t segment_of(size_t size);
+
+  Cluster& cluster_;
+  World& world_;
+  const NodeId node_;
+  const LifeId life_;  // of the server's process
+  Prng prng_;
+  State state_ = State::kOpen;
+  ServerEnd* server_ = nullptr;  // null once the server has closed its end
+  std::string unsent_;
+  std::string in_flight_;
+  std::string received_;
+  bool is_upstream_scheduled_ = false;
+  bool is_downstream_scheduled_ = false;
+  Instant stalled_until_;
+  std::deque<OnReply> awaited_;
+  OnPush on_push_;
+};
+
+}  // namespace quorate::sim
