@@ -22,8 +22,6 @@
 #include "listener/stream.h"
 
 namespace boost::asio::ssl {
-
-// Tls: the certificate that a listener shows and the authority whose clients it lets in.
 class context;
 }  // namespace boost::asio::ssl
 

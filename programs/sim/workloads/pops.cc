@@ -87,8 +87,10 @@ void Pops::pop(Worker& worker) {
       if (reply != nullptr && reply->kind == '-') {
         complain("a blocking pop got an error: " + reply->text);
       } else if (reply != nullptr && !reply->elements.empty()) {
-        worker.last = {leading_number(reply->elements.at(1).text), asked};
-        on_job(worker.last, previous);
+        const Delivery delivery{leading_number(reply->elements.at(1).text), asked};
+        // Each pop of a pipeline has its own hold, and the next pop replaces only the last one.
+        worker.last = left == 1 ? delivery : Delivery();
+        on_job(delivery, previous);
       }
       if (left == 1) {
         pop_later(worker);
