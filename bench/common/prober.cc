@@ -2,20 +2,101 @@
 #include "bench/common/prober.h"
 
 #include <poll.h>
+#include <pthread.h>
+#include <sched.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <array>
+#include <chrono>
 #include <deque>
 
 #include "bench/common/link.h"
-#include "bench/common/proof.h"
+#include "bench/common/report.h"
 
 namespace quorate::bench {
 namespace {
 
+// A higher priority than the prober's.
+constexpr int kRank = 2;
+// A hypervisor that polls for a core's next wakeup counts that as work. With wakeups every 200 us,
+// the core would look permanently busy and be throttled.
+constexpr Duration kSleep = Duration::millis(1);
+// A wakeup on an idle core takes a tenth of this.
+constexpr Duration kLate = Duration::micros(300);
+
+bool stay_on(unsigned core) {
+  cpu_set_t cores;
+  CPU_ZERO(&cores);
+  CPU_SET(core, &cores);
+  return pthread_setaffinity_np(pthread_self(), sizeof(cores), &cores) == 0;
+}
+
+}  // namespace
+
+bool take_rank(int rank) {
+  sched_param wanted{};
+  wanted.sched_priority = rank;
+  return pthread_setschedparam(pthread_self(), SCHED_FIFO, &wanted) == 0;
+}
+
+Standstills::Standstills() {
+  for (unsigned core = 0; core < std::thread::hardware_concurrency(); ++core) {
+    threads_.emplace_back([this, core] { watch(core); });
+  }
+}
+
+Standstills::~Standstills() { stop(); }
+
+void Standstills::watch(unsigned core) {
+  if (!stay_on(core) || !take_rank(kRank)) {
+    watched_ = false;
+    return;
+  }
+  while (!ends_) {
+    const Instant due = clock_.now() + kSleep;
+    std::this_thread::sleep_for(std::chrono::nanoseconds(kSleep.nanos()));
+    const Instant now = clock_.now();
+    if (now - due > kLate) {
+      const std::lock_guard lock(mutex_);
+      spans_.push_back({due, now});
+    }
+  }
+}
+
+void Standstills::stop() {
+  ends_ = true;
+  for (std::thread& thread : threads_) {
+    thread.join();
+  }
+  threads_.clear();
+  std::sort(spans_.begin(), spans_.end(),
+            [](const Span& a, const Span& b) { return a.begin < b.begin; });
+  std::vector<Span> merged;
+  for (const Span& span : spans_) {
+    if (merged.empty() || merged.back().end < span.begin) {
+      merged.push_back(span);
+    } else {
+      merged.back().end = std::max(merged.back().end, span.end);
+    }
+  }
+  spans_ = std::move(merged);
+}
+
+Duration Standstills::within(Instant begin, Instant end) const {
+  Duration total;
+  auto at = std::lower_bound(spans_.begin(), spans_.end(), begin,
+                             [](const Span& span, Instant when) { return span.end < when; });
+  for (; at != spans_.end() && at->begin < end; ++at) {
+    total = total + (std::min(at->end, end) - std::max(at->begin, begin));
+  }
+  return total;
+}
+
+namespace {
+
 constexpr size_t kProbeValueBytes = 100;
-// A probe without an answer by then has failed.
+// A probe without a response within this time has failed.
 constexpr Duration kProbeTimeout = Duration::seconds(kTimeoutSeconds);
 
 }  // namespace
@@ -32,7 +113,7 @@ struct Prober::Link {
   const Duration distance;
   Instant next;
   bool writes = false;
-  std::deque<Instant> waiting;  // when each request under way was due
+  std::deque<Instant> waiting;  // due times of the requests in flight
   std::string answer;
 };
 
@@ -51,7 +132,7 @@ void Prober::stop() {
 }
 
 void Prober::run() {
-  // A client on another machine would not wait for a processor behind the load that it measures.
+  // A client on another machine would not compete for the CPU with the load that it measures.
   (void)take_rank(1);
   const std::string value(kProbeValueBytes, 'p');
   const Instant begin = clock_.now();
@@ -102,7 +183,7 @@ void Prober::ask_due(Link& link, Instant now) {
   require(send_all(link.descriptor, requests), "a probe has lost its connection");
 }
 
-// "+OK" of a write, "$100" and a line of a read.
+// A write is answered with "+OK", and a read with "$100" and the value.
 void Prober::hear(Link& link) {
   require(read_more(link.descriptor, link.answer), "a probe has lost its connection");
   const Instant now = clock_.now();
@@ -122,7 +203,7 @@ Seen Prober::seen(Instant begin, Instant end, const Standstills* standstills) co
   Seen seen;
   std::vector<Duration> all;
   for (const Probe& probe : probes_) {
-    // One that was asked before and answered within stood in the way of it just as well.
+    // Include the probes that were due before the interval but completed within it.
     if (probe.due < end && probe.due + probe.took >= begin) {
       const Duration took =
           standstills == nullptr

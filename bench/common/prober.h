@@ -1,19 +1,55 @@
 // SPDX-License-Identifier: Apache-2.0
-// A client that looks for pauses: reads and writes of one key each, due at even distances, whether
-// or not those before them were answered.
+// Prober: an open-loop client that detects latency spikes. It reads and writes one key at fixed
+// intervals, whether or not earlier requests have completed.
 #pragma once
 
 #include <atomic>
 #include <cstdint>
+#include <mutex>
 #include <string>
 #include <thread>
 #include <vector>
 
 #include "base/time.h"
-#include "bench/common/standstills.h"
 #include "os/clock.h"
 
 namespace quorate::bench {
+
+// Gives this thread the real-time priority `rank`. Returns false if that is not permitted.
+[[nodiscard]] bool take_rank(int rank);
+
+// Measures when the machine itself was suspended: a hypervisor can take a core away for
+// milliseconds. One real-time thread per core sleeps and wakes continuously. If it wakes late, all
+// other threads on that core were delayed too. Without the right to use real-time priorities,
+// nothing is measured.
+class Standstills {
+ public:
+  Standstills();
+  ~Standstills();
+  Standstills(const Standstills&) = delete;
+  Standstills& operator=(const Standstills&) = delete;
+
+  // Stops measuring. Must be called before within().
+  void stop();
+  [[nodiscard]] bool watched() const { return watched_; }
+  // Returns for how long any core was suspended between the two times.
+  [[nodiscard]] Duration within(Instant begin, Instant end) const;
+
+ private:
+  struct Span {
+    Instant begin;
+    Instant end;
+  };
+
+  void watch(unsigned core);
+
+  const os::Clock clock_;
+  std::atomic<bool> ends_ = false;
+  std::atomic<bool> watched_ = true;
+  std::mutex mutex_;
+  std::vector<Span> spans_;  // sorted and disjoint after stop()
+  std::vector<std::thread> threads_;
+};
 
 struct Probe {
   Instant due;
@@ -21,7 +57,7 @@ struct Probe {
   bool writes = false;
 };
 
-// The result of the probes that were due within some time.
+// The results of the probes in a time interval.
 struct Seen {
   size_t probes = 0;
   Duration p999;
@@ -29,7 +65,7 @@ struct Seen {
   Duration longest_write;
 };
 
-// Reads and writes go over a connection each, so that none waits for the other's disk.
+// Reads and writes use separate connections, so that a read never waits for a write's sync.
 class Prober {
  public:
   struct Rates {
@@ -41,9 +77,9 @@ class Prober {
   Prober(const Prober&) = delete;
   Prober& operator=(const Prober&) = delete;
 
-  // Ends the probing. REQUIRES: once, and before seen().
+  // Stops probing. Must be called before seen().
   void stop();
-  // Leaves out the time in which the machine stood still, if that was measured.
+  // If `standstills` is given, the time during which the machine was suspended is subtracted.
   [[nodiscard]] Seen seen(Instant begin, Instant end,
                           const Standstills* standstills = nullptr) const;
 

@@ -13,7 +13,7 @@ std::string new_key() { return client::new_idempotency_key(); }
 
 bool is_forgotten(const Status& status) { return status.reason() == Reason::kForgotten; }
 
-// The session had `item.held` of a lock before the claim, so whatever is more comes from it.
+// The session held `item.held` of a lock before the claim, so any excess comes from the claim.
 Result<Backend::Fate> Backend::fate_of(const Claim& claim, Asker asker) {
   std::map<std::string, Owner::Hold> held;
   for (bool more = true; more;) {
@@ -44,6 +44,7 @@ Status Backend::give_back(const Return& what) {
   if (!is_forgotten(status)) {
     return status;
   }
+  // The cluster has forgotten the key. Compare what the owner holds with what it should hold.
   uint64_t left = 0;
   std::string after;
   for (bool more = true; more;) {
@@ -75,10 +76,90 @@ Result<uint64_t> Backend::resume(Claim& claim, client::LeaseClock::time_point en
       return Status(Code::kTimeout, "the lock did not become free in time");
     }
     if (is_over() || (!fate.ok() && left <= Duration())) {
-      return Status(Code::kUnknownOutcome, "nobody answered in time");
+      return Status(Code::kUnknownOutcome, "no node responded in time");
     }
     std::this_thread::sleep_for(kPause);
   }
+}
+
+namespace {
+
+lock::Mode mode_of(LockMode mode) {
+  switch (mode) {
+    case LockMode::kShared: return lock::Mode::kShared;
+    case LockMode::kPermits: return lock::Mode::kPermits;
+    case LockMode::kExclusive: break;
+  }
+  return lock::Mode::kExclusive;
+}
+
+LockMode mode_of(lock::Mode mode) {
+  switch (mode) {
+    case lock::Mode::kShared: return LockMode::kShared;
+    case lock::Mode::kPermits: return LockMode::kPermits;
+    case lock::Mode::kExclusive: break;
+  }
+  return LockMode::kExclusive;
+}
+
+}  // namespace
+
+LockInfo lock_info_of(const lock::LockDetails& details) {
+  LockInfo info = {.holder_count = details.holder_count,
+                   .waiter_count = details.waiter_count,
+                   .holders = {},
+                   .waiters = {}};
+  for (const lock::Holder& holder : details.holders) {
+    info.holders.push_back({.owner = std::string(holder.owner),
+                            .mode = mode_of(holder.mode),
+                            .count = holder.count,
+                            .token = holder.token.value()});
+  }
+  for (const lock::Waiter& waiter : details.waiters) {
+    info.waiters.push_back({.owner = std::string(waiter.owner),
+                            .mode = mode_of(waiter.mode),
+                            .count = waiter.permits});
+  }
+  return info;
+}
+
+std::vector<LockState> states_of(const lock::LockPage& page) {
+  std::vector<LockState> states;
+  for (const lock::LockSummary& lock : page.locks) {
+    states.push_back({.name = std::string(lock.name),
+                      .mode = mode_of(lock.mode),
+                      .limit = lock.limit,
+                      .used = lock.used,
+                      .holders = lock.holders,
+                      .waiters = lock.waiters,
+                      .owner = std::string(lock.owner),
+                      .token = lock.token.value()});
+  }
+  return states;
+}
+
+Owner owner_of(const lock::OwnerDetails& details) {
+  Owner now;
+  for (const lock::Held& each : details.held) {
+    now.held[std::string(each.name)] = {.token = each.token.value(),
+                                        .count = each.count,
+                                        .is_exclusive = each.mode == lock::Mode::kExclusive};
+  }
+  now.ticket = details.wait.state == lock::WaitState::kWaiting ? details.wait.ticket.value() : 0;
+  return now;
+}
+
+// The verb has no lease, because the session has already opened its owner.
+lock::Acquire acquire_of(const Claim& claim, const lock::OwnerRef& who) {
+  lock::Acquire acquire{.who = who, .wait = claim.wait, .ticket = lock::Ticket(claim.ticket)};
+  for (const Item& item : claim.items) {
+    acquire.items.push_back({item.name, mode_of(item.mode), item.permits, item.limit});
+  }
+  return acquire;
+}
+
+lock::Upgrade upgrade_of(const Claim& claim, const lock::OwnerRef& who) {
+  return {who, claim.items.front().name, claim.wait};
 }
 
 }  // namespace quorate::locks

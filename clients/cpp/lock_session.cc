@@ -1,24 +1,197 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <algorithm>
+#include <map>
+#include <thread>
 #include <utility>
 
 #include "clients/cpp/lock_state.h"
 
 namespace quorate {
+
+Grants::Grant Grants::add(const std::vector<std::string>& names, uint64_t count, uint64_t token,
+                          const std::map<std::string, uint64_t>& own) {
+  const auto grant = std::make_shared<Held::Grant>();
+  grant->count = count;
+  for (const std::string& name : names) {
+    const auto found = own.find(name);
+    grant->locks.push_back({name, found == own.end() ? token : found->second});
+  }
+  const std::lock_guard guard(mutex_);
+  // A token shared by several locks is only their maximum, so it proves nothing about older grants.
+  if (names.size() == 1 || !own.empty()) {
+    for (const Held::Grant::Lock& lock : grant->locks) {
+      mark_older(lock);
+    }
+  }
+  grants_.insert(grant);
+  return grant;
+}
+
+// Re-entering a lock returns its current token, so a grant with a smaller token belongs to a hold
+// that was lost.
+void Grants::mark_older(const Held::Grant::Lock& newest) {
+  for (const Grant& grant : grants_) {
+    for (Held::Grant::Lock& lock : grant->locks) {
+      lock.is_old |= lock.name == newest.name && lock.token < newest.token;
+    }
+  }
+}
+
+bool Grants::has_any(const std::vector<std::string>& names) const {
+  const std::lock_guard guard(mutex_);
+  return std::any_of(grants_.begin(), grants_.end(), [&names](const Grant& grant) {
+    return std::any_of(grant->locks.begin(), grant->locks.end(), [&names](const auto& lock) {
+      return std::find(names.begin(), names.end(), lock.name) != names.end();
+    });
+  });
+}
+
+uint64_t Grants::count_of(const std::string& name) const {
+  const std::lock_guard guard(mutex_);
+  uint64_t count = 0;
+  for (const Grant& grant : grants_) {
+    for (const Held::Grant::Lock& lock : grant->locks) {
+      const bool is_held = lock.name == name && !lock.is_broken && !lock.is_old;
+      count += is_held ? grant->count : 0;
+    }
+  }
+  return count;
+}
+
+void Grants::remove(const Grant& grant) {
+  const std::lock_guard guard(mutex_);
+  grants_.erase(grant);
+}
+
+uint64_t Grants::token_of(const Grant& grant) const {
+  const std::lock_guard guard(mutex_);
+  return grant->locks.front().token;
+}
+
+bool Grants::is_broken(const Grant& grant) const {
+  const std::lock_guard guard(mutex_);
+  return std::any_of(grant->locks.begin(), grant->locks.end(),
+                     [](const Held::Grant::Lock& lock) { return lock.is_broken || lock.is_old; });
+}
+
+void Grants::begin_upgrade(const std::string& name) {
+  const std::lock_guard guard(mutex_);
+  upgrading_ = name;
+}
+
+void Grants::end_upgrade() {
+  const std::lock_guard guard(mutex_);
+  upgrading_.clear();
+}
+
+void Grants::set_token(const std::string& name, uint64_t token) {
+  const std::lock_guard guard(mutex_);
+  for (const Grant& grant : grants_) {
+    for (Held::Grant::Lock& lock : grant->locks) {
+      if (!lock.is_broken && !lock.is_old && lock.name == name) {
+        lock.token = token;
+      }
+    }
+  }
+}
+
+std::set<Grants::Grant> Grants::all() const {
+  const std::lock_guard guard(mutex_);
+  return grants_;
+}
+
+// A larger token than the known one belongs to a later hold, so this one was lost in between.
+bool Grants::mark_broken(const std::set<Grant>& asked,
+                         const std::map<std::string, uint64_t>& held) {
+  const std::lock_guard guard(mutex_);
+  bool any = false;
+  for (const Grant& grant : asked) {
+    if (!grants_.contains(grant)) {
+      continue;
+    }
+    for (Held::Grant::Lock& lock : grant->locks) {
+      const auto found = held.find(lock.name);
+      const bool is_lost =
+          found == held.end() || (found->second > lock.token && lock.name != upgrading_);
+      any = any || (is_lost && !lock.is_broken);
+      lock.is_broken = lock.is_broken || is_lost;
+    }
+  }
+  return any;
+}
+
+namespace {
+
+// An error from the cluster counts as a response: there is nothing left to release.
+bool is_answered(const Status& status) {
+  return status.code() != Code::kUnavailable && status.code() != Code::kUnknownOutcome &&
+         status.code() != Code::kTimeout;
+}
+
+}  // namespace
+
+void PendingReleases::add(PendingRelease release) {
+  const std::lock_guard guard(mutex_);
+  owed_.push_back(std::move(release));
+}
+
+bool PendingReleases::pay() {
+  const std::lock_guard paying(paying_);
+  return pay_all();
+}
+
+bool PendingReleases::try_to_pay() {
+  const std::unique_lock paying(paying_, std::try_to_lock);
+  return paying.owns_lock() && pay_all();
+}
+
+bool PendingReleases::pay_all() {
+  std::unique_lock guard(mutex_);
+  while (!owed_.empty()) {
+    const PendingRelease release = owed_.front();
+    guard.unlock();
+    const bool is_paid = std::visit([this](const auto& each) { return pay(each); }, release);
+    if (!is_paid) {
+      return false;
+    }
+    guard.lock();
+    owed_.pop_front();
+  }
+  return true;
+}
+
+bool PendingReleases::pay(const locks::Return& lock) {
+  return is_answered(backend_.give_back(lock));
+}
+
+// If the claim was granted after all, its locks are released. An upgrade is kept instead
+// (docs/decisions/locks.md).
+bool PendingReleases::pay(const locks::Claim& claim) {
+  const Result<uint64_t> token = backend_.resolve_claim(claim);
+  const bool is_granted = token.ok() && *token != 0;
+  if (is_granted && claim.is_upgrade) {
+    grants_.set_token(claim.items.front().name, *token);
+  } else if (is_granted) {
+    for (const locks::Item& item : claim.items) {
+      add(locks::Return{item.name, std::max<uint64_t>(item.permits, 1), item.held});
+    }
+  }
+  return is_answered(token.status());
+}
+
 namespace {
 
 using Clock = client::LeaseClock;
 using client::nanos;
 
-// The longest pause between two checks of a party at a barrier, or of a session with locks to
-// release.
+// The longest polling interval, at a barrier or while an acquire waits for pending releases.
 constexpr std::chrono::milliseconds kPauseMax(50);
 // After a failure the next attempt follows within this time, however long the lease is.
 constexpr std::chrono::nanoseconds kRetryMax = std::chrono::seconds(1);
 
 }  // namespace
 
-// ---- its life -----------------------------------------------------------------------------------
+// ---- the session and its lease ------------------------------------------------------------------
 
 Result<std::unique_ptr<LockSession>> LockSession::State::open(std::unique_ptr<State> state) {
   RETURN_IF_ERROR(state->begin());
@@ -29,8 +202,8 @@ Result<std::unique_ptr<LockSession>> LockSession::State::open(std::unique_ptr<St
 // If the name is in use, its lease is looked up first, because opening the owner again would change
 // the lease.
 Status LockSession::State::begin() {
-  const Status taken(Code::kAlreadyExists, "somebody goes by the name '" + options.owner +
-                                               "', or did until his lease is over; see join");
+  const Status taken(Code::kAlreadyExists, "another session goes by the name '" + options.owner +
+                                               "', or did and its lease has not expired; see join");
   Duration lease = options.lease;
   if (is_named) {
     const Result<Duration> theirs = backend->lease();
@@ -47,6 +220,7 @@ Status LockSession::State::begin() {
   RETURN_IF_ERROR(opened);
   good_until = sent + nanos(options.lease);
   is_joined = is_named && !*opened;
+  // Another process may have created the owner between the lookup and the open.
   return is_joined && !options.join ? taken : Status::success();
 }
 
@@ -130,7 +304,7 @@ bool LockSession::State::pay() {
   return false;
 }
 
-// Locks of an earlier hold that are not released yet could conflict with this claim.
+// Pending releases are completed first, because they could conflict with this claim.
 Result<uint64_t> LockSession::State::acquire_claim(locks::Claim claim) {
   const Clock::time_point end = Clock::now() + nanos(claim.wait);
   bool is_settled = pay();
@@ -145,14 +319,15 @@ Result<uint64_t> LockSession::State::acquire_claim(locks::Claim claim) {
   claim.begin(claim.wait);
   const Result<uint64_t> token =
       is_settled ? backend->acquire(claim, [this] { return is_lost(); })
-                 : Result<uint64_t>(Status(Code::kUnavailable, "nobody answers"));
+                 : Result<uint64_t>(Status(Code::kUnavailable, "no node responds"));
   const Code code = token.status().code();
   if (code != Code::kUnavailable && code != Code::kUnknownOutcome) {
     return token;
   }
   if (is_lost()) {
-    return Status(Code::kLeaseLost, "the lease was over before anybody answered");
+    return Status(Code::kLeaseLost, "the lease expired before any node responded");
   }
+  // The claim may still be granted, so it must be cancelled or released later.
   if (is_settled) {
     pending_releases.add(std::move(claim));
     (void)pay();
@@ -225,9 +400,9 @@ Result<uint64_t> LockSession::downgrade(const std::string& name) {
   return state_->backend->downgrade(name);
 }
 
-// For several locks, the cluster returns the largest token. A lock that was held before still has a
-// smaller one, and writes must use that: a larger one would exclude the outer holder. If no node
-// answers, the largest token has to be used.
+// For several locks, the cluster returns only the largest token. A lock that was already held keeps
+// a smaller one, and writes must use that, or they would fence off the outer critical section. If
+// no node responds to the lookup, the largest token is the fallback.
 Held LockSession::hold(const std::vector<std::string>& names, uint64_t count, uint64_t token) {
   Held held;
   held.session_ = this;
@@ -238,8 +413,8 @@ Held LockSession::hold(const std::vector<std::string>& names, uint64_t count, ui
   return held;
 }
 
-// A lost session has nothing to release. A lock that was broken may have been acquired again since,
-// and that hold must not be released here. Of several locks, the rest is still held.
+// A broken lock is not released, because it may have been acquired again since. The other locks of
+// the same grant are still held and are released.
 void LockSession::release(const std::shared_ptr<Held::Grant>& grant) {
   state_->grants.remove(grant);
   for (const Held::Grant::Lock& lock : grant->locks) {
@@ -290,7 +465,7 @@ Result<uint64_t> Election::campaign(Duration wait) {
 
 Result<uint32_t> Barrier::wait(Duration timeout) {
   if (parties_ == 0) {
-    return Status(Code::kInvalidArgument, "a barrier has parties");
+    return Status(Code::kInvalidArgument, "a barrier must have at least one party");
   }
   const Clock::time_point end = Clock::now() + nanos(timeout);
   if (arrival_ == 0) {
@@ -298,6 +473,7 @@ Result<uint32_t> Barrier::wait(Duration timeout) {
     RETURN_IF_ERROR(came);
     arrival_ = *came;
   }
+  // The counter is never reset. `full` is the value that it reaches when this round is complete.
   const int64_t number = (arrival_ - 1) % parties_;
   const int64_t full = arrival_ - number - 1 + parties_;
   for (auto pause = std::chrono::milliseconds(1);; pause = std::min(pause * 2, kPauseMax)) {
@@ -308,10 +484,80 @@ Result<uint32_t> Barrier::wait(Duration timeout) {
       return static_cast<uint32_t>(number);
     }
     if (Clock::now() >= end) {
-      return Status(Code::kTimeout, "the others have not come");
+      return Status(Code::kTimeout, "the other parties did not arrive in time");
     }
     std::this_thread::sleep_for(pause);
   }
+}
+
+// ---- inspecting and breaking locks --------------------------------------------------------------
+//
+namespace {
+
+constexpr std::chrono::nanoseconds kLockPollInterval = std::chrono::milliseconds(250);
+
+using States = std::map<std::string, LockState>;
+
+Result<States> all_of(locks::Backend& backend, const std::string& prefix) {
+  States states;
+  for (bool more = true; more;) {
+    Result<std::vector<LockState>> page =
+        backend.list(prefix, states.empty() ? "" : states.rbegin()->first);
+    RETURN_IF_ERROR(page);
+    more = !page->empty();
+    for (LockState& lock : *page) {
+      states[lock.name] = std::move(lock);
+    }
+  }
+  return states;
+}
+
+// Reports the locks that became free, then those that are new or changed. Returns false if `see`
+// asks to stop.
+bool show_changes(const States& before, const States& now, const LockSession::See& see) {
+  const bool wants_more = std::all_of(before.begin(), before.end(), [&](const auto& lock) {
+    return now.contains(lock.first) || see({.name = lock.first});
+  });
+  return wants_more && std::all_of(now.begin(), now.end(), [&](const auto& lock) {
+           const auto known = before.find(lock.first);
+           return (known != before.end() && known->second == lock.second) || see(lock.second);
+         });
+}
+
+}  // namespace
+
+Result<std::pair<std::string, uint64_t>> LockSession::holder(const std::string& name) {
+  const Result<LockInfo> found = info(name);
+  RETURN_IF_ERROR(found);
+  if (found->holders.empty()) {
+    return Status(Code::kNotFound, "the lock has no holder");
+  }
+  return std::pair(found->holders.front().owner, found->holders.front().token);
+}
+
+Result<LockInfo> LockSession::info(const std::string& name) { return state_->backend->info(name); }
+
+Result<std::vector<LockState>> LockSession::list(const std::string& prefix,
+                                                 const std::string& after) {
+  return state_->backend->list(prefix, after);
+}
+
+Result<uint64_t> LockSession::break_lock(const std::string& name, const std::string& owner) {
+  return state_->backend->break_lock(name, owner);
+}
+
+Status LockSession::watch(const std::string& prefix, const See& see, Duration period) {
+  const Clock::time_point end = Clock::now() + nanos(period);
+  for (States shown; Clock::now() < end;) {
+    Result<States> states = all_of(*state_->backend, prefix);
+    RETURN_IF_ERROR(states);
+    if (!show_changes(shown, *states, see)) {
+      break;
+    }
+    shown = std::move(*states);
+    std::this_thread::sleep_for(std::min(kLockPollInterval, end - Clock::now()));
+  }
+  return Status::success();
 }
 
 }  // namespace quorate

@@ -4,13 +4,18 @@
 #include <arpa/inet.h>
 #include <fcntl.h>
 #include <netinet/in.h>
+#include <poll.h>
+#include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 #include <algorithm>
+#include <array>
 #include <chrono>
 #include <csignal>
+#include <cstdlib>
+#include <filesystem>
 #include <fstream>
 #include <sstream>
 #include <thread>
@@ -20,13 +25,141 @@
 namespace quorate::cli {
 namespace {
 
+constexpr int kInterrupts[] = {SIGINT, SIGTERM, SIGHUP};
+constexpr int kPollTimeoutMillis = 50;  // how often a silent command is checked for signals
+constexpr int kBySignalBase = 128;
+constexpr int kNoSuchProgram = 127;
+
+std::vector<char*> pointers_to(const std::vector<std::string>& words) {
+  std::vector<char*> pointers;
+  pointers.reserve(words.size() + 1);
+  for (const std::string& word : words) {
+    pointers.push_back(const_cast<char*>(word.c_str()));
+  }
+  pointers.push_back(nullptr);
+  return pointers;
+}
+
+// Reads until EOF, which comes when the last writer has exited. Returns false on a timeout or
+// signal.
+bool read_all(int source, std::string& text, std::chrono::steady_clock::time_point end) {
+  std::array<char, 4096> bytes;
+  while (std::chrono::steady_clock::now() < end && !HeldSignals::came()) {
+    pollfd waiting = {source, POLLIN, 0};
+    if (poll(&waiting, 1, kPollTimeoutMillis) <= 0) {
+      continue;
+    }
+    const ssize_t count = read(source, bytes.data(), bytes.size());
+    if (count <= 0) {
+      return true;
+    }
+    text.append(bytes.data(), static_cast<size_t>(count));
+  }
+  return false;
+}
+
+}  // namespace
+
+HeldSignals::HeldSignals() {
+  sigset_t held;
+  sigemptyset(&held);
+  for (const int number : kInterrupts) {
+    sigaddset(&held, number);
+  }
+  sigprocmask(SIG_BLOCK, &held, &usual_);
+}
+
+HeldSignals::~HeldSignals() { sigprocmask(SIG_SETMASK, &usual_, nullptr); }
+
+bool HeldSignals::came() {
+  sigset_t pending;
+  sigpending(&pending);
+  for (const int number : kInterrupts) {
+    if (sigismember(&pending, number) == 1) {
+      return true;
+    }
+  }
+  return false;
+}
+
+TemporaryFolder::TemporaryFolder() {
+  std::error_code error;
+  std::string name = std::filesystem::temp_directory_path(error) / "quorate-tour-XXXXXX";
+  if (!error && mkdtemp(name.data()) != nullptr) {
+    path_ = name;
+  }
+}
+
+TemporaryFolder::~TemporaryFolder() {
+  if (!path_.empty()) {
+    std::error_code ignored;
+    std::filesystem::remove_all(path_, ignored);
+  }
+}
+
+pid_t start_program(const Program& program) {
+  const std::vector<char*> words = pointers_to(program.words);
+  const std::vector<char*> environment = pointers_to(program.environment);
+  const pid_t parent = getpid();
+  const pid_t child = fork();
+  if (child != 0) {
+    return child;
+  }
+  setpgid(0, 0);
+  prctl(PR_SET_PDEATHSIG, SIGKILL);
+  const int input = open("/dev/null", O_RDONLY | O_CLOEXEC);
+  if (getppid() != parent || input < 0 || chdir(program.folder.c_str()) != 0) {
+    _exit(kNoSuchProgram);
+  }
+  dup2(input, STDIN_FILENO);
+  dup2(program.output, STDOUT_FILENO);
+  dup2(program.output, STDERR_FILENO);
+  sigset_t none;
+  sigemptyset(&none);
+  sigprocmask(SIG_SETMASK, &none, nullptr);
+  execve(words[0], words.data(), environment.data());
+  _exit(kNoSuchProgram);
+}
+
+Output run_line(const std::string& line, const std::string& folder, const Environment& environment,
+                Duration timeout) {
+  std::array<int, 2> ends{};
+  if (pipe2(ends.data(), O_CLOEXEC) != 0) {
+    return {.code = kNoSuchProgram, .text = "cannot create a pipe\n"};
+  }
+  const pid_t shell = start_program({.words = {"/bin/sh", "-c", line},
+                                     .environment = environment,
+                                     .folder = folder,
+                                     .output = ends[1]});
+  close(ends[1]);
+  Output output;
+  const auto end = std::chrono::steady_clock::now() + std::chrono::nanoseconds(timeout.nanos());
+  const bool ended = shell > 0 && read_all(ends[0], output.text, end);
+  close(ends[0]);
+  if (shell <= 0) {
+    return {.code = kNoSuchProgram, .text = "cannot start a process\n"};
+  }
+  if (!ended) {
+    kill(-shell, SIGKILL);
+  }
+  int status = 0;
+  while (waitpid(shell, &status, 0) < 0 && errno == EINTR) {
+  }
+  output.code = !ended              ? kTimedOut
+                : WIFEXITED(status) ? WEXITSTATUS(status)
+                                    : kBySignalBase + WTERMSIG(status);
+  return output;
+}
+
+namespace {
+
 constexpr int kHttp = 8000;
 constexpr int kRedis = 7000;
 constexpr int kPeers = 9000;
 constexpr int kOffsetStep = 10;
 constexpr int kOffsetMax = 900;
-constexpr Duration kStartMax = Duration::seconds(60);  // on a machine with much else to do
-constexpr size_t kLogBytes = 1'500;                    // of a node that does not start
+constexpr Duration kStartMax = Duration::seconds(60);  // generous, for a heavily loaded machine
+constexpr size_t kLogBytes = 1'500;                    // log tail shown if a node does not start
 constexpr int kReportTries = 50;
 constexpr std::chrono::milliseconds kReportPause(100);
 
@@ -152,12 +285,12 @@ Status LocalCluster::start_node(int node) {
   close(log);
   return processes_[index_of(node)] > 0
              ? Status::success()
-             : Status(Code::kUnavailable, "there is no process to be had for a node");
+             : Status(Code::kUnavailable, "cannot start the process of a node");
 }
 
 Status LocalCluster::await_node(int node) const {
   client::HttpClient http({.nodes = {addresses()[index_of(node)]}, .timeout = kStartMax});
-  const auto is_over = [this, node] {  // it has ended, or the person has had enough
+  const auto is_over = [this, node] {  // the node has exited, or the user has interrupted
     siginfo_t info{};
     return HeldSignals::came() || (waitid(P_PID, static_cast<id_t>(process(node)), &info,
                                           WEXITED | WNOHANG | WNOWAIT) == 0 &&

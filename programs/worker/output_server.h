@@ -1,14 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-// OutputServer: serves the whole output of tasks to their clients, also while they run, and takes
-// the files that the clients send. programs/worker/keyed_stream.h has the requests.
+// OutputServer: serves the complete output of running and finished tasks to their clients, and
+// receives the files that clients upload. See programs/worker/keyed_stream.h for the protocol.
 //
-// It is a server for few clients: one thread for each.
+// There are few clients, so it uses one thread per connection.
 #pragma once
 
 #include <atomic>
+#include <condition_variable>
+#include <cstdint>
 #include <map>
 #include <memory>
 #include <mutex>
+#include <set>
 #include <string>
 #include <string_view>
 #include <thread>
@@ -17,19 +20,70 @@
 #include "programs/worker/inputs.h"
 #include "programs/worker/keyed_stream.h"
 #include "programs/worker/outputs.h"
-#include "programs/worker/sessions.h"
 
 namespace quorate::worker {
 
+// Sessions: lets the client of a run end the run's pytest processes and collect their results.
+//
+// A pytest process stays alive after its last test, because more tests may arrive. Session-scoped
+// fixtures are torn down when it exits, and may fail then. The client therefore ends the session
+// before it reports the outcome of the run.
+//
+// For runs of any tool, a session also holds texts that are too long to pass through the cluster.
+class Sessions {
+ public:
+  // ---- for the thread that runs the tasks ----
+  // `run` is the run number. `wake` is an eventfd, signalled when a client asks to end the session.
+  void begin(const std::string& run, const std::string& key, int wake);
+  void add_error(const std::string& run, const std::string& text);
+  // Stores a text until the client fetches it. An oversized text is dropped.
+  void keep(const std::string& run, const std::string& name, std::string text);
+  // A log that exceeds the limit is dropped. The client detects that it is missing.
+  void add_log(const std::string& run, const std::string& log);
+  [[nodiscard]] bool must_end(const std::string& run) const;
+  // Completes end() for all runs except those in `living`, which still have pytest processes.
+  void finish_others(const std::set<std::string>& living);
+  // Called on shutdown. Pending and future calls of end() return immediately.
+  void close();
+
+  // ---- for the connection threads ----
+  // Returns "" if the run has no session here.
+  [[nodiscard]] std::string key_of(const std::string& run) const;
+  // Removes and returns a text. Returns "" if there is none.
+  [[nodiscard]] std::string extract_text(const std::string& run, const std::string& name);
+  // Asks the run's pytest processes to exit and waits for them. Returns one line with their logs,
+  // separated by spaces, followed by their errors.
+  [[nodiscard]] std::string end(const std::string& run);
+
+ private:
+  struct Session {
+    std::string key;
+    std::string errors;
+    std::string logs;
+    std::map<std::string, std::string> texts;
+    uint64_t number = 0;  // sequence number; the lowest is evicted first
+    int wake = -1;
+    bool must_end = false;
+  };
+
+  void make_room();
+
+  mutable std::mutex mutex_;  // guards everything below
+  std::condition_variable changed_;
+  std::map<std::string, Session> sessions_;  // by run
+  uint64_t begun_ = 0;
+  bool is_closed_ = false;
+};
+
 class OutputServer {
  public:
-  // `address`: host:port; port 0 takes any that is free. All others must outlive the server.
+  // `address` is host:port; port 0 picks a free port. The other arguments must outlive the server.
   [[nodiscard]] static Result<std::unique_ptr<OutputServer>> start(const std::string& address,
                                                                    Outputs& outputs, Inputs& inputs,
                                                                    Sessions& sessions);
-  // Clients that read an output get the rest of it first, unless they take too long.
+  // Waits for a limited time until clients have received the outputs that they are reading.
   ~OutputServer();
-  // host:port, with the port that it got.
+  // Returns host:port with the actual port.
   [[nodiscard]] const std::string& address() const { return address_; }
 
  private:
@@ -52,15 +106,15 @@ class OutputServer {
   std::atomic<bool> ends_ = false;
   std::atomic<bool> gives_up_ = false;
   std::atomic<int> threads_ = 0;
-  std::atomic<int> readers_ = 0;  // threads whose clients have shown a key
-  std::mutex mutex_;              // of the two below
-  // Copies of the connections that have not shown a key yet, the oldest first.
+  std::atomic<int> readers_ = 0;  // connections that are authenticated
+  std::mutex mutex_;              // guards the two fields below
+  // Duplicated descriptors of unauthenticated connections, oldest first.
   std::map<uint64_t, runner::Descriptor> strangers_;
   uint64_t connections_ = 0;
   std::thread thread_;
 };
 
-// The address of this machine by which others in the network of `node` (host:port) reach it.
+// Returns this machine's address on the interface that leads to `node` (host:port).
 [[nodiscard]] std::string own_host_towards(const std::string& node);
 
 }  // namespace quorate::worker

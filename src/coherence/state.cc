@@ -12,7 +12,7 @@ namespace {
 
 static_assert(state::Machine<State>);
 
-// A write waits for so long after each change of leader, so no longer lease makes sense.
+// Writes wait for one lease after each leader change, so a longer lease makes no sense.
 constexpr int64_t kLeaseMicrosMax = 60 * 1'000'000;
 
 constexpr uint8_t kLeaseCommand = 0;
@@ -66,7 +66,7 @@ Result<State::Command> State::decode_command(std::string_view bytes) {
     }
   }
   if (kind != kLeaseCommand || !reader.done()) {
-    return Status(Code::kCorrupted, "the bytes are no command of the cache");
+    return Status(Code::kCorrupted, "cannot decode the cache command");
   }
   if (number > static_cast<uint64_t>(kLeaseMicrosMax)) {
     return Status(Code::kInvalidArgument, "'lease' must be at most 60s");
@@ -117,7 +117,7 @@ void State::restore_begin() { *this = State(); }
 Status State::restore_piece(std::string_view piece) {
   if (restored_.size() + piece.size() > kImageBytesMax) {
     restore_begin();
-    return Status(Code::kCorrupted, "the image of a cached group is too long");
+    return Status(Code::kCorrupted, "the cache state in the snapshot is too long");
   }
   restored_.append(piece);
   return Status::success();
@@ -133,7 +133,7 @@ Status State::restore_end() {
   }
   if (!reader.done() || micros > static_cast<uint64_t>(kLeaseMicrosMax)) {
     restore_begin();
-    return Status(Code::kCorrupted, "the image of a cached group cannot be read");
+    return Status(Code::kCorrupted, "cannot decode the cache state in the snapshot");
   }
   lease_ = Duration::micros(static_cast<int64_t>(micros));
   return Status::success();

@@ -2,6 +2,7 @@
 #include "node/replicas.h"
 
 #include <algorithm>
+#include <map>
 
 #include "base/hash.h"
 #include "base/limits.h"
@@ -15,20 +16,19 @@
 namespace quorate::node {
 namespace {
 
-// Bytes that may be in flight to one peer, of all groups together and of one of many: a tenth of a
-// second of an ordinary network, so that large values do not delay heartbeats until the leader is
-// deposed.
+// The limit on the bytes in flight to one peer, divided among all groups, and the minimum share of
+// a group. The total is 0.1 s of a gigabit link, so large values cannot delay heartbeats long
+// enough to depose a leader.
 constexpr size_t kLinkBytesMax = 12 * 1024 * 1024;
 constexpr size_t kGroupBytesMin = 256 * 1024;
 
-// In steps of priority: the intended leader of a new group may need a second try until all nodes
-// are up.
+// The head start of a new group's intended leader, in steps of election priority. It may need a
+// second attempt until all nodes are up.
 constexpr int kHeadStart = 4;
 
 constexpr Duration kMarksEvery = Duration::seconds(1);
 
-// A client that polls the state of the node now and then must not miss that a replica lost
-// something.
+// Long enough that a client that polls the node's status notices that a replica lost data.
 constexpr Duration kReplacedShown = Duration::seconds(10);
 
 }  // namespace
@@ -41,10 +41,10 @@ void Replicas::create(std::span<const GroupId> wanted) {
       missing.push_back(id);
     }
   }
-  // While the cluster is being founded, no replica can have been requested. Otherwise there may
-  // have been replicas of these groups here before, whose votes are forgotten. So these only vote
-  // when a leader has brought them up to date. If that cannot be recorded on disk, the caller tries
-  // again.
+  // No replica is created while the cluster is being founded. Later, this node may have had a
+  // replica of the group before, whose votes and log are forgotten. So a new replica is suspect,
+  // and votes only after a leader has brought it up to date. If the mark cannot be stored, the
+  // caller retries.
   if (parts_.founding.is_pending() || !parts_.storage.set_suspects(missing, true).ok()) {
     return;
   }
@@ -61,7 +61,7 @@ void Replicas::destroy(GroupId id) {
     return;
   }
   Group* const gone = slot.group.get();
-  // Other replicas can answer its reads. They are forwarded when this one cannot be found any more.
+  // Its reads are forwarded below, once find() no longer returns this replica.
   std::vector<WaitingRead> reads = gone->queries().take_all_to_forward();
   gone->abandon();
   gone->cache_gate().close(context_.now);
@@ -72,8 +72,8 @@ void Replicas::destroy(GroupId id) {
   parts_.host.on_destroyed(id, std::move(reads));
   parts_.storage.wal().remove_group(id);
   parts_.storage.snapshots().remove_group(id);
-  // Until the removal is durable a crash brings the replica back, and it must come back as the
-  // suspect that it was. So its mark goes last, with the next beat; a mark too many does no harm.
+  // Until the removal is durable, a crash brings the replica back, and a suspect must come back as
+  // a suspect. So the mark is cleared last, by trust_recovered(). A superfluous mark does no harm.
   parts_.storage.wal().flush([this, id, birth = slot.birth, alive = alive_](const Status& status) {
     if (*alive && status.ok()) {
       gone_.emplace_back(id, birth);
@@ -161,8 +161,7 @@ void Replicas::found(bool is_late) {
   }
 }
 
-// The intended leader stands for election before the others, so that leadership is spread from the
-// start.
+// The intended leader campaigns before the others, so that leaders are balanced from the start.
 void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId leader) {
   const bool ours = std::find(voters.begin(), voters.end(), context_.options.id) != voters.end();
   if (!ours || slots_[id.value()].group != nullptr) {
@@ -193,12 +192,13 @@ void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId
 
 // ---- suspects and replacements ------------------------------------------------------------------
 
-// Replicas that a leader has brought up to date vote from now on, also after a restart. The marks
-// of replicas whose removal is durable are removed too.
+// Durably clears the suspect mark of replicas that a leader has brought up to date, and of replicas
+// whose removal is durable.
 void Replicas::trust_recovered() {
   std::vector<GroupId> clean;
   for (const auto& [id, birth] : gone_) {
-    if (find(id) == nullptr && slots_[id.value()].birth == birth) {  // else its successor's mark
+    // else a successor owns the mark
+    if (find(id) == nullptr && slots_[id.value()].birth == birth) {
       clean.push_back(id);
     }
   }
@@ -211,7 +211,7 @@ void Replicas::trust_recovered() {
     }
   }
   if (!parts_.storage.set_suspects(clean, false).ok()) {
-    return;  // said again at the next beat
+    return;  // retried in the next heartbeat interval
   }
   gone_.clear();
   if (recovered.empty()) {
@@ -220,7 +220,8 @@ void Replicas::trust_recovered() {
   for (const auto& [id, birth] : recovered) {
     parts_.storage.wal().trust(id);
   }
-  // After this flush a restart would trust them, too, and their leaders may rely on them.
+  // Only after this flush would a restart trust these replicas, so only then may leaders rely on
+  // them.
   parts_.storage.wal().flush(
       [this, recovered = std::move(recovered), alive = alive_](const Status& status) {
         for (const auto& [id, birth] : recovered) {
@@ -231,10 +232,10 @@ void Replicas::trust_recovered() {
       });
 }
 
-// The data directory of this node, or those of others, was restored from an old copy, and the group
-// continued without entries that a majority had acknowledged. Only this replica still has them, and
-// it can neither follow nor lead. So it drops them and takes the state of the leader, as a new
-// replica does. This also means that it does not vote until then.
+// A data directory, here or on other nodes, was restored from an old copy, and the group continued
+// without entries that a majority had acknowledged. Only this replica still has them, so it can
+// neither follow nor lead. It is replaced by an empty, suspect replica, which receives the leader's
+// state.
 void Replicas::on_diverged(Group& group) {
   if (std::find(diverged_.begin(), diverged_.end(), group.id()) == diverged_.end()) {
     diverged_.push_back(group.id());
@@ -244,7 +245,7 @@ void Replicas::on_diverged(Group& group) {
 
 void Replicas::replace_diverged() {
   if (diverged_.empty()) {
-    return;  // as in nearly every turn
+    return;  // the common case
   }
   for (const GroupId id : std::exchange(diverged_, {})) {
     if (find(id) == nullptr) {
@@ -281,9 +282,9 @@ void Replicas::on_state_mark(NodeId from, GroupId id, std::string_view bytes) {
   }
 }
 
-// The marks are sent behind the entries that are on their way, in the order in which a follower
-// applies them. A follower whose state differs drops it, and does not vote until it has caught up.
-// So one follower is checked at a time, and none while the group would have no majority without it.
+// Marks use the ordered outbox, so they arrive after the entries that they refer to. A follower
+// whose state differs discards it, and does not vote until it has caught up. So only one follower
+// is checked at a time, and none if the group would lose its majority without it.
 void Replicas::send_state_marks() {
   if (context_.now < marks_at_) {
     return;
@@ -299,8 +300,8 @@ void Replicas::send_state_marks() {
       continue;
     }
     const raft::PeerView& next = peers[round % peers.size()];
-    size_t voters = 1;  // with the leader
-    size_t others = 1;  // that make a majority without the next one
+    size_t voters = 1;  // including the leader
+    size_t others = 1;  // usable voters other than `next`, including the leader
     for (const raft::PeerView& peer : peers) {
       voters += peer.learner ? 0 : 1;
       others += !peer.learner && peer.active && !peer.doubted && peer.node != next.node ? 1 : 0;
@@ -319,7 +320,7 @@ void Replicas::send_state_marks() {
 void Replicas::on_raft_message(NodeId from, GroupId id, const Buffer& bytes) {
   Group* const here = find(id);
   if (here == nullptr || parts_.founding.awaits_founders()) {
-    return;  // a replica that placement has not made yet, or has removed
+    return;  // placement has not created the replica yet, or has removed it
   }
   // The two most frequent messages are decoded without a raft::Message.
   raft::Acknowledgement answer;
@@ -344,7 +345,7 @@ void Replicas::on_raft_message(NodeId from, GroupId id, const Buffer& bytes) {
 }
 
 void Replicas::on_group_changed(Group& group) {
-  // This is also called for each step of an election and of a change of members.
+  // This also runs for each step of an election or membership change, so count only real changes.
   if (const NodeId leader = group.raft().leader(); !leader.none()) {
     const NodeId before = std::exchange(slots_[group.id().value()].leader, leader);
     context_.counters.leader_changes += !before.none() && before != leader ? 1 : 0;
@@ -363,8 +364,9 @@ void Replicas::on_link(NodeId peer, bool up) {
   for_each([&](Group& group) { group.on_link(peer, up, context_.now); });
 }
 
-// Quiet groups rely on the nodes' heartbeats instead of their leaders'. A peer that was lost, came
-// back or restarted may have missed something, or may not lead any more.
+// Quiet groups rely on the heartbeats between nodes instead of their leader's. A peer that was
+// lost, has returned or has restarted may have missed entries or lost its leadership, so wake those
+// groups.
 void Replicas::on_peer_changed(NodeId peer) {
   for_each([&](Group& group) {
     group.repeat_state_mark();
@@ -424,6 +426,374 @@ void Replicas::check_invariants() const {
              slot.group->raft().leader().none() == leaderless_.contains(slot.group->id()));
     }
   }
+}
+
+namespace {
+
+// By creating this file in the data directory, the operator accepts the loss of damaged entries
+// that no other node has. The next start drops them and removes the file.
+constexpr const char* kLossAccepted = "accept-loss";
+
+// The term of an entry that is in the log, or that was the last one before its start.
+Term term_at(const wal::RecoveredGroup& log, Index index) {
+  Term term;
+  for (const wal::TermRun& run : log.terms) {
+    term = run.first <= index ? run.term : term;
+  }
+  return term;
+}
+
+std::vector<raft::TermRun> runs_from(const wal::RecoveredGroup& log, Index index, Term term) {
+  std::vector<raft::TermRun> runs = {{index, term}};
+  for (const wal::TermRun& run : log.terms) {
+    if (run.first > index && run.term != runs.back().term) {
+      runs.push_back({run.first, run.term});
+    }
+  }
+  return runs;
+}
+
+std::vector<raft::Entry> configs_of(const wal::RecoveredGroup& log, Index after) {
+  std::vector<raft::Entry> configs;
+  for (const wal::Record& record : log.marked) {
+    if (record.index > after) {
+      configs.push_back({record.index, record.term, static_cast<raft::EntryKind>(record.kind),
+                         record.at, record.payload});
+    }
+  }
+  return configs;
+}
+
+std::vector<raft::Hole> holes_of(const wal::RecoveredGroup& log, Index after) {
+  std::vector<raft::Hole> holes;
+  for (const wal::Hole& hole : log.holes) {
+    if (hole.last > after) {
+      holes.push_back({std::max(hole.first, after.next()), hole.last});
+    }
+  }
+  return holes;
+}
+
+bool is_lost(const wal::RecoveredGroup& log, Index index) {
+  return std::any_of(log.holes.begin(), log.holes.end(), [index](const wal::Hole& hole) {
+    return hole.first <= index && index <= hole.last;
+  });
+}
+
+bool is_only_member(const raft::Config& config, NodeId node) {
+  return config.voters == std::vector<NodeId>{node} && !config.joint() && config.learners.empty();
+}
+
+// False if the cluster may have another node. The caller passes group 0, which is loaded first and
+// has a replica on every node of a small cluster.
+bool is_only_member(const Group* group, NodeId node) {
+  return group != nullptr && is_only_member(group->raft().config(), node);
+}
+
+// True if no other node is guaranteed to have the log. Learners do not count, since they may lag.
+bool is_only_voter(const raft::Config& config, const Options& options) {
+  return config.voters.empty()
+             ? options.initial.size() == 1
+             : config.voters == std::vector<NodeId>{options.id} && !config.joint();
+}
+
+// The same for a group that is not loaded yet, by the newest configuration on the disk.
+bool is_only_voter(const wal::RecoveredGroup& log, const wal::SnapshotStore& snapshots,
+                   const Options& options) {
+  raft::Configs configs(Index(), {});
+  const std::vector<wal::SnapshotInfo> all = snapshots.list();
+  const auto info = std::find_if(all.begin(), all.end(), [&](const wal::SnapshotInfo& each) {
+    return each.group == log.group;
+  });
+  if (!log.compacted.none() && info != all.end()) {
+    if (const Result<raft::SnapshotMeta> meta = meta_of(*info); meta.ok()) {
+      configs.reset(meta->index, meta->config);
+    }
+  }
+  for (const raft::Entry& entry : configs_of(log, configs.newest_index())) {
+    configs.add(entry);
+  }
+  return is_only_voter(configs.newest(), options);
+}
+
+// Replaces each lost entry with an empty one, in the groups where this node is the only voter.
+// Returns these groups.
+std::vector<GroupId> accept_losses(std::span<wal::RecoveredGroup> groups, Storage& storage,
+                                   const Options& options) {
+  wal::Wal& wal = storage.wal();
+  std::vector<GroupId> settled;
+  for (wal::RecoveredGroup& log : groups) {
+    if (!is_only_voter(log, storage.snapshots(), options)) {
+      continue;
+    }
+    const std::string name = "group " + std::to_string(log.group.value());
+    for (const wal::Hole& hole : std::exchange(log.holes, {})) {
+      for (Index index = hole.first; index <= hole.last; ++index) {
+        wal::Record empty{.index = index, .term = term_at(log, index), .at = {}, .payload = {}};
+        if (index == Index(1)) {  // entry 1 must name the members
+          const raft::ConfigChange founding{{{raft::ChangeKind::kAddVoter, options.id}}};
+          empty.kind = static_cast<uint8_t>(raft::EntryKind::kConfig);
+          empty.payload = Buffer::adopt(raft::encode(founding));
+          log.marked.insert(log.marked.begin(), empty);
+        }
+        wal.append(log.group, nullptr, {&empty, 1});
+      }
+      storage.note(name + " goes on without its entries " + std::to_string(hole.first.value()) +
+                   " to " + std::to_string(hole.last.value()));
+    }
+    if (std::exchange(log.tail_suspect, false)) {
+      wal.trust(log.group);
+      storage.note(name + " goes on without what may have followed entry " +
+                   std::to_string(log.last.value()));
+    }
+    settled.push_back(log.group);
+  }
+  return settled;
+}
+
+raft::HardState hard_state_of(const wal::State& state) {
+  return {state.term, state.vote, state.commit};
+}
+
+// Snapshot files have checksums. So if the machine rejects an intact file, another version wrote
+// it, and the message says so.
+Status explained(const Status& refused, GroupId id, env::Disk& disk, const std::string& program) {
+  if (refused.ok() || refused.code() == Code::kPreconditionFailed) {
+    return refused;
+  }
+  const std::string last = load_program(disk);
+  const std::string writer = last.empty()      ? "another version"
+                             : last == program ? "another build of version " + last
+                                               : "version " + last;
+  return refused.saying("the data of group " + std::to_string(id.value()) + " was written by " +
+                        writer + " and this version cannot read it (" + refused.message() +
+                        "). The checksums of the file are good, and nothing was changed: start the "
+                        "version that wrote it, make a backup, and restore it into a new cluster");
+}
+
+// Creates replicas from the recovered logs and snapshots.
+class Loader {
+ public:
+  Loader(env::Disk& disk, const RecoveryParts& parts)
+      : disk_(disk),
+        options_(parts.context.options),
+        storage_(parts.storage),
+        replicas_(parts.replicas),
+        founding_(parts.founding),
+        turns_(parts.turns) {}
+
+  [[nodiscard]] Status load_groups(std::vector<wal::RecoveredGroup> recovered);
+
+ private:
+  [[nodiscard]] Status load_group(const wal::RecoveredGroup& log,
+                                  const wal::SnapshotInfo* snapshot);
+  void discard_group(const wal::RecoveredGroup& log);
+  [[nodiscard]] Status restore_machine(GroupId id, state::GroupMachine& machine, Stamp& stamp);
+
+  env::Disk& disk_;
+  const Options& options_;
+  Storage& storage_;
+  Replicas& replicas_;
+  Founding& founding_;
+  Turns& turns_;
+};
+
+Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
+  std::map<GroupId, wal::SnapshotInfo> snapshots;
+  for (wal::SnapshotInfo& info : storage_.snapshots().list()) {
+    const GroupId group = info.group;
+    snapshots[group] = std::move(info);
+  }
+  for (const wal::RecoveredGroup& log : recovered) {
+    if (log.state.term > Term(1)) {  // the founders all begin in term 1
+      founding_.note_life();
+    }
+    const auto found = snapshots.find(log.group);
+    RETURN_IF_ERROR(load_group(log, found == snapshots.end() ? nullptr : &found->second));
+    if (found != snapshots.end()) {
+      snapshots.erase(found);
+    }
+  }
+  // If a segment of the log was lost with the records of a group, its snapshot still holds
+  // acknowledged state.
+  for (const auto& [group, info] : snapshots) {
+    wal::RecoveredGroup log;
+    log.group = group;
+    log.tail_suspect = true;
+    storage_.note("group " + std::to_string(group.value()) + " has a snapshot but no log");
+    RETURN_IF_ERROR(load_group(log, &info));
+  }
+  // Raft may itself find that a replica lacks entries. Store that mark for the next start.
+  std::vector<GroupId> suspects;
+  std::string stuck;
+  for (const GroupId id : replicas_.ids()) {
+    const raft::Node& replica = replicas_.find(id)->raft();
+    if (replica.suspect()) {
+      suspects.push_back(id);
+    }
+    if ((replica.suspect() || replica.has_holes()) && is_only_voter(replica.config(), options_)) {
+      stuck += (stuck.empty() ? "" : ", ") + std::to_string(id.value());
+    }
+  }
+  if (!stuck.empty()) {
+    storage_.note(
+        "a part of the log is damaged, and no other node has it. These groups do not "
+        "serve: " +
+        stuck +
+        ". Restore a backup; or, to go on without that part, make "
+        "an empty file \"" +
+        kLossAccepted +
+        "\" in the data directory and restart the "
+        "node");
+  }
+  return storage_.set_suspects(suspects, true);
+}
+
+Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInfo* snapshot) {
+  if (log.group.value() > storage_.identity().groups) {
+    return Status(Code::kCorrupted, "the log names group " + std::to_string(log.group.value()) +
+                                        ", which this cluster does not have");
+  }
+  raft::Restored restored;
+  restored.hard_state = hard_state_of(log.state);
+  restored.tail_suspect =
+      log.tail_suspect || std::binary_search(storage_.identity().suspects.begin(),
+                                             storage_.identity().suspects.end(), log.group);
+  restored.last = log.last;
+  if (snapshot != nullptr && snapshot->index >= log.compacted) {
+    Result<raft::SnapshotMeta> meta = meta_of(*snapshot);
+    RETURN_IF_ERROR(meta);
+    restored.snapshot = *meta;
+    restored.terms = runs_from(log, meta->index, meta->term);
+    // If the log's entry there has another term, the snapshot has replaced the log from there on.
+    if (meta->index >= log.last || term_at(log, meta->index) != meta->term) {
+      restored.last = meta->index;
+      restored.terms = {{meta->index, meta->term}};
+      // If the entry at the snapshot's index is lost, its term is only a guess, so the entries
+      // dropped here may be valid and acknowledged.
+      restored.tail_suspect |= meta->index < log.last && is_lost(log, meta->index);
+    }
+    if (meta->index > log.compacted) {
+      storage_.wal().compact(log.group, meta->index, meta->term);
+    }
+  } else if (!log.compacted.none()) {
+    if (is_only_member(replicas_.find(GroupId(0)), options_.id)) {
+      return Status(Code::kCorrupted,
+                    "no snapshot of group " + std::to_string(log.group.value()) +
+                        " can be read, and no other node has its state; the files were left as "
+                        "they are: restore the directory or a backup");
+    }
+    discard_group(log);
+    restored.last = Index();
+    restored.hard_state.commit = Index();
+    restored.tail_suspect = true;
+  } else {
+    for (const wal::TermRun& run : log.terms) {
+      restored.terms.push_back({run.first, run.term});
+    }
+  }
+  if (restored.last > restored.snapshot.index) {
+    restored.configs = configs_of(log, restored.snapshot.index);
+    restored.holes = holes_of(log, restored.snapshot.index);
+  }
+  std::unique_ptr<state::GroupMachine> machine = replicas_.new_machine(log.group);
+  Stamp stamp;
+  const Index index = restored.snapshot.index;
+  const Status known = index.none() ? Status() : restore_machine(log.group, *machine, stamp);
+  // kPreconditionFailed means that a newer release wrote the snapshot. That halts only this
+  // replica; any other error fails the start.
+  if (!known.ok() && known.code() != Code::kPreconditionFailed) {
+    return known;
+  }
+  Group& group = replicas_.add(log.group, {std::move(restored), std::move(machine), stamp});
+  if (!known.ok()) {
+    group.halt("snapshot " + std::to_string(index.value()) + ": " + known.message());
+  }
+  if (group.raft().has_ready()) {
+    turns_.mark_dirty(group);  // a sole voter campaigns at once
+  }
+  return Status::success();
+}
+
+// Removes what is left of a replica whose snapshot is lost, so that its leader sends a new one.
+void Loader::discard_group(const wal::RecoveredGroup& log) {
+  storage_.note("group " + std::to_string(log.group.value()) +
+                " lost its snapshot and will be brought up to date by its leader");
+  storage_.wal().remove_group(log.group);
+  // An old snapshot that stayed on disk could be mistaken for a newer one than the leader's.
+  storage_.snapshots().remove_group(log.group);
+  // Keep the term and the vote, so that the replica never votes twice in one term.
+  const wal::State kept = log.state;
+  storage_.wal().append(log.group, &kept, {});
+}
+
+Status Loader::restore_machine(GroupId id, state::GroupMachine& machine, Stamp& stamp) {
+  constexpr size_t kPieceBytes = 1024 * 1024;
+  constexpr size_t kStampBytes = 8;
+  Result<std::unique_ptr<wal::SnapshotReader>> reader = storage_.snapshots().newest(id);
+  RETURN_IF_ERROR(reader);
+  machine.restore_begin();
+  uint64_t offset = 0;
+  while (true) {
+    const Result<std::string> piece = (*reader)->read(offset, kPieceBytes);
+    RETURN_IF_ERROR(piece);
+    if (piece->empty()) {
+      return explained(machine.restore_end(), id, disk_, options_.program);
+    }
+    std::string_view rest = *piece;
+    if (offset == 0) {
+      if (rest.size() < kStampBytes) {
+        return Status(Code::kCorrupted, "a snapshot ends before its timestamp");
+      }
+      stamp = Reader(rest).stamp();
+      rest.remove_prefix(kStampBytes);
+    }
+    RETURN_IF_ERROR(explained(machine.restore_piece(rest), id, disk_, options_.program));
+    offset += piece->size();
+  }
+}
+
+}  // namespace
+
+Status recover(const World& world, const RecoveryParts& parts) {
+  Storage& storage = parts.storage;
+  RETURN_IF_ERROR(storage.open_identity());
+  wal::Options wal_options = parts.context.options.wal;
+  wal_options.kinds_kept = {static_cast<uint8_t>(raft::EntryKind::kConfig)};
+  // The WAL calls this whenever it cannot read an entry, also long after startup.
+  wal_options.is_alone = [parts](GroupId id, const wal::RecoveredGroup* found) {
+    if (found != nullptr) {
+      return is_only_voter(*found, parts.storage.snapshots(), parts.context.options);
+    }
+    Group* const replica = parts.replicas.find(id);
+    const bool is_alone =
+        replica != nullptr && is_only_voter(replica->raft().config(), parts.context.options);
+    if (is_alone) {
+      parts.ticks.activate(*replica);  // a snapshot may have to replace the entry
+    }
+    return is_alone;
+  };
+  Result<wal::Wal::Opened> opened = storage.open_log(world.clock, wal_options);
+  RETURN_IF_ERROR(opened);
+  parts.replicas.make_room(storage.identity().groups);
+  if (world.disk.open(kLossAccepted, env::OpenMode::kRead).ok()) {
+    const std::vector<GroupId> settled =
+        accept_losses(opened->groups, storage, parts.context.options);
+    RETURN_IF_ERROR(storage.set_suspects(settled, false));  // earlier starts have marked them
+    RETURN_IF_ERROR(world.disk.remove(kLossAccepted));
+  }
+  RETURN_IF_ERROR(Loader(world.disk, parts).load_groups(std::move(opened->groups)));
+  if (!storage.identity().established) {
+    return parts.founding.begin(opened->groups_unknown, parts.context.clock.now());
+  }
+  // A mark without a replica means a crash between removing the replica and clearing its mark. But
+  // if the log has lost unknown groups, the mark may be their only trace, and must stay.
+  for (const GroupId id : storage.identity().suspects) {
+    if (parts.replicas.find(id) == nullptr && !opened->groups_unknown) {
+      parts.replicas.note_gone(id);
+    }
+  }
+  return Status::success();
 }
 
 }  // namespace quorate::node

@@ -3,22 +3,24 @@
 
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <openssl/ssl.h>
+#include <openssl/x509v3.h>
 #include <sys/socket.h>
 #include <sys/uio.h>
-
-#include <algorithm>
-#include <array>
 #include <boost/asio/buffer.hpp>
 #include <boost/asio/connect.hpp>
 #include <boost/asio/post.hpp>
 #include <boost/asio/ssl/error.hpp>
 #include <boost/asio/write.hpp>
+
+#include <algorithm>
+#include <array>
 #include <cerrno>
 #include <string>
 #include <utility>
 
 #include "base/assert.h"
-#include "os/tls.h"
+#include "base/limits.h"
 
 namespace quorate::os {
 namespace {
@@ -26,7 +28,7 @@ namespace {
 namespace asio = boost::asio;
 using boost::system::error_code;
 
-// Two per frame; the kernel takes up to 1024.
+// Each frame needs two iovecs, and the kernel accepts up to 1024.
 constexpr size_t kVectorsPerWrite = 128;
 // The bytes that the kernel accepts beyond those in flight: 10 ms of 100 Mbit/s.
 constexpr int kUnsentBytesMax = 128 * 1024;
@@ -46,8 +48,8 @@ Link::Link(Setup setup, Socket socket, bool dialled)
       resolver_(setup_.loop.context()),
       dialled_(dialled) {}
 
-// The owner has closed the link, or it has ended. Only memory is left here, which may be freed as
-// late as with the loop's own context.
+// The link is already closed, so only memory is freed here. That may happen as late as the
+// destruction of the loop's context.
 Link::~Link() = default;
 
 void Link::dial(const std::string& host, uint16_t port, NodeId peer) {
@@ -91,7 +93,7 @@ void Link::connect(const Endpoints& endpoints) {
         if (error) {
           self->end(LinkEnd::kBroken);
         } else if (self->state_ != State::kClosed) {
-          self->start_deadline();  // a distant peer needs all of it for TLS and the hello
+          self->start_deadline();  // a distant peer needs the full timeout for TLS and the hello
           self->connected();
         }
       });
@@ -133,7 +135,7 @@ void Link::begin() {
     return;
   }
   state_ = State::kGreeting;
-  if (dialled_) {  // who is called answers when it knows by whom
+  if (dialled_) {  // the accepting side replies after it has checked this hello
     greet();
   }
   read();
@@ -196,10 +198,10 @@ bool Link::take_hello() {
   received_.consume(hello_bytes(received_.waiting()));
   const std::optional<LinkEnd> refusal = owner_->on_hello(*this, *hello);
   if (state_ == State::kClosed) {
-    return false;  // the owner told its user of an older link's end, who closed this one
+    return false;  // a callback in on_hello() closed this link
   }
   if (!dialled_ && refusal != LinkEnd::kTwin) {
-    greet();  // of other refusals the caller judges by itself
+    greet();  // the dialling side detects other mismatches from this hello
   }
   if (refusal.has_value()) {
     end(*refusal);
@@ -229,6 +231,7 @@ void Link::give_out_frames() {
       case FrameBuffer::Step::kOversized: end(LinkEnd::kOversized); return;
       case FrameBuffer::Step::kCorrupt: end(LinkEnd::kCorrupt); return;
     }
+    // Yield when the input phase has used up its time, and continue in the next turn.
     if (received_.holds_more() && setup_.loop.took_enough()) {
       asio::post(setup_.loop.context(), [self = shared_from_this()] { self->take_frames(); });
       return;
@@ -405,6 +408,82 @@ void Link::shut() {
   outgoing_.clear();
   queued_bytes_ = 0;
   sent_of_first_ = 0;
+}
+
+namespace ssl = boost::asio::ssl;
+
+namespace {
+
+bool names_node(X509* certificate, NodeId node) {
+  const auto names = [certificate](uint32_t number) {
+    const std::string name = "node-" + std::to_string(number);
+    return ::X509_check_host(certificate, name.data(), name.size(),
+                             X509_CHECK_FLAG_ALWAYS_CHECK_SUBJECT | X509_CHECK_FLAG_NO_WILDCARDS,
+                             nullptr) == 1;
+  };
+  // All processes of one machine share the certificate of the first.
+  return names(node.value()) ||
+         (node.value() / limits::kProcessNumberStep < limits::kProcessesMax &&
+          names(node.value() % limits::kProcessNumberStep));
+}
+
+}  // namespace
+
+Result<std::shared_ptr<ssl::context>> make_tls(const TlsFiles& files) {
+  const auto context = std::make_shared<ssl::context>(ssl::context::tls);
+  SSL_CTX_set_min_proto_version(context->native_handle(), TLS1_3_VERSION);
+  // Links are long-lived, so session resumption saves nothing, and it would skip the certificate
+  // check.
+  SSL_CTX_set_session_cache_mode(context->native_handle(), SSL_SESS_CACHE_OFF);
+  SSL_CTX_set_num_tickets(context->native_handle(), 0);
+  boost::system::error_code error;
+  const auto failed = [&error](const std::string& what, const std::string& file) {
+    return Status(Code::kInvalidArgument, what + " " + file + ": " + error.message());
+  };
+  context->set_verify_mode(ssl::verify_peer | ssl::verify_fail_if_no_peer_cert, error);
+  if (!error) {
+    context->load_verify_file(files.authority, error);
+  }
+  if (error) {
+    return failed("certificate authority", files.authority);
+  }
+  context->use_certificate_chain_file(files.certificate, error);
+  if (error) {
+    return failed("certificate", files.certificate);
+  }
+  context->use_private_key_file(files.key, ssl::context::pem, error);
+  if (error) {
+    return failed("private key", files.key);
+  }
+  return context;
+}
+
+bool certificate_names(SSL* connection, NodeId node) {
+  X509* const certificate = ::SSL_get0_peer_certificate(connection);
+  return certificate != nullptr && names_node(certificate, node);
+}
+
+Status check_own_certificate(ssl::context& context, NodeId node) {
+  SSL_CTX* const native = context.native_handle();
+  X509* const certificate = ::SSL_CTX_get0_certificate(native);
+  if (!names_node(certificate, node)) {
+    return Status(Code::kInvalidArgument, "it does not name node-" + std::to_string(node.value()));
+  }
+  STACK_OF(X509)* chain = nullptr;
+  (void)::SSL_CTX_ctrl(native, SSL_CTRL_GET_CHAIN_CERTS, 0, &chain);
+  for (const int purpose : {X509_PURPOSE_SSL_SERVER, X509_PURPOSE_SSL_CLIENT}) {
+    const std::unique_ptr<X509_STORE_CTX, decltype(&::X509_STORE_CTX_free)> check(
+        ::X509_STORE_CTX_new(), ::X509_STORE_CTX_free);
+    if (::X509_STORE_CTX_init(check.get(), ::SSL_CTX_get_cert_store(native), certificate, chain) !=
+            1 ||
+        ::X509_STORE_CTX_set_purpose(check.get(), purpose) != 1 ||
+        ::X509_verify_cert(check.get()) != 1) {
+      return Status(Code::kInvalidArgument,
+                    std::string("it does not verify against the authority: ") +
+                        ::X509_verify_cert_error_string(::X509_STORE_CTX_get_error(check.get())));
+    }
+  }
+  return Status::success();
 }
 
 }  // namespace quorate::os

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 // Loop: the event loop of one shard. It implements env::Timer and shares its Asio context with the
-// edges, so that sockets, disk, timers and posts of a shard meet in one thread.
+// protocol frontends, so that a shard's sockets, disk, timers and posts are handled by one thread.
 //
-// One turn:
+// The phases of one iteration, called a turn:
 //
-//   take in      ready sockets and descriptors (for a bounded time), due timers, posts
-//   step         callbacks of env::Timer::defer(): one generation
-//   submit       the disk's work beside the loop: one submission
-//   send         frames that the network queued in this turn: one system call per peer
-//   disk         the disk's work in the loop: one write and one sync
-//   yield        if env::Timer::give_way() said that there is time
-//   wait         only if nothing is due; first by polling for Options::spin, then in the kernel
+//   input        ready sockets and descriptors (for a bounded time), due timers, posts
+//   step         the callbacks that env::Timer::defer() has queued so far
+//   submit       asynchronous disk work, in one submission
+//   send         the frames queued in this turn, with one system call per peer
+//   disk         blocking disk work: one write and one sync
+//   yield        if env::Timer::give_way() was called
+//   wait         if nothing is due: polls for Options::spin, and then sleeps in the kernel
 //
 // The phases fix this order, whatever order the callers worked in: the disk works while frames are
 // sent, no frame waits for a sync that blocks the loop, and all writes of a turn share one sync.
@@ -20,21 +20,163 @@
 #pragma once
 
 #include <array>
+#include <cstddef>
 #include <cstdint>
+#include <initializer_list>
 #include <memory>
 #include <mutex>
+#include <utility>
 #include <vector>
 
+#include "base/assert.h"
+#include "base/function.h"
 #include "base/time.h"
 #include "env/timer.h"
 #include "os/clock.h"
-#include "os/timer_queue.h"
 
 namespace boost::asio {
 class io_context;
 }
 
 namespace quorate::os {
+
+// TimerQueue: the timers of one loop, earliest first. Ties fire in the order they were added.
+//
+// It is a four-ary heap of small keys, with the callbacks in a separate table of slots. So sifting
+// moves only 24 bytes, and a slot knows its position in the heap. Adding, cancelling and taking a
+// timer cost O(log n) and need no allocation per timer.
+//
+// Invariants:
+//   1. heap_[slots_[s].place].slot == s for every slot in use.
+//   2. A TimerId names a slot and its generation; a slot's generation grows when it is freed, so an
+//      old id never cancels a new timer.
+
+class TimerQueue {
+ public:
+  using Callback = env::Timer::Callback;
+
+  env::TimerId add(Instant when, Callback callback) {
+    const uint32_t slot = take_slot();
+    slots_[slot].callback = std::move(callback);
+    heap_.push_back(Key{when, ++added_, slot});
+    sift_up(heap_.size() - 1);
+    return env::TimerId{uint64_t{slots_[slot].generation} << 32 | slot};
+  }
+
+  // False if the timer has been taken or was cancelled before.
+  bool cancel(env::TimerId id) {
+    const auto slot = static_cast<uint32_t>(static_cast<uint64_t>(id));
+    const auto generation = static_cast<uint32_t>(static_cast<uint64_t>(id) >> 32);
+    if (slot >= slots_.size() || slots_[slot].generation != generation) {
+      return false;
+    }
+    const Callback dropped = std::move(slots_[slot].callback);
+    erase(slots_[slot].place);
+    free_slot(slot);
+    return true;
+  }
+
+  // Empty if nothing is due.
+  [[nodiscard]] Callback take_due(Instant now) {
+    if (heap_.empty() || heap_.front().when > now) {
+      return {};
+    }
+    const uint32_t slot = heap_.front().slot;
+    Callback callback = std::move(slots_[slot].callback);
+    erase(0);
+    free_slot(slot);
+    return callback;
+  }
+
+  [[nodiscard]] Instant next() const {
+    return heap_.empty() ? Instant::never() : heap_.front().when;
+  }
+  [[nodiscard]] size_t size() const { return heap_.size(); }
+
+ private:
+  struct Key {
+    Instant when;
+    uint64_t number;
+    uint32_t slot;
+    bool operator<(const Key& other) const {
+      return when != other.when ? when < other.when : number < other.number;
+    }
+  };
+  struct Slot {
+    Callback callback;
+    uint32_t generation = 1;  // never 0, so that no id equals TimerId::kNone
+    uint32_t place = 0;
+  };
+
+  uint32_t take_slot() {
+    if (free_.empty()) {
+      slots_.emplace_back();
+      return static_cast<uint32_t>(slots_.size() - 1);
+    }
+    const uint32_t slot = free_.back();
+    free_.pop_back();
+    return slot;
+  }
+
+  void free_slot(uint32_t slot) {
+    uint32_t& generation = slots_[slot].generation;
+    generation = generation == UINT32_MAX ? 1 : generation + 1;
+    free_.push_back(slot);
+  }
+
+  void put(size_t place, const Key& key) {
+    heap_[place] = key;
+    slots_[key.slot].place = static_cast<uint32_t>(place);
+  }
+
+  void sift_up(size_t place) {
+    const Key key = heap_[place];
+    while (place > 0 && key < heap_[(place - 1) / 4]) {
+      put(place, heap_[(place - 1) / 4]);
+      place = (place - 1) / 4;
+    }
+    put(place, key);
+  }
+
+  void sift_down(size_t place) {
+    const Key key = heap_[place];
+    while (true) {
+      const size_t first = place * 4 + 1;
+      if (first >= heap_.size()) {
+        break;
+      }
+      size_t least = first;
+      for (size_t child = first + 1; child < first + 4 && child < heap_.size(); ++child) {
+        if (heap_[child] < heap_[least]) {
+          least = child;
+        }
+      }
+      if (!(heap_[least] < key)) {
+        break;
+      }
+      put(place, heap_[least]);
+      place = least;
+    }
+    put(place, key);
+  }
+
+  void erase(size_t place) {
+    ASSERT(place < heap_.size());
+    const Key last = heap_.back();
+    heap_.pop_back();
+    if (place == heap_.size()) {
+      return;
+    }
+    put(place, last);
+    sift_down(place);
+    sift_up(slots_[last.slot].place);
+  }
+
+  std::vector<Key> heap_;
+  std::vector<Slot> slots_;
+  std::vector<uint32_t> free_;
+  uint64_t added_ = 0;
+};
 
 class Loop final : public env::Timer {
  public:
@@ -52,11 +194,11 @@ class Loop final : public env::Timer {
     uint64_t turns = 0;
     uint64_t waits = 0;     // turns that ended asleep in the kernel
     uint64_t spins = 0;     // turns that ended by polling
-    uint64_t yields = 0;    // of the processor, for give_way()
+    uint64_t yields = 0;    // CPU yields requested by give_way()
     uint64_t handlers = 0;  // of sockets and descriptors
     uint64_t timers = 0;
     uint64_t wakes = 0;  // system calls by posts to wake a sleeping loop
-    // The time in turns, without that for the disk: a sync takes as long for one write as for many.
+    // Time spent in turns, excluding the disk phase, whose duration does not grow with the load.
     Duration busy;
   };
 
@@ -87,10 +229,10 @@ class Loop final : public env::Timer {
     return !deferred_[static_cast<size_t>(phase)].empty();
   }
 
-  // True if the other phases of the turn have waited long enough, or if no turn has begun. A
-  // handler with much to do asks between its pieces, and posts the rest to the context.
+  // True if the input phase has used up its time, or if no turn has begun. A handler with much work
+  // checks this between pieces, and posts the rest to the context.
   [[nodiscard]] bool took_enough() const { return clock_.now() >= take_in_end_; }
-  // Clients have less time than that. Time that a handler spent on peers does not count as theirs.
+  // Clients have a smaller time budget. This excludes time spent on peers from that budget.
   void took_for_peers(Duration time) { clients_until_ = clients_until_ + time; }
 
   [[nodiscard]] boost::asio::io_context& context();
@@ -125,9 +267,9 @@ class Loop final : public env::Timer {
   Instant alarm_ = Instant::never();
   Instant clients_until_;
   Instant take_in_end_;
-  Duration others_took_;  // the parts of the last turn that are not taking in
+  Duration others_took_;  // duration of the last turn without its input phase
   std::array<std::vector<Callback>, 4> deferred_;
-  std::vector<Callback> running_;  // the generation at work; kept for its capacity
+  std::vector<Callback> running_;  // the callbacks being run; reused for its capacity
   Counters counters_;
   int spin_luck_;
   uint32_t spins_skipped_ = 0;
@@ -135,10 +277,29 @@ class Loop final : public env::Timer {
   uint32_t yields_to_skip_ = 0;
   bool stop_ = false;
 
-  std::mutex mutex_;  // guards what stands below, which other threads touch
+  std::mutex mutex_;  // guards the members below, which other threads access
   std::vector<Callback> posts_;
   uint64_t wakes_ = 0;
   bool asleep_ = false;  // a post must wake the loop, once
 };
+
+// Signals: delivers POSIX signals as callbacks on a loop, where they need not be async-signal-safe.
+// Use one object per signal number and process. Call ignore_broken_pipes() at the start of main(),
+// so that writing to a closed socket returns an error instead of raising SIGPIPE.
+
+class Signals {
+ public:
+  using Callback = UniqueFunction<void(int signal)>;
+
+  // Calls back for each of `signals` (SIGTERM, SIGINT) until destroyed.
+  Signals(Loop& loop, std::initializer_list<int> signals, Callback callback);
+  ~Signals();
+
+ private:
+  struct Watch;
+  std::shared_ptr<Watch> watch_;
+};
+
+void ignore_broken_pipes();
 
 }  // namespace quorate::os

@@ -26,7 +26,7 @@ void Chronicle::check_peers(const http::ClusterStatus& status) {
                 {{"node", node.id.value()}, {"state", node.state}, {"raft", node.raft_address}});
       if (node.evicted) {
         log_.warning("evicted", {{"node", node.id.value()},
-                                 {"what", "it was dead for long, so others take its replicas"}});
+                                 {"what", "it has been dead too long; its replicas are moved"}});
       }
     }
     const bool is_expected = node.state == "active" || node.state == "draining";
@@ -61,7 +61,7 @@ void Chronicle::check_leaders(const http::ClusterStatus& status) {
   }
 }
 
-// While replicas move, the warnings change with each look. Only those that stay are logged.
+// While replicas move, the warnings change with each poll. Only stable ones are logged.
 void Chronicle::check_warnings(const http::ClusterStatus& status) {
   constexpr int kStablePolls = 5;
   std::map<std::string, int> seen;

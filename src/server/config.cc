@@ -4,12 +4,217 @@
 #include <algorithm>
 #include <initializer_list>
 #include <map>
+#include <optional>
 #include <set>
+#include <utility>
 
 #include "base/limits.h"
+#include "base/status.h"
 #include "base/text.h"
 
 namespace quorate::server {
+namespace {
+
+bool is_bare(char c) {
+  return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '_' ||
+         c == '-' || c == '.';
+}
+
+class Parser {
+ public:
+  Parser(std::string_view text, std::string_view file) : text_(text), file_(file) {}
+
+  ParsedFile run() {
+    for (skip_blank(true); at_ < text_.size(); skip_blank(true)) {
+      name_.clear();
+      within_ = Within::kLine;
+      if (const Status status = statement(); !status.ok()) {
+        out_.problems.push_back({origin(), status.message(), name_});
+        pass_over();
+      }
+    }
+    return std::move(out_);
+  }
+
+ private:
+  // How much to skip after an error: the rest of the line, of the list, or of the section.
+  enum class Within : uint8_t { kLine, kList, kSection };
+
+  [[nodiscard]] std::string origin() const {
+    return std::string(file_) + ":" + std::to_string(line_);
+  }
+  [[nodiscard]] static Status wrong(std::string text) {
+    return Status(Code::kInvalidArgument, std::move(text));
+  }
+
+  Status statement() {
+    RETURN_IF_ERROR(text_[at_] == '[' ? section() : setting());
+    skip_blank(false);
+    return at_ == text_.size() || text_[at_] == '\n' ? Status::success()
+                                                     : wrong("unexpected text after the value");
+  }
+
+  // Error recovery: skips to the next line, past the rest of a broken list, or, after a section
+  // without a name, to the next section.
+  void pass_over() {
+    do {
+      at_ = std::min(text_.find('\n', at_), text_.size());
+      skip_blank(true);
+    } while (at_ < text_.size() && !begins_again());
+  }
+
+  [[nodiscard]] bool begins_again() const {
+    const std::string_view line = text_.substr(at_, text_.find('\n', at_) - at_);
+    const bool is_section = line[0] == '[';
+    return within_ == Within::kLine || is_section ||
+           (within_ == Within::kList && is_bare(line[0]) && line.find('=') != line.npos);
+  }
+
+  // Skips spaces and comments; line ends too if `lines`.
+  void skip_blank(bool lines) {
+    while (at_ < text_.size()) {
+      const char c = text_[at_];
+      if (c == '#') {
+        at_ = std::min(text_.find('\n', at_), text_.size());
+      } else if (c == ' ' || c == '\t' || c == '\r') {
+        ++at_;
+      } else if (c == '\n' && lines) {
+        ++at_;
+        ++line_;
+      } else {
+        return;
+      }
+    }
+  }
+
+  bool consume(char c) {
+    if (at_ < text_.size() && text_[at_] == c) {
+      ++at_;
+      return true;
+    }
+    return false;
+  }
+
+  std::string bare() {
+    const size_t begin = at_;
+    while (at_ < text_.size() && is_bare(text_[at_])) {
+      ++at_;
+    }
+    return std::string(text_.substr(begin, at_ - begin));
+  }
+
+  Status section() {
+    consume('[');
+    skip_blank(false);
+    section_ = bare();
+    skip_blank(false);
+    within_ = section_.empty() ? Within::kSection : Within::kLine;
+    if (section_.empty() || !consume(']')) {
+      return wrong("a section must be written as [name]");
+    }
+    return Status::success();
+  }
+
+  Status setting() {
+    Setting setting;
+    setting.origin = origin();
+    const std::string name = bare();
+    skip_blank(false);
+    name_ = name.empty() || section_.empty() ? name : section_ + "." + name;
+    if (name.empty() || !consume('=')) {
+      return wrong("expected 'name = value' or '[section]'");
+    }
+    setting.name = name_;
+    skip_blank(false);
+    RETURN_IF_ERROR(consume('[') ? list(setting) : value(setting));
+    const auto other = std::find_if(out_.settings.begin(), out_.settings.end(),
+                                    [this](const Setting& each) { return each.name == name_; });
+    if (other != out_.settings.end()) {
+      return wrong("'" + name_ + "' was set at " + other->origin + " already");
+    }
+    out_.settings.push_back(std::move(setting));
+    return Status::success();
+  }
+
+  Status list(Setting& setting) {
+    setting.list = true;
+    within_ = Within::kList;
+    skip_blank(true);
+    while (!consume(']')) {
+      RETURN_IF_ERROR(value(setting));
+      skip_blank(true);
+      if (!consume(',') && (at_ == text_.size() || text_[at_] != ']')) {
+        return wrong("expected ',' or ']' in a list");
+      }
+      skip_blank(true);
+    }
+    within_ = Within::kLine;
+    return Status::success();
+  }
+
+  Status value(Setting& setting) {
+    if (consume('"')) {
+      return quoted(setting);
+    }
+    const std::string text = bare();
+    const bool number = !text.empty() && text.find_first_not_of("0123456789_") == std::string::npos;
+    if (text.empty()) {
+      return wrong("the value is missing");
+    }
+    if (text != "true" && text != "false" && !number) {
+      return wrong("text needs quotes: \"" + text + "\"");
+    }
+    setting.values.push_back(text);
+    return Status::success();
+  }
+
+  Status quoted(Setting& setting) {
+    std::string text;
+    while (at_ < text_.size() && text_[at_] != '\n') {
+      const char c = text_[at_++];
+      if (c == '"') {
+        setting.values.push_back(std::move(text));
+        return Status::success();
+      }
+      if (c != '\\') {
+        text += c;
+        continue;
+      }
+      const std::optional<char> escaped = escape();
+      if (!escaped) {
+        return wrong("only \\\" \\\\ \\n and \\t may follow a backslash");
+      }
+      text += *escaped;
+    }
+    return wrong("the closing quote is missing");
+  }
+
+  std::optional<char> escape() {
+    switch (at_ < text_.size() ? text_[at_++] : '\0') {
+      case '"': return '"';
+      case '\\': return '\\';
+      case 'n': return '\n';
+      case 't': return '\t';
+      default: return std::nullopt;
+    }
+  }
+
+  const std::string_view text_;
+  const std::string_view file_;
+  size_t at_ = 0;
+  int line_ = 1;
+  std::string section_;
+  std::string name_;  // of the setting being parsed
+  Within within_ = Within::kLine;
+  ParsedFile out_;
+};
+
+}  // namespace
+
+ParsedFile parse_config_file(std::string_view text, std::string_view file) {
+  return Parser(text, file).run();
+}
+
 namespace {
 
 std::string spelled(std::string_view name, char separator, bool upper) {
@@ -84,7 +289,7 @@ class Collector {
                        [&flag](const ConfigKey& each) { return flag_of(each.name) == flag; });
       if (key == config_keys().end()) {
         unknown_flag(flag);
-        // The next word is the value of the unknown flag and not another mistake.
+        // Skip the unknown flag's value, so that it is not reported as a second error.
         i += !value && i + 1 < arguments.size() && !arguments[i + 1].starts_with("--") ? 1 : 0;
         continue;
       }
@@ -168,13 +373,12 @@ Collector collect(const ConfigSources& sources) {
   return collector;
 }
 
-// An address that stands for every interface of this machine: valid to listen on, but not to
-// connect to.
+// True for a wildcard address, on which a node can listen but to which nobody can connect.
 bool is_any(const Address& address) {
   return address.host == "0.0.0.0" || address.host == "::" || address.host == "[::]";
 }
 
-// `left` stands for so many ports in a row.
+// True if `right` falls into the range of `ports` consecutive ports that starts at `left`.
 bool collide(const Address& left, uint32_t ports, const Address& right) {
   return right.port >= left.port && right.port < left.port + ports && left.port != 0 &&
          (left.host == right.host || is_any(left) || is_any(right));
@@ -238,7 +442,7 @@ void check_processes(const Config& config, Collector& collector) {
   require(std::max(config.raft_listen.port, config.raft_advertise.value_or(Address()).port) +
                   config.processes - 1 <=
               UINT16_MAX,
-          "the port for nodes must leave room for one port for each");
+          "the raft port is too high: each process needs its own port");
   require(!config.access_control || !config.access_root_token_file.empty(),
           "access.control needs access.root_token_file, with which they join the cluster");
 }
@@ -255,7 +459,7 @@ void check_whole(const Config& config, Collector& collector) {
   };
   const bool some = !config.tls_authority.empty() || config.tls() || !config.tls_key.empty();
   const bool all = !config.tls_authority.empty() && config.tls() && !config.tls_key.empty();
-  require({}, !some || all, "tls.authority, tls.certificate and tls.key go together");
+  require({}, !some || all, "tls.authority, tls.certificate and tls.key must be set together");
   require({"tls.clients"}, all || config.tls_clients != "required",
           "tls.clients = required needs TLS");
   require({}, config.cluster_nodes.empty() || config.cluster_join.empty(),
@@ -293,10 +497,11 @@ void find_advertised(const std::string& host_name, Config& config, Collector& co
     }
     told = std::move(known);
     if (!told.has_value()) {
-      collector.problem(std::string(name) + ".advertise",
-                        "must be set: " + std::string(name) + ".listen is " + listen.text() +
-                            ", which tells others nothing, and cluster.nodes does not name this "
-                            "node");
+      collector.problem(
+          std::string(name) + ".advertise",
+          "must be set: " + std::string(name) + ".listen is " + listen.text() +
+              ", which other nodes cannot connect to, and cluster.nodes does not name this "
+              "node");
     }
   };
   const bool is_named = own != config.cluster_nodes.end();
@@ -387,14 +592,14 @@ std::vector<std::string> doubts_about(const Config& config) {
       (config.resp_listen.has_value() && !config.resp_listen->is_loopback());
   if (!config.access_control && is_served_to_others) {
     doubts.emplace_back(
-        "access.control is off: whoever reaches http.listen or resp.listen can read and change "
+        "access.control is off: anyone who reaches http.listen or resp.listen can read and change "
         "everything");
   }
   if (!config.access_control || config.tls()) {
     return doubts;
   }
   if (!config.raft_listen.is_loopback()) {
-    doubts.push_back("access.control is on without TLS: whoever reaches raft.listen (" +
+    doubts.push_back("access.control is on without TLS: anyone who reaches raft.listen (" +
                      config.raft_listen.text() +
                      ") can pass for a node and do everything, without a password. Set "
                      "tls.directory, or let only the other nodes reach that port");
@@ -409,7 +614,7 @@ std::vector<std::string> doubts_about(const Config& config) {
 
 std::vector<std::string> doubts_about_variables(const std::vector<std::string>& variables) {
   constexpr std::string_view kOurs = "QUORATE_";
-  // These variables belong to the command line and to the programs that it starts.
+  // Besides the settings, these variables are used by the CLI and the programs that it starts.
   std::vector<std::string> names = {"QUORATE_NODES",      "QUORATE_TOKEN",     "QUORATE_USER",
                                     "QUORATE_PASSWORD",   "QUORATE_LOCK_NAME", "QUORATE_LOCK_TOKEN",
                                     "QUORATE_LOCK_OWNER", "QUORATE_JOBS"};

@@ -1,11 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-// NodeCaches: connects the caches of a node with its memory, with the other nodes, and with the
-// Redis servers behind their regions.
+// NodeCaches: connects the cache service to this node's memory, to the other nodes, and to the
+// Redis servers that back its regions. The file also collects cache usage and metrics.
 #pragma once
 
+#include <cstdint>
 #include <functional>
+#include <string>
+#include <string_view>
 #include <vector>
 
+#include "base/ids.h"
+#include "base/metrics.h"
+#include "coherence/front.h"
 #include "node/node.h"
 #include "server/key_groups.h"
 #include "service/cache/api/redis_backing.h"
@@ -13,9 +19,23 @@
 
 namespace quorate::server {
 
+// Each node knows only its own memory, so the usage of a region is collected from all nodes.
+
+// The first byte of the usage request. The other kinds are in server/console/sample.h.
+inline constexpr uint8_t kAsksForCache = 4;
+// Responds to the usage request of another node.
+[[nodiscard]] std::string answer_usage(const node::Node& node, std::string_view question);
+// Passes `done` the usage of this node and of the peers that respond, sorted by node id.
+void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::KeyspaceId region,
+                   service::cache::Caches::Usages done);
+
+// Exports the statistics of this node's cache as metrics.
+
+void collect_cache(const coherence::Front& front, Metrics& metrics);
+
 class NodeCaches {
  public:
-  // `peers` returns the other nodes that are alive. All must outlive it.
+  // `peers` returns the other nodes that are alive. The references must outlive this object.
   NodeCaches(service::cache::Caches& caches, node::Node& node, const RedisLink::World& world,
              std::function<std::vector<NodeId>()> peers);
 

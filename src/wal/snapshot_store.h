@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 // SnapshotStore: snapshots of groups as checksummed files, written and received in chunks.
 //
-// A snapshot is written under a temporary name, synced and renamed, and then the directory is
-// synced; only then it counts. Each chunk and the whole carry a CRC32C. A partly received snapshot
-// survives a restart, and its transfer resumes at the offset that it had reached. Format:
-// docs/formats/snapshot.md.
+// A snapshot is written under a temporary name, synced and renamed. It is valid only once the
+// directory is synced too. Each block and the whole body have a CRC32C. A partly received snapshot
+// survives a restart, and its transfer resumes where it stopped.
 #pragma once
 
 #include <cstdint>
 #include <memory>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "base/bytes.h"
@@ -25,9 +25,9 @@ struct SnapshotInfo {
   GroupId group;
   Index index;
   Term term;
-  std::string header;  // the owner's: configuration, stamps
+  std::string header;  // opaque; the owner stores its configuration here
   uint64_t bytes = 0;  // of the body
-  uint32_t crc = 0;    // likewise; 0: not known
+  uint32_t crc = 0;    // of the body; 0: unknown
 };
 
 // Writes one snapshot. If it is destroyed without finish(), it leaves nothing behind.
@@ -61,11 +61,11 @@ class SnapshotStore {
   [[nodiscard]] virtual Result<std::unique_ptr<SnapshotReader>> newest(GroupId group) = 0;
   [[nodiscard]] virtual Result<std::unique_ptr<SnapshotWriter>> create(SnapshotInfo info) = 0;
 
-  // Receiving: pieces arrive in order, the next only after `done`; a piece at offset 0 starts over.
-  // received() returns the offset at which an interrupted transfer of the same snapshot can resume.
-  // `done` may run within the call; it never runs if the group is removed or a transfer starts over
-  // meanwhile. If the info has `bytes` and `crc`, the finished file must match them: the files of
-  // two replicas for one entry may differ, and two halves of different files are no snapshot.
+  // Receiving: pieces must arrive in order, each after the previous `done`. A piece at offset 0
+  // starts over. received() returns the offset at which an interrupted transfer can resume. `done`
+  // may run within the call; it never runs if the group is removed or the transfer starts over. If
+  // `info` has `bytes` and `crc`, the finished file must match them. Two replicas' snapshots of one
+  // index may differ, so a transfer must not mix their pieces.
   using Done = UniqueFunction<void(Status)>;
   [[nodiscard]] virtual uint64_t received(GroupId group, Index index, Term term) const = 0;
   virtual void receive(const SnapshotInfo& info, uint64_t offset, std::string_view bytes,
@@ -76,6 +76,106 @@ class SnapshotStore {
   // reader uses them.
   virtual void prune(GroupId group) = 0;
   virtual void remove_group(GroupId group) = 0;
+};
+
+// The format of a snapshot file. See docs/formats/snapshot.md.
+//
+//   | head 40 + owner's header | block | block | ... | last, shorter block | foot 32 |
+//
+// A block is a checksum and up to 64 KiB of the body, so any offset can be located without an index
+// and verified on its own. A block's checksum is seeded with the snapshot's identity and the
+// block's number.
+
+inline constexpr size_t kBlockBytes = 64 * 1024;
+inline constexpr size_t kBlockHeadBytes = 4;
+inline constexpr size_t kSnapshotHeadBytes = 40;
+inline constexpr size_t kSnapshotFootBytes = 32;
+
+// The offsets of the parts, given the length of the owner's header.
+struct SnapshotLayout {
+  uint64_t header_bytes = 0;
+  [[nodiscard]] uint64_t block_at(uint64_t block) const {
+    return kSnapshotHeadBytes + header_bytes + block * (kBlockHeadBytes + kBlockBytes);
+  }
+  [[nodiscard]] static uint64_t blocks_of(uint64_t body_bytes) {
+    return (body_bytes + kBlockBytes - 1) / kBlockBytes;
+  }
+  [[nodiscard]] uint64_t foot_at(uint64_t body_bytes) const {
+    return kSnapshotHeadBytes + header_bytes + body_bytes + blocks_of(body_bytes) * kBlockHeadBytes;
+  }
+};
+
+// The initial value of the checksums of this snapshot's blocks and foot.
+[[nodiscard]] uint32_t seed_of(const SnapshotInfo& info);
+[[nodiscard]] std::string encode_snapshot_head(const SnapshotInfo& info);
+void encode_block(std::string_view body, uint64_t block, uint32_t seed, std::string& out);
+[[nodiscard]] bool block_good(std::string_view framed, uint64_t block, uint32_t seed);
+// `body_crc` is the checksum of the whole body.
+[[nodiscard]] std::string encode_snapshot_foot(const SnapshotInfo& info, uint32_t body_crc);
+
+// Reads the head of a file. `bytes` of the result is 0, because only the foot has it.
+[[nodiscard]] Result<SnapshotInfo> read_snapshot_head(env::File& file);
+// The length of the valid part of the body, in full blocks from its start, and its checksum.
+struct GoodPart {
+  uint64_t bytes = 0;
+  uint32_t crc = 0;
+};
+[[nodiscard]] Result<GoodPart> read_good_part(env::File& file, const SnapshotInfo& info);
+// Reads and verifies all of a finished file.
+[[nodiscard]] Result<SnapshotInfo> verify_snapshot(env::File& file);
+// Returns verified bytes of the body from `offset` on.
+[[nodiscard]] Result<std::string> read_body(env::File& file, const SnapshotInfo& info,
+                                            uint64_t offset, size_t bytes_max);
+
+// The file of a snapshot that is being taken or received. It frames the body into blocks, writes
+// whole disk blocks in the background as they fill, and syncs periodically. This keeps it from
+// delaying the loop and the syncs of the log, which clients wait for.
+class GrowingSnapshot {
+ public:
+  using Done = UniqueFunction<void(Status)>;
+  // The remainder that does not fill a disk block is kept in memory. With kInFile it is also
+  // written to the file, so that a transfer loses as little as possible in a crash.
+  enum class Rest : uint8_t { kInMemory, kInFile };
+
+  GrowingSnapshot(SnapshotInfo info, std::unique_ptr<env::File> file, Rest rest)
+      : info_(std::move(info)),
+        file_(std::move(file)),
+        seed_(seed_of(info_)),
+        rest_(rest),
+        pending_(encode_snapshot_head(info_)) {}
+  GrowingSnapshot(const GrowingSnapshot&) = delete;
+  GrowingSnapshot& operator=(const GrowingSnapshot&) = delete;
+
+  // Continues after the valid part of a file that was left by a crash.
+  [[nodiscard]] Status resume(const GoodPart& good);
+
+  // Adds one piece at a time: the next only after `done`, which may destroy this object. After a
+  // failure all further calls fail, because a file with a gap must not be finished.
+  void add(std::string_view body, Done done);
+  // Writes the rest and syncs the whole file.
+  void finish(Done done);
+
+  [[nodiscard]] const SnapshotInfo& info() const { return info_; }  // complete after finish()
+  [[nodiscard]] uint64_t bytes() const { return bytes_; }           // of the body
+  [[nodiscard]] uint32_t crc() const { return crc_; }               // of the body
+
+ private:
+  void frame(std::string_view body);
+  void end_block();
+  void write_aside(std::string blocks, env::Sync sync, Done done);
+
+  SnapshotInfo info_;
+  std::unique_ptr<env::File> file_;
+  const uint32_t seed_;
+  const Rest rest_;
+  uint64_t bytes_ = 0;
+  uint32_t crc_ = 0;
+  uint64_t block_ = 0;
+  std::string filling_;  // the incomplete current block
+  std::string pending_;  // framed, and not written yet
+  uint64_t at_ = 0;      // file offset of pending_
+  uint64_t unsynced_ = 0;
+  Status failed_;
 };
 
 }  // namespace quorate::wal

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate-wal-dump: prints what a log or a snapshot directory holds. Reads only; safe on a copy,
-// and on the files of a stopped node. Ends with 0 if nothing is damaged, 1 if something is, 2 if
-// it cannot be told.
+// quorate-wal-dump: prints the contents of a log or snapshot directory. It is read-only, and safe
+// on a copy or on the files of a stopped node. Exit status: 0 if nothing is damaged, 1 if something
+// is, and 2 on a usage or read error.
 #include <charconv>
 #include <iostream>
 #include <string_view>
@@ -15,7 +15,7 @@ constexpr std::string_view kUsage =
     "  PATH        a wal or snapshots directory, or one file of it\n"
     "  --json      one JSON object per line\n"
     "  --payloads  the first bytes of each entry, in hexadecimal\n"
-    "  --group N   only what is said of group N\n";
+    "  --group N   show only group N\n";
 
 bool parse_group(std::string_view text, quorate::wal::DumpOptions& options) {
   uint32_t number = 0;

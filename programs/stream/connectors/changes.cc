@@ -4,8 +4,7 @@
 #include <algorithm>
 
 #include "base/text.h"
-#include "programs/stream/connectors/field_name.h"
-#include "programs/stream/connectors/json_scanner.h"
+#include "programs/stream/connectors/json.h"
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/connectors/table_query.h"
@@ -13,7 +12,7 @@
 namespace quorate::stream {
 namespace {
 
-// Empty if there is no such field, or if it is null.
+// Returns the raw JSON value of a field, or "" if it is missing or null.
 std::string_view value_of(const std::vector<JsonFields::Member>& fields, const std::string& name) {
   std::vector<std::string> names;
   for (const JsonFields::Member& field : fields) {
@@ -35,7 +34,7 @@ Changes::Changes(const kernel::Table& table)
       key_.push_back(column.name);
     }
   }
-  if (key_.size() < table.key.size()) {  // then the table reads the key of a message itself
+  if (key_.size() < table.key.size()) {  // a computed key column reads the message key itself
     key_.clear();
   }
 }
@@ -47,7 +46,8 @@ Status Changes::add(std::string_view key, std::string_view value,
     if (!value.empty() && value != "null") {
       return add_event(value, objects);
     }
-    // A tombstone follows the event of a deletion, which compaction may have removed since.
+    // A tombstone normally follows a delete event. Apply it too, since compaction may have removed
+    // that event.
     const Key known = key_of_message(key);
     if (!known.empty()) {
       objects.push_back(object_of({}, known, true));
@@ -57,7 +57,7 @@ Status Changes::add(std::string_view key, std::string_view value,
   const Key known = key_of_message(key);
   Fields fields;
   if (!value.empty() && !json_.split(value, fields)) {
-    return no_change("the line is no object of JSON");
+    return no_change("the line is not a JSON object");
   }
   const std::string_view mark = value_of(fields, kernel::kDeleted);
   if (!mark.empty() && mark != "true" && mark != "false") {
@@ -84,12 +84,12 @@ Status Changes::add_event(std::string_view value, std::vector<std::string>& obje
     return Status::success();
   }
   if (op != "\"c\"" && op != "\"r\"" && op != "\"u\"") {
-    return no_change("the operation " + as_text(op) +
-                     " changes no single row, as c, r, u and d do");
+    return no_change("the operation " + as_text(op) + " is not supported: only c, r, u and d are");
   }
   if (!json_.split(value_of(event, "after"), after)) {
     return no_change("the event must have the row in the field after");
   }
+  // An update that changes the key also deletes the old key.
   if (const Key old = key_in(before); !old.empty() && old != key_in(after)) {
     objects.push_back(object_of(before, {}, true));
   }
@@ -118,7 +118,8 @@ Changes::Key Changes::key_in(const Fields& fields) const {
   return key;
 }
 
-// An object with the columns of the key; or the value of its only column, as JSON or as plain text.
+// Parses a message key: either an object with the key columns, or the value of the only key column
+// as JSON or plain text.
 Changes::Key Changes::key_of_message(std::string_view key) {
   key = has_keys_ ? payload_of(key) : "";
   Fields fields;

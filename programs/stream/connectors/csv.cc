@@ -3,7 +3,7 @@
 
 #include <algorithm>
 
-#include "programs/stream/connectors/field_name.h"
+#include "programs/stream/connectors/names.h"
 
 namespace quorate::stream {
 
@@ -26,7 +26,7 @@ Result<CsvColumns> csv_columns(const kernel::Table& table, std::string_view head
   std::vector<std::string> names;
   std::vector<std::string> unquoted;
   const size_t fields =
-      static_cast<size_t>(std::count(header.begin(), header.end(), ',')) + 1;  // or fewer
+      static_cast<size_t>(std::count(header.begin(), header.end(), ',')) + 1;  // upper bound
   unquoted.reserve(fields);
   (void)split_csv(header, fields, unquoted,
                   [&](size_t, std::string_view name) { names.emplace_back(name); });
@@ -71,7 +71,7 @@ Status split_csv(std::string_view line, size_t fields, std::vector<std::string>&
         text += line[at];
       }
       if (at++ >= line.size()) {
-        return Status(Code::kInvalidArgument, "a quoted field does not end");
+        return Status(Code::kInvalidArgument, "a quoted field has no closing quote");
       }
       visit(field++, text);
     } else {

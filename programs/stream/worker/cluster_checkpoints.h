@@ -1,20 +1,43 @@
 // SPDX-License-Identifier: Apache-2.0
-// Checkpoints of a job in a cluster. Small ones are in the log of the cluster, larger ones are
-// files of a directory that all workers share. Either way the entry in the log makes them complete.
+// The checkpoints of a job in a cluster. Small ones are stored in the Raft log, and larger ones in
+// files that all workers can reach. In both cases, the log entry is the commit point.
 #pragma once
 
 #include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
 
 #include "programs/stream/checkpoints.h"
 #include "programs/stream/worker/assignment.h"
+#include "programs/stream/worker/s3_bucket.h"
 
 namespace quorate::stream {
 
-// Reads a checkpoint as the cluster has it: its state, or the place of its file.
+// CheckpointStore: checkpoint files in a directory that all workers share, or in S3.
+class CheckpointStore {
+ public:
+  // `root` is a directory or a URL s3://bucket/folder. The other functions take full paths that
+  // start with it.
+  explicit CheckpointStore(const std::string& root);
+
+  // Writes the file atomically and durably.
+  [[nodiscard]] Status write(const std::string& place, std::string_view bytes);
+  [[nodiscard]] Result<std::string> read(const std::string& place);
+  // Both are best effort: they ignore errors.
+  [[nodiscard]] std::vector<std::string> list(const std::string& folder);
+  void remove(const std::string& place);
+
+ private:
+  std::unique_ptr<s3::Bucket> bucket_;  // null for a directory
+};
+
+// Loads a checkpoint from the cluster's record of it, which has either the state itself or the path
+// of its file.
 [[nodiscard]] Result<Checkpoint> read_checkpoint(uint64_t number, const std::string& place,
                                                  const std::string& state);
 
-// Both must outlive it.
+// The client and the assignment must outlive the result.
 [[nodiscard]] std::unique_ptr<Checkpoints> cluster_checkpoints(Client& client,
                                                                const Assignment& assignment);
 

@@ -6,6 +6,8 @@
 
 #include <algorithm>
 #include <cerrno>
+#include <filesystem>
+#include <fstream>
 #include <iostream>
 #include <memory>
 #include <optional>
@@ -13,6 +15,7 @@
 #include <thread>
 #include <utility>
 
+#include "base/text.h"
 #include "programs/stream/job.h"
 #include "programs/stream/worker/assignment.h"
 #include "programs/stream/worker/cluster_checkpoints.h"
@@ -22,7 +25,7 @@
 namespace quorate::stream {
 namespace {
 
-// Reads some bytes from the worker, to which standard input is connected. False: it has died.
+// Reads exactly `size` bytes from the worker. Returns false if the worker has died.
 bool read_all(char* bytes, size_t size) {
   while (size > 0) {
     const ssize_t got = ::read(STDIN_FILENO, bytes, size);
@@ -44,12 +47,12 @@ std::optional<std::string> read_from_worker() {
   return read_all(bytes.data(), size) ? std::optional(bytes) : std::nullopt;
 }
 
-// Without its worker nobody says that this job is alive, so it ends too. The cluster is told,
-// because it would notice only when the lease of the worker is over.
+// Exits when the worker dies, since the job's lease is no longer renewed. It notifies the cluster
+// first, which would otherwise have to wait for the lease to expire.
 void end_with_worker(const WorkerOptions& worker) {
   char none = 0;
   (void)read_all(&none, 1);
-  ::alarm(1);  // ends this process in any case
+  ::alarm(1);  // terminates the process even if the cluster does not respond
   if (const auto client = connect(worker); client.ok()) {
     (void)ask(**client, verbs::Leave{worker.name, worker.pool}).wait();
   }
@@ -61,7 +64,8 @@ Status run(Client& client, const Assignment& assignment, std::unique_ptr<kernel:
     return follow_in_flink(client, assignment);
   }
   ClusterTables tables(client, assignment);
-  // The other half is for what the engine does not count: checkpoints, buffers and functions.
+  // State gets half of the limit. The rest is for memory that the engine does not count:
+  // checkpoints, buffers and Python functions.
   const Allowance allowance{.python = assignment.worker.python,
                             .memory_bytes = assignment.worker.memory_bytes / 2};
   const auto job = Job::make({{assignment.job, assignment.script}}, Job::Output::kRefused, &tables,
@@ -87,9 +91,10 @@ verbs::Outcome outcome_of(const Status& status) {
 }  // namespace
 
 int run_assigned_job() {
-  // The Python of another job must not read this memory, which has the worker's token.
+  // Stop the Python functions of other jobs from reading this process's memory, which contains the
+  // worker's token.
   ::prctl(PR_SET_DUMPABLE, 0);
-  // The worker starts this process before it has a job, so that the job need not wait for this.
+  // The worker starts this process ahead of time, so the engine is open before a job arrives.
   auto engine = kernel::Engine::open();
   const auto bytes = read_from_worker();
   if (!bytes) {
@@ -114,6 +119,36 @@ int run_assigned_job() {
   }
   const Status told = end_assignment(**client, *assignment, outcome_of(status), status.message());
   return told.ok() || told.code() == Code::kLeaseLost ? 0 : 1;
+}
+
+Status export_job(const WorkerOptions& cluster, const ExportOptions& options) {
+  const auto client = connect(cluster);
+  RETURN_IF_ERROR(client);
+  verbs::GetState wanted = {options.job, cluster.pool};
+  if (!options.savepoint.empty() && !read_whole(options.savepoint, wanted.savepoint)) {
+    return Status(Code::kInvalidArgument, "--savepoint must be a whole number");
+  }
+  const auto status = ask(**client, verbs::Info{options.job, cluster.pool}).wait();
+  if (status.status().code() == Code::kNotFound) {
+    return Status(Code::kNotFound, "there is no job " + options.job);
+  }
+  RETURN_IF_ERROR(status);
+  const auto state = ask(**client, wanted).wait();
+  if (state.status().code() == Code::kNotFound) {
+    return Status(Code::kNotFound, options.job + " has no such checkpoint");
+  }
+  RETURN_IF_ERROR(state);
+  const auto checkpoint =
+      read_checkpoint(state->number, std::string(state->place), std::string(state->state));
+  RETURN_IF_ERROR(checkpoint);
+  std::error_code error;
+  std::filesystem::create_directories(options.directory, error);
+  const std::string script(status->script);
+  std::ofstream(options.directory + "/job.sql") << script;
+  ClusterTables tables(**client, cluster);
+  const auto job = Job::make({{options.job, script}}, Job::Output::kNowhere, &tables);
+  RETURN_IF_ERROR(job);
+  return (*job)->export_state(*checkpoint, options.directory);
 }
 
 }  // namespace quorate::stream

@@ -1,20 +1,44 @@
 // SPDX-License-Identifier: Apache-2.0
-// Bucket: objects of S3, or of a store that speaks its protocol, such as MinIO or Ceph.
+// Bucket: a client for S3 and compatible stores, such as MinIO or Ceph.
 //
-// The environment says, for this as for other tools of AWS, where it is and who asks:
-// AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION (us-east-1) and AWS_ENDPOINT_URL (that of
-// AWS).
+// It is configured by the standard environment variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY,
+// AWS_REGION (default: us-east-1) and AWS_ENDPOINT_URL (default: AWS).
 #pragma once
 
+#include <ctime>
+#include <map>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "base/status.h"
 #include "cli/client/http_client.h"
-#include "programs/stream/worker/s3_signature.h"
 
 namespace quorate::stream::s3 {
+
+// Requests are signed with AWS Signature Version 4: an HMAC over the request, with a key derived
+// from the secret, the date, the region and the service.
+
+struct Credentials {
+  std::string key_id;
+  std::string secret;
+  std::string region;
+};
+
+struct Request {
+  std::string_view method;
+  std::string_view host;   // the value of the Host header
+  std::string_view path;   // percent-encoded
+  std::string_view query;  // percent-encoded, with sorted fields
+  std::string_view body;
+};
+
+// Returns the headers that authenticate a request. The caller adds the Host header.
+[[nodiscard]] std::map<std::string, std::string> signed_headers(const Request& request,
+                                                                const Credentials& credentials,
+                                                                std::time_t now);
+// Percent-encodes all bytes except letters, digits and -_.~, and optionally the slash.
+[[nodiscard]] std::string encoded(std::string_view text, bool keep_slash);
 
 inline constexpr std::string_view kScheme = "s3://";
 

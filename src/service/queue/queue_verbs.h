@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs about whole queues: settings, clearing, and looking at what is there.
+// The verbs that configure, purge, drop and inspect whole queues.
 #pragma once
 
 #include <algorithm>
@@ -20,7 +20,7 @@ namespace quorate::service::queue {
 
 inline constexpr Rule kDeadInstead = {.text = "Only the dead messages.", .example = "false"};
 
-// Changes the settings that are given, and makes the queue if it is not there.
+// Changes the given settings, and creates the queue if it does not exist.
 struct Configure {
   using Answer = Configured;
   static constexpr Verb kVerb = {
@@ -33,44 +33,42 @@ struct Configure {
       .said = "{created?created:changed}"};
   static constexpr Rule kOwnLease = {.min = 1,
                                      .max = limits::kSessionTtlMillisMax,
-                                     .text = "Lease of a delivery, unless the consumer says (30s).",
+                                     .text = "Default lease of a delivery (30s).",
                                      .example = R"("1m")"};
   static constexpr Rule kDeliveries = {
-      .text = "After so many deliveries a message is dead; 0: never (20).",
+      .text = "A message is dead after this many deliveries; 0: never (20).",
       .example = "5",
       .word = "deliveries"};
-  static constexpr Rule kTtl = {.text = "TTL of messages that have none; 0: for ever (0).",
+  static constexpr Rule kTtl = {.text = "Default TTL of messages; 0: no expiry (0).",
                                 .example = R"("1d")"};
   static constexpr Rule kWindow = {.max = limits::kQueueDedupMillisMax,
                                    .text = "How long the ids of messages are remembered (5m).",
                                    .example = R"("10m")",
                                    .word = "remember"};
-  static constexpr Rule kMessages = {.text = "Most messages in the queue; 0: no limit (0).",
+  static constexpr Rule kMessages = {.text = "Maximum number of messages; 0: no limit (0).",
                                      .example = "1000000",
                                      .word = "messages"};
-  static constexpr Rule kBytes = {.text = "Most bytes in the queue; 0: no limit (0).",
-                                  .example = "1000000000",
-                                  .word = "bytes"};
+  static constexpr Rule kBytes = {
+      .text = "Maximum size in bytes; 0: no limit (0).", .example = "1000000000", .word = "bytes"};
   static constexpr Rule kDrops = {
       .text = "A full queue drops its oldest messages, instead of refusing new ones (no).",
       .example = "false",
       .word = "full",
       .choice = "refuse|drop"};
   static constexpr Rule kPaused = {.text = "Deliver nothing (no).", .example = "false"};
-  static constexpr Rule kPartitions = {
-      .min = 1,
-      .max = limits::kPartitionsMax,
-      .text =
-          "Partitions, each in a group of its own; at most as many as there are groups. They are "
-          "chosen while the queue is empty (1).",
-      .example = "4"};
+  static constexpr Rule kPartitions = {.min = 1,
+                                       .max = limits::kPartitionsMax,
+                                       .text =
+                                           "Number of partitions, at most the number of groups. It "
+                                           "can be set only while the queue is empty (1).",
+                                       .example = "4"};
 
   std::string_view queue = {};
   std::optional<Duration> lease = {};
   std::optional<uint64_t> deliveries_max = {};
   std::optional<Duration> ttl = {};
   std::optional<Duration> dedup_window = {};
-  std::optional<uint64_t> messages_max = {};  // waiting and in flight
+  std::optional<uint64_t> messages_max = {};  // counts live messages only
   std::optional<uint64_t> bytes_max = {};
   std::optional<bool> drops_oldest = {};
   std::optional<bool> paused = {};
@@ -92,11 +90,12 @@ struct Configure {
 
 inline constexpr Rule kThrough = {.internal = true};
 
-// Removes so many messages at a time, up to `through`; none: the newest that is there.
+// Removes the messages up to `through`, a limited number per step. If `through` is none, the first
+// step sets it to the newest message.
 struct Purge {
   using Answer = Moved;
   static constexpr Verb kVerb = {.name = "purge",
-                                 .text = "Remove all messages, also those that a consumer has.",
+                                 .text = "Remove all messages, including those in flight.",
                                  .rights = rights::kAdmin,
                                  .http = "DELETE /v1/queues/{queue...}/messages",
                                  .reply = "count",
@@ -122,7 +121,7 @@ struct Purge {
 struct Redrive {
   using Answer = Moved;
   static constexpr Verb kVerb = {.name = "redrive",
-                                 .text = "Send all dead messages again, behind all others.",
+                                 .text = "Move all dead messages to the end of the queue.",
                                  .rights = rights::kAdmin,
                                  .reply = "count",
                                  .said = "sent again: {count}"};
@@ -154,7 +153,8 @@ struct Drop {
   static constexpr Rule kPrepares = {.internal = true};
 
   std::string_view queue = {};
-  // The partition stays, but takes nothing any more until it is removed or configured again.
+  // The first phase of dropping a partitioned queue: the partition remains, but rejects other
+  // commands until it is dropped or configured again.
   bool prepares = false;
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
@@ -163,7 +163,7 @@ struct Drop {
   bool operator==(const Drop&) const = default;
 };
 
-// Does what is due by `through`, at most `limit` things. The leader proposes it.
+// Processes at most `limit` timers that are due at or before `through`. The leader proposes it.
 struct RunDue {
   using Answer = Ran;
   Stamp through = {};
@@ -199,19 +199,20 @@ struct List {
                                    .resource = Resource::kName};
   static constexpr Rule kAfter = {.max = limits::kNameBytesMax,
                                   .text = "Continue after this name."};
-  static constexpr Rule kLimit = {.text = "Most queues in the answer (10000).", .word = "count"};
+  static constexpr Rule kLimit = {.text = "Maximum number of queues to return (10000).",
+                                  .word = "count"};
 
   std::string_view prefix = {};
   std::string_view after = {};
-  uint64_t limit = 0;  // 0: as many as one answer may have
+  uint64_t limit = 0;  // 0: the maximum page size
   static constexpr void fields(auto& self, auto& io) {
     io("prefix", self.prefix, kPrefix);
     io("after", self.after, kAfter);
     io("limit", self.limit, kLimit);
   }
   [[nodiscard]] uint64_t page_size() const { return bounded(limit, limits::kScanItemsMax); }
-  // Each group gives as many as the whole answer may have, so the first of them all are among
-  // these. A queue with partitions is in several groups.
+  // Each group returns up to a full page, so the first page of the merged list is complete. A
+  // partitioned queue appears in several groups; its counts are summed.
   [[nodiscard]] QueuePage merge(const std::vector<QueuePage>& pages) const {
     std::map<std::string_view, QueuePage::Summary> queues;
     QueuePage merged;
@@ -240,12 +241,13 @@ struct Peek {
   using Answer = MessagePage;
   static constexpr Verb kVerb = {
       .name = "peek",
-      .text = "Look at messages without taking them, in the order in which they came.",
+      .text = "Show messages in order of arrival, without consuming them.",
       .rights = rights::kRead,
       .http = "GET /v1/queues/{queue...}/messages",
       .reply = "messages"};
   static constexpr Rule kAfter = {.text = "Continue after this id."};
-  static constexpr Rule kLimit = {.text = "Most messages in the answer (10).", .word = "count"};
+  static constexpr Rule kLimit = {.text = "Maximum number of messages to return (10).",
+                                  .word = "count"};
 
   std::string_view queue = {};
   bool dead = false;

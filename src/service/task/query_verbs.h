@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The queries about runs, their tasks, workers, and what earlier runs have taught.
+// The queries about runs, their tasks, workers, and the history of test suites.
 #pragma once
 
 #include <algorithm>
@@ -18,8 +18,8 @@
 
 namespace quorate::service::task {
 
-inline constexpr Rule kAfterTask = {.text = "Continue after this place in the run."};
-inline constexpr Rule kLimitOfPage = {.text = "Most of them in the answer (1000).",
+inline constexpr Rule kAfterTask = {.text = "Continue after this position in the run."};
+inline constexpr Rule kLimitOfPage = {.text = "Maximum number of items to return (1000).",
                                       .word = "count"};
 inline constexpr uint64_t kPageDefault = 1'000;
 [[nodiscard]] constexpr uint64_t page_of(uint64_t limit) {
@@ -44,14 +44,13 @@ struct Info {
 
 struct Wait {
   using Answer = Ended;
-  static constexpr Verb kVerb = {
-      .name = "wait",
-      .text =
-          "Wait until a run has ended. ended: no if the time was over before; the counts are zero "
-          "then.",
-      .rights = rights::kRead,
-      .http = "GET /v1/runs/{run...}/end",
-      .reply = "outcome"};
+  static constexpr Verb kVerb = {.name = "wait",
+                                 .text =
+                                     "Wait until a run has ended. If the wait times out first, "
+                                     "`ended` is false and the counts are zero.",
+                                 .rights = rights::kRead,
+                                 .http = "GET /v1/runs/{run...}/end",
+                                 .reply = "outcome"};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
@@ -64,7 +63,7 @@ struct Wait {
   bool operator==(const Wait&) const = default;
 };
 
-// Names are in order within a pool; pools are merged by name of pool, then of run.
+// Lists runs, newest first. The pages of all groups are merged by creation time.
 struct List {
   using Answer = RunPage;
   enum class Which : uint8_t { kAll, kRunning, kFailed, kPassed, kCancelled };
@@ -78,7 +77,7 @@ struct List {
   static constexpr Rule kOfPool = {
       .max = limits::kNameBytesMax, .text = "Only of this pool.", .resource = Resource::kName};
   static constexpr Rule kBefore = {
-      .text = "Continue behind the run that was created then, in milliseconds (created_at_ms)."};
+      .text = "Only runs created before this time, in milliseconds (created_at_ms)."};
   static constexpr Rule kWhich = {
       .text =
           "all, running, failed (also if it still runs, or timed out), passed or cancelled (all)."};
@@ -117,7 +116,7 @@ struct Results {
                                       "waiting, running or ended (all)."};
   static constexpr Rule kDetails = {
       .text = "Also output and value, and attempts that do not count (no)."};
-  static constexpr Rule kPayloads = {.text = "Also what each task is to do (no)."};
+  static constexpr Rule kPayloads = {.text = "Also the payload of each task (no)."};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
@@ -138,7 +137,7 @@ struct Results {
   bool operator==(const Results&) const = default;
 };
 
-// Each task is listed once, with its newest state, at the place of its last change. So a client
+// Each task is listed once, with its newest state, at the position of its last change. So a client
 // that continues after the last sequence that it has seen, at any node, sees the end of each task
 // exactly once.
 struct Events {
@@ -210,8 +209,9 @@ struct Workers {
   bool operator==(const Workers&) const = default;
 };
 
-// The machine goes by its records of the tasks, not by its counters. A run is in order if it has
-// ended, every task has a verdict, and both `submitted` and `ended` are the number of proofs.
+// The proofs come from the task records, not from the run's counters, so the two can be compared. A
+// run is consistent if it has ended, every task has a verdict, and both `submitted` and `ended`
+// equal the number of proofs.
 struct Audit {
   using Answer = ProofPage;
   static constexpr Verb kVerb = {
@@ -238,7 +238,7 @@ struct History {
   using Answer = HistoryPage;
   static constexpr Verb kVerb = {
       .name = "history",
-      .text = "What earlier runs of a suite have shown of its tests: durations, failures, flakes.",
+      .text = "Show the history of the tests of a suite: durations, failures and flakes.",
       .rights = rights::kRead,
       .http = "GET /v1/suites/{suite...}/tests",
       .reply = "tests"};

@@ -1,0 +1,174 @@
+// SPDX-License-Identifier: Apache-2.0
+// JSON parsing for the decoder: a tokenizer (JsonScanner), a pass that adds missing fields
+// (JsonFields), and a fast parser for flat objects (JsonRows).
+#pragma once
+
+#include <cstdint>
+#include <deque>
+#include <functional>
+#include <memory>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "programs/stream/connectors/names.h"
+#include "programs/stream/kernel/batch.h"
+#include "programs/stream/kernel/plan.h"
+
+namespace quorate::stream {
+
+// JsonScanner: reads the tokens of a JSON text. A call returns false if the next token is of
+// another kind, or is valid but unusual. The caller then falls back to a complete parser.
+class JsonScanner {
+ public:
+  // Strings with escapes are decoded into `unescaped`.
+  JsonScanner(std::string_view text, std::deque<std::string>& unescaped)
+      : at_(text.data()), end_(text.data() + text.size()), unescaped_(unescaped) {}
+
+  // Consumes the character and the whitespace around it, if it comes next.
+  [[nodiscard]] bool consume(char wanted) {
+    skip_space();
+    if (at_ == end_ || *at_ != wanted) {
+      return false;
+    }
+    ++at_;
+    skip_space();
+    return true;
+  }
+  // Consumes exactly these bytes, if they come next.
+  [[nodiscard]] bool take_exactly(std::string_view wanted) {
+    if (static_cast<size_t>(end_ - at_) < wanted.size() ||
+        std::string_view(at_, wanted.size()) != wanted) {
+      return false;
+    }
+    at_ += wanted.size();
+    return true;
+  }
+  [[nodiscard]] bool is_at_end() const { return at_ == end_; }
+  [[nodiscard]] char next() const { return at_ == end_ ? '\0' : *at_; }
+
+  // Reads a string. REQUIRES: the opening quote has been consumed.
+  [[nodiscard]] bool read_text(std::string_view& text);
+  [[nodiscard]] bool read_integer(int64_t& number);
+  [[nodiscard]] bool read_double(double& number);
+  // Skips a value of any type.
+  [[nodiscard]] bool skip_value(int depth = 0);
+
+ private:
+  void skip_space() {
+    while (at_ != end_ && (*at_ == ' ' || *at_ == '\t' || *at_ == '\n' || *at_ == '\r')) {
+      ++at_;
+    }
+  }
+  // Reads the token of a number, if it follows JSON's grammar.
+  [[nodiscard]] bool read_number(std::string_view& token);
+  [[nodiscard]] bool unescape(std::string_view escaped, std::string& text) const;
+  [[nodiscard]] bool skip_members(char close, int depth);
+
+  const char* at_;
+  const char* const end_;
+  std::deque<std::string>& unescaped_;
+};
+
+// JsonFields: rewrites JSON objects so that they have all fields of their SQL type.
+//
+// DuckDB's JSON functions fail if an object lacks a field, at any depth. So missing fields are
+// added as null, and a field whose name differs only in case (names.h) is renamed. Everything else
+// is copied unchanged, whether it is valid or not.
+class JsonFields {
+ public:
+  // Writes the rewritten object to `result`. Returns false if the text is not an object or is
+  // truncated.
+  [[nodiscard]] bool complete(std::string_view object, const kernel::Shape& shape,
+                              std::string& result);
+  struct Member {
+    std::string name;
+    std::string_view value;  // raw JSON
+  };
+  // Splits an object into its fields, without validating their values. Returns false if the text is
+  // not an object.
+  [[nodiscard]] bool split(std::string_view object, std::vector<Member>& fields);
+  // Returns true if the object of the last complete() had the field with this index in its shape.
+  [[nodiscard]] bool has_field(size_t number) const { return has_[number]; }
+
+ private:
+  // A raw field name, including its quotes.
+  using Name = std::string_view;
+
+  [[nodiscard]] bool read_value(const kernel::Shape& shape);
+  [[nodiscard]] bool read_object(const kernel::Shape& shape);
+  [[nodiscard]] bool read_list(const kernel::Shape& part);
+  // Calls `visit` before the value of each field of an object. It must read or skip the value.
+  [[nodiscard]] bool each_field(const std::function<bool(Name)>& visit);
+  [[nodiscard]] bool skip_value();
+  [[nodiscard]] bool skip_text();
+  [[nodiscard]] bool consume(char wanted);
+  [[nodiscard]] char next();  // the next character after whitespace; 0 at the end
+  [[nodiscard]] std::string_view unquoted(Name name);
+  // Copies the input up to `place` to the result, and then appends `text` in place of the next
+  // `replaced` input bytes.
+  void put(const char* place, std::string_view text, size_t replaced = 0);
+
+  const char* at_ = nullptr;
+  const char* end_ = nullptr;
+  const char* copied_ = nullptr;  // the input before this point is already in the result
+  std::string* result_ = nullptr;
+  std::deque<std::string> unescaped_;
+  std::vector<bool> has_;  // which fields the last object had
+};
+
+// JsonRows: parses plain JSON objects directly into columns, much faster than DuckDB's JSON
+// functions.
+//
+// An object is plain if each field has the type of its column, is null or is missing. Unknown
+// fields are skipped. If any line is not plain, the whole batch is rejected and the caller uses the
+// JSON functions. So the result is always the same as theirs.
+//
+// names.h defines how fields are matched to columns.
+class JsonRows {
+ public:
+  // Returns null if there are no columns, or if a column has an unsupported type.
+  [[nodiscard]] static std::unique_ptr<JsonRows> make(const std::vector<kernel::Column>& columns);
+
+  // Returns false unless all lines are plain. The lines must outlive the use of the batch.
+  // REQUIRES: lines.size() <= kBatchRowsMax.
+  [[nodiscard]] bool read(std::span<const std::string_view> lines);
+  // Sets the flags of the columns that appeared in the last read().
+  void note_found(std::vector<bool>& found) const;
+  // Returns the first `rows` rows of the last read().
+  [[nodiscard]] kernel::Batch batch(size_t rows) { return rows_.batch(rows); }
+
+ private:
+  using Type = kernel::ValueRows::Type;
+  struct Field {
+    Type type;
+    void* values = nullptr;  // the column's array
+    size_t last_row = 0;     // the last row that had this field, counted from 1
+    bool is_exact = false;   // in that row, its name matched the column exactly
+  };
+  // Most lines have the same fields in the same order. So the parser first tries the field that the
+  // previous line had at the same position.
+  struct Guess {
+    std::string name;  // including the closing quote
+    FoundName column;
+  };
+
+  explicit JsonRows(const std::vector<Type>& types) : rows_(types) {}
+  [[nodiscard]] bool read_row(std::string_view line, size_t row);
+  // Finds the column that the next field belongs to, if there is one.
+  [[nodiscard]] bool find_column(JsonScanner& scanner, size_t place, FoundName& column);
+  [[nodiscard]] bool read_field(JsonScanner& scanner, FoundName column, size_t row);
+  [[nodiscard]] bool read_value(JsonScanner& scanner, size_t column, size_t row);
+  [[nodiscard]] bool read_time(std::string_view text, kernel::Time& time);
+
+  kernel::ValueRows rows_;
+  std::vector<std::string> names_;  // of the columns
+  std::vector<Field> fields_;
+  std::vector<Guess> guesses_;         // by field position
+  std::deque<std::string> unescaped_;  // storage for strings with escapes
+  std::string day_;                    // cache of the last parsed date and its start time
+  kernel::Time day_begin_ = 0;
+};
+
+}  // namespace quorate::stream

@@ -1,0 +1,23 @@
+// SPDX-License-Identifier: Apache-2.0
+// Entry points of `quorate worker`, which runs a cluster's tasks on this machine, `quorate exec`,
+// which runs one command on a worker, and `quorate test`, which runs the tests of a project.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "cli/session.h"
+
+namespace quorate::cli {
+
+[[nodiscard]] Exit worker_main(const std::vector<std::string>& words, Io& io);
+// Returns the exit code of the remote command.
+[[nodiscard]] Exit exec_main(const std::vector<std::string>& words, Io& io);
+
+[[nodiscard]] std::span<const Flag> worker_flags();
+[[nodiscard]] std::span<const Flag> exec_flags();
+
+// `words` are the arguments after "test". Returns the exit code.
+[[nodiscard]] int test_main(const std::vector<std::string>& words);
+
+}  // namespace quorate::cli

@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+// Encodes the output and the message of a task result for storage in the cluster.
+//
+// The output is limited to 64 KiB. A short text is stored as is, so that it is readable with curl.
+// A longer one is compressed with gzip and recognized by the gzip magic bytes (1f 8b).
+#pragma once
+
+#include <cstddef>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "programs/runner/plan/test.h"
+
+namespace quorate::tasks {
+
+inline constexpr size_t kPackedBytesMax = 64 * 1024;
+
+// Drops the middle of the text if it does not fit even after compression.
+[[nodiscard]] std::string pack(std::string_view text);
+// Returns nullopt if the complete text does not fit.
+[[nodiscard]] std::optional<std::string> pack_whole(std::string_view text);
+// Returns at most 16 MiB, even for malicious input.
+[[nodiscard]] std::string unpack(std::string_view packed);
+
+inline constexpr size_t kMessageBytesMax = 4 * 1024;
+
+// Formats a report as a human-readable message: "place: message" on the first line, then the
+// detail.
+[[nodiscard]] std::string message_of(const runner::Report& report);
+// The inverse of message_of(): sets place, message and detail.
+void read_message(std::string_view text, runner::Report& report);
+
+}  // namespace quorate::tasks

@@ -1,0 +1,163 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "os/process.h"
+
+#include <dirent.h>
+#include <fcntl.h>
+#include <malloc.h>
+#include <sys/mman.h>
+#include <sys/resource.h>
+#include <sys/statvfs.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstdio>
+#include <memory>
+#include <utility>
+#include <vector>
+
+#include "base/assert.h"
+#include "os/clock.h"
+#include "os/file.h"
+
+namespace quorate::os {
+
+uint64_t memory_for_process() {
+  uint64_t bytes = static_cast<uint64_t>(::sysconf(_SC_PHYS_PAGES)) *
+                   static_cast<uint64_t>(::sysconf(_SC_PAGESIZE));
+  // The two files are those of cgroup v2 and v1. Inside a container, its own group is the root. The
+  // limit of a service on the host itself is in a subdirectory, and is not looked up.
+  for (const char* const path :
+       {"/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"}) {
+    const std::unique_ptr<std::FILE, int (*)(std::FILE*)> file(std::fopen(path, "r"), &std::fclose);
+    unsigned long long limit = 0;
+    if (file != nullptr && std::fscanf(file.get(), "%llu", &limit) == 1 && limit > 0) {
+      bytes = std::min<uint64_t>(bytes, limit);
+    }
+  }
+  return bytes;
+}
+
+void keep_freed_memory() {
+  // Setting M_TRIM_THRESHOLD disables glibc's dynamic mmap threshold. So set that threshold too, to
+  // the largest value that glibc would choose. Larger blocks are mapped and unmapped individually.
+  constexpr int kMappedBytesMin = 32 * 1024 * 1024;
+  const bool was_set =
+      ::mallopt(M_TRIM_THRESHOLD, -1) == 1 && ::mallopt(M_MMAP_THRESHOLD, kMappedBytesMin) == 1;
+  ASSERT(was_set, "both are within what the allocator takes");
+}
+
+// The sweep has made the heap a little longer, so the allocator may shorten it now.
+HeapSweep::~HeapSweep() {
+  ::mallopt(M_TRIM_THRESHOLD, 0);
+  blocks_.clear();
+  keep_freed_memory();
+}
+
+bool HeapSweep::step() {
+  constexpr size_t kStepBytes = 8 * 1024 * 1024;
+  constexpr size_t kSmallBlockBytes = 60 * 1024;  // fits into a freed slab chunk
+  const auto page = static_cast<uintptr_t>(::sysconf(_SC_PAGESIZE));
+  for (size_t bytes = 0; bytes < kStepBytes; bytes += block_bytes_) {
+    const auto heap_end = reinterpret_cast<uintptr_t>(::sbrk(0));
+    const auto begin = reinterpret_cast<uintptr_t>(
+        blocks_.emplace_back(std::make_unique_for_overwrite<char[]>(block_bytes_)).get());
+    const uintptr_t end = begin + block_bytes_;
+    if (end > heap_end) {  // the heap grew, so no free block of this size is left
+      return std::exchange(block_bytes_, kSmallBlockBytes) != kSmallBlockBytes;
+    }
+    const uintptr_t first = (begin + page - 1) / page * page;
+    if (first + page <= end) {
+      ::madvise(reinterpret_cast<void*>(first), (end - first) / page * page, MADV_DONTNEED);
+    }
+  }
+  return true;
+}
+
+namespace {
+
+constexpr size_t kProbeFileBytes = 1024 * 1024;
+constexpr size_t kProbeWriteBytes = 4096;
+
+Result<std::vector<Duration>> time_syncs(int descriptor, int samples) {
+  RETURN_IF_ERROR(write_all(descriptor, 0, {std::string(kProbeFileBytes, 'p')}));
+  if (::fsync(descriptor) != 0) {
+    return failure_of("sync the probe", errno);
+  }
+  const Clock clock;
+  const std::string block(kProbeWriteBytes, 'q');
+  std::vector<Duration> times;
+  for (int i = 0; i < samples; ++i) {
+    const uint64_t offset = static_cast<size_t>(i) * kProbeWriteBytes % kProbeFileBytes;
+    const Instant begin = clock.now();
+    RETURN_IF_ERROR(write_all(descriptor, offset, {block}));
+    if (::fdatasync(descriptor) != 0) {
+      return failure_of("sync the probe", errno);
+    }
+    times.push_back(clock.now() - begin);
+  }
+  return times;
+}
+
+uint64_t resident_bytes() {
+  const std::unique_ptr<std::FILE, int (*)(std::FILE*)> file(std::fopen("/proc/self/statm", "r"),
+                                                             &std::fclose);
+  unsigned long total = 0;
+  unsigned long resident = 0;
+  if (file == nullptr || std::fscanf(file.get(), "%lu %lu", &total, &resident) != 2) {
+    return 0;
+  }
+  return uint64_t{resident} * static_cast<uint64_t>(::sysconf(_SC_PAGESIZE));
+}
+
+uint64_t open_descriptors() {
+  DIR* directory = ::opendir("/proc/self/fd");
+  if (directory == nullptr) {
+    return 0;
+  }
+  uint64_t count = 0;
+  while (::readdir(directory) != nullptr) {
+    ++count;
+  }
+  ::closedir(directory);
+  return count - std::min<uint64_t>(count, 3);  // ".", ".." and the directory itself
+}
+
+Duration duration_of(const timeval& time) {
+  return Duration::seconds(time.tv_sec) + Duration::micros(time.tv_usec);
+}
+
+}  // namespace
+
+Result<SyncProbe> measure_sync(const std::string& directory, int samples) {
+  ASSERT(samples > 0);
+  std::string path = directory + "/sync-probe-XXXXXX";
+  const int descriptor = ::mkostemp(path.data(), O_CLOEXEC);
+  if (descriptor < 0) {
+    return failure_of("make a probe file in " + directory, errno);
+  }
+  Result<std::vector<Duration>> times = time_syncs(descriptor, samples);
+  ::close(descriptor);
+  ::unlink(path.c_str());
+  RETURN_IF_ERROR(times);
+  std::sort(times->begin(), times->end());
+  const auto at = [&](size_t per_mille) { return (*times)[times->size() * per_mille / 1000]; };
+  return SyncProbe{samples, at(500), at(900), at(990)};
+}
+
+Result<DiskSpace> disk_space(const std::string& directory) {
+  struct statvfs system = {};
+  if (::statvfs(directory.c_str(), &system) != 0) {
+    return Status(Code::kUnavailable, "the free space of " + directory + " cannot be read");
+  }
+  return DiskSpace{system.f_bavail * system.f_frsize, system.f_blocks * system.f_frsize};
+}
+
+ProcessUsage process_usage() {
+  rusage usage{};
+  ::getrusage(RUSAGE_SELF, &usage);
+  return ProcessUsage{::getpid(), resident_bytes(), duration_of(usage.ru_utime),
+                      duration_of(usage.ru_stime), open_descriptors()};
+}
+
+}  // namespace quorate::os
