@@ -152,6 +152,16 @@ constexpr MutantRow kTable[] = {
     {"rows_are_swept_early", "redis", 20, "a renamed collection loses its rows"},
     {"writes_draw_by_the_seed", "redis", 20, "the effects of a script draw other members"},
     {"scripts_have_all_rights", "redis", 20, "the calls of a script are not checked"},
+    // The Redis connection: retries, order and redelivery.
+    {"pipeline_retries_unknown_outcomes", "redis_outages", 100,
+     "a command that may have been applied is sent again"},
+    {"pipeline_reports_lost_leader", "redis_outages", 20,
+     "a plain client gets an error when no leader answers"},
+    {"pipeline_reads_overtake_writes", "redis", 20, "a local read passes an earlier write"},
+    {"pipelined_pops_share_a_hold", "redis", 20, "a pop acknowledges a reply that is in flight"},
+    {"sent_pops_count_as_delivered", "redis", 20, "a reply that is lost does not put its job back"},
+    {"subscriber_repeats_buffered_messages", "redis_outages", 20,
+     "a confirmation is followed by the earlier messages instead of the later ones"},
     // These rules decide which worker runs a task, and which result counts.
     {"task_counts_late_results", "tasks", 40, "the result of any attempt counts"},
     {"task_loses_tasks_of_lost_workers", "tasks", 20, "what a lost worker had waits for a day"},

@@ -74,7 +74,7 @@ TEST_P(SameRun, every_time) {
   EXPECT_EQ(run(plan, 2).hash, run(plan, 2).hash);
 }
 
-INSTANTIATE_TEST_SUITE_P(run, SameRun, ::testing::Values("placement", "crashes"),
+INSTANTIATE_TEST_SUITE_P(run, SameRun, ::testing::Values("placement", "crashes", "redis"),
                          [](const auto& plan) { return plan.param; });
 
 }  // namespace

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/mutant.h"
 #include "state/slots.h"
 
 namespace quorate::resp {
@@ -43,7 +44,8 @@ void BlockedPop::start(Arguments arguments, const redis::KeyUses& uses, uint16_t
   positions_ = parts_.queues.join(*this, parts_.scope.database(), uses);
   // A pipelined pop does not prove that the client has received the previous reply. It starts a new
   // series, so that it does not acknowledge the previous pop.
-  if (!parts_.connection.has_delivered(parts_.history.last_reply_end)) {
+  if (!parts_.connection.has_delivered(parts_.history.last_reply_end) &&
+      !MUTANT(pipelined_pops_share_a_hold)) {
     ++parts_.history.series;
   }
   send(parts_.history.last_was_immediate);
@@ -297,7 +299,8 @@ std::string PopHistory::next_id() {
 
 bool UnackedPops::Pop::has_arrived() const {
   const std::shared_ptr<Connection> open = connection.lock();
-  return open != nullptr && open->has_delivered(reply_end);
+  return open != nullptr &&
+         (open->has_delivered(reply_end) || MUTANT(sent_pops_count_as_delivered));
 }
 
 bool UnackedPops::Pop::must_go_back(Instant now) const {

@@ -6,6 +6,7 @@
 
 #include "base/assert.h"
 #include "base/limits.h"
+#include "base/mutant.h"
 #include "redis/messages.h"
 
 namespace quorate::resp {
@@ -347,7 +348,8 @@ Pipeline& Client::pipeline_of(GroupId group) {
 // Returns false if the local replica may not serve the read, if an earlier command to the group is
 // unanswered, or if the command turns out to write or to take long.
 bool Client::read_locally(Table::Entry& entry, Arguments arguments, GroupId group) {
-  if (options_.need_log() || !pipeline_of(group).is_idle()) {
+  if (options_.need_log() ||
+      (!pipeline_of(group).is_idle() && !MUTANT(pipeline_reads_overtake_writes))) {
     return false;
   }
   const state::LocalRead here =

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/mutant.h"
 #include "resp/command.h"
 #include "state/slots.h"
 
@@ -228,7 +229,11 @@ void Pipeline::on_failure(const Status& status) {
   if (was_not_executed && backend_.clock.now() < deadline_ && !connection_.is_closed()) {
     return send_later(std::min(kRetryPauseStep * retries_++, kRetryPauseMax));
   }
-  if (is_unanswered(status) && !sent_.done) {
+  if (MUTANT(pipeline_retries_unknown_outcomes) && status.code() == Code::kUnknownOutcome &&
+      !connection_.is_closed()) {
+    return send_later(kRetryPauseMax);
+  }
+  if (is_unanswered(status) && !sent_.done && !MUTANT(pipeline_reports_lost_leader)) {
     connection_.close();
     next_ = {};  // these commands must not overtake a Run that may still be applied
   }

@@ -12,7 +12,6 @@
 #include "redis/wire/part.h"
 #include "resp/families.h"
 #include "resp/frontend.h"
-#include "resp/kv_families.h"
 
 namespace quorate::sim {
 namespace {
@@ -22,8 +21,7 @@ constexpr uint16_t kRedisPort = 6379;
 bool controls_access(const Plan& plan) { return plan.redis_clients != 0; }
 
 resp::Table::Families simulated_commands() {
-  static const std::span<const resp::Row> kFamilies[] = {
-      resp::transaction_rows(), resp::connection_rows(), resp::kv_rows(), resp::subscriber_rows()};
+  static const std::vector<std::span<const resp::Row>> kFamilies = resp::core_families();
   return kFamilies;
 }
 

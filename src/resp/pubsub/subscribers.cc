@@ -4,6 +4,7 @@
 
 #include <algorithm>
 
+#include "base/mutant.h"
 #include "resp/families.h"
 #include "resp/place.h"
 
@@ -115,7 +116,7 @@ Subscriber::Topics Subscriber::confirm(const Subscriptions::Revisions& revisions
   };
   send_messages(false);
   push_bytes(connection_, pending->confirmations);
-  send_messages(true);
+  send_messages(!MUTANT(subscriber_repeats_buffered_messages));
   connection_.finish(pending->ticket, [](Reply&) {});
   if (subscribes) {
     return {};
