@@ -4,15 +4,14 @@
 //
 //   1. election safety       at most one node leads a group in a term
 //   2. log matching          committed entries of equal index and term are equal everywhere
-//   3. leader completeness   a leader has every entry that was committed in an earlier term (not in
-//                            a later one: a process that slept through its election wakes to lead,
-//                            for a moment, a term that is over)
+//   3. leader completeness   a leader has every entry that was committed in an earlier term. (A
+//                            process that was paused may briefly lead a term that is over.)
 //   4. committed prefix      what is committed at an index never differs and never changes
-//   5. state machine safety  machines that applied as far have equal digests
-//   6. monotony              term and commit of a process never go back
+//   5. state machine safety  machines with the same applied index have equal digests
+//   6. monotonicity          the term and the commit index of a process never decrease
 //   7. leases                nobody begins to lead while the lease of an earlier term still runs
 //   8. promises              a vote and an acknowledgement outlive the process that gave them
-//   9. configurations        the newest in a replica's log is in effect, committed or not
+//   9. configurations        a replica uses the newest one in its log, committed or not
 //  10. releases              only a node that was downgraded meets a command that it does not know
 // A violation ends the run; its text names the node, the group and the problem.
 #pragma once
@@ -20,12 +19,50 @@
 #include <limits>
 #include <map>
 #include <string>
+#include <string_view>
+#include <utility>
 #include <vector>
 
-#include "programs/sim/promises.h"
+#include "base/ids.h"
 #include "programs/sim/world/cluster.h"
+#include "raft/message.h"
+#include "raft/node.h"
 
 namespace quorate::sim {
+
+// Promises: the votes and acknowledgements that a replica has sent, which must hold even after a
+// crash.
+//
+//   a vote              no other candidate gets it in that term, and a restart remembers it
+//   an acknowledgement  the entries are in the log of the next process, unless a later term's
+//                       leader had them replaced
+//
+// Promises are read from the frames that leave a node, so they are exactly those on which its peers
+// rely. A broken promise only does harm if several things go wrong together, but this check finds
+// it at once.
+class Promises {
+ public:
+  // Records a frame that leaves `from`. Returns "" or the promise that it breaks.
+  [[nodiscard]] std::string note(NodeId from, NodeId to, std::string_view frame);
+  // Checks a replica of a new process. Returns "" or the promise that it has forgotten.
+  [[nodiscard]] std::string check(NodeId id, GroupId group, const raft::Node& raft) const;
+  // The replica or its disk was lost, so its promises do not count any more. It will not vote
+  // before it has entries of the last term in which it may have voted, and then it only votes for
+  // candidates that have them too.
+  void forget(NodeId id, GroupId group) { made_.erase({id, group}); }
+
+ private:
+  struct Made {
+    Term voted_in;
+    NodeId candidate;
+    Term acked_in;
+    Index acked;
+  };
+
+  [[nodiscard]] std::string note(NodeId from, GroupId group, const raft::Message& message);
+
+  std::map<std::pair<NodeId, GroupId>, Made> made_;
+};
 
 class Observer {
  public:
@@ -43,7 +80,7 @@ class Observer {
   struct Committed {
     Term term;
     Term committed_in;  // of the leader that committed it
-    uint64_t hash = 0;  // zero: nobody showed it yet
+    uint64_t hash = 0;  // zero: no replica has shown the entry yet
     NodeId first_seen_at;
   };
   // Everything known about a group, over all nodes and times.

@@ -5,12 +5,95 @@
 #include <cstring>
 #include <utility>
 
+#include "base/assert.h"
 #include "listener/connections.h"
 
 namespace quorate::listener {
 namespace {
 
-// After so many requests, or long responses, other connections have their turn.
+// The limit of one write call, so that the write timeout measures progress and not size.
+constexpr size_t kWriteBytesMax = 256 * 1024;
+constexpr size_t kWritePiecesMax = 32;
+// A longer response is not copied.
+constexpr size_t kCopiedBytesMax = 4 * 1024;
+// No further responses are appended to a piece of this size.
+constexpr size_t kPieceBytes = 256 * 1024;
+// The capacity that is kept for later responses. It is small because thousands of connections may
+// be idle.
+constexpr size_t kKeptBytesMax = 16 * 1024;
+// Larger than the inline buffer of a string, so that the bytes stay in place when a piece is moved.
+constexpr size_t kPieceBytesMin = 64;
+
+}  // namespace
+
+std::string& Output::end() {
+  if (pieces_.size() == writing_ || pieces_.back().size() >= kPieceBytes) {
+    pieces_.emplace_back().reserve(kPieceBytesMin);
+  }
+  return pieces_.back();
+}
+
+void Output::add(std::string&& bytes) {
+  std::string& last = end();
+  if (bytes.size() <= kCopiedBytesMax) {
+    last.append(bytes);
+    bytes.clear();
+  } else if (last.empty()) {
+    last = std::exchange(bytes, {});
+  } else {
+    pieces_.push_back(std::exchange(bytes, {}));
+  }
+}
+
+size_t Output::bytes() const {
+  size_t size = 0;
+  for (const std::string& piece : pieces_) {
+    size += piece.size();
+  }
+  return size - offset_;
+}
+
+boost::asio::const_buffer Output::first() const {
+  const std::string& piece = pieces_.front();
+  return {piece.data() + offset_, std::min(piece.size() - offset_, kWriteBytesMax)};
+}
+
+std::vector<boost::asio::const_buffer> Output::begin_write() {
+  ASSERT(writing_ == 0, "one write at a time");
+  std::vector<boost::asio::const_buffer> buffers;
+  size_t left = kWriteBytesMax;
+  size_t skip = offset_;
+  while (writing_ < pieces_.size() && left > 0 && buffers.size() < kWritePiecesMax) {
+    const std::string& piece = pieces_[writing_++];
+    buffers.emplace_back(piece.data() + skip, std::min(piece.size() - skip, left));
+    left -= buffers.back().size();
+    skip = 0;
+  }
+  return buffers;
+}
+
+void Output::sent(size_t size) {
+  writing_ = 0;
+  offset_ += size;
+  size_t gone = 0;
+  while (gone < pieces_.size() && offset_ >= pieces_[gone].size()) {
+    offset_ -= pieces_[gone++].size();
+  }
+  if (gone == pieces_.size() && gone > 0 && pieces_.back().capacity() <= kKeptBytesMax) {
+    pieces_.back().clear();
+    --gone;
+  }
+  pieces_.erase(pieces_.begin(), pieces_.begin() + static_cast<std::ptrdiff_t>(gone));
+}
+
+void Output::drop() {
+  pieces_.resize(writing_);
+  offset_ = writing_ > 0 ? offset_ : 0;
+}
+
+namespace {
+
+// A connection yields to the others after this many requests, or after long responses.
 constexpr int kRequestsAtOnce = 32;
 constexpr size_t kLingerBytesMax = 4 * 1024 * 1024;
 constexpr Duration kLingerTimeout = Duration::seconds(2);
@@ -77,7 +160,7 @@ void Connection::advance() {
       queue_up();
       return;
     }
-    // A request that has not arrived whole never will.
+    // After the end of the input, an incomplete request can never be completed.
     const bool is_over =
         input_ended_ || (all_->is_draining() && input_bytes() == 0 && !is_within_request());
     if (is_over && can_take() && wants_input()) {
@@ -138,7 +221,8 @@ void Connection::drop_input() {
   input_share_.drop();
 }
 
-// The part that was not taken stays; the buffer grows as it fills, whatever length was claimed.
+// Unconsumed input is kept. The buffer grows only as bytes arrive, whatever length a request
+// claims.
 void Connection::make_room() {
   const Room room = plan_room();
   if (input_begin_ == input_end_) {
@@ -171,7 +255,7 @@ void Connection::read() {
     return;
   }
   if (input_end_ == input_.size()) {
-    return;  // no request can be taken now, and there is no room for more of them
+    return;  // the buffer is full, and no request can be started now
   }
   reading_ = true;
   stream_->read_some(
@@ -193,7 +277,11 @@ void Connection::on_read(const IoError& error, size_t size) {
     on_input_end();
   } else if (phase_ == Phase::kLingering) {
     lingered_bytes_ += size;
-    error || lingered_bytes_ > kLingerBytesMax ? close() : read();
+    if (error || lingered_bytes_ > kLingerBytesMax) {
+      close();
+    } else {
+      read();
+    }
   }
 }
 
@@ -237,7 +325,7 @@ void Connection::note_progress() {
   }
 }
 
-// Each completed response and each ended write leads here.
+// Called after each completed response and each completed write.
 void Connection::flush() {
   if (!wakes_.empty()) {
     note_progress();
@@ -246,7 +334,7 @@ void Connection::flush() {
     return;
   }
   if (!hold_output(output_bytes())) {
-    close();  // what it has asked for may or may not have been done: no other answer would be true
+    close();  // its requests may have been executed, so an error response could be wrong
     return;
   }
   count_output();
@@ -327,8 +415,9 @@ void Connection::close() {
   if (phase_ == Phase::kClosed) {
     return;
   }
-  const std::shared_ptr<Connection> self = shared_from_this();  // forget() may drop the last one
-  (void)has_delivered(written_);                                // a closed stream cannot tell
+  // forget() may drop the last reference
+  const std::shared_ptr<Connection> self = shared_from_this();
+  (void)has_delivered(written_);  // a closed stream cannot be asked
   phase_ = Phase::kClosed;
   stream_->close();
   on_closed();

@@ -1,18 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-// Connections: all clients of one server: their limits, their turns, their time-outs and their end.
-// A server derives from it, and adds what its protocol's connections share.
-//
-// One timer sweeps the connections for time-outs, a few at a time, so that a request costs no timer
-// of its own; a time-out may therefore come one round of the sweep late.
+// Connections: all clients of one server. It limits them, schedules them fairly, checks their
+// timeouts and shuts them down. A server derives from it and adds the state that the connections of
+// its protocol share.
 #pragma once
 
-#include <boost/asio/io_context.hpp>
-#include <boost/asio/steady_timer.hpp>
+#include <algorithm>
 #include <deque>
+#include <map>
 #include <memory>
 #include <vector>
 
 #include "base/function.h"
+#include "base/limits.h"
 #include "base/metrics.h"
 #include "base/status.h"
 #include "base/time.h"
@@ -20,18 +19,53 @@
 #include "listener/byte_budget.h"
 #include "listener/connection.h"
 #include "listener/listener.h"
-#include "listener/sweep.h"
 
 namespace quorate::listener {
+
+// Sweep: decides which connections of a server are checked next for timeouts.
+//
+// One timer serves all connections, so that a request needs no timer of its own. Checking thousands
+// of them at once would delay all clients. So each sweep checks a few, continues where the last one
+// ended, and runs so often that a round still takes one interval. A timeout may be one round late.
+//
+// Invariant: a connection that exists during a whole round is checked in it.
+template <class Key, class Connection>
+class Sweep {
+ public:
+  using Connections = std::map<Key, std::shared_ptr<Connection>>;
+
+  // Returns the next few connections. They are copied, because closing one removes it from the map.
+  [[nodiscard]] std::vector<std::shared_ptr<Connection>> next(const Connections& connections) {
+    std::vector<std::shared_ptr<Connection>> few;
+    auto at = begun_ ? connections.upper_bound(last_) : connections.begin();
+    for (; at != connections.end() && few.size() < limits::kConnectionsSweptAtOnce; ++at) {
+      few.push_back(at->second);
+      last_ = at->first;
+    }
+    begun_ = at != connections.end();
+    return few;
+  }
+
+  // The pause between two sweeps, if all `connections` are to be checked once per `interval`.
+  [[nodiscard]] static Duration pause(Duration interval, size_t connections) {
+    const size_t sweeps =
+        (connections + limits::kConnectionsSweptAtOnce - 1) / limits::kConnectionsSweptAtOnce;
+    return interval / static_cast<int64_t>(std::max<size_t>(sweeps, 1));
+  }
+
+ private:
+  Key last_{};  // the last connection that was checked in this round
+  bool begun_ = false;
+};
 
 class Connections : public std::enable_shared_from_this<Connections> {
  public:
   struct Limits {
     size_t connections_max;
     size_t input_bytes_max;   // of requests, over all connections
-    size_t output_bytes_max;  // of answers, likewise
-    // A connection takes no further requests while so many bytes of its answers are being made, or
-    // while its client has not read so many.
+    size_t output_bytes_max;  // of responses, over all connections
+    // A connection starts no further requests while this many bytes of its responses are in
+    // progress, or have not been read by its client.
     size_t answer_bytes_max;
     size_t unread_bytes_max;
     Duration handshake_timeout;
@@ -43,12 +77,12 @@ class Connections : public std::enable_shared_from_this<Connections> {
   using AtEndOfTurn = UniqueFunction<void(UniqueFunction<void()>)>;
 
   // The loop and the clock must outlive it.
-  Connections(boost::asio::io_context& loop, const env::Clock& clock, const Limits& limits);
+  Connections(EventLoop loop, const env::Clock& clock, const Limits& limits);
   virtual ~Connections();
 
   // ---- for the server -------------------------------------------------------------------------
   void start_sweeping();
-  // Without this, answers that had to wait leave in the loop's next turn.
+  // Without this, delayed responses are sent in the loop's next turn.
   void set_end_of_turn(AtEndOfTurn at_end_of_turn) { at_end_of_turn_ = std::move(at_end_of_turn); }
   // Returns the port. May be called for several addresses.
   [[nodiscard]] Result<uint16_t> listen(const ListenOptions& options);
@@ -56,12 +90,12 @@ class Connections : public std::enable_shared_from_this<Connections> {
   // Stops listening, closes idle connections and lets current requests finish. `done` runs when no
   // connection is left.
   void drain(UniqueFunction<void()> done);
-  // Closes everything now. The server calls this before it goes.
+  // Closes everything now. The server must call this before it is destroyed.
   void stop();
 
   // ---- for connections ------------------------------------------------------------------------
   void wake(std::shared_ptr<Connection> connection);
-  // The connection has had its turn, and continues after those before it in the queue.
+  // Lets a connection that has yielded continue after the others in the queue.
   void queue(std::shared_ptr<Connection> connection);
   // After this the connection lives only as long as a read or write of it is under way.
   void forget(const Connection& connection);
@@ -69,13 +103,13 @@ class Connections : public std::enable_shared_from_this<Connections> {
   // ---- views ----------------------------------------------------------------------------------
   [[nodiscard]] const Limits& limits() const { return limits_; }
   [[nodiscard]] Instant now() const { return clock_.now(); }
-  // When the first of those that run at the end of this turn was woken.
+  // The time of the first wake() in this turn.
   [[nodiscard]] Instant woken_at() const { return woken_at_; }
   [[nodiscard]] bool is_draining() const { return draining_; }
   [[nodiscard]] size_t size() const { return connections_.size(); }
   [[nodiscard]] uint64_t accepted() const { return accepted_; }
   [[nodiscard]] uint64_t refused() const { return refused_; }
-  // In the order in which they came.
+  // Returns the connections in the order in which they were accepted.
   [[nodiscard]] std::vector<std::shared_ptr<Connection>> all() const;
   [[nodiscard]] const std::shared_ptr<ByteBudget>& input() const { return input_; }
   [[nodiscard]] const std::shared_ptr<ByteBudget>& output() const { return output_; }
@@ -86,9 +120,9 @@ class Connections : public std::enable_shared_from_this<Connections> {
                                                          Connection::Origin origin) = 0;
   virtual void on_sweep() {}
 
-  boost::asio::io_context& loop_;
+  EventLoop loop_;
   const env::Clock& clock_;
-  // Null, or counted here.
+  // The metrics that a protocol wants to have updated; each may be null.
   Gauge* open_gauge_ = nullptr;
   Counter* accepted_total_ = nullptr;
   Counter* refused_total_ = nullptr;
@@ -104,7 +138,6 @@ class Connections : public std::enable_shared_from_this<Connections> {
   const std::shared_ptr<ByteBudget> input_;
   const std::shared_ptr<ByteBudget> output_;
   std::vector<std::unique_ptr<Listener>> listeners_;
-  boost::asio::steady_timer sweeper_;
   Sweep<uint64_t, Connection> sweep_;
   decltype(sweep_)::Connections connections_;  // by their number
   uint64_t accepted_ = 0;

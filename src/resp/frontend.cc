@@ -30,7 +30,9 @@ Frontend::Frontend(const Parts& parts, Options options)
 }
 
 // A client uses the context when its connection is closed.
-Frontend::~Frontend() {
+Frontend::~Frontend() { close_connections(); }
+
+void Frontend::close_connections() {
   for (const std::shared_ptr<Connection>& connection : server_.all()) {
     connection->close();
   }

@@ -16,19 +16,17 @@
 #include <cstdint>
 #include <string>
 
-#include "programs/sim/world/frontend.h"
+#include "programs/sim/world/cluster.h"
 #include "programs/sim/world/workload.h"
 #include "service/queue/state.h"
 #include "verb/api.h"
 
 namespace quorate::sim {
 
-// No client waits at this door.
+// It needs no polls, because the administrator sends no request that waits.
 class AdministratorFrontend final : public Frontend {
  public:
   explicit AdministratorFrontend(node::Node& node) : queues(node) {}
-  [[nodiscard]] bool needs_polls() const override { return false; }
-  void poll(Instant) override {}
 
   verb::Api<service::queue::State> queues;
 };

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Locks: random clients of the lock service that use random nodes, like an edge.
+// Locks: random clients of the lock service that use random nodes.
 //
 // A client has one session after the other. In each it is a new owner, which acquires locks of
 // several domains one after the other (shared, exclusive, two at once, permits; upgrades some),
@@ -14,9 +14,9 @@
 //               remembers the largest token refuses all clients that have lost the lock
 //   leases      a client that loses its lease had it for the promised time
 //   once        no token is granted twice; an owner that enters a lock that it still has receives
-//               it once more (given.h)
+//               it once more (Given)
 //   fencing     writes to keys under these tokens take effect in their order, however late they
-//               come (fenced.h)
+//               come (Fenced)
 //   fairness    owners in a queue are granted before those that request the same later
 //   no loss     no owner waits for a lock that is free
 //   deadlocks   never within a domain; across several, each ends in time (in plans without faults),
@@ -34,23 +34,105 @@
 #include <utility>
 #include <vector>
 
-#include "programs/sim/workloads/fenced.h"
-#include "programs/sim/workloads/given.h"
-#include "programs/sim/workloads/lock_frontend.h"
+#include "base/ids.h"
+#include "base/status.h"
+#include "base/time.h"
+#include "programs/sim/workloads/services.h"
 #include "programs/sim/workloads/waits.h"
 #include "programs/sim/world/cluster.h"
 #include "programs/sim/world/workload.h"
+#include "programs/sim/world/world.h"
+#include "service/lock/commands.h"
 #include "service/lock/state.h"
 
 namespace quorate::sim {
+
+// Fenced: keys that clients of the locks write while they believe that they hold one, and sometimes
+// later.
+//
+// Each write has a fence with the token of its lock, which is mostly in another group than the key.
+// The checks, of the writes that were acknowledged, are:
+//
+//   order     tokens never decrease in the order in which a key was written, however late a write
+//   cause     a write is only refused if a larger token was granted
+class Fenced {
+ public:
+  using LockKey = std::pair<uint32_t, std::string>;  // domain, name
+
+  explicit Fenced(World& world) : world_(world) {}
+
+  // Writes through a running process. The token is that of an exclusive hold, which may have
+  // expired.
+  void write(LockFrontend& via, const LockKey& lock, Token token);
+  // The first problem, or "".
+  [[nodiscard]] const std::string& complaint() const { return complaint_; }
+
+ private:
+  struct Resource {
+    Token sent;                         // the largest
+    std::map<Revision, Token> written;  // the acknowledged writes
+  };
+
+  void on_written(const LockKey& lock, Token token, Revision revision);
+  void on_refused(const LockKey& lock, Token token);
+
+  World& world_;
+  std::map<LockKey, Resource> resources_;
+  std::string complaint_;
+};
+
+// Given: the tokens of locks that clients received, with their owners and locks.
+//
+// A token is granted once. An owner may receive it again if it enters a lock that it has. Clients
+// do that when the lease has expired by their own clock but not by the cluster's. All of the
+// following must hold then, or a token was granted twice:
+//
+//   owner    the same owner received the token before, and was not told since that it is lost
+//   locks    for each requested lock, the owner has received this token or a smaller one, and for
+//            one of them exactly this one. The same holds for permits, which are added up
+//   nobody   since then no client received a token of such a lock that excludes the owner's hold:
+//            that grant would have ended the hold, and the token with it
+//
+// Only the answers to clients are examined, not the state of any replica.
+class Given {
+ public:
+  using LockKey = Fenced::LockKey;
+  enum class Kind : uint8_t { kNew, kEntered, kTwice };
+
+  // The owner receives the token now: it belongs to the group, and is the answer to this request.
+  [[nodiscard]] Kind note(GroupId group, const service::lock::Acquire& asked, Token token,
+                          Instant now);
+  // True if the owner already had this item of the request with the new token, and entered it
+  // before all waiters.
+  [[nodiscard]] bool was_entered(const service::lock::Acquire& asked,
+                                 const service::lock::Acquire::Item& item, Token token) const;
+  // The owner, as requested at `asked`, does not exist any more: it has lost all locks that it
+  // received until then.
+  void lost(const std::string& owner, uint32_t domain, Instant asked);
+
+ private:
+  struct Told {
+    std::string owner;
+    service::lock::Mode mode = service::lock::Mode::kExclusive;
+    Instant at;
+    bool is_over = false;  // the owner was told that it is lost
+  };
+  using Tokens = std::map<Token, Told>;
+
+  [[nodiscard]] bool may_have_entered(const service::lock::Acquire& asked, Token token) const;
+  [[nodiscard]] static bool has_still(const Tokens& tokens, Tokens::const_iterator own);
+
+  std::map<GroupId, std::set<Token>> tokens_;
+  std::map<LockKey, Tokens> told_;
+};
 
 class Locks final : public Workload {
  public:
   explicit Locks(Cluster& cluster);
 
   void start() override;
-  // Called for a running process after each event, because a deadlock may come and be broken
-  // between two regular looks.
+  // Checks after each event, because a deadlock may arise and be broken between two periodic
+  // checks.
   void after_event(NodeId id) override;
   // Every client releases its locks; idle() is true when the machines have no trace of them.
   [[nodiscard]] bool idle() override;
@@ -62,29 +144,29 @@ class Locks final : public Workload {
     LockKey key;
     service::lock::Mode mode = service::lock::Mode::kExclusive;
     Token token;
-    Instant since;  // when it was told
+    Instant since;  // when it was granted
   };
   struct Client {
     uint32_t number = 0;
-    uint64_t session = 0;  // grows: answers to earlier ones are not heard
-    uint64_t step = 0;     // grows: nor those to earlier steps
+    uint64_t session = 0;  // responses to earlier sessions are ignored
+    uint64_t step = 0;     // likewise
     std::string owner;
     NodeId node;
     Duration lease;
     int steps_left = 0;
     bool silent = false;  // it sends no heartbeats
     bool resting = true;
-    std::map<uint32_t, Instant> valid;  // until when it believes, by domain
+    std::map<uint32_t, Instant> valid;  // until when the client relies on its lease, by domain
     std::vector<Held> held;
-    std::set<LockKey> parted;  // given back in this session, and not asked for again
+    std::set<LockKey> parted;  // released in this session, and not requested again
     // The present acquire or upgrade.
     service::lock::Acquire asked;
-    std::vector<std::string> names;  // what `asked` views
+    std::vector<std::string> names;  // the bytes that `asked` refers to
     bool is_upgrade = false;
     Instant sent;
-    std::map<LockKey, Token> floors;                     // greatest token told by then
-    Instant queued;                                      // seen in the queue first; never: not seen
-    std::vector<std::pair<uint32_t, Token>> overtakers;  // asked later, by client and token
+    std::map<LockKey, Token> floors;  // the largest tokens granted before the request
+    Instant queued;                   // when it was first seen in the queue
+    std::vector<std::pair<uint32_t, Token>> overtakers;  // later requests, by client and token
   };
   struct Told {
     Token greatest;
@@ -134,7 +216,7 @@ class Locks final : public Workload {
   std::map<std::pair<std::string, uint64_t>, Instant> stuck_since_;  // by owner and step
   std::set<std::string> ever_stuck_;                                 // owners
   std::map<NodeId, uint64_t> applied_;  // entries of all groups, when last seen
-  uint64_t queued_ = 0;                 // waits begun in all groups, when last looked at
+  uint64_t queued_ = 0;                 // waits begun in all groups, at the last check
 };
 
 }  // namespace quorate::sim

@@ -7,7 +7,7 @@
 #include <filesystem>
 #include <fstream>
 
-#include "listener/tls.h"
+#include "listener/listener.h"
 #include "os/link.h"
 #include "server/access/certificates.h"
 
