@@ -8,10 +8,12 @@
 #pragma once
 
 #include <cstdint>
+#include <new>
 #include <optional>
 #include <span>
 #include <string>
 #include <string_view>
+#include <type_traits>
 #include <utility>
 
 #include "base/assert.h"
@@ -117,6 +119,9 @@ class [[nodiscard]] Status {
 };
 
 // Exactly one of a value and a failed Status.
+//
+// The value is in a union, and exists if and only if the status is ok. A std::optional would do the
+// same, but takes several times as long to compile, and the server has hundreds of result types.
 template <class T>
 class [[nodiscard]] Result {
  public:
@@ -124,20 +129,45 @@ class [[nodiscard]] Result {
   Result(Status status) : status_(std::move(status)) {  // NOLINT: so is a failure
     ASSERT(!status_.ok(), "a Result needs a value or a failure");
   }
+  Result(const Result& other) requires std::is_copy_constructible_v<T> : status_(other.status_) {
+    if (ok()) {
+      new (&value_) T(other.value_);
+    }
+  }
+  Result(Result&& other) noexcept : status_(std::move(other.status_)) {
+    if (ok()) {
+      new (&value_) T(std::move(other.value_));
+    }
+  }
+  Result& operator=(Result other) noexcept {
+    if (ok()) {
+      value_.~T();
+    }
+    status_ = std::move(other.status_);
+    if (ok()) {
+      new (&value_) T(std::move(other.value_));
+    }
+    return *this;
+  }
+  ~Result() {
+    if (ok()) {
+      value_.~T();
+    }
+  }
 
-  [[nodiscard]] bool ok() const { return value_.has_value(); }
+  [[nodiscard]] bool ok() const { return status_.ok(); }
   [[nodiscard]] const Status& status() const { return status_; }
   [[nodiscard]] T& value() & {
     ASSERT(ok(), status_.message().c_str());
-    return *value_;
+    return value_;
   }
   [[nodiscard]] const T& value() const& {
     ASSERT(ok(), status_.message().c_str());
-    return *value_;
+    return value_;
   }
   [[nodiscard]] T&& value() && {
     ASSERT(ok(), status_.message().c_str());
-    return std::move(*value_);
+    return std::move(value_);
   }
   T* operator->() { return &value(); }
   const T* operator->() const { return &value(); }
@@ -146,7 +176,9 @@ class [[nodiscard]] Result {
   operator Status() const { return status_; }  // NOLINT: lets RETURN_IF_ERROR pass it on
 
  private:
-  std::optional<T> value_;
+  union {
+    T value_;
+  };
   Status status_;
 };
 
