@@ -9,10 +9,13 @@ endif()
 
 set(QUORATE_SANITIZE "" CACHE STRING "address, thread, or fuzzer (which needs Clang)")
 option(QUORATE_JOIN "compile the sources of a folder as one" ON)
-# Cold code is code in which no request spends its time: commands, set-up, tests. The compiler
-# needs about half as long for it with these options.
+# A release compiles code at one of three levels (docs/decisions/checks.md):
+#   hot   consensus, storage, protocols and keys: fully optimized
+#   warm  the other services, which are a small part of the work for their requests
+#   cold  commands, set-up and tests, in which no request spends its time
+set(QUORATE_WARM $<$<CONFIG:Release>:-O1>)
 set(QUORATE_COLD $<$<CONFIG:Release>:-Og> $<$<CONFIG:Release>:-g0>)
-# ./dev build optimized builds the hot code twice: to record a profile, and then with it.
+# ./dev build optimized builds hot and warm code twice: to record a profile, and then with it.
 set(QUORATE_PROFILE "" CACHE STRING "record or use")
 option(QUORATE_COVERAGE "instrument for gcov" OFF)
 option(QUORATE_MUTANTS "build the deliberate bugs of the mutation table (never ship this)" OFF)
@@ -50,6 +53,15 @@ elseif(QUORATE_PROFILE STREQUAL "use")
   add_link_options(-Wno-stringop-overflow)  # as above; the compiler now runs in the link
 endif()
 add_link_options(${QUORATE_HOT})
+if(QUORATE_PROFILE)
+  set(QUORATE_WARM ${QUORATE_HOT})
+endif()
+if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
+  # GCC collects its garbage from 128 MiB on, which costs time and hardly lowers its peak memory.
+  add_compile_options(--param=ggc-min-heapsize=786432)
+endif()
+# Calls into shared libraries, such as memcpy and malloc, then need one jump less.
+add_compile_options(-fno-plt)
 if(QUORATE_MUTANTS)
   add_compile_definitions(QUORATE_MUTANTS=1)
 endif()

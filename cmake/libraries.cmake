@@ -21,13 +21,21 @@ if(QUORATE_DUCKDB)
   include(duckdb)
 endif()
 
-# The bodies of Asio, Beast and JSON are compiled once, here. All files must agree on that.
+# The bodies of Asio, Beast and JSON are compiled once, here. All files must agree on that, and on
+# BOOST_ASIO_NO_EXCEPTIONS, which changes the layout of a class.
 add_compile_definitions(BOOST_ASIO_SEPARATE_COMPILATION BOOST_ASIO_NO_DEPRECATED
+                        BOOST_ASIO_NO_EXCEPTIONS
                         BOOST_BEAST_SEPARATE_COMPILATION BOOST_JSON_STATIC_LINK
                         BOOST_CONTAINER_STATIC_LINK)
-quorate_joined_source(source boost boost/asio/impl/src.hpp boost/asio/ssl/impl/src.hpp
-                      boost/beast/src.hpp boost/json/src.hpp)
-add_library(boost STATIC EXCLUDE_FROM_ALL ${source})
+# These are the HTTP parts of boost/beast/src.hpp, which also has WebSocket, zlib and test streams.
+set(beast core/detail/impl/temporary_buffer core/impl/error core/impl/flat_static_buffer
+          core/impl/static_buffer core/impl/string http/detail/basic_parser http/detail/rfc7230
+          http/impl/basic_parser http/impl/error http/impl/field http/impl/fields
+          http/impl/rfc7230 http/impl/status http/impl/verb)
+list(TRANSFORM beast REPLACE ".+" "boost/beast/\\0.ipp")
+quorate_joined_source(source boost boost/asio/impl/src.hpp boost/asio/ssl/impl/src.hpp ${beast}
+                      boost/json/src.hpp)
+add_library(boost STATIC EXCLUDE_FROM_ALL ${source} cmake/boost_throw.cc)
 target_compile_options(boost PRIVATE ${QUORATE_HOT})
 target_link_libraries(boost PUBLIC OpenSSL::SSL OpenSSL::Crypto)
 
@@ -42,8 +50,13 @@ function(quorate_precompile name)
     <vector> ${ARGN})
 endfunction()
 
+set(boost_headers <filesystem> <boost/json.hpp> <boost/asio/buffer.hpp> <boost/asio/io_context.hpp>
+                  <boost/asio/ip/tcp.hpp> <boost/asio/post.hpp> <boost/asio/steady_timer.hpp>
+                  <boost/asio/write.hpp>)
+# A precompiled header and its users must agree on -fno-exceptions, see quorate_compile().
 quorate_precompile(standard)
-quorate_precompile(boost <filesystem> <boost/json.hpp> <boost/asio/buffer.hpp>
-                   <boost/asio/io_context.hpp> <boost/asio/ip/tcp.hpp> <boost/asio/post.hpp>
-                   <boost/asio/steady_timer.hpp> <boost/asio/write.hpp>)
+quorate_precompile(boost ${boost_headers})
+target_compile_options(precompiled_standard PRIVATE -fno-exceptions)
+target_compile_options(precompiled_boost PRIVATE -fno-exceptions)
+quorate_precompile(throws ${boost_headers})
 quorate_precompile(test <gtest/gtest.h>)
