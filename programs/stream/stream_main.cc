@@ -13,7 +13,7 @@
 #include <sstream>
 
 #include "base/text.h"
-#include "cli/client/environment.h"
+#include "cli/client/http_client.h"
 #include "programs/stream/job.h"
 #include "programs/stream/worker/cluster_tables.h"
 #include "programs/stream/worker/export.h"

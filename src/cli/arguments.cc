@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "base/text.h"
-#include "cli/wrap.h"
+#include "cli/table.h"
 
 namespace quorate::cli {
 namespace {
@@ -33,10 +33,10 @@ Status unknown(std::string_view name, std::span<const Flag> own, std::span<const
                     (meant.empty() ? "" : "; did you mean " + std::string(meant) + "?"));
 }
 
-// A list that is given twice has the items of both. Of any other flag the last value counts, so
-// that one can override the flags of an alias or a script.
+// The values of a repeated list flag are concatenated. For any other flag the last value wins, so
+// that users can override the flags of an alias or a script.
 Status set_flag(const Flag& flag, std::string_view value, Arguments& arguments) {
-  // Any other empty value is probably a variable of the shell that was not set.
+  // Any other empty value probably comes from an unset shell variable.
   constexpr std::string_view kMayBeEmpty[] = {"TEXT", "PREFIX", "CURSOR"};
   if (value.empty() && std::ranges::count(kMayBeEmpty, flag.value) == 0) {
     return Status(Code::kInvalidArgument, "the value of " + std::string(flag.name) + " is empty");

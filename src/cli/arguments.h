@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Arguments: one command's words taken apart by its table of flags; and the help that the same
-// table makes.
+// Arguments: parses the arguments of a command by its table of flags, and formats the help from the
+// same table.
 //
 //   quorate kv put KEY VALUE --ttl 30s        flags anywhere, "--flag value" or "--flag=value"
 //   quorate kv put -- --odd-key value         after "--" nothing is a flag
@@ -20,20 +20,20 @@ namespace quorate::cli {
 
 struct Flag {
   std::string_view name;   // "--ttl"
-  std::string_view value;  // what it takes, for the help: "DURATION"; empty: nothing
+  std::string_view value;  // the placeholder in the help, such as "DURATION"; empty if none
   std::string_view help;
 };
 
 struct Arguments {
   std::vector<std::string> words;
   std::map<std::string, std::string, std::less<>> flags;
-  std::optional<size_t> split;  // how many of the words stood before a "--"
+  std::optional<size_t> split;  // the number of words before "--"
 
   [[nodiscard]] bool has(std::string_view flag) const { return flags.contains(flag); }
   [[nodiscard]] std::optional<std::string> value(std::string_view flag) const;
 };
 
-// `common` are known to every command.
+// `common` has the flags that every command accepts.
 [[nodiscard]] Result<Arguments> parse_arguments(const std::vector<std::string>& words,
                                                 std::span<const Flag> own,
                                                 std::span<const Flag> common);

@@ -129,7 +129,7 @@ std::string nodes_table(const json::object& status) {
   std::string reasons;
   for (const json::object& node : objects_at(status, "nodes")) {
     if (text_at(node, "state") == "removed") {
-      continue;  // kept by the cluster only so that it can be told so when it knocks
+      continue;  // the cluster keeps it only to reject it if it reconnects
     }
     if (text_at(node, "ready") == "no" && get_number(node, "id") != get_number(status, "node")) {
       reasons +=
@@ -203,7 +203,7 @@ std::string time_of(uint64_t millis) {
   return {text, std::strftime(text, sizeof(text), "%Y-%m-%d %H:%M:%S", &parts)};
 }
 
-// The newest last, as in a log.
+// Prints the newest event last, as in a log.
 Exit events(Session& session) {
   const std::string limit = session.arguments().value("--limit").value_or("20");
   const Result<Answer> answer =
@@ -245,7 +245,7 @@ Exit change(Session& session, client::Call call, const std::string& done) {
   });
 }
 
-// A node's or group's number as it goes into a path or JSON; kInvalidArgument if it is none.
+// Parses the number of a node or group. Returns kInvalidArgument if the word is not a number.
 Result<uint64_t> number_of(const std::string& word) {
   uint64_t number = 0;
   const auto [end, error] = std::from_chars(word.data(), word.data() + word.size(), number);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands that concern the cluster as a whole, and no single service.
+// The commands that apply to the whole cluster, not to one service.
 #pragma once
 
 #include <string>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Completion: scripts for shells, made from the same tables as parser and help.
+// Completion: shell completion scripts, generated from the same tables as the parser and the help.
 #pragma once
 
 #include <span>
@@ -16,8 +16,8 @@ struct CompletionItem {
   std::string summary = {};
 };
 
-// A word after "quorate": with commands of the tables, or with words and flags that it parses
-// itself. Its flags are offered after each of its words.
+// A word after "quorate". It has either a table of commands, or words and flags that it parses
+// itself. In the second case, its flags are offered after each of its words.
 struct CompletionWord {
   std::string_view name;
   std::string_view summary;

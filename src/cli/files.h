@@ -58,7 +58,7 @@ class NewFile {
  private:
   File file_;
   std::string path_;
-  std::string part_;  // where it is in the making; empty: at once under its name
+  std::string part_;  // the temporary name; empty if the file is written directly
 };
 
 // Returns kInvalidArgument if `path` is a directory: for files that appear under their name at the

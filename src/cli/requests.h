@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Functions that the commands on keys share: they build targets and JSON fields, and read and show
-// answers.
+// Functions that commands share to build request targets and JSON fields, and to read and print
+// responses.
 #pragma once
 
 #include <boost/json/array.hpp>
@@ -38,14 +38,15 @@ class Target {
 // Adds --consistency and --bound.
 Target& pass_read_flags(const Session& session, Target& target);
 
-// The fields of an answer. One that is missing, or has another type, is 0, false or empty.
+// These read a field of a response. A field that is missing or has another type is 0, false or
+// empty.
 [[nodiscard]] uint64_t get_number(const boost::json::object& object, std::string_view name);
 [[nodiscard]] bool get_flag(const boost::json::object& object, std::string_view name);
 [[nodiscard]] const boost::json::array& get_list(const boost::json::object& object,
                                                  std::string_view name);
 [[nodiscard]] const boost::json::object& get_object(const boost::json::object& object,
                                                     std::string_view name);
-// A whole text, or answer, in the same way.
+// Parses a text or a response. The result is empty if that is not a JSON object.
 [[nodiscard]] boost::json::object parse_object(std::string_view text);
 [[nodiscard]] boost::json::object object_of(const Result<client::Answer>& answer);
 // Sends a write with a JSON body.
@@ -57,7 +58,8 @@ Target& pass_read_flags(const Session& session, Target& target);
 [[nodiscard]] Result<uint64_t> parse_whole(std::string_view text, std::string_view flag);
 // Formats a time as "5 s", to the nearest second; below ten seconds as "4200 ms".
 [[nodiscard]] std::string shown_span(uint64_t millis);
-// Reads the value that the word or --file names; standard input for "-" and if both are missing.
+// Reads the value from the word or from --file. It reads standard input for "-", and if both are
+// missing.
 [[nodiscard]] Result<std::string> read_value(Session& session, size_t word);
 
 // Prints the body unchanged with --json, otherwise the text that `line` makes of it.

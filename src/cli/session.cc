@@ -1,19 +1,26 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "cli/session.h"
 
-#include <algorithm>
+#include <sys/ioctl.h>
+#include <unistd.h>
 #include <boost/json/parse.hpp>
 #include <boost/json/serialize.hpp>
+
+#include <algorithm>
+#include <cerrno>
 #include <charconv>
 #include <cstdlib>
+#include <cstring>
+#include <iostream>
 #include <thread>
 
 #include "base/text.h"
 #include "cli/client/other_nodes.h"
+#include "cli/commands.h"
 #include "cli/files.h"
 #include "cli/requests.h"
+#include "cli/table.h"
 #include "cli/verb_commands.h"
-#include "cli/wrap.h"
 
 namespace quorate::cli {
 namespace {
@@ -156,7 +163,7 @@ std::function<void(const Status&, Duration)> retry_reporter(const client::Option
   };
 }
 
-// A message if the first argument names something, as in "KEY [VALUE|-]", and is empty.
+// Returns an error message if the first argument is a name, as in "KEY [VALUE|-]", and is empty.
 std::string missing_name(const Command& command, const std::vector<std::string>& given) {
   const std::string_view usage = command.usage;
   std::string name(usage.substr(0, usage.find_first_not_of("ABCDEFGHIJKLMNOPQRSTUVWXYZ")));
@@ -212,7 +219,7 @@ std::string_view hint_for(const Status& status) {
   if (status.reason() == Reason::kNoCredentials) {
     return "\nUse --token @FILE, or set QUORATE_TOKEN.";
   }
-  // Most of these are words of OpenSSL. If they change, only the advice is lost.
+  // Most of these strings come from OpenSSL. If they change, only the advice is lost.
   constexpr std::string_view kOtherHost =
       "\nThe node's certificate does not name this host: create it again with --hosts.";
   constexpr std::pair<std::string_view, std::string_view> kHints[] = {
@@ -407,6 +414,34 @@ std::vector<std::string> split_nodes(std::string_view text) {
     text = comma == std::string_view::npos ? std::string_view() : text.substr(comma + 1);
   }
   return nodes;
+}
+
+Io standard_io() {
+  Io io;
+  // A failed write, for example to a full disk, ends the command, so that it does not look
+  // successful.
+  io.out = [](std::string_view text) {
+    if (!std::cout.write(text.data(), static_cast<std::streamsize>(text.size())).flush()) {
+      std::cerr << "quorate: cannot write to standard output: " << std::strerror(errno) << "\n";
+      std::exit(static_cast<int>(Exit::kRefused));
+    }
+  };
+  io.error = [](std::string_view text) {
+    std::cerr.write(text.data(), static_cast<std::streamsize>(text.size())).flush();
+  };
+  io.read_input = [] {
+    if (isatty(STDIN_FILENO) == 1) {  // otherwise the command seems to hang
+      std::cerr << "reading standard input; Ctrl-D ends it\n";
+    }
+    return read_file("-");
+  };
+  io.out_is_terminal = isatty(STDOUT_FILENO) == 1;
+  io.out_width = [] {
+    winsize size{};
+    const bool known = ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) == 0 && size.ws_col > 0;
+    return known ? size.ws_col : SIZE_MAX;
+  };
+  return io;
 }
 
 }  // namespace quorate::cli

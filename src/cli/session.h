@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Session: the common parts of every command of the command line: its arguments, the cluster, and
-// two output formats: text for people, JSON for programs.
+// Session: what every command of the command line needs: its arguments, a client for the cluster,
+// and two output formats, text for people and JSON for programs.
 #pragma once
 
 #include <boost/json/value.hpp>
@@ -22,8 +22,8 @@ enum class Exit : int {
   kDone = 0,
   kRefused = 1,      // not found, a condition does not hold, ...
   kUsage = 2,        // the command line itself is wrong
-  kUnavailable = 3,  // no answer; nothing was done
-  kUnknown = 4,      // no answer; it may have been done
+  kUnavailable = 3,  // no response, and nothing was done
+  kUnknown = 4,      // no response, and the outcome is unknown
 };
 [[nodiscard]] Exit exit_of(Code code);
 
@@ -40,7 +40,7 @@ class RetryTimer {
  public:
   explicit RetryTimer(Duration timeout)
       : end_(std::chrono::steady_clock::now() + std::chrono::nanoseconds(timeout.nanos())) {}
-  // Sleeps for a while; returns false when the time is over.
+  // Pauses before the next attempt. Returns false if the time limit is reached.
   [[nodiscard]] bool wait() const;
 
  private:
@@ -63,13 +63,13 @@ class Session {
   [[nodiscard]] Result<client::Answer> call_once(client::Call call) { return client_.call(call); }
   // Sends a write with an idempotency key, so that its retries count once.
   [[nodiscard]] Result<client::Answer> write(client::Call call);
-  // Reads a response without an end; see HttpClient::stream.
+  // Reads a streaming response; see HttpClient::stream.
   [[nodiscard]] Status stream(const client::Call& call, Duration silence,
                               const client::OnPiece& piece);
   // For commands that have their own connections.
   [[nodiscard]] const client::Options& client_options() const { return options_; }
-  // A client for calls that the cluster may hold for so long before it responds. The limits of the
-  // options are for the time beyond the wait.
+  // Returns a client for calls that may block in the cluster for `wait`. The timeouts of the
+  // options apply in addition to that time.
   [[nodiscard]] client::HttpClient client_for(Duration wait) const;
   [[nodiscard]] RetryTimer retry_timer() const { return RetryTimer(options_.timeout); }
   // Prints the error and returns the exit code.
@@ -78,8 +78,8 @@ class Session {
   Exit usage_error(std::string_view text);
   // The input for a request could not be read, or is invalid.
   Exit fail_input(const Status& status);
-  // Call this before fail() in a command of many steps: it prints "stored 1000 before this" if any
-  // was done.
+  // Call this before fail() in a command with many steps. Unless `count` is zero, it prints a line
+  // such as "stored 1000 before this".
   void tell_done(std::string_view verb, uint64_t count);
 
  private:
@@ -109,7 +109,7 @@ struct Command {
                                std::span<const Command> commands,
                                const std::vector<std::string>& words, Io& io);
 
-// The command with this name, or that people mean by it: "set" finds put. Null if there is none.
+// Finds a command by its name or a synonym: "set" finds put. Returns null if there is none.
 [[nodiscard]] const Command* find_command(std::string_view name, std::span<const Command> commands);
 
 // Runs a command without a group: "quorate top".

@@ -2,8 +2,8 @@
 #include "cli/table.h"
 
 #include <algorithm>
-
-#include "cli/wrap.h"
+#include <charconv>
+#include <utility>
 
 namespace quorate::cli {
 
@@ -48,7 +48,8 @@ std::vector<std::vector<std::string>> narrowed(std::vector<std::vector<std::stri
                                                std::span<const std::string_view> first_to_go,
                                                size_t width) {
   const auto fits = [&] {
-    const std::string text = table(rows, 0);  // every line but for spaces at its end is as long
+    // all lines have this width, apart from trailing spaces
+    const std::string text = table(rows, 0);
     return width_of(text.substr(0, text.find('\n'))) <= width;
   };
   for (const std::string_view title : first_to_go) {
@@ -63,6 +64,82 @@ std::vector<std::vector<std::string>> narrowed(std::vector<std::vector<std::stri
     }
   }
   return rows;
+}
+
+namespace {
+
+constexpr size_t kLineWidth = 80;
+
+// In UTF-8, the later bytes of a character begin with the bits 10.
+bool begins_character(char byte) { return (byte & 0xc0) != 0x80; }
+
+// Takes the first line from a text.
+std::string_view next_line(std::string_view& text) {
+  const std::string_view line = text.substr(0, text.find('\n'));
+  text.remove_prefix(std::min(line.size() + 1, text.size()));
+  return line;
+}
+
+}  // namespace
+
+size_t width_of(std::string_view text) {
+  return static_cast<size_t>(std::count_if(text.begin(), text.end(), begins_character));
+}
+
+std::string wrapped(std::string_view text, size_t indent) {
+  std::string lines;
+  while (!text.empty()) {
+    size_t end = text.size();
+    if (indent + end > kLineWidth) {
+      end = text.rfind(' ', kLineWidth - indent);
+      end = std::min(end == std::string_view::npos ? text.find(' ') : end, text.size());
+    }
+    lines.append(text.substr(0, end)) += '\n';
+    text.remove_prefix(std::min(end + 1, text.size()));
+    lines.append(text.empty() ? 0 : indent, ' ');
+  }
+  return lines;
+}
+
+std::string wrapped_paragraphs(std::string_view text) {
+  std::string lines;
+  std::string paragraph;
+  while (!text.empty()) {
+    const std::string_view line = next_line(text);
+    if (line.empty() || line.starts_with(' ')) {
+      lines.append(wrapped(std::exchange(paragraph, {}))).append(line) += '\n';
+    } else {
+      paragraph.append(paragraph.empty() ? "" : " ").append(line);
+    }
+  }
+  return lines + wrapped(paragraph);
+}
+
+std::string explained(std::string name, std::string_view text, size_t column) {
+  name += name.size() + 2 > column ? "\n" + std::string(column, ' ')
+                                   : std::string(column - name.size(), ' ');
+  return name + wrapped(text, column);
+}
+
+MetricSums sum_metrics(std::string_view text) {
+  MetricSums sums;
+  while (!text.empty()) {
+    const size_t end = text.find('\n');
+    const std::string_view line = text.substr(0, end);
+    text = end == std::string_view::npos ? std::string_view() : text.substr(end + 1);
+    const size_t space = line.rfind(' ');
+    if (line.empty() || line.front() == '#' || space == std::string_view::npos) {
+      continue;
+    }
+    double value = 0;
+    const char* const last = line.data() + line.size();
+    const auto [stop, error] = std::from_chars(line.data() + space + 1, last, value);
+    if (error == std::errc() && stop == last) {
+      const std::string_view name = line.substr(0, line.find_first_of("{ "));
+      sums[std::string(name)] += value;
+    }
+  }
+  return sums;
 }
 
 }  // namespace quorate::cli

@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Table: columns as wide as their widest cell.
+// Text formatting for the command line: tables, line wrapping, and sums of metrics.
 #pragma once
 
+#include <cstddef>
 #include <cstdint>
+#include <functional>
+#include <map>
 #include <span>
 #include <string>
 #include <string_view>
@@ -10,19 +13,35 @@
 
 namespace quorate::cli {
 
-// For a terminal: a control character as \x1b, so that a name cannot move the cursor or colour what
-// others read.
+// Escapes control characters, as in \x1b, so that a name cannot send commands to a terminal.
 [[nodiscard]] std::string shown(std::string_view bytes);
 
-// Cells are as shown() gives them. The first `left` columns begin at the left of their place, the
-// others end at its right.
+// Formats rows as columns, and escapes the cells with shown(). The first `left` columns are aligned
+// to the left, and the others to the right.
 [[nodiscard]] std::string table(const std::vector<std::vector<std::string>>& rows,
                                 size_t left = SIZE_MAX);
 
-// The rows without the columns of these titles, which stand in the first row: they go in this order
-// and only until a line of table() has at most `width` characters.
+// Removes the columns with these titles, in the given order, until a line of table() has at most
+// `width` characters. The first row has the titles.
 [[nodiscard]] std::vector<std::vector<std::string>> narrowed(
     std::vector<std::vector<std::string>> rows, std::span<const std::string_view> first_to_go,
     size_t width);
+
+// Counts characters, not bytes.
+[[nodiscard]] size_t width_of(std::string_view text);
+
+// Wraps a text for a terminal of 80 columns. The text starts at column `indent`, and so do its
+// further lines.
+[[nodiscard]] std::string wrapped(std::string_view text, size_t indent = 0);
+// The same for a text of several paragraphs. Lines that begin with a space stay as they are.
+[[nodiscard]] std::string wrapped_paragraphs(std::string_view text);
+// Formats a name and its explanation, which starts at `column`.
+[[nodiscard]] std::string explained(std::string name, std::string_view text, size_t column);
+
+// The value of each metric, summed over its labels.
+using MetricSums = std::map<std::string, double, std::less<>>;
+
+// Parses the Prometheus text format. It skips invalid lines.
+[[nodiscard]] MetricSums sum_metrics(std::string_view text);
 
 }  // namespace quorate::cli

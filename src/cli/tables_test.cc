@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <gtest/gtest.h>
 
-#include "cli/metrics_text.h"
 #include "cli/requests.h"
 #include "cli/table.h"
-#include "cli/wrap.h"
 
 namespace quorate::cli {
 namespace {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // quorate top: shows the nodes of a cluster and their metrics, and refreshes them.
 //
-// Each look asks one node for the members of the cluster, then every node for its metrics. Rates
-// are the differences between two looks.
+// Each refresh asks one node for the members of the cluster, and then every node for its metrics.
+// Rates are computed from the difference between two refreshes.
 #include <algorithm>
 #include <boost/json/array.hpp>
 #include <boost/json/object.hpp>
@@ -14,7 +14,6 @@
 #include <thread>
 
 #include "cli/commands.h"
-#include "cli/metrics_text.h"
 #include "cli/requests.h"
 #include "cli/table.h"
 
@@ -45,8 +44,8 @@ double sum(const Sample& sample, std::string_view name) {
   return at == sample.metrics.end() ? 0 : at->second;
 }
 
-// The rate of a counter per second. Zero before the second look, and after a restart, which resets
-// the counter.
+// Returns the rate of a counter per second. It is zero before the second refresh, and after a
+// restart, which resets the counter.
 double rate(const Node& node, std::string_view name) {
   if (!node.before.answered || !node.now.answered) {
     return 0;
@@ -324,7 +323,7 @@ Exit run_top(Session& session) {
   }
   Top top(session);
   const bool screen = session.io().out_is_terminal && !session.json();
-  // The first look has no rates yet, so it is not shown.
+  // The first sample has no rates yet, so it is not shown.
   for (uint64_t shown = 0, polls = 0; shown < *count; ++polls) {
     Status problem;
     const bool seen = top.refresh(problem);

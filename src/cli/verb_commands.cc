@@ -14,7 +14,6 @@
 #include "base/text.h"
 #include "cli/requests.h"
 #include "cli/table.h"
-#include "cli/wrap.h"
 #include "verb/schema.h"
 #include "verb/service_info.h"
 
@@ -38,7 +37,7 @@ struct VerbCommand {
 
 namespace {
 
-// Shells have names of their own for some commands, whatever the service calls its verb.
+// The command line uses the customary shell names for some verbs.
 constexpr std::pair<std::string_view, std::string_view> kShellWords[] = {
     {"list", "ls"}, {"drop", "rm"}, {"getmany", "get-many"}, {"putmany", "put-many"}};
 
@@ -62,7 +61,7 @@ std::string_view value_of(const FieldInfo& field) {
   }
 }
 
-// "RECEIPT..." of "receipts".
+// Returns "RECEIPT..." for the field "receipts".
 std::string placeholder_of(const FieldInfo& field) {
   std::string name(field.name);
   const bool is_list = field.type == FieldType::kList;
@@ -84,7 +83,7 @@ std::string example_word(const FieldInfo& field) {
   return text.find(' ') == std::string::npos ? text : "'" + text + "'";
 }
 
-// A command that changes settings does nothing without one.
+// A command that changes settings does nothing without one, so its example shows one.
 std::string example_setting(const VerbCommand& command) {
   const auto setting = std::find_if(
       command.fields.begin(), command.fields.end(),
@@ -93,7 +92,7 @@ std::string example_setting(const VerbCommand& command) {
   return has_any ? " " + flag_of(*setting) + " " + example_word(*setting) : "";
 }
 
-// Flags are explained by a few words, like "time to wait (10s)".
+// Turns the sentence of a rule into the phrase for a flag, such as "time to wait (10s)".
 std::string without_stop(std::string_view text) {
   std::string words(text);
   const bool is_name = words.size() > 1 && words[1] >= 'A' && words[1] <= 'Z';  // TTL
@@ -121,7 +120,7 @@ void describe(VerbCommand& command) {
   }
 }
 
-// A word cannot say what several fields of an item are.
+// A list of structs cannot be written as positional arguments.
 bool takes_structs(const std::vector<FieldInfo>& fields) {
   return std::any_of(fields.begin(), fields.end(), [](const FieldInfo& field) {
     return !field.items.empty() && !field.items.front().name.empty();
@@ -186,7 +185,8 @@ Status read_call(const VerbCommand& command, const Session& session, client::Cal
 
 // ---- from an answer to a line -------------------------------------------------------------------
 
-// "removed {count}", "{created?made:changed}"; "(s)" goes after the number 1.
+// Expands a template such as "removed {count}" or "{created?made:changed}". "(s)" is dropped after
+// the number 1.
 std::string fill(std::string_view form, const json::object& answer) {
   std::string text;
   while (!form.empty()) {
@@ -217,10 +217,10 @@ std::string fill(std::string_view form, const json::object& answer) {
   return text + "\n";
 }
 
-// "lease_left_ms": 4200 is "lease left  4200 ms". Times of the clock are left out, because another
-// field says how long it is until then.
+// Prints "lease_left_ms": 4200 as "lease left  4200 ms". Timestamps are omitted, because another
+// field has the time until then.
 std::string list_fields(const json::object& answer) {
-  constexpr uint64_t kLongestSpan = 1'000'000'000'000;  // as a time, this was in 2001
+  constexpr uint64_t kLongestSpan = 1'000'000'000'000;  // as a timestamp, this was in 2001
   std::vector<std::vector<std::string>> rows;
   for (const auto& field : answer) {
     const json::value& value = field.value();
@@ -239,7 +239,7 @@ std::string list_fields(const json::object& answer) {
   return table(rows);
 }
 
-// Prints what was not done. That makes the command fail.
+// Prints the items of Verb::undone. If there are any, the command fails.
 bool tell_undone(const verb::Verb& verb, const json::object& answer, Session& session) {
   const json::array& undone = get_list(answer, verb.undone);
   for (const json::value& each : undone) {

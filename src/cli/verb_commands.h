@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands of every service whose verbs are declared: "quorate queue extend JOBS RECEIPT...
-// --lease 5m", with required fields as words and the others as flags. What does not fit this
-// convention, such as a command that reads files or prints a table, is a function in the folder of
-// the service (service/queue/api, say), which takes the place of the generic one.
+// Generates the commands of every service with declared verbs. Required fields are positional
+// arguments and the others are flags: "quorate queue extend JOBS RECEIPT... --lease 5m". A command
+// that does not fit this convention, for example because it reads files or prints a table, is
+// written in the service's folder, such as service/queue/api, and replaces the generated one.
 #pragma once
 
 #include <boost/json/object.hpp>
@@ -17,7 +17,7 @@
 
 namespace quorate::cli {
 
-// The exceptions come first, then the other verbs of the service. The commands refer to memory
+// Returns the hand-written commands, followed by those for the other verbs. They refer to memory
 // that is never freed, so call this once for each service.
 [[nodiscard]] std::vector<Command> verb_commands(const verb::ServiceInfo& service,
                                                  std::span<const Command> exceptions);
@@ -25,9 +25,9 @@ namespace quorate::cli {
 
 // "--keep-ttl" for the field keep_ttl.
 [[nodiscard]] std::string flag_of(const verb::FieldInfo& field);
-// That flag with its help; it views `texts`.
+// Returns that flag with its help. Its strings are stored in `texts`.
 [[nodiscard]] Flag flag_for(const verb::FieldInfo& field, std::deque<std::string>& texts);
-// The text for an answer, as Verb::said has it.
+// Formats an answer by the template Verb::said.
 [[nodiscard]] std::string said_of(const verb::Verb& verb, const boost::json::object& answer);
 
 }  // namespace quorate::cli

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Admin: the data and actions of the cluster pages, as plain values. server implements it over
-// node; an edge knows neither the node nor the source of the data.
+// Admin: the data and actions behind the cluster routes, as plain values. The folder server
+// implements the interface, so this folder does not depend on node.
 #pragma once
 
 #include <cstdint>
@@ -15,27 +15,28 @@
 #include "base/metrics.h"
 #include "base/status.h"
 #include "base/time.h"
+#include "http/router.h"
 
 namespace quorate::http {
 
 struct NodeStatus {
   NodeId id;
   std::string state = {};  // joining, active, draining, removed
-  bool alive = false;      // as seen from the node that answers
+  bool alive = false;      // as seen from the responding node
   std::string raft_address = {};
   std::string http_address = {};
   std::string resp_address = {};
   std::string zone = {};
   std::string host = {};
-  std::optional<Duration> round_trip = {};  // from the node that answers
-  bool evicted = false;                     // it is draining because it was dead for long
+  std::optional<Duration> round_trip = {};  // from the responding node
+  bool evicted = false;                     // it is draining because it has been dead for too long
   uint32_t weight = 0;
   uint32_t replicas = 0;  // groups that it holds a replica of
   uint32_t leaders = 0;   // groups that it leads
-  bool ready = false;     // as it has said within the last seconds
+  bool ready = false;     // as it has reported within the last few seconds
   std::string ready_why = {};
-  // Empty if every group would keep a majority of ready nodes without it and the others of its
-  // host; otherwise the reason.
+  // Why this node must keep running. Empty if every group would keep a majority of ready nodes
+  // without it and the other nodes on its host.
   std::string must_run = {};
 };
 
@@ -52,7 +53,7 @@ struct GroupStatus {
   GroupId id;
   uint32_t slot_begin = 0;
   uint32_t slot_end = 0;
-  NodeId leader;  // none: not known here
+  NodeId leader;  // none if this node does not know the leader
   Term term;
   std::vector<NodeId> voters;
   std::vector<NodeId> learners;
@@ -62,15 +63,15 @@ struct GroupStatus {
   Index applied;
   Index first;
   Index last;
-  uint64_t pending = 0;  // requests that wait
+  uint64_t pending = 0;  // requests in flight
   uint64_t memory_bytes = 0;
   uint64_t digest = 0;            // of the state at `applied`
-  bool damaged = false;           // entries lost to the disk and not repaired yet
+  bool damaged = false;           // has lost entries to disk damage, and is not repaired yet
   std::vector<PeerStatus> peers;  // if this node leads it
 };
 
 struct ClusterStatus {
-  NodeId node;  // who answers
+  NodeId node;  // the responding node
   std::string version = {};
   std::string identity = {};  // of the cluster; empty while this node does not know it
   uint64_t cluster_id = 0;    // the setting `cluster.id`, which a node that joins must share
@@ -80,10 +81,10 @@ struct ClusterStatus {
   uint32_t partitions = 0;  // of the default keyspace
   Duration uptime;
   bool ready = false;
-  std::string ready_why = {};  // if not: what is missing
-  uint64_t start_damages = 0;  // places of its disk that it found damaged when it started
+  std::string ready_why = {};  // the reason if it is not ready
+  uint64_t start_damages = 0;  // damaged places that it found on its disk at startup
   std::vector<std::string> leader_zones = {};
-  std::vector<std::string> warnings = {};  // about the layout of the cluster, a sentence each
+  std::vector<std::string> warnings = {};  // about the layout of the cluster, one sentence each
   std::vector<NodeStatus> nodes;
   std::vector<GroupStatus> groups;
 };
@@ -99,7 +100,7 @@ struct ClusterStatus {
 }
 
 struct NodeRequest {
-  NodeId id;  // none: the next free one
+  NodeId id;  // none assigns the next free id
   std::string raft_address = {};
   std::string http_address = {};
   std::string resp_address = {};
@@ -123,9 +124,9 @@ class Admin {
   // Returns true if this node can serve linearizable requests for its groups; otherwise `why` has
   // the reason.
   [[nodiscard]] virtual bool ready(std::string& why) = 0;
-  // The present metrics of the whole process.
+  // Returns the current metrics of this process.
   [[nodiscard]] virtual const Metrics& metrics() = 0;
-  // Several processes may share a port. These two speak for all of them.
+  // Several processes may share a port. These two functions cover all of them.
   [[nodiscard]] virtual bool all_ready(std::string& why) { return ready(why); }
   virtual void write_all_metrics(UniqueFunction<void(std::string text)> done) {
     std::string text;
@@ -135,20 +136,23 @@ class Admin {
   // The HTTP address of the node that leads a group; empty if that is not known.
   [[nodiscard]] virtual std::string leader_http(GroupId group) = 0;
 
-  // A client has completed a backup just now.
+  // Records that a client has just completed a backup.
   virtual void note_backup() = 0;
 
   virtual void add_node(const NodeRequest& request, Done done) = 0;
-  // Moves the node's replicas away first; with `force`, removes it at once, for a machine that will
+  // Moves the node's replicas away first. `force` removes the node at once, for a machine that will
   // not come back.
   virtual void remove_node(NodeId node, bool force, Done done) = 0;
   virtual void replace_node(NodeId source, NodeId target, Done done) = 0;
   virtual void transfer_leadership(GroupId group, NodeId target, Done done) = 0;
   virtual void rebalance(Done done) = 0;
-  // Sets how many replicas of each group the cluster keeps, as far as there are nodes.
+  // Sets the number of replicas of each group. It is reached only if there are enough nodes.
   virtual void set_replication(uint32_t replicas, Done done) = 0;
-  // Each group is led in the first of these zones in which it has a live voter.
+  // The leader of each group moves to the first of these zones in which the group has a live voter.
   virtual void set_leader_zones(std::vector<std::string> zones, Done done) = 0;
 };
+
+// Adds the routes for status, health, metrics and membership. `admin` must outlive the router.
+void bind_cluster(Admin& admin, Router& router);
 
 }  // namespace quorate::http

@@ -7,10 +7,10 @@
 
 namespace quorate::http {
 
-// A page of any site can make a browser send requests with the credentials that the browser
-// remembers, or to a node without access control on loopback. The browser says which site the page
-// belongs to, and a change from another site is refused. Programs do not send these headers. Reads
-// are harmless, because such a page cannot see the answer.
+// Protects against cross-site request forgery. Any web page can make a browser send requests with
+// its stored credentials, or to a node on loopback without access control. The browser reports the
+// page's site in these headers, which other programs do not send. Only writes are rejected, because
+// the page cannot see the response to a read.
 bool Connection::is_of_another_site(const Request& request) {
   if (const auto site = request.header("Sec-Fetch-Site")) {
     return *site != "same-origin" && *site != "none";

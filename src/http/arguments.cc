@@ -183,11 +183,11 @@ std::optional<std::string_view> argument(const Request& request, std::string_vie
   return header.empty() ? std::nullopt : request.header(header);
 }
 
-// A header that guards a write must not be ignored by a route that cannot obey it.
+// Rejects a header that guards a write if the route would ignore it.
 static Status check_headers(const Request& request, std::span<const Parameter> known) {
   struct Twin {
     std::string_view header;
-    std::string_view parameter;  // a route that has it reads the header, too
+    std::string_view parameter;  // a route with this parameter also reads the header
     bool is_guard;
   };
   constexpr Twin kTwins[] = {{"Quorate-Fence", "fence", true},
@@ -508,8 +508,7 @@ void add_origin(const state::Origin& origin, Response& response) {
   response.headers.emplace_back("Quorate-Group", std::to_string(origin.group.value()));
   response.headers.emplace_back("Quorate-Index", std::to_string(origin.index.value()));
   response.headers.emplace_back("Quorate-Node", std::to_string(origin.node.value()));
-  // A replica that has not recently asked for the position of its group does not know how old its
-  // answer is.
+  // A replica that has not recently fetched the commit index does not know how stale its answer is.
   if (origin.staleness < Duration::nanos(INT64_MAX)) {
     response.headers.emplace_back("Quorate-Staleness-Ms",
                                   std::to_string(origin.staleness.millis()));

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Arguments: reads numbers, durations, bytes and JSON fields from requests, with errors that name
-// the field, and writes the common parts of answers. All bindings use these functions, so that
-// their errors and answers look the same.
+// the field, and writes the common parts of responses. All routes use these functions, so that
+// their errors and responses are consistent.
 #pragma once
 
 #include <boost/json/object.hpp>
@@ -24,11 +24,11 @@
 
 namespace quorate::http {
 
-// Holds the bytes that JSON fields decode to, for as long as the commands that view them.
+// Owns the bytes that base64 fields decode to. It must outlive the commands that refer to them.
 using Arena = std::deque<std::string>;
 
-// Reading: takes values out of results, so that a function can read all parts of a request and then
-// ask once whether one of them was wrong. The first error counts.
+// Reading: unwraps results and keeps the first error, so that a function can read all parts of a
+// request and check for an error once.
 //
 //   Reading read;
 //   const uint64_t limit = read(number_field(body, "limit")).value_or(100);
@@ -36,7 +36,7 @@ using Arena = std::deque<std::string>;
 //   RETURN_IF_ERROR(read.status());
 class Reading {
  public:
-  // An empty value if there is an error.
+  // Returns a default value if the result is an error.
   template <class T>
   [[nodiscard]] T operator()(Result<T> result) {
     if (result.ok()) {
@@ -68,7 +68,7 @@ struct CallOptions {
 [[nodiscard]] Result<bool> read_flag(const Request& request, std::string_view name);
 // True if a watch should send server-sent events, false for lines of JSON.
 [[nodiscard]] Result<bool> wants_events(const Request& request);
-// The head of such a stream.
+// Returns the status and headers of such a stream.
 [[nodiscard]] Response head_of_events(bool events);
 
 [[nodiscard]] Result<uint64_t> parse_number(std::string_view text, std::string_view name);
@@ -123,7 +123,7 @@ void send_object(const Responder& responder, Write write) {
   response.body += '\n';
   responder.send(std::move(response));
 }
-// Adds the origin if a node refused the request, but not if no node answered.
+// Responds with an error, and adds the origin headers if a node has answered.
 void fail_from(const Responder& responder, const Status& status, const state::Origin& origin);
 
 }  // namespace quorate::http

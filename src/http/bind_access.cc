@@ -134,7 +134,11 @@ void write_principal(const meta::Principal& principal, bool with_hash, JsonWrite
 
 UniqueFunction<void(Status)> answer_done(const Responder& responder) {
   return [responder](const Status& status) {
-    status.ok() ? responder.send({.body = "{}\n"}) : responder.fail(status);
+    if (status.ok()) {
+      responder.send({.body = "{}\n"});
+    } else {
+      responder.fail(status);
+    }
   };
 }
 

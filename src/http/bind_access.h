@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Users, tokens and what they may do, over HTTP: /access/...
+// The HTTP routes for users, tokens and their rights: /access/...
 //
-// A grant is {"service", "scope", "prefix", "rights"}: rights over names that begin with the
-// prefix, in one keyspace or the like ("scope"), of one service or, without it, of all. Secrets go
-// in, and a new token goes out once. Their hashes go out only for backups, and come in again when
-// one is restored.
+// A grant is {"service", "scope", "prefix", "rights"}. It gives the rights for the names that begin
+// with the prefix, in one scope such as a keyspace, in one service or, if that is omitted, in all.
+// Passwords are never returned, and a new token is returned only once. Hashes are exported only for
+// backups, and imported when a backup is restored.
 #pragma once
 
 #include <string>
@@ -31,7 +31,7 @@ struct AuditHead {
   std::string chain = {};
 };
 
-// server implements it.
+// The folder server implements this interface.
 class AccessAdmin {
  public:
   using Kind = meta::PrincipalKind;
@@ -40,14 +40,14 @@ class AccessAdmin {
 
   virtual void list(Kind kind, const std::string& after, state::ReadMode mode,
                     UniqueFunction<void(Result<AccessPage>)> done) = 0;
-  // Without a password the user keeps the one there is.
+  // An empty password keeps the current one.
   virtual void put_user(const std::string& name, const std::string& password, const Grants& grants,
                         UniqueFunction<void(Status)> done) = 0;
   // Returns the token itself, which cannot be retrieved again.
   virtual void create_token(const std::string& name, const Grants& grants, Duration ttl,
                             UniqueFunction<void(Result<std::string>)> done) = 0;
-  // Creates a user or token of a backup, whose hash is known and not its secret. Returns
-  // kAlreadyExists if a different one has the name.
+  // Creates a user or token from a backup, which has its hash but not its secret. Returns
+  // kAlreadyExists if a different one has the same name.
   virtual void restore(const meta::Principal& principal, UniqueFunction<void(Status)> done) = 0;
   virtual void remove(Kind kind, const std::string& name, UniqueFunction<void(Status)> done) = 0;
   [[nodiscard]] virtual AuditHead audit() = 0;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "http/bind_cluster.h"
+#include "http/admin.h"
 
 #include <algorithm>
 #include <charconv>

@@ -11,7 +11,6 @@
 #include <utility>
 
 #include "base/hash.h"
-#include "http/assets.h"
 #include "http/encoding.h"
 
 namespace quorate::http {
@@ -39,7 +38,7 @@ std::string_view content_type_of(std::string_view name) {
   return "";
 }
 
-// A file in each coding that makes it smaller: compressed once, and not for each request.
+// A file in every coding that makes it smaller. It is compressed once, not for each request.
 struct File {
   std::string_view type;
   std::string tag;

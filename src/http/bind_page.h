@@ -1,20 +1,30 @@
 // SPDX-License-Identifier: Apache-2.0
-// The web page of the console: / and all of /ui/. It has no privileges: everything that it shows
-// and does uses the public API, with the token of its user.
+// The web console: / and everything under /ui/. It has no privileges; it uses the public API with
+// the token of its user.
 //
-//   /                    the page; the browser asks every time whether it has changed
-//   /ui/{view...}        the same page: the view is for its script to show
+//   /                    the page; the browser revalidates it every time
+//   /ui/{view...}        the same page; its script shows the view
 //   /ui/assets/{name}    scripts, styles and fonts; their names change with their content
 #pragma once
 
+#include <span>
 #include <string>
+#include <string_view>
 
 #include "http/router.h"
 
 namespace quorate::http {
 
-// `directory`: read the files from there at each request, for work on the page; empty: those that
-// are compiled in.
+// If `directory` is not empty, the files are read from there for every request, which helps to
+// develop the console. Otherwise the embedded files are served.
 void bind_page(Router& router, const std::string& directory);
+
+// A file of the console (web/dist) that is embedded in the program.
+struct Asset {
+  std::string_view name;
+  std::string_view bytes;
+};
+
+[[nodiscard]] std::span<const Asset> assets();
 
 }  // namespace quorate::http

@@ -6,9 +6,8 @@
 
 #include <algorithm>
 
-#include "http/assets.h"
 #include "http/encoding.h"
-#include "http/exchange.h"
+#include "http/message.h"
 
 namespace quorate::http {
 namespace {

@@ -8,8 +8,7 @@
 
 #include "base/assert.h"
 #include "http/arguments.h"
-#include "http/json_sink.h"
-#include "http/json_source.h"
+#include "http/json_fields.h"
 #include "verb/schema.h"
 
 namespace quorate::http {
@@ -35,7 +34,7 @@ constexpr Parameter kBoundParameter = {
     "bound", In::kQuery, "string",
     "With consistency=bounded: how stale the response may be, such as 100ms."};
 
-// The route views these texts, so they live as long as its handler.
+// The RouteText refers to these strings, so the handler keeps them alive.
 struct Route {
   const verb::AnyApi& api;
   const env::Clock& clock;
@@ -110,7 +109,7 @@ void run(const Route& route, const Request& request, const Responder& responder)
                                                        const state::Origin& origin) {
                        send_answer(answer, origin, clock.wall(), responder);
                      });
-  // A verb that waits by itself, such as the acquire of a lock, names its call as well.
+  // A verb that implements its own waiting, such as acquiring a lock, returns a call id too.
   const bool is_asked_once = route.verb.may_wait && options->until == Instant();
   if (call != 0 && !is_asked_once) {
     give_up_if_gone(route.api, call, responder);
@@ -135,7 +134,11 @@ void bind(std::shared_ptr<Route> route, Router& router) {
                           .administers = route->verb.administers()};
   router.add(text, [route, text](const Request& request, const Responder& responder) {
     const Status status = check_query(request, text.parameters);
-    status.ok() ? run(*route, request, responder) : responder.fail(status);
+    if (status.ok()) {
+      run(*route, request, responder);
+    } else {
+      responder.fail(status);
+    }
   });
 }
 
@@ -185,6 +188,7 @@ void send_answer(const Result<verb::Printable>& answer, const state::Origin& ori
     return;
   }
   Response response;
+  response.body.reserve(256);  // enough for most answers
   JsonWriter json(response.body);
   JsonSink sink(json, now);
   json.begin_object();

@@ -1,25 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
-// The HTTP API of every service whose verbs are declared: a route for each verb, with its part of
-// the documentation.
+// The HTTP API of all services with declared verbs: one route for each verb, with its
+// documentation.
 //
-//   POST /v1/queues/{queue...}/extend      the other fields as JSON; or what Verb::http says
+//   POST /v1/queues/{queue...}/extend      with the other fields as JSON; or as Verb::http says
 //
-// A GET or DELETE has its fields in the query string, where scopes always stand. What belongs to
-// the kind of the verb is the same everywhere: timeout; Idempotency-Key and fence of commands;
-// consistency and bound of queries; wait, a field of the body, of those that may wait. What does
-// not fit this convention is a function in the folder of the service (service/queue/api, say),
-// which may use all parts of this.
+// A GET or DELETE has its fields in the query string. A scope is always there. The common options
+// are the same for all verbs: `timeout`; Idempotency-Key and `fence` for commands; `consistency`
+// and `bound` for queries; and the field `wait` for verbs that may wait. A route that does not fit
+// this convention is written in the service's folder, such as service/queue/api, with the functions
+// below.
 #pragma once
 
+#include <span>
 #include <string_view>
 
 #include "env/clock.h"
+#include "env/timer.h"
 #include "http/router.h"
+#include "http/routes.h"
 #include "verb/any_api.h"
 
 namespace quorate::http {
 
-// The documentation of what every call has, and every command.
+// The documentation of the options of every call and of every command.
 inline constexpr Parameter kTimeoutParameter = {
     "timeout", In::kQuery, "string", "How long the cluster may take to decide, such as 2s (10s)."};
 inline constexpr Parameter kKeyParameter = {
@@ -29,11 +32,11 @@ inline constexpr Parameter kKeyParameter = {
 // The api and the clock must outlive the router.
 void bind_verbs(const verb::AnyApi& api, const env::Clock& clock, Router& router);
 
-// The options of a call as a request has them; `verb` says which of them there are.
+// Reads the options that apply to the verb from the request.
 [[nodiscard]] Result<verb::CallOptions> read_options(const Request& request,
                                                      const verb::VerbInfo& verb);
-// Responds with an answer, or with what went wrong. The second form makes the `done` of a typed
-// call.
+// Responds with an answer or an error. sender_of() returns a callback for a typed call that does
+// this.
 void send_answer(const Result<verb::Printable>& answer, const state::Origin& origin, Stamp now,
                  const Responder& responder);
 template <class Answer>
@@ -44,10 +47,17 @@ template <class Answer>
                 origin, clock.wall(), responder);
   };
 }
-// Gives up a call that waits when the client leaves or the server stops.
+// Cancels a waiting call when the client disconnects or the server stops.
 void give_up_if_gone(const verb::AnyApi& api, uint64_t call, const Responder& responder);
 
 // The response of a verb with all its fields, for the documentation.
 [[nodiscard]] std::string example_of_answer(const verb::VerbInfo& verb);
+
+// The objects that the hand-written routes of a service need. All must outlive the router.
+struct ServiceParts {
+  std::span<const verb::AnyApi> services;
+  const env::Clock& clock;
+  env::Timer& timer;
+};
 
 }  // namespace quorate::http

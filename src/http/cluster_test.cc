@@ -4,8 +4,8 @@
 
 #include <boost/json.hpp>
 
+#include "http/admin.h"
 #include "http/arguments.h"
-#include "http/bind_cluster.h"
 #include "http/docs_page.h"
 #include "http/testing.h"
 

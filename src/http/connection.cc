@@ -70,8 +70,8 @@ Status check_cluster(const Request& request, const ServerOptions& options) {
 
 }  // namespace
 
-Connection::Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<listener::Stream> stream,
-                       Origin origin)
+Connection::Connection(std::shared_ptr<Server::Shared> shared,
+                       std::unique_ptr<listener::Stream> stream, Origin origin)
     : listener::Connection(shared, std::move(stream), origin), shared_(std::move(shared)) {}
 
 void Connection::enter(State state, Duration allowed) {

@@ -13,7 +13,7 @@
 #include <optional>
 #include <string>
 
-#include "http/exchange.h"
+#include "http/message.h"
 #include "http/server.h"
 #include "listener/connection.h"
 
@@ -25,7 +25,8 @@ class Connection final : public listener::Connection {
  public:
   using Message = boost::beast::http::request<boost::beast::http::string_body>;
 
-  Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<listener::Stream> stream, Origin origin);
+  Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<listener::Stream> stream,
+             Origin origin);
 
   // ---- for LiveExchange and LiveStream ------------------------------------------------------
   void answer(const LiveExchange& exchange, Response response);

@@ -6,7 +6,7 @@
 namespace quorate::http {
 namespace {
 
-// The rest of the header, if it begins with this scheme, whatever its case.
+// Returns the rest of the header if it begins with the scheme, ignoring case.
 std::optional<std::string_view> after_scheme(std::string_view header, std::string_view scheme) {
   if (header.size() <= scheme.size() || header[scheme.size()] != ' ') {
     return std::nullopt;

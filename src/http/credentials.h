@@ -9,7 +9,7 @@
 
 namespace quorate::http {
 
-// None for an empty header. Unauthenticated for any other scheme, or what cannot be read.
+// An empty header gives no credentials. An unknown scheme or a malformed value is kUnauthenticated.
 [[nodiscard]] Result<listener::Credentials> read_credentials(std::string_view header);
 
 }  // namespace quorate::http

@@ -114,7 +114,7 @@ std::string_view type_of(const boost::json::value& example) {
 struct Shape {
   bool is_answer = false;
   bool may_be_null = false;
-  std::string_view name = {};  // of the field that it is; empty: the whole, or one of a list
+  std::string_view name = {};  // of the field; empty for the root and for a list item
 };
 
 void write_schema(const boost::json::value& example, Shape shape, JsonWriter& json);
@@ -179,7 +179,7 @@ struct Content {
   std::string_view type;
   std::string_view example;
   bool is_answer = false;
-  std::string_view more = {};  // fields beside those of the example, or in their place
+  std::string_view more = {};  // fields that add to or replace those of the example
 };
 
 void write_content(const Content& content, JsonWriter& json) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The documentation that the tables of routes already contain: /openapi.json for programs, /docs
-// for people. Self-contained: no file, no foreign asset.
+// Serves the documentation in the route table: /openapi.json for programs and /docs for people. The
+// pages need no other files.
 #pragma once
 
 #include <string>
@@ -13,7 +13,7 @@ namespace quorate::http {
 [[nodiscard]] std::string openapi_document(const Router& router, std::string_view version);
 [[nodiscard]] std::string docs_page(const Router& router, std::string_view version);
 
-// Adds both pages; call it last, for they show what was added before.
+// Adds both pages. Call it last, because they show only the routes that were added before.
 void bind_docs(Router& router, std::string_view version);
 
 }  // namespace quorate::http

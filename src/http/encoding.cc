@@ -13,8 +13,8 @@
 namespace quorate::http {
 namespace {
 
-constexpr int kGzipWindowBits = 15 + 16;  // the greatest window, with the frame of gzip
-constexpr int kMemoryLevel = 8;           // that of zlib itself
+constexpr int kGzipWindowBits = 15 + 16;  // the largest window, with a gzip header
+constexpr int kMemoryLevel = 8;           // zlib's default
 constexpr size_t kPieceBytes = 64 * 1024;
 constexpr size_t kPiecesAtOnce = 16;
 // The number of members or frames in one body. Each costs some work even if it is empty, and takes
@@ -66,7 +66,7 @@ Status too_many_parts() {
                 "the body is packed in more than " + std::to_string(kPartsMax) + " parts");
 }
 
-// Both compress into the room that `packed` has. False if it is too little.
+// Both functions compress into the current size of `packed`, and return false if that is too small.
 bool gzip(std::string_view body, std::string& packed) {
   ASSERT(body.size() <= UINT_MAX);
   z_stream stream = {};
@@ -86,7 +86,7 @@ bool gzip(std::string_view body, std::string& packed) {
 // ---- zstd --------------------------------------------------------------------------------------
 
 constexpr int kZstdLevel = 1;
-constexpr int kZstdWindowBitsMax = 23;  // what RFC 9659 has a decoder support, and no more
+constexpr int kZstdWindowBitsMax = 23;  // the largest window that RFC 9659 allows
 
 struct FreeContext {
   void operator()(ZSTD_CCtx* context) const { ZSTD_freeCCtx(context); }
@@ -95,7 +95,7 @@ struct FreeContext {
 bool zstd(std::string_view body, std::string& packed) {
   const std::unique_ptr<ZSTD_CCtx, FreeContext> context(ZSTD_createCCtx());
   ASSERT(context != nullptr, "out of memory");
-  // There is an error if it does not fit, which is all that it may be.
+  // The only possible error is that the result does not fit.
   const size_t size = ZSTD_compressCCtx(context.get(), packed.data(), packed.size(), body.data(),
                                         body.size(), kZstdLevel);
   if (ZSTD_isError(size) != 0) {

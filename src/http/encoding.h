@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Content codings: gzip and zstd, for bodies in both directions.
 //
-// A request body may be a decompression bomb. So it is only unpacked if the request is allowed,
-// never to more than the limit of a body, and with a window of 8 MiB at most, whatever its head
-// says. A response is compressed on the loop, so only if that is quick.
+// A request body may be a decompression bomb. So it is decompressed only after the request is
+// authorized, only up to the size limit of a body, and with a window of at most 8 MiB, regardless
+// of its header. Responses are compressed on the loop, and therefore only if that is quick.
 #pragma once
 
 #include <cstddef>
@@ -22,15 +22,15 @@ enum class Coding { kIdentity, kGzip, kZstd };
 // Parses Content-Encoding; returns nothing for an unknown coding.
 [[nodiscard]] std::optional<Coding> coding_of(std::string_view content_encoding);
 [[nodiscard]] std::string_view name_of(Coding coding);
-// The supported codings of requests, for the Accept-Encoding header of an answer.
+// The codings that requests may use, for the Accept-Encoding header of a response.
 inline constexpr std::string_view kCodingsTaken = "gzip, zstd";
 
 // Returns the preferred coding of an Accept-Encoding header: the one with the highest weight, and
 // zstd if two are equal. '*' means gzip, unless that is refused, because every client supports it.
 [[nodiscard]] Coding choose_coding(std::string_view accept_encoding);
 
-// False, and `packed` is of no use, unless that takes at least an eighth less, and `bytes_max` at
-// most.
+// Compresses the body. Returns false, and leaves `packed` unspecified, unless the result is at
+// least an eighth smaller and has at most `bytes_max` bytes.
 [[nodiscard]] bool pack(Coding coding, std::string_view body, std::string& packed,
                         size_t bytes_max = SIZE_MAX);
 

@@ -7,7 +7,7 @@
 namespace quorate::http {
 namespace {
 
-// Without its last dot: "db1.example." is the same name.
+// Normalizes a name. A trailing dot is removed, because "db1.example." is the same host.
 std::string plain(std::string_view name) {
   std::string text(name);
   for (char& c : text) {

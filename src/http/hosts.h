@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // Hosts: the host names that requests to a server without access control may have.
 //
-// A web page can make its own host name point to this machine (DNS rebinding). Its browser then
-// considers the node part of the page's own site, lets the page read every answer, and sends no
-// header that shows this. But the page cannot use another host name than its own. So a name is
-// accepted only if no attacker can own it: an address, a name without a dot, one under .localhost,
-// or a configured one.
+// A web page can make its own host name resolve to this machine (DNS rebinding). The browser then
+// treats the node as the page's own site, lets the page read every response, and sends no header
+// that reveals this. But the Host header still has the page's name. So a name is accepted only if
+// no attacker can own it: an IP address, a name without a dot, one under .localhost, or a
+// configured one.
 #pragma once
 
 #include <string>
@@ -16,14 +16,14 @@ namespace quorate::http {
 
 class Hosts {
  public:
-  // Names without a port, in any case; "*": every name is taken.
+  // The names have no port, and their case is ignored. "*" accepts every name.
   explicit Hosts(const std::vector<std::string>& names);
 
-  // `host` as a Host header has it: "[::1]:8001", "db1.example:8001".
+  // `host` is the value of a Host header, such as "[::1]:8001" or "db1.example:8001".
   [[nodiscard]] bool takes(std::string_view host) const;
 
  private:
-  std::vector<std::string> names_;  // in small letters
+  std::vector<std::string> names_;  // in lower case
   bool all_ = false;
 };
 

@@ -9,7 +9,7 @@ void append_json_text(std::string_view text, std::string& out) {
   static constexpr char kHex[] = "0123456789abcdef";
   out += '"';
   for (size_t at = 0; at < text.size(); ++at) {
-    // Mostly all of it; a value may have megabytes.
+    // Copies everything up to the next escape at once, because a value may have megabytes.
     const size_t run = unescaped_run(text.substr(at));
     append_part(text.substr(at, run), out);
     at += run;

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// JsonWriter: JSON text appended to a string, without a tree in between.
+// JsonWriter: appends JSON to a string, without building a tree.
 //
 //   JsonWriter json(out);
 //   json.begin_object().field("ok", true).key("ids").begin_array().number(1).end_array();
 //   json.end_object();
 //
-// Text must be UTF-8 to make valid JSON; is_utf8() of base/text.h tells.
+// Strings must be valid UTF-8, which is_utf8() in base/text.h checks.
 #pragma once
 
 #include <concepts>
@@ -30,7 +30,7 @@ class JsonWriter {
   JsonWriter& signed_number(int64_t value);
   JsonWriter& boolean(bool value);
   JsonWriter& null();
-  // Already JSON.
+  // Appends a value that is already JSON.
   JsonWriter& raw(std::string_view json);
 
   JsonWriter& field(std::string_view name, std::string_view value) { return key(name).text(value); }
@@ -55,7 +55,7 @@ class JsonWriter {
   bool comma_ = false;
 };
 
-// The text with its quotes.
+// Appends the text as a quoted and escaped JSON string.
 void append_json_text(std::string_view text, std::string& out);
 
 }  // namespace quorate::http

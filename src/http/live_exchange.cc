@@ -46,8 +46,8 @@ class LiveStream final : public BodyStream {
     if (!connection) {
       return 0;
     }
-    // If the server has no room for a large piece, the stream looks full, so that its writer makes
-    // none.
+    // If the server has no room for a large piece, the stream reports that it is full, so that its
+    // writer pauses.
     return connection->has_room_for(limits::kRequestBytesMax) ? connection->output_bytes()
                                                               : limits::kHttpStreamBytesMax;
   }

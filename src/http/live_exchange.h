@@ -28,8 +28,8 @@ class LiveExchange final : public Exchange, public std::enable_shared_from_this<
   // has no room for it, kInvalidArgument if the coding is unknown or the body does not match it.
   [[nodiscard]] std::optional<Status> decode_body(size_t bytes_max);
   void set_caller(CallerRef caller) { request_.caller = std::move(caller); }
-  // Updates the caller of a long stream. Its writer finds the present rights in the request, and
-  // checks them again. A deleted user has none. REQUIRES: the gate gave it a caller.
+  // Refreshes the caller of a long stream, so that its writer can check the current rights in the
+  // request. A deleted user has none. REQUIRES: the gate has given the request a caller.
   void admit_again(listener::Gate& gate);
   // True if handling the body may keep the loop busy for milliseconds.
   [[nodiscard]] bool is_long_work() const;
@@ -43,7 +43,7 @@ class LiveExchange final : public Exchange, public std::enable_shared_from_this<
   Connection::Message message_;
   Request request_;
   std::string peer_;
-  listener::ByteShare share_;  // of the message
+  listener::ByteShare share_;  // accounts for the message
   Instant begun_;
   std::unique_ptr<Unpacker> unpacker_;  // of message_.body()
   Router::Route* route_ = nullptr;

@@ -5,7 +5,6 @@
 
 #include "base/assert.h"
 #include "base/text.h"
-#include "http/exchange.h"
 #include "http/json.h"
 
 namespace quorate::http {
@@ -65,7 +64,7 @@ Response error_response(const Status& status, std::string_view details) {
   const CodeRow& row = row_of(status.code());
   Response response;
   response.status = row.http;
-  // A message may quote what a client sent; what is not text is shown as such.
+  // A message may quote a client's input, which need not be valid UTF-8.
   std::string message = status.message();
   if (!is_utf8(message)) {
     std::replace_if(

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Request and Response: what a handler sees of HTTP, and the Responder through which it answers,
-// now or later.
+// Request and Response: HTTP as a handler sees it. The handler responds through a Responder, now or
+// later.
 //
-// A Request lives as long as any Responder of it. A Responder answers once; if all copies go
-// without an answer, the client gets an internal error rather than silence. Answering after the
-// client has gone is harmless. All of it on the loop of the server.
+// A Request lives as long as any of its Responders. Only the first response is sent. If all copies
+// of a Responder are destroyed without one, the client gets an internal error. Responding after the
+// client has disconnected is harmless. Everything runs on the loop of the server.
 #pragma once
 
 #include <cstdint>
@@ -32,9 +32,9 @@ struct Request {
   std::vector<std::pair<std::string_view, std::string>> parameters;    // of the path, decoded
   std::string_view body;
   std::string_view peer;
-  CallerRef caller;  // null: may do everything
+  CallerRef caller;  // null has all rights
 
-  // The first of that name, whatever its case.
+  // Returns the first header with that name, ignoring case.
   [[nodiscard]] std::optional<std::string_view> header(std::string_view name) const;
   [[nodiscard]] std::optional<std::string_view> query_value(std::string_view name) const;
   // REQUIRES: the route's pattern names it.
@@ -46,10 +46,10 @@ struct Response {
   std::string_view content_type = "application/json";  // a literal
   std::string body = {};
   std::vector<std::pair<std::string_view, std::string>> headers = {};  // names are literals
-  bool is_encoded = false;  // the body is in its coding already, and the headers say so
+  bool is_encoded = false;  // the body is already compressed, and Content-Encoding is set
 };
 
-// {"error":{"code","message","retry","details"}} with the HTTP status of the code's row.
+// Returns {"error":{"code","message","retry","details"}} with the HTTP status for the code.
 // `details` is a JSON object or empty.
 [[nodiscard]] Response error_response(const Status& status, std::string_view details = {});
 
@@ -57,18 +57,19 @@ struct Response {
 class BodyStream {
  public:
   virtual ~BodyStream() = default;
-  // False if the client has gone, or reads so slowly that more than limits::kHttpStreamBytesMax
-  // waited already; the stream is then closed. One piece may be of any size.
+  // Returns false, and closes the stream, if the client has disconnected or more than
+  // limits::kHttpStreamBytesMax are still unsent. A single piece may have any size.
   virtual bool write(std::string_view bytes) = 0;
   virtual void finish() = 0;
   [[nodiscard]] virtual bool open() const = 0;
   [[nodiscard]] virtual size_t queued_bytes() const = 0;
-  // Calls `wake` once, when the client may have read something or has gone. It must only schedule
-  // work. Returns false, and never calls it, if nothing waits for the client.
+  // Calls `wake` once, when the client may have read something or has disconnected. `wake` must
+  // only schedule work. Returns false, and never calls it, if there are no unsent bytes.
   [[nodiscard]] virtual bool notify_on_progress(UniqueFunction<void()> wake) = 0;
 };
 
-// One event of text/event-stream; `id` and `event` may be empty, and hold no line feeds.
+// Formats one event of text/event-stream. `id` and `event` may be empty, and must not contain line
+// feeds.
 [[nodiscard]] std::string sse_event(std::string_view event, std::string_view id,
                                     std::string_view data);
 
@@ -81,17 +82,31 @@ class Responder {
   [[nodiscard]] const Request& request() const;
   void send(Response response) const;
   void fail(const Status& status, std::string_view details = {}) const;
-  // For an answer that may be long in coming: `gone` runs at most once, when the client leaves
-  // before there is one (a client that closes its half of the connection has left), or when the
-  // server stops; it should answer, for the second case. Nothing happens if the answer is given.
+  // For a response that may take long. `gone` runs at most once: when the client disconnects or
+  // shuts down its side of the connection, or when the server stops. In the second case it should
+  // send a response. It does not run after a response was sent.
   void on_gone(UniqueFunction<void()> gone) const;
-  // The head of `response` goes out at once, its body (if any) as the first piece. `gone` runs at
-  // most once, when the client leaves before finish().
+  // Sends the head of `response` at once, and its body, if any, as the first piece. `gone` runs at
+  // most once, if the client disconnects before finish().
   [[nodiscard]] std::shared_ptr<BodyStream> stream(Response response,
                                                    UniqueFunction<void()> gone) const;
 
  private:
   std::shared_ptr<Exchange> exchange_;
+};
+
+// Exchange: a request and the destination of its response, shared by its Responders. Only the
+// server creates exchanges; handlers see Request and Responder.
+
+class Exchange {
+ public:
+  virtual ~Exchange() = default;
+  [[nodiscard]] virtual const Request& request() const = 0;
+  // Only the first response is sent.
+  virtual void send(Response response) = 0;
+  virtual void on_gone(UniqueFunction<void()> gone) = 0;
+  [[nodiscard]] virtual std::shared_ptr<BodyStream> stream(Response response,
+                                                           UniqueFunction<void()> gone) = 0;
 };
 
 }  // namespace quorate::http

@@ -84,7 +84,7 @@ void Connection::answer(const LiveExchange& exchange, Response response) {
   if (!has_room_for(response.body.size())) {
     const Method method = exchange.request().method;
     if (method != Method::kGet && method != Method::kHead) {
-      close();  // it may have changed something: no other answer would be true
+      close();  // the request may have changed data, so an error would be wrong
       return;
     }
     response = error_response(
@@ -194,7 +194,7 @@ void Connection::fail(Response response) {
   append_head(response, false, Length::kKnown);
   output().add(std::move(response.body));
   shared_->count(nullptr, response.status, Duration());
-  parser_.reset();  // what has come of a large body is not kept until the answer has left
+  parser_.reset();  // frees a partly received body before the response is sent
   taken_bytes_ = 0;
   end_requests();
   drop_input();

@@ -9,6 +9,65 @@
 namespace quorate::http {
 namespace {
 
+bool parse_query(std::string_view text, Target& target) {
+  while (!text.empty()) {
+    const size_t end = text.find('&');
+    const std::string_view part = text.substr(0, end);
+    text = end == std::string_view::npos ? std::string_view() : text.substr(end + 1);
+    if (part.empty()) {
+      continue;
+    }
+    const size_t equals = part.find('=');
+    auto name = percent_decode(part.substr(0, equals), true);
+    auto value = equals == std::string_view::npos ? std::optional<std::string>("")
+                                                  : percent_decode(part.substr(equals + 1), true);
+    if (!name || !value) {
+      return false;
+    }
+    target.query.emplace_back(std::move(*name), std::move(*value));
+  }
+  return true;
+}
+
+// Strips the scheme and host of the absolute form, which clients send to proxies. Every server must
+// accept that form (RFC 9112, 3.2.2). The host is ignored here.
+std::string_view without_authority(std::string_view text) {
+  for (const std::string_view scheme : {"http://", "https://"}) {
+    if (text.starts_with(scheme)) {
+      const size_t end = text.find_first_of("/?", scheme.size());
+      return end == std::string_view::npos ? "/" : text.substr(end);
+    }
+  }
+  return text;
+}
+
+}  // namespace
+
+std::optional<Target> parse_target(std::string_view text) {
+  text = without_authority(text);
+  if (text.empty() || text.front() != '/') {
+    return std::nullopt;
+  }
+  Target target;
+  const size_t question = text.find('?');
+  std::string_view path =
+      text.substr(1, question == std::string_view::npos ? question : question - 1);
+  if (question != std::string_view::npos && !parse_query(text.substr(question + 1), target)) {
+    return std::nullopt;
+  }
+  target.segments.reserve(6);  // one allocation for most paths
+  while (true) {
+    const size_t slash = path.find('/');
+    target.segments.push_back(path.substr(0, slash));
+    if (slash == std::string_view::npos) {
+      return target;
+    }
+    path.remove_prefix(slash + 1);
+  }
+}
+
+namespace {
+
 using Segments = std::vector<std::string_view>;
 
 bool is_parameter(std::string_view segment) {
@@ -23,21 +82,22 @@ std::string_view parameter_name(std::string_view segment) {
   return segment.substr(1, segment.size() - (takes_many(segment) ? 5 : 2));
 }
 
-// HEAD has the response of GET without its body, so it must not reach a GET that changes anything:
-// its client would never see what was taken for it.
+// A HEAD response has no body. So HEAD must not run a GET that modifies data: the client would
+// never see the message that it consumed, for example.
 bool takes(const RouteText& text, Method method) {
   return text.method == method ||
          (method == Method::kHead && text.method == Method::kGet && !text.changes);
 }
 
-// How many literal segments fit, or -1. A parameter never takes an empty first segment, so that
-// "/v1/kv/" is not the key "".
+// Returns the number of matching literal segments, or -1 if the route does not match. A parameter
+// never begins with an empty segment, so "/v1/kv/" is not the key "".
 int count_literals(const Router::Route& route, const Segments& path) {
   const Segments& pattern = route.segments;
   if (route.takes_many ? path.size() < pattern.size() : path.size() != pattern.size()) {
     return -1;
   }
-  // Most patterns begin alike ("/v1/...") and part at their last literal before a parameter.
+  // Most patterns share a prefix ("/v1/..."), so the last literal before a parameter is the
+  // quickest test.
   if (route.leading > 0 && path[route.leading - 1] != pattern[route.leading - 1]) {
     return -1;
   }
@@ -99,9 +159,9 @@ void Router::add(const RouteText& text, Handler handler) {
   (route.leading >= 2 ? by_service_[route.segments[1]] : others_).push_back(&route);
 }
 
-// The row that fits a path best says what the path means, whatever the method: a PUT to
-// "/v1/queues/jobs/ack" does not make a queue "jobs/ack", because that path is a verb of POST. A
-// name that ends like a verb is written "jobs%2Fack".
+// The best match of the path decides, regardless of the method. A PUT to "/v1/queues/jobs/ack" does
+// not create a queue "jobs/ack", because that path belongs to a POST route. Write such a name as
+// "jobs%2Fack".
 Router::Match Router::find(Method method, const Target& target) {
   Match match;
   match.allowed.reserve(8);

@@ -1,23 +1,35 @@
 // SPDX-License-Identifier: Apache-2.0
 // Router: maps methods and path patterns to handlers; the table is also the API's documentation.
 //
-// A pattern is literal segments and parameters: "/cluster/nodes/{id}". One parameter of a pattern
-// may take several segments, "{key...}", slashes included. Literal segments win over parameters,
-// whatever the order of the rows. A handler never blocks.
+// A pattern consists of literal segments and parameters: "/cluster/nodes/{id}". One parameter,
+// "{key...}", may match several segments with their slashes. Literal segments take precedence over
+// parameters, regardless of the order of the routes. A handler must not block.
 #pragma once
 
 #include <deque>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
 #include <unordered_map>
+#include <utility>
 #include <vector>
 
 #include "base/function.h"
 #include "http/message.h"
-#include "http/url.h"
 
 namespace quorate::http {
+
+// A parsed request target. Percent-encoding (base/text.h) lets a key contain any byte. The path is
+// split at its slashes before it is decoded, so %2F is a slash inside a name and never a separator.
+struct Target {
+  std::vector<std::string_view> segments;  // of the path, still encoded; views into the input
+  std::vector<std::pair<std::string, std::string>> query;
+};
+
+// Accepts "/path?query" and "http://host/path?query". Returns nothing for other targets, and for a
+// query with invalid percent-encoding.
+[[nodiscard]] std::optional<Target> parse_target(std::string_view target);
 
 enum class In : uint8_t { kPath, kQuery, kHeader };
 
@@ -34,7 +46,7 @@ enum class Access : uint8_t { kKnown, kAnyone, kAdmin };
 
 enum class Body : uint8_t { kNone, kRaw, kJson };
 
-// The documentation of a row; all views are literals.
+// The documentation of a route. Its strings must outlive the router.
 struct RouteText {
   Method method;
   std::string_view pattern;
@@ -47,11 +59,11 @@ struct RouteText {
   Access access = Access::kKnown;
   // The fields of a JSON body that its example does not show, as an object; null means any type.
   std::string_view body_more = {};
-  bool answers_raw = false;  // the value itself, unless JSON is asked for
-  bool changes = false;      // though it is a GET
-  bool waits = false;  // for something to happen: how long it takes says nothing about the server
-  bool reads = false;  // and changes nothing, though it is a POST
-  bool administers = false;  // an object of a service, so that the audit log records it
+  bool answers_raw = false;  // it responds with the raw value, unless the client accepts JSON
+  bool changes = false;      // a GET that modifies data
+  bool waits = false;        // it may block, so its latency says nothing about the server
+  bool reads = false;        // a POST that modifies nothing
+  bool administers = false;  // it configures or removes an object, so the audit log records it
   // The response is server-sent events. If its example is JSON, it may also be lines of JSON.
   bool streams = false;
 };
@@ -77,27 +89,27 @@ class Router {
     RouteText text;
     std::vector<std::string_view> segments;
     size_t leading = 0;       // literal segments before the first parameter
-    bool takes_many = false;  // one of its parameters does
+    bool takes_many = false;  // a parameter matches several segments
     Handler handler;
   };
   struct Match {
-    Route* route = nullptr;       // null: no row fits
-    std::vector<Method> allowed;  // the methods that this path knows; empty: no such path
+    Route* route = nullptr;       // null if no route matches
+    std::vector<Method> allowed;  // the methods of this path; empty for an unknown path
     std::vector<std::pair<std::string_view, std::string>> parameters;
     bool bad_encoding = false;
   };
 
-  // REQUIRES: no row has the same method and pattern, and the server has not started yet.
+  // REQUIRES: no route has the same method and pattern, and the server has not started yet.
   void add(const RouteText& text, Handler handler);
-  // A HEAD request uses the row of GET, unless that changes anything.
+  // A HEAD request uses the GET route, unless that route modifies data.
   [[nodiscard]] Match find(Method method, const Target& target);
   [[nodiscard]] const std::deque<Route>& routes() const { return routes_; }
 
  private:
   std::deque<Route> routes_;
-  // Rows by their second segment, which names the service in "/v1/queues/...". A request is
-  // compared with the few rows of its service, and with the rows that have a parameter there or
-  // nothing.
+  // The routes by their second segment, which is the service in "/v1/queues/...". A request is
+  // compared only with the routes of its service, and with those that have no literal second
+  // segment.
   std::unordered_map<std::string_view, std::vector<Route*>> by_service_;
   std::vector<Route*> others_;
 };

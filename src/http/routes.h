@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Routes that are rows of a table: the documentation of each, and a function that responds.
+// Routes that are declared as the rows of a table, each with its documentation and its handler.
 #pragma once
 
 #include <cstddef>
@@ -9,17 +9,17 @@
 
 namespace quorate::http {
 
-// `Context`: what the functions of a table share.
+// `Context` holds what the handlers of a table share.
 template <class Context>
 struct RouteRow {
   RouteText text;
   // Responds now or later; returns an error if the request is invalid.
   Status (*run)(Context& context, const Request& request, const Responder& responder);
-  // Health checks and scrapers may send parameters that nobody here knows.
+  // Health checks and scrapers may send unknown query parameters.
   bool takes_any_query = false;
 };
 
-// The rows, and what a plain pointer to the context points to, must outlive the router.
+// The rows must outlive the router, and so must the context if `Pointer` is a raw pointer.
 template <class Context, size_t kCount, class Pointer>
 void add_routes(const RouteRow<Context> (&rows)[kCount], const Pointer& context, Router& router) {
   for (const RouteRow<Context>& row : rows) {

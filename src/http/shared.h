@@ -36,7 +36,7 @@ struct Server::Shared final : listener::Connections {
   Metrics* const metrics;
   std::deque<UniqueFunction<void()>> work;
   std::unordered_map<const Router::Route*, RouteMetrics> by_route;
-  std::string date;  // of the Date header, made anew by the sweep
+  std::string date;  // the value of the Date header, refreshed by the sweep
 };
 
 }  // namespace quorate::http

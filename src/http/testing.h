@@ -9,7 +9,7 @@
 #include <utility>
 
 #include "base/limits.h"
-#include "http/exchange.h"
+#include "http/message.h"
 #include "http/router.h"
 
 namespace quorate::http {

@@ -6,8 +6,8 @@
 
 #include "kv/key_commands.h"
 #include "kv/redis_part.h"
+#include "verb/bytes.h"
 #include "verb/call.h"
-#include "verb/to_bytes.h"
 
 namespace quorate::kv {
 namespace {

@@ -71,8 +71,11 @@ const verb::AnyApi& api_of(Client& client, const VerbCommand& command) {
 void answer(const Place& place, const VerbInfo& verb, const Result<verb::Printable>& answer) {
   if (answer.ok()) {
     place.finish([&](Reply& reply) {
-      verb.verb.page.empty() ? ReplySink::write(*answer, verb.verb.reply, reply)
-                             : ReplySink::write_page(*answer, verb.verb.page, reply);
+      if (verb.verb.page.empty()) {
+        ReplySink::write(*answer, verb.verb.reply, reply);
+      } else {
+        ReplySink::write_page(*answer, verb.verb.page, reply);
+      }
     });
   } else if (verb.is_query && answer.status().code() == Code::kNotFound) {
     place.finish([](Reply& reply) { reply.null(); });

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The Redis commands of every service whose verbs are declared: SERVICE.VERB, with required fields
-// by position and the others by name. What does not fit this convention is a row in the folder of
-// the service (service/queue/api, say), which takes the place of the generic one.
+// Generates the Redis commands of every service with declared verbs: SERVICE.VERB, with required
+// fields by position and the others by name. A command that does not fit this convention is written
+// in the service's folder, such as service/queue/api, and replaces the generated one.
 #pragma once
 
 #include <span>

@@ -10,15 +10,11 @@
 #include "resp/pubsub/subscribers.h"
 #include "resp/verb_rows.h"
 #include "server/all_services.h"
-#include "service/cache/api/http.h"
-#include "service/cache/api/resp.h"
-#include "service/lock/api/http.h"
-#include "service/lock/api/resp.h"
-#include "service/queue/api/http.h"
-#include "service/queue/api/resp.h"
-#include "service/stream/api/http.h"
-#include "service/task/api/http.h"
-#include "service/task/api/resp.h"
+#include "service/cache/api/protocols.h"
+#include "service/lock/api/protocols.h"
+#include "service/queue/api/protocols.h"
+#include "service/stream/api/protocols.h"
+#include "service/task/api/protocols.h"
 
 namespace quorate::server {
 namespace {

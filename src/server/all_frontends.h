@@ -3,7 +3,7 @@
 // verbs. Servers and tests loop over it, and name no service.
 #pragma once
 
-#include "http/special_routes.h"
+#include "http/bind_verbs.h"
 #include "resp/table.h"
 
 namespace quorate::server {

@@ -10,12 +10,11 @@
 
 #include "base/hash.h"
 #include "base/prng.h"
+#include "http/admin.h"
 #include "http/bind_access.h"
-#include "http/bind_cluster.h"
 #include "http/bind_page.h"
 #include "http/docs_page.h"
 #include "kv/api/http.h"
-#include "kv/api/http_keyspaces.h"
 #include "os/heap.h"
 #include "os/probe.h"
 #include "server/access/audit.h"

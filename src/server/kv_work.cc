@@ -12,7 +12,7 @@
 #include "node/pacer.h"
 #include "redis/command.h"
 #include "state/decimal.h"
-#include "verb/to_bytes.h"
+#include "verb/bytes.h"
 
 namespace quorate::server {
 namespace {

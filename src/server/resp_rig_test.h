@@ -11,7 +11,6 @@
 
 #include "http/testing.h"
 #include "kv/api/http.h"
-#include "kv/api/http_keyspaces.h"
 #include "kv/founded_test.h"
 #include "kv/state.h"
 #include "listener/testing.h"

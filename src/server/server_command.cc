@@ -11,7 +11,7 @@
 #include <iostream>
 
 #include "cli/files.h"
-#include "cli/wrap.h"
+#include "cli/table.h"
 #include "os/heap.h"
 #include "os/signals.h"
 #include "server/access/certificates.h"

@@ -8,7 +8,7 @@
 
 #include "server/all_services.h"
 #include "server/set_metric.h"
-#include "verb/quiet_sink.h"
+#include "verb/form.h"
 
 namespace quorate::server {
 namespace {

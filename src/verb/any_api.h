@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// AnyApi: a service as the generic code of protocols sees it: a list of verbs that can be called
-// without knowing their types. Each service compiles its verbs once against this interface.
+// AnyApi: a service as the protocols see it: a table of verbs that can be called without knowing
+// their types.
 //
 //   request --> FieldSource --> VerbInfo::call --> Api::call() --> Printable --> FieldSink
 #pragma once
 
 #include <algorithm>
+#include <array>
 #include <concepts>
 #include <memory>
 #include <span>
 #include <string_view>
 #include <utility>
 #include <variant>
-#include <vector>
 
 #include "verb/api.h"
 #include "verb/form.h"
@@ -26,17 +26,17 @@ struct VerbInfo {
   bool is_query = false;
   bool may_wait = false;
   bool can_be_fenced = false;
-  bool is_ordered_by_scope = false;  // all names of a scope live in one group
-  // Reads the fields, checks that the source has no others, then makes the call; returns the number
-  // for give_up().
+  bool is_ordered_by_scope = false;  // all names of a scope are in one group
+  // Reads the fields, checks that the source has no others, and makes the call. Returns the id for
+  // give_up().
   uint64_t (*call)(AnyCalls& api, FieldSource& source, const CallOptions& options,
                    PrintableDone done) = nullptr;
-  // Asks a source for all fields: what a schema is made of.
+  // Asks a source for every field. The schema is recorded in this way.
   void (*ask)(FieldSource& source) = nullptr;
-  // An answer as an example.
+  // Writes an example of the answer.
   void (*show)(FieldSink& sink) = nullptr;
 
-  // True if it changes settings, or removes an object. The audit log records such calls.
+  // True if the verb changes settings or removes an object. The audit log records such calls.
   [[nodiscard]] bool administers() const {
     return !is_query && (verb.rights & rights::kAdmin) != 0;
   }
@@ -44,39 +44,44 @@ struct VerbInfo {
 
 namespace detail {
 
+// Fills a verb from the source. If that fails, it passes the error to `done` and returns false.
+[[nodiscard]] bool read_arguments(MutableValue verb, FieldSource& source, PrintableDone& done);
+void deliver_answer(Printable answer, const Origin& origin, PrintableDone& done);
+
+// This depends only on the answer, so verbs with the same answer share it.
+template <class Answer>
+[[gnu::noinline]] OnAnswer<Answer> as_printable(PrintableDone& done) {
+  return [done = std::move(done)](const Result<Answer>& answer, const Origin& origin) mutable {
+    if (answer.ok()) {
+      deliver_answer(Printable(*answer), origin, done);
+    } else {
+      fail_call(done, answer.status(), origin);
+    }
+  };
+}
+
 template <class M, class V>
 uint64_t call_verb(AnyCalls& api, FieldSource& source, const CallOptions& options,
                    PrintableDone done) {
   V verb;
-  FieldInput input(source);
-  V::fields(verb, input);
-  if (Status status = source.finish(); !status.ok()) {
-    done(Result<Printable>(std::move(status)), Origin{});
+  if (!read_arguments(mutable_value_of(verb), source, done)) {
     return 0;
   }
-  return static_cast<ApiOf<M>&>(api).call(
-      verb, options,
-      [done = std::move(done)](const Result<typename V::Answer>& answer,
-                               const Origin& origin) mutable {
-        done(answer.ok() ? Result<Printable>(Printable(*answer))
-                         : Result<Printable>(answer.status()),
-             origin);
-      });
+  return static_cast<ApiOf<M>&>(api).call(verb, options, as_printable<typename V::Answer>(done));
 }
 
 template <class V>
 void ask_fields(FieldSource& source) {
   V verb;
-  FieldInput input(source);
-  V::fields(verb, input);
+  FieldInput(source).visit("", mutable_value_of(verb), kAnyValue);
 }
 
-template <class V>
+template <class Answer>
 void show_answer(FieldSink& sink) {
-  if constexpr (requires { V::Answer::example(); }) {
-    Printable(V::Answer::example()).print(sink);
+  if constexpr (requires { Answer::example(); }) {
+    Printable(Answer::example()).print(sink);
   } else {
-    Printable(typename V::Answer()).print(sink);
+    Printable(Answer()).print(sink);
   }
 }
 
@@ -85,45 +90,51 @@ constexpr bool scopes_live_together() {
   return requires { M::kScopesLiveTogether; };
 }
 
+// Returns the row of a verb. That of an internal verb is empty.
 template <class M, class V>
-void add_info(std::vector<VerbInfo>& infos) {
+constexpr VerbInfo verb_info_of() {
   if constexpr (Declared<V>) {
-    infos.push_back({.verb = V::kVerb,
-                     .is_query = ApiOf<M>::template kIsQuery<V>,
-                     .may_wait = Waiting<V>,
-                     .can_be_fenced = ApiOf<M>::template can_be_fenced<V>(),
-                     .is_ordered_by_scope = scopes_live_together<M>(),
-                     .call = call_verb<M, V>,
-                     .ask = ask_fields<V>,
-                     .show = show_answer<V>});
+    return {.verb = V::kVerb,
+            .is_query = ApiOf<M>::template kIsQuery<V>,
+            .may_wait = Waiting<V>,
+            .can_be_fenced = ApiOf<M>::template can_be_fenced<V>(),
+            .is_ordered_by_scope = scopes_live_together<M>(),
+            .call = call_verb<M, V>,
+            .ask = ask_fields<V>,
+            .show = show_answer<typename V::Answer>};
+  } else {
+    return {};
   }
 }
 
-template <class M, class... V>
-void add_infos(std::type_identity<std::variant<V...>>, std::vector<VerbInfo>& infos) {
-  (add_info<M, V>(infos), ...);
+template <class M, class... C, class... Q>
+constexpr auto make_verb_table(const std::variant<C...>*, const std::variant<Q...>*) {
+  std::array<VerbInfo, (size_t{Declared<C>} + ...) + (size_t{Declared<Q>} + ...)> table;
+  size_t size = 0;
+  for (const VerbInfo& row : {verb_info_of<M, C>()..., verb_info_of<M, Q>()...}) {
+    if (!row.verb.name.empty()) {
+      table[size++] = row;
+    }
+  }
+  return table;
 }
 
 }  // namespace detail
 
-// The verbs of a machine that clients may use, commands first.
+// Returns the verbs of a machine that clients may use, commands first.
 template <class M>
 [[nodiscard]] std::span<const VerbInfo> verbs_of() {
-  static const std::vector<VerbInfo> kInfos = [] {
-    std::vector<VerbInfo> infos;
-    detail::add_infos<M>(std::type_identity<typename M::Command>(), infos);
-    detail::add_infos<M>(std::type_identity<typename M::Query>(), infos);
-    return infos;
-  }();
-  return kInfos;
+  static constexpr auto kTable = detail::make_verb_table<M>(
+      static_cast<typename M::Command*>(nullptr), static_cast<typename M::Query*>(nullptr));
+  return kTable;
 }
 
 class AnyApi {
  public:
-  // Views an Api that outlives it.
+  // Refers to an Api, which must outlive this object.
   template <std::derived_from<AnyCalls> A>
   explicit AnyApi(A& api) : AnyApi(std::shared_ptr<A>(std::shared_ptr<void>(), &api)) {}
-  // With an Api of its own.
+  // Creates an Api and owns it.
   template <class M>
   [[nodiscard]] static AnyApi make(Proposer& proposer) {
     return AnyApi(std::make_shared<ApiOf<M>>(proposer));
@@ -133,14 +144,14 @@ class AnyApi {
   [[nodiscard]] const ServiceName& name() const { return name_; }
   [[nodiscard]] std::span<const VerbInfo> verbs() const { return verbs_; }
 
-  // `done` runs once, perhaps before this returns, unless the client gives up.
+  // `done` runs once, possibly before this function returns, unless the call is given up.
   uint64_t call(const VerbInfo& verb, FieldSource& source, const CallOptions& options,
                 PrintableDone done) const {
     return verb.call(*api_, source, options, std::move(done));
   }
   void give_up(uint64_t call) const { api_->give_up(call); }
   [[nodiscard]] AnyCalls& calls() const { return *api_; }
-  // REQUIRES: it is the Api of this machine.
+  // REQUIRES: M is the machine of this service.
   template <class M>
   [[nodiscard]] ApiOf<M>& typed() const {
     ASSERT(service_ == M::kService);
@@ -163,7 +174,7 @@ class AnyApi {
   std::shared_ptr<AnyCalls> api_;
 };
 
-// The typed Api of a machine among those of all services.
+// Finds the typed Api of a machine in the list of all services.
 template <class M>
 [[nodiscard]] ApiOf<M>& api_of(std::span<const AnyApi> apis) {
   const auto found = std::find_if(apis.begin(), apis.end(),

@@ -1,19 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
 // Api: the typed interface to one service of a cluster, for protocols, workers and embedded nodes.
-// One class template serves every service whose verbs are declared (rules.h).
+// One class template serves every service with declared verbs (rules.h).
 //
 //   verb::Api<queue::State> queues(proposer);
 //   queues.call(queue::Extend{.queue = "jobs", .receipts = receipts}, {.caller = caller},
 //               [](const Result<queue::Settled>& answer, const Origin& origin) { ... });
 //
-// call() checks rights, limits and the fence, finds the group, and proposes or reads; a query reads
-// the machine in place where this node may. `done` runs exactly once, perhaps before call()
-// returns, unless the client gives up or the Api ends first. Views in an answer are valid during
-// `done` only: copy the texts that you keep, not the answer. All of it runs on the loop of the
-// Proposer, which outlives the Api.
+// call() checks the rights, the limits and the fence, finds the group, and proposes a command or
+// runs a query. A query reads the local replica directly if its read mode allows that.
 //
-// A verb that runs in steps, may wait or asks all groups says so by a method (call.h).
-// A command that runs in steps or waits keeps its own copy of the texts that it views.
+// `done` runs exactly once, possibly before call() returns, unless the call is given up or the Api
+// is destroyed first. The string views in an answer are valid only while `done` runs, so a copy of
+// the answer is not enough to keep them. Everything runs on the loop of the Proposer, which must
+// outlive the Api.
+//
+// A verb that runs in steps, waits, or queries all groups declares that with a method (call.h). The
+// Api keeps its own copy of the strings of such a verb.
 #pragma once
 
 #include <memory>
@@ -36,39 +38,26 @@
 
 namespace quorate::verb {
 
-// AnyCalls: the part of an Api that does not depend on its verbs. Its owner polls it, for the
-// clients that wait.
+// AnyCalls: the interface that the Apis of all services have in common. The owner polls it on
+// behalf of the waiting clients.
 class AnyCalls : public Polled {
  public:
-  // A client that waits has gone: its `done` is not called any more.
+  // Cancels the wait of a client that has disconnected. Its `done` is never called.
   virtual void give_up(uint64_t call) = 0;
-  // Clients that wait.
+  // Returns the number of waiting clients.
   [[nodiscard]] virtual size_t waiting() const = 0;
 };
 
-// The machine M names its service (kService) and its verbs (Command, Query, Answer). If a fence can
-// guard some commands, M::Fenced holds one of them in `op` behind the fence. If all names of a
-// scope live in one group, M has kScopesLiveTogether.
-template <class M>
-class Api : public AnyCalls {
+// ApiBase: the part of Api<M> that depends on neither the machine nor the verb, and is therefore
+// compiled only once.
+class ApiBase : public AnyCalls {
  public:
-  using Machine = M;
+  ApiBase(const ApiBase&) = delete;
+  ApiBase& operator=(const ApiBase&) = delete;
+  ~ApiBase() override;
 
-  explicit Api(Proposer& proposer)
-      : proposer_(proposer),
-        waiters_(proposer, M::kService, limits::kQueueWaitersMax),
-        spread_(*this, proposer) {}
-  Api(const Api&) = delete;
-  Api& operator=(const Api&) = delete;
-
-  // Names a call that waits for give_up().
-  template <class V>
-  uint64_t call(const V& verb, const CallOptions& options, DoneOf<V> done);
-
-  // A name of this service lives in the group where it would live as a key.
-  [[nodiscard]] GroupId group_of(std::string_view name) const {
-    return proposer_.group_of_slot(slot_of(name));
-  }
+  // A name of this service belongs to the group that would store it as a key.
+  [[nodiscard]] GroupId group_of(std::string_view name) const;
   void give_up(uint64_t call) override { waiters_.give_up(call); }
   void poll(Instant now) override { waiters_.poll(now); }
   [[nodiscard]] Instant next_poll() const override { return waiters_.next_poll(); }
@@ -77,21 +66,73 @@ class Api : public AnyCalls {
   [[nodiscard]] Waiters& waiters() { return waiters_; }
   [[nodiscard]] const Waiters& waiters() const { return waiters_; }
 
+ protected:
+  // A command or query, and the function that appends its bytes and returns its format level.
+  struct Encodable {
+    const void* verb;
+    uint8_t (*encode)(const void* verb, std::string& out);
+  };
+  template <class Variant, class V>
+  [[nodiscard]] static Encodable encodable(const V& verb) {
+    return {&verb, encode_verb<Variant, V>};
+  }
+
+  ApiBase(Proposer& proposer, ServiceId service);
+
+  [[nodiscard]] Proposer& proposer() const { return proposer_; }
+  // Checks the fence, the caller's right to use it, and the memory of the node.
+  [[nodiscard]] Status admit_options(const CallOptions& options, bool can_be_fenced,
+                                     bool may_grow) const;
+  void send_command(GroupId group, Encodable command, const CallOptions& options, Done&& done);
+  void send_query(GroupId group, Encodable query, const CallOptions& options, Done&& done);
+  void send_heartbeat(GroupId group, Encodable query, const CallOptions& options, Done&& done);
+  // Sends the query to every group, and collects the answers in `all`.
+  void send_to_all(Encodable query, const CallOptions& options, const Gather& all);
+
+ private:
+  template <class Variant, class V>
+  static uint8_t encode_verb(const void* verb, std::string& out) {
+    return write_verb<Variant>(*static_cast<const V*>(verb), out);
+  }
+  // Encodes the query into `body`, to which the result refers.
+  [[nodiscard]] Query encode_query(GroupId group, Encodable query, const CallOptions& options,
+                                   std::string& body) const;
+
+  Proposer& proposer_;
+  const ServiceId service_;
+  Waiters waiters_;
+  std::string scratch_;  // reused, so that encoding a command does not allocate
+};
+
+// The machine M declares its service (kService) and its verbs (Command, Query, Answer). If a fence
+// can guard some commands, M::Fenced holds the fence and one of them in `op`. If all names of a
+// scope are in one group, M has kScopesLiveTogether.
+template <class M>
+class Api : public ApiBase {
+ public:
+  using Machine = M;
+
+  explicit Api(Proposer& proposer) : ApiBase(proposer, M::kService), spread_(*this, proposer) {}
+
+  // If the call waits, returns its id for give_up().
+  template <class V>
+  uint64_t call(const V& verb, const CallOptions& options, DoneOf<V> done);
+
   // ---- for M::Spread: calls to a group of its choice ------------------------------------------
-  // `command` is what the group gets, V what it answers.
+  // Sends `command`, which may wrap a V. The group answers with V::Answer.
   template <class V, class Command>
   void propose_to(GroupId group, const Command& command, const CallOptions& options,
                   DoneOf<V> done);
   template <class V>
   void read_from(GroupId group, const V& verb, const CallOptions& options, DoneOf<V> done);
-  // A call that waits, with its own copy of all texts.
+  // A pending call, with its own copy of all strings.
   template <class V>
   struct Kept;
   template <class V>
   [[nodiscard]] std::shared_ptr<Kept<V>> keep(const V& verb, const CallOptions& options,
                                               DoneOf<V> done);
-  // Makes its attempts by `send(verb, options, on_answer)`, and uses it to return results that no
-  // client received.
+  // The wait calls `send(verb, options, on_answer)` for each attempt, and also to give back a
+  // result that no client has received.
   template <class V, class Send>
   [[nodiscard]] Waiters::Wait wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send send);
 
@@ -106,11 +147,10 @@ class Api : public AnyCalls {
   }
 
  protected:
-  // The checks before anything is sent: rights, fence, memory, limits.
+  // Checks the rights, the fence, the memory and the limits, before anything is sent.
   template <class V>
   [[nodiscard]] Result<Checked<V>> admit(const V& verb, const CallOptions& options) const;
-  [[nodiscard]] Proposer& proposer() const { return proposer_; }
-  // One kind of answer among the encoded answers of the machine.
+  // Decodes an answer of the machine, which must be of the given type.
   template <class Answer>
   [[nodiscard]] static Result<Answer> decoded(const Status& status, std::string_view answer) {
     if (!status.ok()) {
@@ -164,14 +204,11 @@ class Api : public AnyCalls {
     }
   }
 
-  // Passes the answer on, and lets spread_ learn from a Misplaced.
+  // Returns a callback that decodes the answer for `done`. It reports a Misplaced to spread_.
   template <class Answer>
-  [[nodiscard]] Done reader(OnAnswer<Answer> done);
+  [[nodiscard, gnu::noinline]] Done reader(OnAnswer<Answer>& done);
 
-  Proposer& proposer_;
-  Waiters waiters_;
   [[no_unique_address]] SpreadOf<M, Api> spread_;
-  std::string scratch_;  // reused, so that encoding a command does not allocate
 };
 
 template <class M>
@@ -179,7 +216,7 @@ template <class V>
 uint64_t Api<M>::call(const V& verb, const CallOptions& options, DoneOf<V> done) {
   const Result<Checked<V>> checked = admit(verb, options);
   if (!checked.ok()) {
-    done(Result<typename V::Answer>(checked.status()), Origin{});
+    fail_call(done, checked.status());
     return 0;
   }
   return route(*checked, options, std::move(done));
@@ -216,17 +253,8 @@ template <class V>
 Result<Checked<V>> Api<M>::admit(const V& verb, const CallOptions& options) const {
   if (options.caller != nullptr) {
     RETURN_IF_ERROR(permit(options.caller, M::kService, verb));
-    RETURN_IF_ERROR(permit_fence(options.caller, options.fence));
   }
-  if (!options.fence.none()) {
-    if (!can_be_fenced<V>()) {
-      return Status(Code::kInvalidArgument, "a fence cannot guard this command");
-    }
-    RETURN_IF_ERROR(check(options.fence));
-  }
-  if (may_grow(verb) && proposer_.is_short_of_memory(M::kService)) {
-    return Status(Reason::kShortOfMemory);
-  }
+  RETURN_IF_ERROR(admit_options(options, can_be_fenced<V>(), may_grow(verb)));
   return Checked<V>::of(verb);
 }
 
@@ -246,12 +274,12 @@ void Api<M>::propose(const V& verb, const CallOptions& options, DoneOf<V> done) 
 
 template <class M>
 template <class Answer>
-Done Api<M>::reader(OnAnswer<Answer> done) {
+Done Api<M>::reader(OnAnswer<Answer>& done) {
   if constexpr (Spreading<M>) {
-    return [this, alive = waiters_.alive(), done = std::move(done)](
+    return [this, alive = waiters().alive(), done = std::move(done)](
                const Status& status, std::string_view answer, const Origin& origin) mutable {
       if (!status.ok()) {
-        return done(Result<Answer>(status), origin);
+        return fail_call(done, status, origin);
       }
       typename M::Answer said = read_answer<typename M::Answer>(answer);
       if (const auto* const wrong = std::get_if<typename M::Misplaced>(&said); wrong && *alive) {
@@ -271,24 +299,16 @@ template <class M>
 template <class V, class Command>
 void Api<M>::propose_to(GroupId group, const Command& command, const CallOptions& options,
                         DoneOf<V> done) {
-  std::string body = std::exchange(scratch_, {});  // a callback may come back in meanwhile
-  body.clear();
-  const uint8_t level = write_verb<typename M::Command>(command, body);
-  // A node whose copy lags encodes a retry differently. Under the same key the group would refuse
-  // it for good, as another request; under its own it is refused as misplaced, and sent again.
-  CommandKey key = options.key;
   if constexpr (requires { command.epoch(); }) {
-    key = key.in_epoch(command.epoch());
+    // A node with an outdated replica encodes a retry differently. Under the same key, the group
+    // would reject it permanently as a different request. Under a key for that epoch, the group
+    // rejects it as misplaced, and it is sent again.
+    const CallOptions keyed = {.timeout = options.timeout,
+                               .key = options.key.in_epoch(command.epoch())};
+    send_command(group, encodable<typename M::Command>(command), keyed, reader(done));
+  } else {
+    send_command(group, encodable<typename M::Command>(command), options, reader(done));
   }
-  proposer_.propose({.group = group,
-                     .service = M::kService,
-                     .session = {},
-                     .body = body,
-                     .timeout = options.timeout,
-                     .key = key,
-                     .level = level},
-                    reader(std::move(done)));
-  scratch_ = std::move(body);
 }
 
 // ---- queries ------------------------------------------------------------------------------------
@@ -302,26 +322,16 @@ void Api<M>::read(const V& verb, const CallOptions& options, DoneOf<V> done) {
 template <class M>
 template <class V>
 void Api<M>::read_from(GroupId group, const V& verb, const CallOptions& options, DoneOf<V> done) {
-  constexpr bool kIsHeartbeat = requires { V::kIsHeartbeat; };
-  if constexpr (!kIsHeartbeat) {
-    const LocalRead here = proposer_.read_here(group, M::kService, options.mode);
+  if constexpr (requires { V::kIsHeartbeat; }) {
+    send_heartbeat(group, encodable<typename M::Query>(verb), options, reader(done));
+  } else {
+    const LocalRead here = proposer().read_here(group, M::kService, options.mode);
     if (const M* const machine = typed<M>(here.machine)) {
       typename M::Answer said = machine->query(typename M::Query(verb), here.now);
       done(chosen<typename V::Answer>(said), here.origin);
-      return;
+    } else {
+      send_query(group, encodable<typename M::Query>(verb), options, reader(done));
     }
-  }
-  std::string body;
-  (void)write_verb<typename M::Query>(verb, body);
-  const Query query = {.group = group,
-                       .service = M::kService,
-                       .mode = options.mode,
-                       .body = body,
-                       .timeout = options.timeout};
-  if constexpr (kIsHeartbeat) {
-    proposer_.heartbeat(query, reader(std::move(done)));
-  } else {
-    proposer_.query(query, reader(std::move(done)));
   }
 }
 
@@ -335,15 +345,15 @@ struct Api<M>::Steps {
   typename V::Answer total = {};
 };
 
-// The first step has the key: a retry gets its answer and continues after it, but never includes
-// later changes.
+// Only the first step has the idempotency key. A retry gets the stored answer of that step and
+// continues from there, so it never includes changes that were made after the first attempt.
 template <class M>
 template <class V>
 void Api<M>::step(std::shared_ptr<Steps<V>> steps, const CallOptions& options) {
   const Duration timeout = options.timeout;
   propose(*steps->verb, {.timeout = timeout, .key = options.key},
-          [this, steps, timeout, alive = waiters_.alive()](const Result<typename V::Answer>& answer,
-                                                           const Origin& origin) {
+          [this, steps, timeout, alive = waiters().alive()](
+              const Result<typename V::Answer>& answer, const Origin& origin) {
             if (!*alive) {
               return;
             }
@@ -373,7 +383,7 @@ struct Api<M>::Kept {
   std::string lock;
   CallOptions options;
   DoneOf<V> done;
-  uint64_t partitions = 1;  // M::Spread knew of so many when the call began to wait
+  uint64_t partitions = 1;  // as M::Spread knew them when the call began to wait
 };
 
 template <class M>
@@ -384,8 +394,8 @@ std::shared_ptr<typename Api<M>::template Kept<V>> Api<M>::keep(const V& verb,
   const auto kept = std::make_shared<Kept<V>>(
       Kept<V>{OwnedVerb<V>(verb), std::string(options.fence.lock), options, std::move(done)});
   kept->options.fence.lock = kept->lock;
-  // Repeated with a key, the command would get the answer of the first attempt for ever; and the
-  // caller was asked, and may not be there as long.
+  // With a key, every attempt of a wait would get the stored, empty answer of the first one. The
+  // rights have been checked, and the Caller may be destroyed before the call ends.
   kept->options.key = Waiting<V> && options.until != Instant() ? CommandKey() : options.key;
   kept->options.caller = nullptr;
   return kept;
@@ -394,26 +404,24 @@ std::shared_ptr<typename Api<M>::template Kept<V>> Api<M>::keep(const V& verb,
 template <class M>
 template <class V>
 uint64_t Api<M>::wait(const V& verb, const CallOptions& options, DoneOf<V> done) {
-  if (waiters_.is_full()) {
-    done(Result<typename V::Answer>(
-             Status(Code::kResourceExhausted, "as many clients wait at this node as may")),
-         Origin{});
+  if (waiters().is_full()) {
+    fail_call(done, Status(Code::kResourceExhausted, "as many clients wait at this node as may"));
     return 0;
   }
-  return waiters_.add(wait_at(home_of(verb), keep(verb, options, std::move(done)),
-                              [this](const auto& each, const CallOptions& how, auto on_answer) {
-                                if constexpr (kIsQuery<std::decay_t<decltype(each)>>) {
-                                  read(each, how, std::move(on_answer));
-                                } else {
-                                  propose(each, how, std::move(on_answer));
-                                }
-                              }));
+  return waiters().add(wait_at(home_of(verb), keep(verb, options, std::move(done)),
+                               [this](const auto& each, const CallOptions& how, auto on_answer) {
+                                 if constexpr (kIsQuery<std::decay_t<decltype(each)>>) {
+                                   read(each, how, std::move(on_answer));
+                                 } else {
+                                   propose(each, how, std::move(on_answer));
+                                 }
+                               }));
 }
 
 template <class M>
 template <class V, class Send>
 Waiters::Wait Api<M>::wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send send) {
-  const auto heard = [this, kept, send, alive = waiters_.alive()](
+  const auto heard = [this, kept, send, alive = waiters().alive()](
                          uint64_t id, const Result<typename V::Answer>& answer,
                          const Origin& origin) {
     if (!*alive) {
@@ -429,7 +437,7 @@ Waiters::Wait Api<M>::wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send
     const Waiters::Outcome outcome = is_empty     ? Waiters::Outcome::kEmpty
                                      : has_failed ? Waiters::Outcome::kFailed
                                                   : Waiters::Outcome::kServed;
-    const Waiters::Next next = waiters_.end_attempt(id, outcome, origin.index);
+    const Waiters::Next next = waiters().end_attempt(id, outcome, origin.index);
     if (next == Waiters::Next::kAnswer) {
       kept->done(answer, origin);
     }
@@ -440,7 +448,7 @@ Waiters::Wait Api<M>::wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send
       }
     }
   };
-  uint64_t demand = kIsQuery<V> ? 0 : 1;  // a query takes nothing away from others
+  uint64_t demand = kIsQuery<V> ? 0 : 1;  // a query consumes nothing
   if constexpr (requires { kept->verb->demand(); }) {
     demand = kept->verb->demand();
   }
@@ -461,14 +469,18 @@ Waiters::Wait Api<M>::wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send
 
 // ---- all groups ---------------------------------------------------------------------------------
 
-// One page of each group, for gather_pages().
+// Tells gather_pages() how to decode, merge and encode the answers to a query.
 template <class M>
 template <class V>
 struct Api<M>::PagesOf {
   using Page = typename V::Answer;
   void decode(const std::string& bytes, Page& page, Status& failure) const {
     Result<Page> answer = decoded<Page>({}, bytes);
-    answer.ok() ? void(page = std::move(*answer)) : void(failure = answer.status());
+    if (answer.ok()) {
+      page = std::move(*answer);
+    } else {
+      failure = answer.status();
+    }
   }
   [[nodiscard]] Page merge(const std::vector<Page>& pages) const { return (*verb)->merge(pages); }
   void encode(const Page& page, std::string& out) const {
@@ -481,29 +493,18 @@ struct Api<M>::PagesOf {
 template <class M>
 template <class V>
 void Api<M>::read_all(const V& verb, const CallOptions& options, DoneOf<V> done) {
-  const uint32_t groups = proposer_.groups();
-  const auto all = std::make_shared<Gathered>(groups);
+  const auto all = std::make_shared<Gathered>(proposer().groups());
   auto answer = [done = std::move(done)](const Status& failure, const typename V::Answer& whole,
                                          const Origin& origin) mutable {
     done(failure.ok() ? Result<typename V::Answer>(whole) : Result<typename V::Answer>(failure),
          origin);
   };
   gather_pages(PagesOf<V>{std::make_shared<const OwnedVerb<V>>(verb)}, std::move(answer), *all);
-  std::string query;
-  (void)write_verb<typename M::Query>(verb, query);
-  for (uint32_t number = 1; number <= groups; ++number) {
-    gather(proposer_,
-           {.group = GroupId(number),
-            .service = M::kService,
-            .mode = options.mode,
-            .body = query,
-            .timeout = options.timeout},
-           all, number - 1);
-  }
+  send_to_all(encodable<typename M::Query>(verb), options, all);
 }
 
-// The API of a machine. One that needs more than Api<M> offers names a class of its own as its type
-// Api: derived from Api<M>, such as that of locks, or from AnyCalls, such as that of caches.
+// The Api class of a machine. A machine that needs more than Api<M> names its own class as M::Api.
+// That class derives from Api<M>, as for locks, or from AnyCalls, as for caches.
 template <class M>
 struct ApiChoice {
   using Type = Api<M>;

@@ -10,21 +10,21 @@
 //   struct           its fields in order
 //   variant          tag u8, then the fields of the alternative
 //   tag              version of the verb (2 bits) | position in the variant (6 bits)
-//   answer           status (registry.h), and of a success the variant; also as a field
+//   answer           status (registry.h), then the variant if it is ok; the same as a field
 //
-// The words of a refusal that is a field stand at the begin of the whole answer, where they can be
-// cut off: what is kept for a retry is the same in every release.
+// If a field holds an error, its message is stored at the start of the whole answer. It can be cut
+// off there, so the answer that is kept for a retry is the same in every release.
 //
-// Fields may depend on those before them: fields() reads `self.kind`, which is there by then.
+// A field may depend on earlier ones: fields() may read `self.kind`, which is already decoded.
 //
-// The writer chooses the lowest version that carries the value, so that older releases understand
-// whatever does not use a new field. Decoded texts are views of the bytes that were given.
+// The writer chooses the lowest version that can hold the value, so older releases understand every
+// verb that uses no new field. Decoded strings are views of the input bytes.
 //
 // A record has no tag, and grows at its end. A field that was appended after a release has a
 // Rule::since, and the bytes end with the last such field that is not zero or empty. So a release
-// reads the records of older ones, and writes the same bytes as they do until a command of its own
-// format level sets the field: replicas of both releases have the same digest. Structs inside a
-// record do not grow; the record itself names a new field of theirs at its end.
+// can read the records of older ones, and writes the same bytes as they do until a command of its
+// own format level sets the field. This keeps the digests of replicas equal during an upgrade. A
+// struct inside a record must not grow; declare its new field at the end of the record instead.
 #pragma once
 
 #include <algorithm>
@@ -40,13 +40,187 @@
 #include "base/codec.h"
 #include "state/registry.h"
 #include "verb/rules.h"
-#include "verb/to_bytes.h"  // IWYU pragma: export
 
 namespace quorate::verb {
 
+namespace verb_tag {
+inline constexpr unsigned kPositionBits = 6;
+inline constexpr uint8_t kPositionMask = (1u << kPositionBits) - 1;
+}  // namespace verb_tag
+inline constexpr uint8_t kEveryVersion = UINT8_MAX;
+
+// Finds the lowest version of a verb that includes all fields with non-default values.
+class VersionOf {
+ public:
+  template <class T>
+  void operator()(std::string_view, const T& value, const Rule& rule = kAnyValue) {
+    if (rule.since > version && value != T()) {
+      version = rule.since;
+    }
+    descend(value);
+  }
+  uint8_t version = 0;
+
+ private:
+  // The alternatives of a variant have versions of their own.
+  template <class T>
+  void descend(const T& value) {
+    if constexpr (FieldsValue<T>) {
+      T::fields(value, *this);
+    } else if constexpr (kIsList<T>) {
+      for (const auto& item : value) {
+        descend(item);
+      }
+    } else if constexpr (kIsOptional<T>) {
+      if (value.has_value()) {
+        descend(*value);
+      }
+    }
+  }
+};
+
+template <class T>
+[[nodiscard]] uint8_t version_of(const T& value) {
+  if constexpr (verb_of<T>().version != 0) {
+    VersionOf finder;
+    T::fields(value, finder);
+    return finder.version;
+  }
+  return 0;
+}
+
+class ToBytes {
+ public:
+  // `words` collects the messages of the errors in the fields. If it is null, each message is
+  // written with its error.
+  explicit ToBytes(std::string& out, std::string* words = nullptr, uint8_t version = 0)
+      : writer_(out), words_(words), version_(version) {}
+
+  template <class T>
+  [[gnu::always_inline]] void operator()(std::string_view, const T& value,
+                                         const Rule& rule = kAnyValue) {
+    if (rule.since <= version_ && !rule.is_local) {
+      put(value);
+    }
+  }
+
+  // Writes the tag and the fields of one alternative of the variant.
+  template <class Variant, class T>
+  void alternative(const T& value) {
+    static_assert(std::variant_size_v<Variant> <= verb_tag::kPositionMask);
+    const uint8_t before = std::exchange(version_, version_of(value));
+    level_ = std::max(level_, verb_of<T>().levels[version_]);
+    constexpr size_t kPosition = position_of<T, Variant>() + kFirstTag<Variant>;
+    writer_.u8(static_cast<uint8_t>(version_ << verb_tag::kPositionBits | kPosition));
+    T::fields(value, *this);
+    version_ = before;
+  }
+
+  // Returns the format level that a release must support to read everything that was written.
+  [[nodiscard]] uint8_t level() const { return level_; }
+
+ private:
+  template <class T>
+  [[gnu::always_inline]] void put(const T& value) {
+    if constexpr (std::same_as<T, std::string_view> || std::same_as<T, std::string>) {
+      writer_.bytes(value);
+    } else if constexpr (std::same_as<T, bool>) {
+      writer_.boolean(value);
+    } else if constexpr (std::is_enum_v<T>) {
+      writer_.u8(static_cast<uint8_t>(value));
+    } else if constexpr (NumberValue<T>) {
+      writer_.varint(value);
+    } else if constexpr (std::signed_integral<T>) {
+      const auto bits = static_cast<uint64_t>(value);
+      writer_.varint(bits << 1 ^ (value < 0 ? ~uint64_t{0} : 0));
+    } else if constexpr (kIsId<T>) {
+      writer_.id(value);
+    } else if constexpr (std::same_as<T, Duration>) {
+      writer_.varint(static_cast<uint64_t>(value.micros()));
+    } else if constexpr (std::same_as<T, Stamp>) {
+      writer_.stamp(value);
+    } else if constexpr (kIsOptional<T>) {
+      writer_.boolean(value.has_value());
+      if (value.has_value()) {
+        put(*value);
+      }
+    } else if constexpr (kIsList<T>) {
+      writer_.varint(value.size());
+      for (const auto& item : value) {
+        put(item);
+      }
+    } else if constexpr (kIsVariant<T>) {
+      std::visit([this](const auto& chosen) { put_chosen<T>(chosen); }, value);
+    } else {
+      T::fields(value, *this);
+    }
+  }
+
+  template <class Variant, class T>
+  void put_chosen(const T& chosen) {
+    if constexpr (std::same_as<T, Status>) {
+      ASSERT(!chosen.ok(), "success is one of the other kinds");
+      encode_status(words_ != nullptr ? chosen.saying({}) : chosen, writer_.out());
+      if (words_ != nullptr) {
+        Writer(*words_).bytes(chosen.message());
+      }
+    } else {
+      if constexpr (kIsAlternative<Status, Variant>) {
+        encode_status(Status(), writer_.out());
+      }
+      alternative<Variant>(chosen);
+    }
+  }
+
+  Writer writer_;
+  std::string* words_;
+  uint8_t version_;
+  uint8_t level_ = 0;
+};
+
+// Writes the fields of a record. Of the appended fields, it writes those up to the last one that
+// has a non-default value.
+class RecordToBytes {
+ public:
+  template <class Record>
+  RecordToBytes(const Record& record, std::string& out) : to_(out) {
+    Appended appended;
+    Record::fields(record, appended);
+    left_ = appended.used;
+  }
+
+  template <class T>
+  [[gnu::always_inline]] void operator()(std::string_view name, const T& value,
+                                         const Rule& rule = kAnyValue) {
+    if (rule.since == 0) {
+      to_(name, value);
+    } else if (left_ > 0) {
+      to_(name, value);
+      --left_;
+    }
+  }
+
+ private:
+  struct Appended {
+    template <class T>
+    [[gnu::always_inline]] void operator()(std::string_view, const T& value,
+                                           const Rule& rule = kAnyValue) {
+      if (rule.since > 0) {
+        ++count;
+        used = value == T() ? used : count;
+      }
+    }
+    size_t count = 0;
+    size_t used = 0;
+  };
+
+  ToBytes to_;
+  size_t left_ = 0;
+};
+
 class FromBytes {
  public:
-  // `words`: of the refusals among the fields, as words_of() gives them.
+  // `words` holds the messages of the errors in the fields, as words_of() returns them.
   explicit FromBytes(Reader& reader, std::string_view words = {}, uint8_t version = 0)
       : reader_(reader), words_(words), version_(version) {}
 
@@ -96,7 +270,7 @@ class FromBytes {
     }
   }
 
-  // The tag and the fields of one alternative.
+  // Reads the tag and the fields of one alternative.
   template <class Variant>
   void take_variant(Variant& variant) {
     const uint8_t tag = reader_.u8();
@@ -125,7 +299,7 @@ class FromBytes {
     value = static_cast<T>(kNamesOf<T>[number].empty() ? reader_.fail() : number);
   }
 
-  // An item may take one byte and become a whole struct, so a list is not sized by its count.
+  // The list does not reserve its count, because one byte of input can become a large struct.
   template <class T>
   void take_list(std::vector<T>& list) {
     for (uint64_t left = reader_.count(1); left > 0 && reader_.ok(); --left) {
@@ -146,9 +320,13 @@ class FromBytes {
   template <class T>
   void take_chosen(T& value) {
     if constexpr (std::same_as<T, Status>) {
-      reader_.fail();  // a refusal opens an answer in a form of its own
+      reader_.fail();  // an error is encoded as a status, never with a tag
     } else {
-      version_ > verb_of<T>().version ? static_cast<void>(reader_.fail()) : T::fields(value, *this);
+      if (version_ > verb_of<T>().version) {
+        reader_.fail();
+      } else {
+        T::fields(value, *this);
+      }
     }
   }
 
@@ -157,7 +335,7 @@ class FromBytes {
   uint8_t version_;
 };
 
-// The fields of a record, with those that were appended to it.
+// Reads the fields of a record, including the appended ones that are present.
 class RecordFromBytes {
  public:
   explicit RecordFromBytes(Reader& reader) : reader_(reader), from_(reader) {}
@@ -172,7 +350,8 @@ class RecordFromBytes {
     }
   }
 
-  // Each record has one form only.
+  // A record must have exactly one encoding, so its last appended field must not have the default
+  // value.
   [[nodiscard]] bool done() const { return reader_.done() && !ends_unset_; }
 
  private:
@@ -193,7 +372,7 @@ uint8_t write_verb(const T& verb, std::string& out) {
   return to.level();
 }
 
-// The format level of a verb, by its tag: which version of which alternative it is.
+// Returns the format level of a verb from its tag, which holds the alternative and the version.
 template <class... V>
 [[nodiscard]] uint8_t level_of_tag(uint8_t tag, std::type_identity<std::variant<V...>>) {
   constexpr std::array<std::array<uint8_t, 4>, sizeof...(V)> kLevels = {verb_of<V>().levels...};
@@ -214,7 +393,7 @@ void write_value(const T& value, std::string& out) {
   }
 }
 
-// False if the bytes are not exactly one T.
+// Returns false unless the bytes are exactly one T.
 template <class T>
 [[nodiscard]] bool read_value(std::string_view bytes, T& value) {
   Reader reader(bytes);
@@ -244,8 +423,8 @@ template <class Record>
   return record;
 }
 
-// A verb or record with its own copy of the texts that it views. The bytes of the copy have the
-// fields of all versions.
+// A verb or record that owns a copy of the strings that it refers to. The copy is made by encoding
+// and decoding, with the fields of all versions.
 template <class V>
 class OwnedVerb {
  public:
@@ -266,8 +445,8 @@ class OwnedVerb {
   V verb_ = {};
 };
 
-// An alternative may be a refusal that says more than a Status: refusal() makes the Status that
-// opens its bytes. Groups and clients then treat it like any other refusal.
+// An alternative with a method refusal() is an error with additional fields. Its bytes begin with
+// that Status, so groups and clients treat it like any other error.
 template <class T>
 [[nodiscard]] Status refusal_of(const T& chosen) {
   if constexpr (requires { chosen.refusal(); }) {
@@ -284,7 +463,7 @@ inline void put_words_first(std::string_view words, size_t begin, std::string& o
   out.replace(begin, 1, opening);
 }
 
-// `answer` is a variant with Status, a refusal, among its alternatives.
+// `Answer` is a variant that has Status, for errors, among its alternatives.
 template <class Answer>
 void write_answer(const Answer& answer, std::string& out) {
   if (const Status* const refusal = std::get_if<Status>(&answer)) {
@@ -308,7 +487,7 @@ void write_answer(const Answer& answer, std::string& out) {
       answer);
 }
 
-// The answer, a refusal if that is what the bytes say, or kCorrupted if they are no answer.
+// Returns the decoded answer, which may be an error, or kCorrupted if the bytes are invalid.
 template <class Answer>
 [[nodiscard]] Answer read_answer(std::string_view bytes) {
   Reader reader(bytes);

@@ -1,23 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
-// Call: the options of a call of a service, and what a verb may declare beyond its fields. The Api
-// finds out at compile time:
+// Call: the options of a call to a service, and the optional members of a verb, which the Api
+// detects at compile time:
 //
-//   advance(step, total)                   the command runs in steps; adds one to the total, and
-//                                          returns true while there are more
-//   merge(answers)                         the query goes to all groups, whose answers are merged
-//   is_empty(answer)                       the verb may wait until there is something (waiters.h)
-//   demand()                               how much of what is ready a waiting command may take (1)
-//   undo(answer)                           makes the command that gives back what a waiting client
-//                                          did not receive
-//   subject()                              what a waiting client waits for, as ready() of the
-//                                          machine takes it; else the name that the verb is about
-//   kMayGrow, or may_grow()                the command may make the state larger, and is refused
-//                                          while the node is short of memory
-//   kIsHeartbeat                           a query that keeps whom it names alive: only the leader
-//                                          answers it
+//   advance(step, total)      The command runs in steps. Adds the result of a step to the total,
+//   and
+//                             returns true if another step is needed.
+//   merge(answers)            The query is sent to all groups. Merges their answers.
+//   is_empty(answer)          The verb may wait until its answer is not empty (waiters.h).
+//   demand()                  How many of the ready items a waiting command may take. Default: 1.
+//   undo(answer)              Returns the command that gives back what a client did not receive,
+//                             because it had stopped waiting.
+//   subject()                 What the client waits for, as the argument of the machine's ready().
+//                             Default: the name of the first resource.
+//   kMayGrow, or may_grow()   The command may enlarge the state, so it is rejected while the node
+//   is
+//                             short of memory.
+//   kIsHeartbeat              The query renews leases, so only the leader answers it.
 //
-// A verb goes to the group that has the name it is about, as if that were a key, or to that of
-// home_of(verb) if the machine has such a function.
+// A verb is sent to the group that would store the name of its first resource as a key. If the
+// machine has a function home_of(verb), its result is used instead of that name.
 #pragma once
 
 #include <concepts>
@@ -34,13 +35,13 @@ namespace quorate::verb {
 
 struct CallOptions {
   Duration timeout = Duration::seconds(10);
-  const Caller* caller = nullptr;  // asked before call() returns; null: may do everything
+  const Caller* caller = nullptr;  // only used until call() returns; null has all rights
   // For commands.
   CommandKey key = {};  // makes a retry safe
-  Fence fence = {};     // guards what the service lets a fence guard
+  Fence fence = {};     // only for the commands in M::Fenced
   // For queries.
   ReadMode mode = {};
-  // For verbs that may wait: the end of the wait; zero: do not wait.
+  // For verbs that may wait: the deadline of the wait. Zero means no waiting.
   Instant until = {};
 };
 
@@ -50,6 +51,13 @@ template <class Answer>
 using OnAnswer = UniqueFunction<void(const Result<Answer>&, const Origin&)>;
 template <class V>
 using DoneOf = OnAnswer<typename V::Answer>;
+
+// Completes a call with an error. It is not inlined, because every verb has several error paths.
+template <class Answer>
+[[gnu::noinline]] void fail_call(OnAnswer<Answer>& done, const Status& error,
+                                 const Origin& origin = {}) {
+  done(Result<Answer>(error), origin);
+}
 
 template <class V>
 [[nodiscard]] bool may_grow(const V& verb) {
@@ -77,9 +85,8 @@ concept Undoing = requires(const V& verb, const typename V::Answer& answer) {
   verb.undo(answer);
 };
 
-// A machine may keep what goes by one name in several groups. Then M::Spread<Api<M>> makes the
-// calls that concern them, and M::Misplaced is the refusal of a group that was asked for the part
-// of another one.
+// A machine may partition one named object over several groups. M::Spread<Api<M>> then routes the
+// calls for such objects, and a group answers M::Misplaced to a request for another partition.
 template <class M>
 concept Spreading = requires {
   typename M::Misplaced;

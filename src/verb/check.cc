@@ -2,6 +2,7 @@
 #include "verb/check.h"
 
 #include <array>
+#include <string>
 
 namespace quorate::verb {
 namespace {
@@ -14,7 +15,7 @@ constexpr std::array<Unit, 5> kSpans = {
     {{86'400'000, "d"}, {3'600'000, "h"}, {60'000, "m"}, {1'000, "s"}, {1, "ms"}}};
 constexpr std::array<Unit, 3> kSizes = {{{1u << 20, " MiB"}, {1u << 10, " KiB"}, {1, " bytes"}}};
 
-// In the largest unit that needs no fraction.
+// Formats the value in the largest unit that needs no fraction.
 template <size_t kCount>
 std::string in_units(uint64_t value, const std::array<Unit, kCount>& units) {
   for (const Unit& unit : units) {
@@ -33,6 +34,78 @@ std::string shown_amount(uint64_t value, Measure measure) {
     case Measure::kMillis: return in_units(value, kSpans);
   }
   return {};
+}
+
+// Finds the first field that violates its rule. It must accept exactly what Fits accepts.
+class Validator final : public ConstVisitor {
+ public:
+  void visit(std::string_view name, ConstValue value, const Rule& rule) override {
+    const size_t outer = path_.size();
+    path_.append(path_.empty() || name.empty() ? "" : ".").append(name);
+    check_value(value, rule);
+    path_.resize(outer);
+  }
+
+  [[nodiscard]] const Status& status() const { return status_; }
+
+ private:
+  void check_value(ConstValue value, const Rule& rule);
+  void check_struct(ConstValue value);
+  void check_list(ConstItems items, const Rule& rule);
+  template <class T>
+  void check_size(const T& value, const Rule& rule, Measure measure) {
+    if (!is_within(value, rule)) {
+      status_ = refusal_of(path_, size_of(value), rule, measure);
+    }
+  }
+
+  std::string path_;  // of the current field, such as "tasks[3].name"
+  Status status_;
+};
+
+void Validator::check_value(ConstValue value, const Rule& rule) {
+  if (!status_.ok()) {
+    return;
+  }
+  const ConstType& type = *value.type;
+  if (type.fields != nullptr) {
+    return check_struct(value);
+  }
+  switch (type.kind) {
+    case ValueKind::kText: return check_size(value.as<std::string_view>(), rule, Measure::kBytes);
+    case ValueKind::kNumber: return check_size(value.number(), rule, Measure::kNumber);
+    case ValueKind::kSigned: return check_size(value.as<int64_t>(), rule, Measure::kNumber);
+    case ValueKind::kDuration: return check_size(value.as<Duration>(), rule, Measure::kMillis);
+    case ValueKind::kList:
+    case ValueKind::kPairs: return check_list(type.items(value.address), rule);
+    case ValueKind::kVariant: return check_value(type.items(value.address).first, kAnyValue);
+    case ValueKind::kOptional:
+      if (const ConstItems content = type.items(value.address); content.size != 0) {
+        check_value(content.first, rule);
+      }
+      return;
+    default: return;  // the other kinds have no size
+  }
+}
+
+void Validator::check_struct(ConstValue value) {
+  value.type->fields(value.address, *this);
+  // error() may rely on the limits of the fields, so it runs only if they hold.
+  if (status_.ok() && value.type->error != nullptr) {
+    if (const FieldError error = value.type->error(value.address); error.code != Code::kOk) {
+      status_ = Status(error.code, std::string(error.text));
+    }
+  }
+}
+
+void Validator::check_list(ConstItems items, const Rule& rule) {
+  check_size(uint64_t{items.size}, rule, Measure::kItems);
+  const size_t outer = path_.size();
+  for (size_t at = 0; at < items.size && status_.ok(); ++at) {
+    path_.append("[").append(std::to_string(at)).append("]");
+    check_value(items[at], item_rule_of(rule));
+    path_.resize(outer);
+  }
 }
 
 }  // namespace
@@ -67,30 +140,17 @@ Status refusal_of(std::string_view field, uint64_t value, const Rule& rule, Meas
   return Status(Code::kInvalidArgument, must + "be " + range);
 }
 
-size_t Explain::enter_field(std::string_view name) {
-  const size_t outer = path_.size();
-  path_.append(path_.empty() || name.empty() ? "" : ".").append(name);
-  return outer;
+Status explain_violation(ConstValue verb) {
+  Validator validator;
+  validator.visit("", verb, kAnyValue);
+  ASSERT(!validator.status().ok(), "both passes apply the same rules");
+  return validator.status();
 }
 
-size_t Explain::enter_item(size_t at) {
-  const size_t outer = path_.size();
-  path_.append("[").append(std::to_string(at)).append("]");
-  return outer;
-}
-
-void Explain::leave(size_t outer) { path_.resize(outer); }
-
-void Explain::refuse(uint64_t size, const Rule& rule, Measure measure) {
-  if (status_.ok()) {
-    status_ = refusal_of(path_, size, rule, measure);
-  }
-}
-
-void Explain::refuse(const FieldError& error) {
-  if (error.code != Code::kOk) {
-    status_ = Status(error.code, std::string(error.text));
-  }
+bool is_valid(ConstValue value, const Rule& rule) {
+  Validator validator;
+  validator.visit("", value, rule);
+  return validator.status().ok();
 }
 
 }  // namespace quorate::verb

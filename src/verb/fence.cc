@@ -9,7 +9,7 @@
 namespace quorate::verb {
 namespace {
 
-// A mark that is used all the time moves only so often in the order of ends.
+// The expiry of a mark advances in steps, so that most writes leave the mark unchanged.
 constexpr Duration kEndStep = kFenceKept / 8;
 
 std::string shown(std::string_view lock) {

@@ -1,21 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-// Fence: the condition under which the holder of a lock writes: "unless a later holder of the lock
-// has already written here".
+// Fence: a fencing token on a write. The write is rejected if a later holder of the lock has
+// already written to the same group.
 //
-// No lock can stop a holder that was suspended for longer than its lease, but the data that it
-// writes to can refuse the write. Such data remembers the largest token of each lock that came with
-// a write, and refuses smaller ones. A lock and the data that it protects are mostly in different
-// groups. The lock need not be asked, because only the tokens that came here count, and every
-// replica knows them.
+// A lock cannot stop a holder that was suspended for longer than its lease, but the data that the
+// holder writes to can reject the write. The group stores the largest token that it has seen for
+// each lock, and rejects smaller ones. The lock is usually in another group. That group need not be
+// asked, because only the tokens that were used for writes here matter.
 //
 //   holder of 33     paused past his lease ............ write, fence 33: refused
 //   holder of 34              write, fence 34: done
 //
-// The condition, its encoding, the marks and the rule are defined here, for every service whose
-// writes can have a fence; the service keeps the marks among its own records.
+// This file defines the fence, the stored marks and the check for all services. Each service keeps
+// the marks among its own records.
 //
 //   fence     = domain varint, lock bytes, token varint
-//   mark      = greatest token varint, end stamp; its name: domain varint, lock
+//   mark      = largest token varint, expiry stamp; its key: domain varint, lock
 #pragma once
 
 #include <cstdint>
@@ -31,7 +30,7 @@
 
 namespace quorate::verb {
 
-// A set of locks that live together in one group.
+// A set of locks that are all in one group.
 using DomainId = Strong<struct DomainTag, uint32_t>;
 
 inline constexpr Rule kFenceLock = {
@@ -43,7 +42,7 @@ struct Fence {
   std::string_view lock = {};
   Token token = {};
 
-  // There is no condition.
+  // True for a write without a fence.
   [[nodiscard]] bool none() const { return lock.empty() && token.none(); }
   static void fields(auto& self, auto& io) {
     io("fence_domain", self.domain);
@@ -53,12 +52,11 @@ struct Fence {
   bool operator==(const Fence&) const = default;
 };
 
-// How long the greatest token is remembered after its last use: longer than any process sleeps that
-// is still to wake up with a request in its hands.
+// How long the largest token is kept after its last use. It must exceed the longest time for which
+// a process can be suspended with a request still to send.
 inline constexpr Duration kFenceKept = Duration::seconds(int64_t{7} * 24 * 3'600);
 
-// FenceMark: the largest token of one lock, and when it may be dropped, so that unused locks take
-// no room.
+// FenceMark: the largest token of one lock, and its expiry, so that unused locks take no space.
 struct FenceMark {
   Token greatest = {};
   Stamp end = {};
@@ -67,14 +65,14 @@ struct FenceMark {
 
 [[nodiscard]] std::string mark_name(const Fence& fence);
 [[nodiscard]] std::string encode_mark(const FenceMark& mark);
-// Reads bytes that may be anything.
+// Parses untrusted bytes. Returns false if they are not a mark.
 [[nodiscard]] bool parse_mark(std::string_view record, FenceMark& mark);
 
 // REQUIRES: `record` was made by encode_mark().
 [[nodiscard]] FenceMark mark_of(std::string_view record);
 
-// Returns the mark to keep from now on, which often is `before`; or precondition_failed, with both
-// tokens, if a larger one came before. `before` has the token zero if there is no mark yet.
+// Returns the mark to store, which often equals `before`. Fails with kPreconditionFailed, naming
+// both tokens, if `before` has a larger one. If there is no mark yet, pass one with the token zero.
 [[nodiscard]] Result<FenceMark> pass(const Fence& fence, const FenceMark& before, Stamp at);
 
 }  // namespace quorate::verb

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Helpers for records whose bytes are written by hand: closed enumerations, signed numbers and
-// durations. Verbs and answers are declared (rules.h).
+// Functions for records that are encoded by hand: enumerations, signed numbers and durations. Verbs
+// and answers declare their fields instead (rules.h).
 #pragma once
 
 #include <cstdint>
@@ -26,7 +26,7 @@ void read_enum(Reader& reader, Enum greatest, Enum& value) {
   value = static_cast<Enum>(number);
 }
 
-// Small numbers of either sign take few bytes.
+// Uses zigzag encoding, so small numbers of either sign take few bytes.
 template <class AnyWriter>
 void write_signed(AnyWriter& writer, int64_t value) {
   const auto bits = static_cast<uint64_t>(value);
@@ -38,7 +38,7 @@ inline int64_t read_signed(Reader& reader) {
   return static_cast<int64_t>(bits >> 1 ^ ((bits & 1) != 0 ? ~uint64_t{0} : 0));
 }
 
-// Microseconds, as of declared fields.
+// Reads microseconds, as in declared fields.
 inline Duration read_duration(Reader& reader) {
   constexpr uint64_t kMicrosMax = INT64_MAX / 1'000;
   const uint64_t micros = reader.varint();

@@ -3,27 +3,239 @@
 
 namespace quorate::verb {
 
-void FieldInput::check_number(const Field& field, uint64_t given, uint64_t stored) {
-  if (stored != given) {
+// ---- arguments ----------------------------------------------------------------------------------
+
+namespace {
+
+// A field is required if the value that it has without the client's input violates its rule.
+bool must_be_given(MutableValue value, const Rule& rule) {
+  switch (value.type->kind) {
+    case ValueKind::kText: return !is_within(value.as<std::string_view>(), rule);
+    case ValueKind::kNumber: return !is_within(value.number(), rule);
+    case ValueKind::kDuration: return !is_within(value.as<Duration>(), rule);
+    case ValueKind::kList:
+    case ValueKind::kPairs: return rule.min > 0 && !rule.or_zero;
+    case ValueKind::kWord: return !is_valid(value.type->view(value.address), rule);
+    default: return false;
+  }
+}
+
+// Returns the object that receives the client's input. An optional gets its value only here, so it
+// stays empty if the client omits the field.
+MutableValue target_of(MutableValue value) {
+  return value.type->kind == ValueKind::kOptional ? value.add_item() : value;
+}
+
+void read_item(FieldSource& source, MutableValue item, const Rule& rule) {
+  FieldInput input(source);
+  if (item.type->input_fields != nullptr) {
+    item.type->input_fields(item.address, input);
+  } else {
+    input.visit("", item, rule);
+  }
+}
+
+}  // namespace
+
+void FieldInput::visit(std::string_view name, MutableValue value, const Rule& rule) {
+  if (value.type->kind == ValueKind::kStruct) {
+    // A request is flat: the fields of a nested struct are read among those of the outer one.
+    value.type->fields(value.address, *this);
+    return;
+  }
+  if (rule.internal) {
+    return;
+  }
+  if (value.type->kind == ValueKind::kDuration && rule.preset != 0) {
+    value.as<Duration>() = Duration::millis(static_cast<int64_t>(rule.preset));
+  }
+  const bool is_optional = value.type->kind == ValueKind::kOptional;
+  const MutableType& type = is_optional ? *value.type->item : *value.type;
+  const Field field = {name, rule, must_be_given(value, rule), is_optional, type.names};
+  switch (type.kind) {
+    case ValueKind::kText:
+    case ValueKind::kEnum:
+    case ValueKind::kWord: return read_text(field, value, type);
+    case ValueKind::kNumber: return read_number(field, value);
+    case ValueKind::kList:
+    case ValueKind::kPairs: return read_list(field, value, type);
+    case ValueKind::kFlag:
+      if (const std::optional<bool> flag = source_.flag(field)) {
+        target_of(value).as<bool>() = *flag;
+      }
+      return;
+    case ValueKind::kDuration:
+      if (const std::optional<Duration> duration = source_.duration(field)) {
+        target_of(value).as<Duration>() = *duration;
+      }
+      return;
+    default: ASSERT(false, "a client cannot send a field of this type");
+  }
+}
+
+void FieldInput::read_text(const Field& field, MutableValue value, const MutableType& type) {
+  const std::optional<std::string_view> text = source_.text(field);
+  if (!text.has_value()) {
+    return;
+  }
+  const MutableValue target = target_of(value);
+  if (type.kind == ValueKind::kText) {
+    target.as<std::string_view>() = *text;
+  } else if (type.kind == ValueKind::kWord) {
+    source_.note(type.parse(*text, target.address));
+  } else if (const std::optional<size_t> position = choose(field, *text)) {
+    target.set_number(*position);
+  }
+}
+
+void FieldInput::read_number(const Field& field, MutableValue value) {
+  const std::optional<uint64_t> number = source_.number(field);
+  if (!number.has_value()) {
+    return;
+  }
+  const MutableValue target = target_of(value);
+  target.set_number(*number);
+  // The check of limits sees only the stored number, so truncation must be detected here.
+  if (target.number() != *number) {
     source_.note(Status(Code::kInvalidArgument,
                         "'" + std::string(field.name) + "' must be a smaller number"));
   }
-  if (given == 0 && !field.rule.no_zero.empty()) {
+  if (*number == 0 && !field.rule.no_zero.empty()) {
     source_.note(Status(Code::kInvalidArgument, std::string(field.rule.no_zero)));
   }
 }
 
+void FieldInput::read_list(const Field& field, MutableValue value, const MutableType& type) {
+  if (type.kind == ValueKind::kPairs) {
+    source_.pairs(field, [value, &type](std::string_view name, std::string_view text) {
+      type.add_pair(target_of(value).address, name, text);
+    });
+  } else {
+    source_.list(field, [value, &field](FieldSource& item) {
+      read_item(item, target_of(value).add_item(), item_rule_of(field.rule));
+    });
+  }
+}
+
 std::optional<size_t> FieldInput::choose(const Field& field, std::string_view word) {
-  std::string known;
   for (size_t at = 0; at < field.choices.size(); ++at) {
     if (is_same_word(word, field.choices[at])) {
       return at;
     }
-    known.append(known.empty() ? "" : ", ").append(field.choices[at]);
+  }
+  std::string known;
+  for (const std::string_view choice : field.choices) {
+    known.append(known.empty() ? "" : ", ").append(choice);
   }
   source_.note(
       Status(Code::kInvalidArgument, "'" + std::string(field.name) + "' must be one of " + known));
   return std::nullopt;
+}
+
+// ---- results ------------------------------------------------------------------------------------
+
+namespace {
+
+// The visitor that writes an answer to a sink.
+class FieldOutput final : public ConstVisitor {
+ public:
+  explicit FieldOutput(FieldSink& sink) : sink_(sink) {}
+
+  void visit(std::string_view name, ConstValue value, const Rule& rule) override {
+    if (name.empty() && value.type->kind == ValueKind::kStruct) {
+      value.type->fields(value.address, *this);
+    } else if (!rule.internal && !(rule.omit_default && sink_.omits() && value.is_default())) {
+      write({.name = name, .rule = rule}, value);
+    }
+  }
+
+  void write(const Field& field, ConstValue value);
+
+ private:
+  void write_struct(const Field& field, ConstValue value);
+  void write_list(const Field& field, ConstValue list);
+  void write_pairs(const Field& field, ConstItems pairs);
+
+  FieldSink& sink_;
+};
+
+// Writes the value that it visits as an item of a list. Unlike a field without a name, an item that
+// is a struct gets an enclosing object.
+class ItemOutput final : public ConstVisitor {
+ public:
+  explicit ItemOutput(FieldOutput& output) : output_(output) {}
+
+  void visit(std::string_view, ConstValue item, const Rule& rule) override {
+    output_.write({.name = "", .rule = rule}, item);
+  }
+
+ private:
+  FieldOutput& output_;
+};
+
+void FieldOutput::write(const Field& field, ConstValue value) {
+  const ConstType& type = *value.type;
+  switch (type.kind) {
+    case ValueKind::kText: return sink_.text(field, value.as<std::string_view>());
+    case ValueKind::kFlag: return sink_.flag(field, value.as<bool>());
+    case ValueKind::kNumber: return sink_.number(field, value.number());
+    case ValueKind::kSigned: return sink_.signed_number(field, value.as<int64_t>());
+    case ValueKind::kEnum: return sink_.text(field, type.names[value.number()]);
+    case ValueKind::kDuration: return sink_.duration(field, value.as<Duration>());
+    case ValueKind::kStamp: return sink_.stamp(field, value.as<Stamp>());
+    case ValueKind::kWord: return sink_.text(field, type.word(value.address));
+    case ValueKind::kStruct: return write_struct(field, value);
+    case ValueKind::kList: return write_list(field, value);
+    case ValueKind::kPairs: return write_pairs(field, type.items(value.address));
+    case ValueKind::kOptional:
+      if (const ConstItems content = type.items(value.address); content.size != 0) {
+        write(field, content.first);
+      }
+      return;
+    case ValueKind::kVariant:
+    case ValueKind::kOpaque: ASSERT(false, "a client cannot receive a field of this type");
+  }
+}
+
+void FieldOutput::write_struct(const Field& field, ConstValue value) {
+  if (value.type->is_null != nullptr && value.type->is_null(value.address)) {
+    sink_.null(field);
+    return;
+  }
+  sink_.begin_object(field);
+  value.type->fields(value.address, *this);
+  sink_.end_object();
+}
+
+void FieldOutput::write_list(const Field& field, ConstValue list) {
+  const ConstItems items = list.type->items(list.address);
+  const Rule& rule = item_rule_of(field.rule);
+  const bool needs_example = items.size == 0 && sink_.is_example();
+  ItemOutput output(*this);
+  sink_.begin_list(field, needs_example ? 1 : items.size);
+  for (size_t at = 0; at < items.size; ++at) {
+    output.visit({}, items[at], rule);
+  }
+  if (needs_example) {
+    list.type->visit_example(output, rule);
+  }
+  sink_.end_list();
+}
+
+void FieldOutput::write_pairs(const Field& field, ConstItems pairs) {
+  sink_.begin_pairs(field, pairs.size);
+  for (size_t at = 0; at < pairs.size; ++at) {
+    const auto [name, text] = pairs.first.type->pair(pairs[at].address);
+    sink_.text({.name = name}, text);
+  }
+  sink_.end_pairs();
+}
+
+}  // namespace
+
+void Printable::print(FieldSink& sink) const {
+  FieldOutput output(sink);
+  fields_(answer_, output);
 }
 
 }  // namespace quorate::verb

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Gathered: the answers of several groups to one query.
 //
-// They are kept as bytes, because their views must stay valid until the last answer. Each group
-// keeps its answer to a limit, but there may be thousands of groups. So before the answers take too
-// much memory, they are merged into one.
+// The answers are kept as bytes, because their views must stay valid until the last one arrives.
+// The size of each answer is limited, but there may be thousands of groups. So the answers are
+// merged into one whenever they take too much memory.
 #pragma once
 
 #include <algorithm>
@@ -25,17 +25,17 @@ struct Gathered {
   size_t left;
   Status failure;
   Origin origin;
-  // In the order of the groups asked. Empty: not there yet, or merged into another one.
+  // One for each group. An answer is empty if it has not arrived, or was merged into another one.
   std::vector<std::string> answers;
   size_t bytes = 0;
-  // Merges the answers that are there, and sets `bytes`.
+  // Merges the answers that have arrived, and sets `bytes`.
   UniqueFunction<void(Gathered&)> merge;
   UniqueFunction<void(Gathered&)> finish;
 };
 
 using Gather = std::shared_ptr<Gathered>;
 
-// The staleness of the whole is that of the oldest answer.
+// The merged answer is as stale as the oldest part.
 inline void merge_origin(const Origin& part, Origin& whole) {
   whole.group = part.group;
   whole.index = part.index;
@@ -43,8 +43,9 @@ inline void merge_origin(const Origin& part, Origin& whole) {
   whole.staleness = std::max(whole.staleness, part.staleness);
 }
 
-// The answers are pages of one list. `pages` knows their type, Page, and what to do with them:
-// decode(bytes, page, failure), merge(pages) and encode(page, bytes). `done` gets the merged page.
+// Prepares `all` for answers that are pages of one list. `pages` provides the type Page and the
+// methods decode(bytes, page, failure), merge(pages) and encode(page, bytes). `done` gets the
+// merged page.
 template <class Pages, class Done>
 void gather_pages(Pages pages, Done done, Gathered& all) {
   const auto merged = [pages](Gathered& it) {
@@ -61,7 +62,7 @@ void gather_pages(Pages pages, Done done, Gathered& all) {
     pages.encode(merged(it), whole);
     const auto is_there = [](const std::string& answer) { return !answer.empty(); };
     const auto first = std::find_if(it.answers.begin(), it.answers.end(), is_there);
-    // An empty text that is assigned would leave them their memory.
+    // Assigning an empty string would not free the memory.
     std::for_each(first, it.answers.end(), [](std::string& answer) { std::string().swap(answer); });
     it.bytes = whole.size();
     *first = std::move(whole);
@@ -72,7 +73,7 @@ void gather_pages(Pages pages, Done done, Gathered& all) {
   };
 }
 
-// Asks one of the groups; `at` is its number among them.
+// Sends the query to one group. `at` is the position of its answer.
 inline void gather(Proposer& proposer, const Query& query, const Gather& all, size_t at) {
   proposer.query(query,
                  [all, at](const Status& status, std::string_view answer, const Origin& origin) {

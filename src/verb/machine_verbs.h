@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// MachineVerbs: what a machine whose verbs are declared (rules.h) inherits, so that it can be
-// hosted (registry.h): how its commands, queries and answers become bytes and come back.
+// MachineVerbs: the base class of a machine with declared verbs (rules.h). It decodes commands and
+// queries and encodes answers, as registry.h requires of a hosted machine.
 #pragma once
 
 #include <string>
@@ -11,7 +11,8 @@
 
 namespace quorate::verb {
 
-// Fails with kCorrupted if the bytes are no verb, and with another code if it is over the limits.
+// Fails with kCorrupted if the bytes are not a verb, and with the error of check() if the verb
+// exceeds a limit.
 template <class Verbs>
 [[nodiscard]] Result<Verbs> decode_verb(std::string_view bytes) {
   Verbs verb;

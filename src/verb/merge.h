@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Merge: what several groups have answered to one query, as one answer.
+// Merge: combines the answers of several groups to one query.
 #pragma once
 
 #include <algorithm>
@@ -13,7 +13,7 @@
 
 namespace quorate::verb {
 
-// The items of all pages in the order of `before`, at most `max`.
+// Returns at most `max` items of all pages, sorted by `before`.
 template <class Page, class Item, class Before>
 [[nodiscard]] Page merge_pages(const std::vector<Page>& pages, std::vector<Item> Page::*items,
                                Before before, size_t max = SIZE_MAX) {

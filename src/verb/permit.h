@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Permit: whether a caller may use a verb. Verb::rights says what the caller needs over each name
-// that a field marked as a resource holds. A verb whose need depends on its fields has a method
-// `uint8_t rights() const` instead. Internal verbs are for the program alone.
+// Permit: checks whether a caller may use a verb. The caller needs Verb::rights for every name in a
+// field that is marked as a resource. If the rights depend on the fields, the verb has a method
+// `uint8_t rights() const` instead. No caller may use an internal verb.
 #pragma once
 
 #include <string>
@@ -12,11 +12,13 @@
 #include "base/status.h"
 #include "state/machine.h"
 #include "verb/fence.h"
+#include "verb/field_table.h"
 #include "verb/rules.h"
 
 namespace quorate::verb {
 
-// Calls visit(scope, name) for each name that a field marked as a resource holds.
+// Calls visit(scope, name) for every name in a field that is marked as a resource. `Visit` should
+// not depend on the verb, so that all verbs share the instantiations of this class.
 template <class Visit>
 class ResourcesOf {
  public:
@@ -35,7 +37,7 @@ class ResourcesOf {
     } else if constexpr (kIsList<T>) {
       if (rule.resource == Resource::kName) {
         for (const auto& item : value) {
-          descend(item, rule.each == nullptr ? kAnyValue : *rule.each);
+          descend(item, item_rule_of(rule));
         }
       }
     } else if constexpr (requires { T::fields(value, *this); }) {
@@ -59,30 +61,37 @@ class ResourcesOf {
   uint64_t scope_ = Caller::kDefaultScope;
 };
 
-// The name that a verb is about: that of its first resource; empty if it has none.
+struct FirstResource {
+  void operator()(uint64_t, std::string_view resource) {
+    if (!is_found) {
+      name = resource;
+      is_found = true;
+    }
+  }
+
+  std::string_view name = {};
+  bool is_found = false;
+};
+
+// Returns the name of the first resource of a verb, or an empty string if it has none.
 template <class V>
 [[nodiscard]] std::string_view name_of(const V& verb) {
-  std::string_view found;
-  bool is_first = true;
-  auto visit = [&](uint64_t, std::string_view name) {
-    found = is_first ? name : found;
-    is_first = false;
-  };
-  ResourcesOf io(visit);
+  FirstResource first;
+  ResourcesOf io(first);
   V::fields(verb, io);
-  return found;
+  return first.name;
 }
 
-// The scope in which the names of a verb live.
+// Returns the scope of the names in a verb.
 template <class V>
 [[nodiscard]] uint64_t scope_of(const V& verb) {
-  auto visit = [](uint64_t, std::string_view) {};
-  ResourcesOf io(visit);
+  FirstResource first;
+  ResourcesOf io(first);
   V::fields(verb, io);
   return io.scope();
 }
 
-// "ada may not extend 'jobs'".
+// Returns an error such as "ada may not extend 'jobs'".
 [[nodiscard]] Status not_permitted(const Caller& caller, std::string_view verb,
                                    std::string_view name);
 
@@ -92,7 +101,7 @@ struct HasResource {
   constexpr void operator()(std::string_view, const T&, const Rule& rule = kAnyValue) {
     found = found || rule.resource == Resource::kName;
   }
-  // A part without a name of its own, such as the owner of a lock, has its fields among the others.
+  // The fields of an unnamed struct, such as the owner of a lock, count as fields of the verb.
   template <class T>
   requires requires(const T& part, HasResource& io) { T::fields(part, io); }
   constexpr void operator()(const char (&)[1], const T& part) { T::fields(part, *this); }
@@ -108,9 +117,20 @@ consteval bool has_resource() {
   return io.found;
 }
 
-// Tells `needs` each right that a declared verb needs. A verb whose fields need different rights,
-// or that is about a range of names, says so by a method `void need(auto& needs) const`. A verb
-// that would need nothing, and so be open to every caller, does not compile.
+template <class Sink>
+struct RequireRights {
+  void operator()(uint64_t scope, std::string_view name) const {
+    needs.name(rights, Strong<struct ScopeTag, uint64_t>(scope), name);
+  }
+
+  Sink& needs;
+  uint8_t rights;
+};
+
+// Reports to `needs` every right that a declared verb requires. A verb that requires different
+// rights for different fields, or rights for a range of names, has a method
+// `void need(auto& needs) const`. A verb that requires nothing does not compile, because every
+// caller could use it.
 template <class V, class Sink>
 void state_needs(const V& verb, Sink& needs) {
   if constexpr (requires { verb.need(needs); }) {
@@ -123,15 +143,13 @@ void state_needs(const V& verb, Sink& needs) {
     } else {
       static_assert(V::kVerb.rights != 0, "kVerb must name the rights that the verb needs");
     }
-    auto visit = [&](uint64_t scope, std::string_view name) {
-      needs.name(wanted, Strong<struct ScopeTag, uint64_t>(scope), name);
-    };
+    RequireRights<Sink> visit = {needs, wanted};
     ResourcesOf io(visit);
     V::fields(verb, io);
   }
 }
 
-// Needs: what a verb needs, held against what the caller may do.
+// Needs: compares the rights that a verb requires with those of the caller.
 class Needs {
  public:
   Needs(const Caller& caller, ServiceId service) : caller_(caller), service_(service) {}
@@ -153,9 +171,9 @@ class Needs {
   void name(int wanted, Scope scope, std::string_view name) {
     may(static_cast<uint8_t>(wanted), scope.value(), name);
   }
-  // In a service whose names have no scopes.
+  // For a service whose names have no scopes.
   void name(int wanted, std::string_view name) { may(static_cast<uint8_t>(wanted), 0, name); }
-  // Every name n with begin <= n < end; an empty end is the end of all names.
+  // Requires the rights for every name n with begin <= n < end. An empty end means no upper bound.
   template <class Scope>
   void range(uint8_t wanted, Scope scope, std::string_view begin, std::string_view end) {
     if (!caller_.may_range(wanted, place(scope.value()), begin, end)) {
@@ -184,7 +202,7 @@ class Needs {
   Status status_;
 };
 
-// Ok if `caller` is null.
+// A null caller has all rights.
 template <class V>
 [[nodiscard]] Status permit(const Caller* caller, ServiceId service, const V& verb) {
   if (caller == nullptr) {
@@ -202,7 +220,8 @@ template <class... V>
   return std::visit([&](const auto& chosen) { return permit(caller, service, chosen); }, verb);
 }
 
-// A fence keeps others out, so it takes the right to write to its lock. Ok if there is no fence.
+// A fence locks out other writers, so it requires write access to its lock. Succeeds if there is no
+// fence.
 [[nodiscard]] Status permit_fence(const Caller* caller, const Fence& fence);
 
 }  // namespace quorate::verb

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Rules: how a service declares its verbs. A verb is a command or a query: a struct that names its
-// fields once, in fields(). Bytes, limits, refusals, rights, HTTP routes, Redis commands, flags of
-// the command line and documentation are derived from that one list.
+// Rules: how a service declares its verbs. A verb is a command or a query: a struct that lists its
+// fields once, in fields(). Its encoding, limits, error messages, rights, HTTP route, Redis
+// command, command-line flags and documentation are all derived from that list.
 //
 //   struct Extend {
 //     using Answer = Settled;
@@ -17,17 +17,17 @@
 //     bool operator==(const Extend&) const = default;
 //   };
 //
-//   1. The order of the fields is the byte format (bytes.h): fields are only ever appended, with
+//   1. The order of the fields is the byte format (bytes.h), so new fields must be appended, with
 //      Rule::since. Their names are the public API. Either can change without the other.
 //   2. A field is required if its default value violates its rule.
-//   3. A verb without kVerb is internal: only the program itself uses it.
-//   4. The fields of a struct that has no name, io("", self.who), stand among those around it.
-//   5. Answers and stored records are declared in the same way. An answer whose readers need
-//      another form than its bytes have a method shown(), which returns a struct of that form.
-//   6. An item of a list that clients write in another form than its bytes have a type Input: a
-//      struct of that form, whose method value() returns the item.
+//   3. A verb without kVerb is internal: clients cannot call it.
+//   4. The fields of an unnamed struct, io("", self.who), count as fields of the outer struct.
+//   5. Answers and stored records are declared in the same way. If clients should see an answer in
+//      another form than the encoded one, give it a method shown() that returns that form.
+//   6. If clients should write a list item in another form than the encoded one, give it a nested
+//      struct Input of that form, with a method value() that returns the item.
 //
-// docs/internals/how-to-add-a-verb.md goes through it step by step.
+// docs/internals/how-to-add-a-verb.md explains the steps.
 #pragma once
 
 #include <array>
@@ -51,33 +51,34 @@ namespace quorate::verb {
 
 enum class Resource : uint8_t {
   kNone,
-  kName,   // the caller needs the rights of the verb over what the field names, or begins with;
-           // of a list of structs: look for resources in its items
-  kScope,  // the number of the scope (a domain of locks, say) in which the names that follow live
+  // The caller needs the verb's rights for the name or prefix in this field. For a list, the
+  // resources are in its items.
+  kName,
+  kScope,  // the id of the scope, such as a lock domain, of the names that follow
 };
 
-// Plain data, all of it optional; each rule is a constant, because schemas keep its address. What
-// min and max bound depends on the type of the field: the bytes of a text, the items of a list, the
-// milliseconds of a duration, else the number.
+// The limits and documentation of a field. All members are optional. A rule must be a constant,
+// because schemas keep its address. `min` and `max` bound the bytes of a text, the items of a list,
+// the milliseconds of a duration, or the value of a number.
 struct Rule {
   uint64_t min = 0;
   uint64_t max = UINT64_MAX;
   std::string_view text = {};     // documentation, one line
   std::string_view example = {};  // JSON
-  std::string_view word = {};     // its name for Redis clients, if that differs
-  std::string_view choice = {};   // of a flag, for Redis clients: "refuse|drop" for no and yes
-  std::string_view left = {};     // of a stamp: also show, by this name, how long it is until then
-  std::string_view age = {};      // likewise, how long it is since then
-  uint8_t since = 0;              // version of the verb that added the field; of a record: not 0
+  std::string_view word = {};     // the name in Redis commands, if it differs
+  std::string_view choice = {};   // a flag's words in Redis commands: "refuse|drop" (no|yes)
+  std::string_view left = {};     // for a stamp: also show the time until then, under this name
+  std::string_view age = {};      // likewise, the time since then
+  uint8_t since = 0;              // the version that added the field; in a record, any value > 0
   bool or_zero = false;           // zero is allowed as well: "use the default"
-  uint64_t preset = 0;            // of a duration: what a client means that leaves it out, in ms
-  std::string_view no_zero = {};  // why a client must not give 0, which means that it gave nothing
-  bool is_local = false;          // clients give it, but it is not in the bytes: it steers the call
-  std::string_view metric = {};   // the number is exported: quorate_queue_dead_messages, say
-  std::string_view view = {};     // the console shows the sum of this number by this name
-  bool counter = false;           // of a metric: the number only grows
-  bool omit_default = false;      // answers: leave the field out while it has its default value
-  bool internal = false;          // in the bytes, but neither read from clients nor shown to them
+  uint64_t preset = 0;            // the value if a client omits the field; of a duration, in ms
+  std::string_view no_zero = {};  // the error for an explicit 0, where 0 stands for "omitted"
+  bool is_local = false;         // clients may send it, but it is not encoded; it controls the call
+  std::string_view metric = {};  // export the number, such as quorate_queue_dead_messages
+  std::string_view view = {};    // the console shows the sum over all groups under this name
+  bool counter = false;          // the metric is a counter, not a gauge
+  bool omit_default = false;     // omit the field from a response if it has its default value
+  bool internal = false;         // encoded, but neither read from clients nor shown to them
   Resource resource = Resource::kNone;
   const Rule* each = nullptr;  // for the items of a list
 };
@@ -91,43 +92,43 @@ inline constexpr Rule kAnyValue = {};
 struct Verb {
   std::string_view name;
   std::string_view text;  // documentation
-  uint8_t rights = 0;     // over each field that is a resource
-  // Method and pattern, such as "PUT /v1/queues/{queue...}"; empty: POST, and the name of the verb
-  // behind that of the resource.
+  uint8_t rights = 0;     // required for every field that is a resource
+  // The method and pattern, such as "PUT /v1/queues/{queue...}". The default is a POST to
+  // /v1/SERVICE/{RESOURCE...}/VERB.
   std::string_view http = {};
-  // Its name for Redis clients and the command line, if that differs; "-": it has none there.
+  // The name in Redis commands and on the command line, if it differs. "-" hides the verb there.
   std::string_view word = {};
-  std::string_view reply = {};   // Redis clients get this field of the answer; "ok": just that
-  std::string_view page = {};    // ... or this list, and in front of it where to go on, as of SCAN
-  std::string_view said = {};    // the command line prints this, such as "removed {count}"
-  std::string_view undone = {};  // a list in the answer that makes the command line fail
-  uint8_t version = 0;           // the newest one: grows with each appended field
+  std::string_view reply = {};   // the field that Redis clients get; "ok" replies +OK
+  std::string_view page = {};    // or the list that they get after a cursor, as from SCAN
+  std::string_view said = {};    // what the command line prints, such as "removed {count}"
+  std::string_view undone = {};  // a list in the answer; the command line fails if it has items
+  uint8_t version = 0;           // the newest version; raise it for each appended field
   std::array<uint8_t, 4> levels = {};  // the format level (machine.h) that added each version
-  std::string_view details = {};       // documentation: what a user should know besides `text`
-  bool waits = false;  // for something to happen: how long it takes says nothing about the server
+  std::string_view details = {};       // documentation that follows `text`
+  bool waits = false;                  // it may block, so its latency says nothing about the server
 };
 
 // The names of a service. A machine with declared verbs has them as kName.
 struct ServiceName {
   std::string_view one;         // "queue"
-  std::string_view many;        // "queues": in paths of HTTP
+  std::string_view many;        // "queues", in HTTP paths
   std::string_view text;        // heading of the documentation
   std::string_view about = {};  // a few words for the help of the command line
-  std::string_view view = {};   // in the addresses of the console, if not `many`
+  std::string_view view = {};   // the name in the console's URLs, if it is not `many`
 };
 
-// Fault: returned by error() of a struct, for a mistake that involves several fields.
+// The result of the method error() of a struct, for a mistake that involves several fields.
 struct FieldError {
   Code code = Code::kOk;
   std::string_view text = {};
 };
 
-// A number of this kind is shown as its name. Specialised for each enumeration:
+// The names of the values of an enumeration. Specialize it for each one:
 //   template <> inline constexpr std::array<std::string_view, 2> kNamesOf<Part> = {"live", "dead"};
 template <class Enum>
 inline constexpr std::array<std::string_view, 0> kNamesOf = {};
 
-// The number in the bytes of the first alternative of a variant.
+// The encoded position of the first alternative of a variant.
 template <class Variant>
 inline constexpr uint8_t kFirstTag = 0;
 
@@ -158,14 +159,14 @@ inline constexpr bool kIsVariant<std::variant<T...>> = true;
 template <class T>
 concept NumberValue = std::unsigned_integral<T> && !std::same_as<T, bool>;
 
-// A struct that people write as one word, such as a receipt: "1-17-42".
+// A struct that clients write as one string, such as the receipt "1-17-42".
 template <class T>
 concept WordValue = requires(const T& value, std::string_view text) {
   { text_of(value) } -> std::convertible_to<std::string>;
   { T::parse(text) } -> std::same_as<Result<T>>;
 };
 
-// An item of a list that is an object for readers: {"type": "image"}.
+// A list of such items is a map for clients: {"type": "image"}.
 template <class T>
 concept PairValue = !WordValue<T> && requires(const T& value) {
   { value.name } -> std::convertible_to<std::string_view>;
@@ -184,7 +185,8 @@ concept Declared = requires {
 };
 
 inline constexpr Verb kSinceFirst = {};
-// An internal verb that is newer than the first release says so as kInternal: version and levels.
+// An internal verb that is newer than the first release declares its version and levels as
+// kInternal.
 template <class T>
 constexpr const Verb& verb_of() {
   if constexpr (Declared<T>) {

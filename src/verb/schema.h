@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Schema: the fields of a verb as data, for documentation, for words of Redis clients and for flags
-// of the command line. It is recorded by a FieldSource that notes what it is asked for.
+// Schema: the fields of a verb as a list, for the documentation, the arguments of Redis commands
+// and the flags of the command line. A FieldSource records it by noting what it is asked for.
 #pragma once
 
 #include <string>
@@ -15,19 +15,19 @@ namespace quorate::verb {
 enum class FieldType : uint8_t { kText, kNumber, kDuration, kFlag, kList, kPairs };
 
 struct FieldInfo {
-  std::string_view name = {};  // empty: the items of a list that are no structs
+  std::string_view name = {};  // empty for a list item that is not a struct
   FieldType type = FieldType::kText;
   const Rule* rule = &kAnyValue;
   bool is_required = false;
-  bool is_optional = false;           // without it something stays as it is
-  std::vector<FieldInfo> items = {};  // of a list: the fields of an item, or one without a name
+  bool is_optional = false;           // if it is omitted, a setting stays unchanged
+  std::vector<FieldInfo> items = {};  // for a list: the fields of an item, or one unnamed field
 };
 
-// Fields in the path of the verb's HTTP route come first, so that "release" takes a lock and then
-// its owner everywhere.
+// The fields in the path of the verb's HTTP route come first, so that "release" takes the lock
+// before the owner in every protocol.
 [[nodiscard]] std::vector<FieldInfo> fields_of(const VerbInfo& verb);
 [[nodiscard]] std::vector<FieldInfo> fields_asked_by(void (*ask)(FieldSource& source));
-// The fields of any struct, such as the words of a command that is no verb by itself.
+// Returns the fields of any struct, such as the options of a Redis command that is not a verb.
 template <class T>
 [[nodiscard]] std::vector<FieldInfo> fields_of_struct() {
   return fields_asked_by([](FieldSource& source) {
@@ -36,33 +36,33 @@ template <class T>
     T::fields(value, input);
   });
 }
-// The field that names what the verb is about; null if there is none.
+// Returns the first required resource, or null.
 [[nodiscard]] const FieldInfo* resource_of(const std::vector<FieldInfo>& fields);
 
-// True if there is a Redis command and one of the command line for it. "-" as its word: programs
-// use it over HTTP, for its fields are lists of structs.
+// True if the verb has a Redis command and a command on the command line. A verb whose fields are
+// lists of structs may have "-" as its word, and is then available only over HTTP.
 [[nodiscard]] constexpr bool has_word(const Verb& verb) { return verb.word != "-"; }
-// Its name there.
+// Returns the name of those commands.
 [[nodiscard]] constexpr std::string_view word_of(const Verb& verb) {
   return verb.word.empty() ? verb.name : verb.word;
 }
 
-// The HTTP route of a verb: "POST" and "/v1/queues/{queue...}/extend", or what Verb::http says.
+// The HTTP route of a verb: Verb::http, or a default like POST /v1/queues/{queue...}/extend.
 struct HttpRoute {
   std::string_view method = "POST";
   std::string pattern = {};
   // If this is false, the fields are in the query string.
   [[nodiscard]] bool has_body() const { return method == "POST" || method == "PUT"; }
-  // The field stands in the path.
+  // True if the field is in the path.
   [[nodiscard]] bool names(std::string_view field) const;
-  // The field stands in the query string, as a scope always does.
+  // True if the field is in the query string. A scope is there even if the request has a body.
   [[nodiscard]] bool asks(const FieldInfo& field) const {
     return !names(field.name) && (!has_body() || field.rule->resource == Resource::kScope);
   }
 };
 [[nodiscard]] HttpRoute http_route_of(const ServiceName& service, const VerbInfo& verb);
 
-// Its value in JSON, as an example.
+// Returns an example of the field's value, as JSON.
 [[nodiscard]] std::string example_of(const FieldInfo& field);
 
 }  // namespace quorate::verb

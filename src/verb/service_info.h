@@ -1,20 +1,54 @@
 // SPDX-License-Identifier: Apache-2.0
-// ServiceInfo: all that generic code needs to know of a service. Each service describes itself in
-// its folder `edge`, and server/all_services.h has the list of them.
+// ServiceInfo: everything that generic code needs to know about a service. Each service describes
+// itself in its folder `api`, and server/all_services.h lists the descriptions.
 #pragma once
 
+#include <cstdint>
 #include <memory>
 #include <span>
+#include <string>
 #include <string_view>
+#include <utility>
+#include <variant>
 #include <vector>
 
 #include "base/metrics.h"
+#include "base/time.h"
+#include "state/namespaces.h"
 #include "state/proposer.h"
 #include "state/registry.h"
 #include "state/spill_disk.h"
 #include "verb/any_api.h"
-#include "verb/live.h"
 #include "verb/polled.h"
+
+namespace quorate::verb {
+
+// LiveView: the data of a machine that the console updates live: the numbers of objects, and
+// incidents that operators should know about, such as a failed job.
+struct LiveView {
+  // Named counts. The console adds them up over all groups.
+  std::vector<std::pair<std::string_view, uint64_t>> counts = {};
+  uint64_t incidents = 0;  // changes whenever the list of incidents does
+};
+
+// The incidents of one object since its group was created.
+struct Incident {
+  std::string name = {};  // of the queue or job; empty if no single object is affected
+  uint64_t count = 0;
+  std::string detail = {};
+};
+
+// The texts with which the console reports new incidents of an object. It replaces "{count}" by
+// their number and "{name}" by the name of the object.
+struct IncidentText {
+  std::string_view kind = {};  // a machine-readable name
+  bool is_failure = false;     // an operator must act
+  std::string_view one = {};
+  std::string_view many = {};
+  Duration pause = {};  // the minimum time between two reports for a group
+};
+
+}  // namespace quorate::verb
 
 namespace quorate::coherence {
 class Front;
@@ -25,20 +59,20 @@ namespace quorate::verb {
 // The machines of a service in the groups that a node leads.
 struct Led {
   std::vector<LocalRead> machines = {};
-  LocalRead catalogue = {};  // the node's copy of the meta group; it may have none
+  LocalRead catalogue = {};  // the local replica of the meta group, if there is one
 };
 
 struct ServiceInfo {
   ServiceId id;
   ServiceName name;
-  // With a disk, a machine whose state may be larger than memory keeps some of it there.
+  // Creates a machine. One whose state may be larger than memory spills some of it to `disk`.
   std::unique_ptr<Hosted> (*make)(SpillDisk* disk) = nullptr;
 
-  // The declared verbs, and the Api through which protocols call them. Keys have an Api of their
-  // own: for them there are no verbs here, and make_api is null.
+  // The declared verbs, and the Api through which protocols call them. The key-value service has
+  // its own Api, so it has no verbs here and its make_api is null.
   std::span<const VerbInfo> (*verbs)() = [] { return std::span<const VerbInfo>(); };
   AnyApi (*make_api)(Proposer& proposer) = nullptr;
-  // Makes the companion that each node runs beside the machines; null if there is none.
+  // Creates the companion that every node runs beside the machines, or returns null.
   std::unique_ptr<Companion> (*make_companion)(Proposer& proposer) = [](Proposer&) {
     return std::unique_ptr<Companion>();
   };
@@ -46,20 +80,67 @@ struct ServiceInfo {
   // Reports the metrics of a machine: the answer to its query Stats.
   void (*report)(const Hosted& machine, Stamp now, FieldSink& sink) = [](const Hosted&, Stamp,
                                                                          FieldSink&) {};
-  // Adds metrics with a series for each object, such as a job. Objects come and go, so `metrics`
-  // must be made for one response.
+  // Adds metrics with one series for each object, such as a job. Objects are created and removed,
+  // so `metrics` must be a new registry for each response.
   void (*report_objects)(const Led& led, Metrics& metrics) = [](const Led&, Metrics&) {};
   // The console's view of a machine.
   LiveView (*live)(const Hosted& machine, Stamp now) = [](const Hosted&, Stamp) {
     return LiveView();
   };
-  // The same for a service whose data is in the memory of each node, whichever groups it leads.
+  // The same for a service whose data is in the memory of every node, not in its groups.
   LiveView (*live_in_memory)(const coherence::Front& memory) = nullptr;
-  // Lists the incidents of a machine, which is not cheap.
+  // Lists the incidents of a machine. This is expensive.
   std::vector<Incident> (*incidents)(const Hosted& machine, Stamp now) = [](const Hosted&, Stamp) {
     return std::vector<Incident>();
   };
   IncidentText incident_text = {};
 };
+
+// These templates fill the parts of a ServiceInfo that follow from a machine and its verbs. Only
+// the service itself should use them, because they instantiate the code of all its verbs.
+
+template <class M>
+[[nodiscard]] typename M::Stats::Answer stats_of(const Hosted& machine, Stamp now) {
+  return std::get<typename M::Stats::Answer>(typed<M>(&machine)->query(typename M::Stats(), now));
+}
+
+template <class M>
+[[nodiscard]] std::unique_ptr<Hosted> make_machine(SpillDisk* disk) {
+  if constexpr (requires(typename M::Options options) { options.disk = disk; }) {
+    return host<M>(typename M::Options{.disk = disk});
+  } else {
+    return host<M>();
+  }
+}
+
+template <class M>
+[[nodiscard]] std::unique_ptr<Companion> make_companion(Proposer& proposer) {
+  if constexpr (requires { typename M::Companion; }) {
+    return std::make_unique<typename M::Companion>(proposer);
+  } else {
+    return nullptr;
+  }
+}
+
+// M is a machine, or a struct with the same declarations if the verbs have no machine of their own.
+template <class M>
+[[nodiscard]] ServiceInfo describe_verbs() {
+  return {.id = M::kService,
+          .name = M::kName,
+          .verbs = verbs_of<M>,
+          .make_api = AnyApi::make<M>,
+          .make_companion = make_companion<M>};
+}
+
+template <class M>
+[[nodiscard]] ServiceInfo describe() {
+  ServiceInfo info = describe_verbs<M>();
+  info.make = make_machine<M>;
+  info.report = [](const Hosted& machine, Stamp now, FieldSink& sink) {
+    const typename M::Stats::Answer stats = stats_of<M>(machine, now);
+    Printable(stats).print(sink);
+  };
+  return info;
+}
 
 }  // namespace quorate::verb

@@ -10,18 +10,18 @@
 namespace quorate::verb {
 namespace {
 
-// The least time between two questions to a leader, so that a busy group is not asked for each
+// The minimum time between two queries to a leader, so that a busy group is not asked for every
 // entry.
 constexpr Duration kAskPause = Duration::millis(20);
-// The longest time between them, because a notice may be lost.
+// The maximum time between them, because a notification may be lost.
 constexpr Duration kAskPauseMax = Duration::seconds(1);
-// A wait outlives a leader that is gone, but does not run against it.
+// The pause after a failed attempt, so that waits do not spin while a group has no leader.
 constexpr Duration kRetryPause = Duration::millis(100);
-// Subjects of a group that one look is at. A machine may need a tenth of a millisecond for each.
+// The number of subjects that one scan of a group checks. Each may take 0.1 ms.
 constexpr size_t kSeenAtOnce = 32;
-// The same of a question to its leader.
+// The number of subjects in one query to a leader.
 constexpr size_t kAskedAtOnce = 1'000;
-// Few enough that a group is soon tried again even where this node does not see it recover.
+// Small enough that a group is soon tried again, even if this node does not see it recover.
 constexpr uint32_t kPassesMax = 100;
 
 }  // namespace
@@ -80,7 +80,11 @@ void Waiters::change(uint64_t id, std::vector<Wait> waits) {
   if (waiting->has_left) {
     return;
   }
-  is_over ? waiting->wait.expire() : begin(client, std::move(waits));
+  if (is_over) {
+    waiting->wait.expire();
+  } else {
+    begin(client, std::move(waits));
+  }
 }
 
 void Waiters::begin(uint64_t client, std::vector<Wait> waits) {
@@ -120,7 +124,7 @@ bool Waiters::passes_over(GroupId id) {
   return true;
 }
 
-// Continues until an attempt is in progress, or the client was served.
+// Polls the waits of a client until one of them starts an attempt or the client is served.
 void Waiters::poll_choice(const Choice& choice) {
   const std::vector<uint64_t> waits = choice.waits;
   for (const uint64_t id : waits) {
@@ -133,7 +137,8 @@ void Waiters::poll_choice(const Choice& choice) {
   }
 }
 
-// Otherwise one group without a leader would soon keep all clients from the other groups.
+// A failing group gets only one attempt at a time from clients that have a choice. Otherwise all of
+// them would soon be stuck at a group without a leader, and none would try the other groups.
 bool Waiters::may_attempt(const Waiting& waiting) const {
   if (waiting.choice == nullptr) {
     return !waiting.is_asked;
@@ -158,7 +163,7 @@ void Waiters::attempt(uint64_t id) {
   waiting->wait.attempt(id);
 }
 
-// After an attempt, whatever came of it.
+// Releases the reservation of an attempt, regardless of its outcome.
 void Waiters::release(Waiting& waiting) {
   Group& group = groups_[waiting.wait.group];
   --group.attempts;
@@ -168,12 +173,13 @@ void Waiters::release(Waiting& waiting) {
     waiting.choice->is_asked = false;
   }
   if (group.is_remote) {
-    ask_soon(group);  // the last response of the leader may have met this reservation
+    ask_soon(group);  // this reservation may have hidden items in the leader's last answer
   }
 }
 
-// Decides whether a client that does not wait tries its next group. The last group answers, or the
-// one that failed, if there is one: "nothing" would be wrong if that group was not examined.
+// Decides whether a client without a deadline tries its next group. The client gets the response of
+// the last group. A group that failed is retried last, because an empty response would be wrong if
+// that group had not been examined.
 bool Waiters::goes_on(const Waiting& waiting, Outcome outcome) {
   Choice& choice = *waiting.choice;
   const bool may_go_on =
@@ -217,9 +223,9 @@ Waiters::Next Waiters::end_attempt(uint64_t id, Outcome outcome, Index index) {
     waiting->index = index;
   }
   groups_[group].lines[waiting->wait.subject].idle.insert(id);
-  poll_subject(group, waiting->wait.subject);  // something may have come since
+  poll_subject(group, waiting->wait.subject);  // an item may have arrived during the attempt
   if (had_failed || outcome == Outcome::kFailed) {
-    poll_group(group);  // others may try this group now
+    poll_group(group);  // other clients may try this group now
   }
   if (choice != nullptr) {
     poll_choice(*choice);
@@ -233,7 +239,7 @@ void Waiters::forget_end(uint64_t id, const Waiting& waiting) {
   more_ends_ -= was_there && waiting.choice != nullptr && waiting.choice->client != id ? 1 : 0;
 }
 
-// With it end the others of its client, none of which is attempted.
+// Also ends the other waits of the same client. None of them has an attempt in flight.
 void Waiters::end(uint64_t id) {
   const std::shared_ptr<Waiting> waiting = waits_.at(id);
   waits_.erase(id);
@@ -265,7 +271,7 @@ void Waiters::give_up(uint64_t id) {
   }
   forget_end(id, *waiting);
   waiting->has_left = true;
-  if (!waiting->is_asked) {  // else end_attempt() ends it
+  if (!waiting->is_asked) {  // otherwise end_attempt() ends it
     end(id);
   }
 }
@@ -279,7 +285,7 @@ void Waiters::forget_if_unused(GroupId group, const std::string& subject) {
   }
 }
 
-// An entry that is applied was committed: the group has a leader.
+// An applied entry was committed, which shows that the group has a leader.
 void Waiters::on_applied(GroupId id) {
   if (const auto group = groups_.find(id); group != groups_.end()) {
     group->second.passes = 0;
@@ -308,7 +314,7 @@ void Waiters::poll_subject(GroupId id, const std::string& subject) {
   }
 }
 
-// Continues where the last call has ended.
+// Returns the subjects with idle waits among the next `max`, continuing after the last call.
 std::vector<std::string> Waiters::next_subjects(Group& group, size_t max) {
   std::vector<std::string> subjects;
   auto line = group.lines.lower_bound(group.next_subject);
@@ -348,7 +354,8 @@ void Waiters::poll_group(GroupId id) {
   }
 }
 
-// A response may come within attempt(), and change all of this.
+// attempt() may get its response at once and change any wait. So the waits are chosen first, and
+// each is looked up again before its attempt.
 void Waiters::serve(GroupId group, const std::string& subject, uint64_t ready, Index index) {
   const auto line = groups_[group].lines.find(subject);
   if (line == groups_[group].lines.end()) {
@@ -366,14 +373,14 @@ void Waiters::serve(GroupId group, const std::string& subject, uint64_t ready, I
     if ((waiting.has_failed && !has_missed) || waiting.index > index || !may_attempt(waiting)) {
       continue;
     }
-    // An entry holds several commands. One behind the attempt may have brought what is ready, so
-    // the same index is looked at once more at once, and then after a pause: there may be no other
-    // entry for long.
+    // An entry holds several commands, and one that follows the attempt in the same entry may have
+    // added the ready items. So a second attempt for the same index is made at once. Further ones
+    // are made after a pause, because the next entry may not come for a long time.
     if (waiting.index < index || !waiting.is_second) {
       chosen.push_back(id);
       reserved += waiting.wait.demand;
     } else if (!waiting.has_failed) {
-      waiting.has_failed = has_paused = true;  // it stays the second one: has_missed
+      waiting.has_failed = has_paused = true;  // is_second stays true, see has_missed
       ++failed_;
     }
   }
@@ -396,7 +403,7 @@ void Waiters::poll(Instant now) {
     const std::shared_ptr<Waiting> waiting = waits_.at(id);
     forget_end(id, *waiting);
     const bool is_busy = waiting->choice != nullptr && waiting->choice->is_asked;
-    if (!waiting->is_asked && !is_busy) {  // else its response ends it, whatever that is
+    if (!waiting->is_asked && !is_busy) {  // otherwise the response ends the wait
       end(id);
       waiting->wait.expire();
     }
@@ -431,7 +438,7 @@ Instant Waiters::next_poll() const {
   Instant next = ends_.empty() ? Instant::never() : ends_.begin()->first;
   for (const auto& [id, group] : groups_) {
     if (group.unseen != 0 && !group.is_remote && !group.lines.empty()) {
-      return now_;  // at once, but others have their turn before
+      return now_;  // as soon as other work on the loop has run
     }
     next = std::min(next, next_question(group));
   }
@@ -471,7 +478,11 @@ void Waiters::ask_leader(GroupId id) {
                       return;
                     }
                     groups_[id].is_asked = false;
-                    status.ok() ? wake() : ask_soon(groups_[id]);
+                    if (status.ok()) {
+                      wake();
+                    } else {
+                      ask_soon(groups_[id]);
+                    }
                     const std::vector<uint64_t> ready =
                         status.ok() ? decode_ready_answer(answer, subjects->size())
                                     : std::vector<uint64_t>();

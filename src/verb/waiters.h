@@ -1,18 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// Waiters: clients that wait until their verb has something to give, such as consumers of an empty
-// queue. One mechanism for all services.
+// Waiters: clients that block until their verb has a result, such as the consumers of an empty
+// queue. All services use this class.
 //
-// A client waits for a subject of a group: a queue, say. After the replica of this node has applied
-// entries, Waiters asks the machine how many waiters of the subject may go on (Hosted::ready()) and
-// lets that many repeat their verb, the oldest first. What those under way may take is reserved, so
-// that no two repeat it for the same message. Where this node has no replica of the group, the
-// leader is asked instead (registry.h), and again after its notice of an entry.
+// A client waits for a subject in a group, for example a queue. After the local replica has applied
+// entries, Waiters asks the machine how many items of the subject are ready (Hosted::ready()), and
+// lets that many clients retry their verb, the oldest first. An attempt in flight reserves the
+// items that it may take, so that two clients do not retry for the same message. If this node has
+// no replica of the group, it asks the leader instead (registry.h), and asks again when the leader
+// notifies it of a new entry.
 //
-//   add() --> attempt --> settle(kEmpty) --> idle --> attempt --> settle(kServed)
-//                                              \--> its time is over: expire()
+//   add() --> attempt --> end_attempt(kEmpty) --> idle --> attempt --> end_attempt(kServed)
+//                                                  \--> deadline: expire()
 //
-// One timer per node is enough: its owner calls poll() at next_poll(), and whenever on_wait()
-// calls. All of it runs on the loop of the Proposer, which outlives it.
+// The owner must call poll() at next_poll(), so one timer for each node is enough. Everything runs
+// on the loop of the Proposer, which must outlive this object.
 #pragma once
 
 #include <cstdint>
@@ -37,22 +38,22 @@ class Waiters final : public Polled, private AppliedListener {
   struct Wait {
     GroupId group = {};
     std::string subject = {};
-    uint64_t demand = 1;  // how much of what is ready it may take
-    Instant until = {};   // zero: it does not wait, and only attempts once
-    // Sends the verb; end_attempt() must follow, now or later, but not after `alive` is false.
+    uint64_t demand = 1;  // the number of ready items that an attempt may take
+    Instant until = {};   // the deadline; zero means one attempt and no waiting
+    // Sends the verb. It must call end_attempt(), now or later, unless alive() has become false.
     UniqueFunction<void(uint64_t id)> attempt = {};
-    // The time is over: the client will not be served any more.
+    // Called instead of another attempt when the deadline has passed.
     UniqueFunction<void()> expire = {};
   };
   enum class Outcome : uint8_t {
-    kServed,  // or refused: the wait is over
-    kEmpty,   // there was nothing
-    kFailed,  // no leader, say: to be attempted again after a while
+    kServed,  // a result or a permanent error, which ends the wait
+    kEmpty,   // nothing was ready
+    kFailed,  // a transient error, such as no leader; retried after a pause
   };
   enum class Next : uint8_t {
-    kAnswer,  // the client gets this response
-    kWait,    // the client goes on waiting
-    kUndo,    // the client has gone: what it was given goes back
+    kAnswer,  // send this response to the client
+    kWait,    // the client keeps waiting
+    kUndo,    // the client has disconnected, so give back what the attempt took
   };
 
   Waiters(Proposer& proposer, ServiceId service, size_t max);
@@ -63,63 +64,62 @@ class Waiters final : public Polled, private AppliedListener {
   [[nodiscard]] bool is_full() const { return waits_.size() >= size_max_; }
   // Makes the first attempt at once. REQUIRES: !is_full().
   uint64_t add(Wait wait);
-  // One client waits for whatever comes first of these, which end at the same time and are in
-  // different groups. One attempt at a time is under way; if they do not wait, each is attempted
-  // until one has something. REQUIRES: !is_full(), and there is one.
+  // Adds a client that waits for the first of several waits to be served. They must have the same
+  // deadline and different groups. Only one attempt is in flight at a time. Without a deadline, the
+  // waits are attempted in turn until one has a result. REQUIRES: !is_full() and !waits.empty().
   uint64_t add_any(std::vector<Wait> waits);
-  // The alternative to end_attempt(): the client continues with these waits. Its id for give_up()
+  // Ends an attempt like end_attempt(), but replaces the waits of the client. Its id for give_up()
   // stays the same.
   void change(uint64_t id, std::vector<Wait> waits);
-  // Ends an attempt; `index` is that of its response.
+  // Ends an attempt. `index` is the log index that its response reflects.
   [[nodiscard]] Next end_attempt(uint64_t id, Outcome outcome, Index index);
-  // The client has gone: neither attempt() nor expire() will be called.
+  // Removes a client that has disconnected. Neither attempt() nor expire() is called again.
   void give_up(uint64_t id);
   void poll(Instant now) override;
-  // The time at which poll() has something to do; never while no client waits for a time or for a
-  // leader.
+  // Returns Instant::never() while there is no deadline, no retry and no leader to ask.
   [[nodiscard]] Instant next_poll() const override;
   void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
-  // Clients that wait, those whose first attempt is under way among them.
+  // Returns the number of clients with a deadline, including those in their first attempt.
   [[nodiscard]] size_t waiting() const { return ends_.size() - more_ends_; }
-  // False once this object has ended; responses may come later than that.
+  // Becomes false when this object is destroyed. Responses may arrive after that.
   [[nodiscard]] std::shared_ptr<const bool> alive() const { return alive_; }
 
  private:
   // The waits of one client, in the order in which they are attempted.
   struct Choice {
-    uint64_t client = 0;  // the wait whose id the client knows
+    uint64_t client = 0;  // the id of the wait that the client knows
     std::vector<uint64_t> waits = {};
-    bool is_asked = false;  // an attempt of one of them is under way
-    // If they do not wait:
+    bool is_asked = false;  // an attempt of one of them is in flight
+                            // Only for waits without a deadline.
     size_t attempted = 0;
-    bool has_failed = false;  // one attempt, which is repeated as the last one
+    bool has_failed = false;  // an attempt has failed; it is repeated after all others
   };
   struct Waiting {
     Wait wait;
-    std::shared_ptr<Choice> choice = {};  // null: it is alone
-    Index index = {};        // of the last response: a replica that is behind knows nothing new
-    bool is_second = false;  // the last attempt followed another one that saw the same state
-    bool is_asked = false;   // an attempt is under way
+    std::shared_ptr<Choice> choice = {};  // null if the client has only this wait
+    Index index = {};        // of the last response; a replica behind it has nothing new
+    bool is_second = false;  // the last two attempts were made for the same index
+    bool is_asked = false;   // an attempt is in flight
     bool has_left = false;
-    bool has_failed = false;  // the last attempt; the next poll says when to try again
-    Instant again = {};       // not to be attempted before
+    bool has_failed = false;  // the last attempt failed; the next poll sets `again`
+    Instant again = {};       // the earliest time of the retry
   };
   struct Line {
-    std::set<uint64_t> idle = {};  // no attempt is under way; the oldest first
-    uint64_t reserved = 0;         // what the attempts under way may take
+    std::set<uint64_t> idle = {};  // waits without an attempt in flight, the oldest first
+    uint64_t reserved = 0;         // the total demand of the attempts in flight
   };
   struct Group {
     std::map<std::string, Line, std::less<>> lines = {};
-    bool is_remote = false;  // there is no replica here
-    bool is_asked = false;   // its leader
+    bool is_remote = false;  // this node has no replica
+    bool is_asked = false;   // a query to the leader is in flight
     Instant asked_at = {};
-    // Thousands of clients may wait for different subjects, so each look is only at some of them.
-    std::string next_subject = {};  // where the next look begins
-    size_t unseen = 0;              // subjects that no look was at since the last entry
-    // Clients may have a choice of groups. While the last attempt is a failed one, this many of
-    // them prefer other groups, and one at a time tries this one.
+    // There may be thousands of subjects, so each scan checks only some of them.
+    std::string next_subject = {};  // where the next scan begins
+    size_t unseen = 0;              // subjects that were not checked since the last entry
+    // Set after a failed attempt. The next so many clients that can choose a group try the others
+    // first, and only one client at a time tries this one.
     uint32_t passes = 0;
-    size_t attempts = 0;  // under way
+    size_t attempts = 0;  // in flight
   };
 
   void on_applied(GroupId group) override;
@@ -135,7 +135,7 @@ class Waiters final : public Polled, private AppliedListener {
   void poll_subject(GroupId group, const std::string& subject);
   void poll_group(GroupId group);
   [[nodiscard]] static std::vector<std::string> next_subjects(Group& group, size_t max);
-  // Null if this node has no replica of the group.
+  // The `machine` of the result is null if this node has no replica of the group.
   [[nodiscard]] LocalRead replica_of(GroupId group);
   void serve(GroupId group, const std::string& subject, uint64_t ready, Index index);
   void ask_soon(Group& group);
@@ -150,12 +150,12 @@ class Waiters final : public Polled, private AppliedListener {
   const size_t size_max_;
   UniqueFunction<void()> wake_;
   std::map<uint64_t, std::shared_ptr<Waiting>> waits_;
-  std::set<std::pair<Instant, uint64_t>> ends_;  // of those that wait
+  std::set<std::pair<Instant, uint64_t>> ends_;  // the deadlines, with the ids of their waits
   std::map<GroupId, Group> groups_;
   size_t failed_ = 0;     // waits whose last attempt failed
-  size_t more_ends_ = 0;  // those of ends_ whose ids no client knows
+  size_t more_ends_ = 0;  // entries of ends_ beyond the first of each client
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
-  uint64_t last_id_ = 0;  // zero until the first wait; only then does this object listen
+  uint64_t last_id_ = 0;  // zero until the first wait, which registers the listener
   Instant now_ = {};      // of the last poll
 };
 

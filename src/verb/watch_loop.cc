@@ -9,7 +9,7 @@ namespace quorate::verb {
 namespace {
 
 constexpr Duration kWatchCheckInterval = Duration::seconds(1);
-// The pause for a client that has no room, and cannot announce when it has.
+// The retry interval for a client that has no room and cannot notify the loop when it has.
 constexpr Duration kShortagePause = Duration::millis(20);
 // One poll sends about this much, or one larger change. That takes some milliseconds.
 constexpr size_t kPollBytes = limits::kHttpStreamBytesMax / 2;
@@ -35,7 +35,7 @@ WatchLoop::~WatchLoop() {
 }
 
 Status WatchLoop::admit() const {
-  // Clients that have left are only forgotten once a second.
+  // Disconnected clients are removed only once a second, so they may still be in the map.
   const auto is_in_use = [](const auto& each) {
     return each.second->phase_ == Watch::Phase::kStarting || !each.second->client_->has_left();
   };
@@ -81,8 +81,8 @@ void WatchLoop::stop(uint64_t id) {
 
 // ---- wake-ups -----------------------------------------------------------------------------------
 
-// A group may have thousands of watches, and the node calls this for each entry. So it only takes a
-// note, and the next poll serves all entries together.
+// A group may have thousands of watches, and the node calls this for every entry. So it only marks
+// the group, and the next poll handles all new entries together.
 void WatchLoop::on_applied(GroupId group) {
   if (followers_.contains(group) && changed_.insert(group).second) {
     wake();
@@ -182,15 +182,15 @@ void WatchLoop::poll(Instant now) {
   }
 }
 
-// The turns of all places are for what has no event: a snapshot begins to replace a replica, or a
-// client with a backlog has stopped reading.
+// Every place gets a turn, because some changes cause no event: a snapshot begins to replace a
+// replica, or a client with a backlog stops reading.
 void WatchLoop::check_all() {
   check_at_ = now_ + kWatchCheckInterval;
   const bool is_heartbeat = now_ >= heartbeat_at_;
   if (is_heartbeat) {
     heartbeat_at_ = now_ + heartbeat_interval_;
   }
-  // The walk is over a copy, because it stops watches.
+  // The loop iterates over a copy, because it removes watches.
   for (const auto& [id, watch] : std::map(watches_)) {
     if (watch->phase_ != Watch::Phase::kStarting && watch->client_->has_left()) {
       stop(id);
@@ -208,7 +208,7 @@ void WatchLoop::take_turn(Watch& watch, size_t place) {
   charge(kTurnBytes);
   if (client.has_backlog()) {
     charge(client.send_backlog(bytes_left_, now_));
-    // Other places have skipped their turns meanwhile, so all of them continue behind the backlog.
+    // The other places have skipped their turns during the backlog, so all of them resume.
     if (!client.has_backlog()) {
       return resume_all(watch);
     }

@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// WatchLoop: runs watches, which send the changes of groups to clients. It is the same for all
-// services and protocols: a service says what is new (Watch), and a protocol writes events
-// (WatchClient). The loop has the wake-ups, the heartbeats, the rights and the back-pressure.
+// WatchLoop: runs watches, which stream the changes of groups to clients. All services and
+// protocols use it: a service finds the changes (Watch), and a protocol writes the events
+// (WatchClient). The loop handles wake-ups, heartbeats, access checks and backpressure.
 //
-// A watch has a place in each of its groups. A place gets a turn when
+// A watch has a position, called a place, in each of its groups. A place gets a turn when
 //
 //   - its group has applied an entry, or the replica was replaced or removed (AppliedListener),
-//   - a client that had no room has read something,
-//   - the time has come that the watch has asked for, such as for a question to a leader.
+//   - a client with a full output buffer has read something, or
+//   - a time that the watch has requested is reached, for example to query a leader.
 //
-// A turn that finds nothing new is harmless, so a place does not remember why it waits. Once a
-// second, the loop checks rights, forgets clients that have left, and gives each place a turn.
+// A turn without changes is harmless, so a place does not record why it waits. Once a second, the
+// loop checks the rights, removes disconnected clients, and gives every place a turn.
 //
-//   1. No change is sent before the present rights of the client were checked.
-//   2. No change is looked up for a client that has no room.
+//   1. The current rights of the client are checked before a change is sent.
+//   2. No changes are read for a client whose output buffer is full.
 //   3. One poll() sends a bounded amount. The next one continues with the places not yet served.
 //   4. A watch ends by stop(), end() or has_left(). Its client gets no events afterwards.
 //
@@ -39,7 +39,7 @@ namespace quorate::verb {
 // WatchClient: the protocol's side of a watch. The service adds the functions for its events.
 class WatchClient {
  public:
-  // A client has no room while this much waits for it in its connection.
+  // A client has no room while its connection has this many unsent bytes.
   static constexpr size_t kRoomBytes = 256 * 1024;
 
   virtual ~WatchClient() = default;
@@ -48,7 +48,7 @@ class WatchClient {
   // Calls `wake` once, when there may be room again. Returns false if no event will announce that,
   // because the memory of the server is short, for example. The loop then tries again later.
   [[nodiscard]] virtual bool notify_on_room(UniqueFunction<void()> /*wake*/) { return false; }
-  // The present identity of the client. Null may do everything.
+  // Returns the current identity of the client. Null has all rights.
   [[nodiscard]] virtual Result<const Caller*> caller(Instant /*now*/) {
     return static_cast<const Caller*>(nullptr);
   }
@@ -69,12 +69,12 @@ class Watch : public std::enable_shared_from_this<Watch> {
   [[nodiscard]] virtual Status permit(const Caller* caller) const = 0;
   // `here.machine` is null if this node cannot read a replica of the group.
   [[nodiscard]] virtual bool has_changes(size_t place, const LocalRead& here) const = 0;
-  // Sends some of the news, or asks the leader for them. Returns the time of the next turn, or
-  // never if an event will cause it.
+  // Sends some of the changes, or asks the leader for them. Returns the time of the next turn, or
+  // Instant::never() if an event will cause it.
   [[nodiscard]] virtual Instant advance(size_t place, const LocalRead& here, Instant now) = 0;
 
  protected:
-  // For a group without a replica here: it may have changed since the last set_stale(false).
+  // For a group without a local replica: true if it may have changed since set_stale(false).
   [[nodiscard]] bool is_stale(size_t place) const { return places_[place].is_stale; }
   void set_stale(size_t place, bool is_stale) { places_[place].is_stale = is_stale; }
 
@@ -103,18 +103,18 @@ class WatchLoop final : public Polled, private AppliedListener {
   WatchLoop(const WatchLoop&) = delete;
   WatchLoop& operator=(const WatchLoop&) = delete;
 
-  // The loop must be the only lasting owner of the watch. Returns its id, which is never 0.
+  // The caller must not keep a shared_ptr to the watch. Returns its id, which is never 0.
   uint64_t add(std::shared_ptr<Watch> watch);
   // From now on, the watch gets turns and its client gets heartbeats.
   void begin(Watch& watch);
   // Gives the place a turn in the next poll.
   void resume(Watch& watch, size_t place);
-  // Ends the watch if its client has lost the rights for it. A watch must call this before it sends
-  // what came from another node.
+  // Returns false, and ends the watch, if its client has lost the rights for it. A watch must call
+  // this before it sends changes that came from another node.
   [[nodiscard]] bool may_send(Watch& watch);
   // Counts bytes that a watch has sent against the limit of this poll.
   void charge(size_t bytes);
-  // Passes the status to the client.
+  // Ends the watch and passes the status to the client.
   void end(Watch& watch, const Status& status);
   void stop(uint64_t id);
 
@@ -122,12 +122,12 @@ class WatchLoop final : public Polled, private AppliedListener {
   [[nodiscard]] Instant next_poll() const override;
   void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
 
-  // Fails if there is no room for another watch.
+  // Returns an error if the limit on watches is reached.
   [[nodiscard]] Status admit() const;
   [[nodiscard]] bool empty() const { return watches_.empty(); }
 
  private:
-  // Each list drops the places of a stopped watch when it next meets them.
+  // The lists drop the places of a stopped watch lazily, when they next visit them.
   struct Place {
     std::weak_ptr<Watch> watch;
     size_t number = 0;
@@ -151,11 +151,11 @@ class WatchLoop final : public Polled, private AppliedListener {
   std::set<GroupId> changed_;  // since the last poll
   std::deque<Place> ready_;
   std::multimap<Instant, Place> planned_;
-  std::map<GroupId, LocalRead> replicas_;  // as found in the present poll
-  uint64_t last_id_ = 0;   // zero until the first watch; only then does this object listen
-  size_t bytes_left_ = 0;  // that the present poll may still send
+  std::map<GroupId, LocalRead> replicas_;  // cached during one poll
+  uint64_t last_id_ = 0;   // zero until the first watch, which registers the listener
+  size_t bytes_left_ = 0;  // what the current poll may still send
   Instant now_ = {};       // of the last poll
-  // These are never while there is no watch.
+                           // Both are Instant::never() while there are no watches.
   Instant check_at_ = Instant::never();
   Instant heartbeat_at_ = Instant::never();
 };

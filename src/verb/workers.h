@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Workers: what the services share whose work is done by processes outside the cluster, the workers
-// of a pool. All of a pool is in one group.
+// Workers: code shared by the services whose work is done by external processes, the workers of a
+// pool. All state of a pool is in one group.
 //
-// A worker has a lease, which its heartbeats renew. They are in no log: the leader keeps them in
-// its memory (leases.h). So the command that does what is due names the workers that the leader has
-// heard, and ends all others whose leases are over.
+// A worker has a lease, which its heartbeats renew. Heartbeats are not logged; the leader keeps
+// them in memory (leases.h). So the command that processes deadlines lists the workers whose
+// heartbeats the leader has received, and removes all others whose leases have expired.
 #pragma once
 
 #include <algorithm>
@@ -35,7 +35,7 @@ inline constexpr Rule kWorkPool = {.min = 1,
                                    .example = R"("default")",
                                    .resource = Resource::kName};
 
-// A worker that has sent a heartbeat, so long ago.
+// A worker that has sent a heartbeat, and the age of that heartbeat.
 struct HeardWorker {
   std::string_view subject = {};  // the key of its record
   Duration silence = {};
@@ -46,7 +46,7 @@ struct HeardWorker {
   bool operator==(const HeardWorker&) const = default;
 };
 
-// The answer to the command that does what is due.
+// The answer to the command that processes deadlines.
 struct Ran {
   uint64_t count = 0;
   static void fields(auto& self, auto& io) { io("count", self.count); }
@@ -61,7 +61,7 @@ class RenewedLeases {
       silences_.emplace(one.subject, one.silence);
     }
   }
-  // The new end of a lease, which begins at the last heartbeat; nothing if it is over.
+  // Returns the new end of a lease, counted from the last heartbeat, or nothing if it has expired.
   [[nodiscard]] std::optional<Stamp> end_of(std::string_view subject, Duration lease,
                                             Stamp at) const {
     const auto found = silences_.find(subject);
@@ -74,11 +74,13 @@ class RenewedLeases {
   std::map<std::string_view, Duration> silences_;
 };
 
-// The next step of a machine for what is due now. If heartbeats have renewed the leases of all
-// workers, no entry in the log is needed. If something else is due, the command names these
-// workers, because it would end all others. So it must not go further than this has looked.
+// Returns the next step of a machine for the deadlines that have passed. If heartbeats have renewed
+// the leases of all workers, no log entry is needed. Otherwise the command lists the renewed
+// workers, because it removes all others. For the same reason, it must not process more deadlines
+// than this function has examined.
 //
-// `lease_of(item)` returns the lease of the worker that the item is about; nothing for other items.
+// `lease_of(item)` returns the lease duration if the item is a worker's deadline, and otherwise
+// nothing.
 template <class Command, class RunDue, class LeaseOf>
 [[nodiscard]] DueStep step_beside_workers(const Due& due, RunDue command, ServiceId service,
                                           const Heard& heard, LeaseOf lease_of) {

@@ -95,13 +95,13 @@ bool refuses_certificate(const Error& error) {
          alert == SSL_AD_ACCESS_DENIED || alert == SSL_AD_CERTIFICATE_REQUIRED;
 }
 
-// While a response may take long, its caller is asked this often whether it still wants it.
+// How often a waiting call asks its caller whether to continue.
 constexpr std::chrono::milliseconds kCancelCheckInterval(100);
-// For a connection over which somebody will wait.
+// The connect timeout of a call that may wait for long.
 constexpr std::chrono::seconds kConnectTimeout(5);
 
-// The handler of every operation. There is one type for all, because each further type would
-// compile the whole library below it again.
+// The completion handler of all operations. Each further handler type would instantiate the
+// templates of Asio and Beast again.
 struct Done {
   template <class... More>
   void operator()(const Error& error, More&&...) const {
@@ -129,7 +129,7 @@ class SocketConnection : public Connection {
         std::chrono::steady_clock::now() + std::chrono::nanoseconds(timeout.nanos());
     beast::get_lowest_layer(stream_).expires_at(deadline);
     if (!connected_) {
-      // A wait may be long, and a machine that has failed does not even refuse the connection.
+      // A wait may be long, and a failed machine does not even refuse the connection.
       const auto connect_deadline = std::chrono::steady_clock::now() + kConnectTimeout;
       if (const Error error = open(call.waits ? std::min(deadline, connect_deadline) : deadline)) {
         const bool is_tls = error.category() == asio::error::get_ssl_category();

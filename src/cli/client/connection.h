@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Connection: one socket to one node, in the clear or under TLS, used in a blocking manner with a
-// time-out. Internal to the folder.
+// Connection: a blocking TCP or TLS connection to one node, with timeouts. Internal to the folder.
 #pragma once
 
 #include <functional>
@@ -11,27 +10,29 @@
 
 namespace quorate::client {
 
-// How far a try came, for that decides whether it may be repeated.
+// How far an attempt got. This decides whether it may be repeated.
 enum class Reached : uint8_t { kNothing, kConnected, kSent, kAnswered };
 
 struct Attempt {
   Reached reached = Reached::kNothing;
   std::string problem;       // empty if answered
-  Code refusal = Code::kOk;  // otherwise this port refuses every request: see `problem`
-  bool hopeless = false;     // the node has stood still for long; another is to be asked
+  Code refusal = Code::kOk;  // another code means that this port rejects every request
+  bool hopeless = false;     // the node has not responded to probes; try another one
   Answer answer;
 };
 
 class Connection {
  public:
   virtual ~Connection() = default;
-  // With a `piece`, the body of a good answer goes there as it comes, and the time-out is for each
-  // silence.
+  // If `piece` is given, it receives the body of a successful response as it arrives, and the
+  // timeout applies to each read.
   [[nodiscard]] virtual Attempt attempt(const Call& call, Duration timeout,
                                         const OnPiece* piece = nullptr) = 0;
-  // Sets a function that a waiting call runs now and then; if it returns false, the call gives up.
+  // Sets a function that a waiting call runs periodically. If it returns false, the call is
+  // aborted.
   void set_hope(std::function<bool()> hope) { hope_ = std::move(hope); }
-  // The server may have closed it meanwhile; a try on such a connection is not counted.
+  // The server may have closed the connection. An attempt that fails for that reason is not
+  // counted.
   [[nodiscard]] virtual bool usable() const = 0;
 
  protected:

@@ -21,11 +21,11 @@ namespace json = boost::json;
 
 constexpr Duration kPauseFirst = Duration::millis(20);
 constexpr Duration kPauseMax = Duration::millis(500);
-// A caller that has had enough does not wait for the rest of a pause.
+// A pause is split into such steps, so that Call::is_over can end it early.
 constexpr Duration kPausePiece = Duration::millis(50);
-// While a call waits, its node is asked this often whether it lives.
+// While a call waits, its node is probed at this interval.
 constexpr Duration kBetweenProbes = Duration::seconds(2);
-// With the pause between its questions: a node that does not answer so often is left.
+// A node is abandoned after kSilencesMax consecutive probes have timed out.
 constexpr Duration kProbeTimeout = Duration::seconds(1);
 constexpr int kSilencesMax = 3;
 constexpr std::string_view kTimeoutHeader = "Quorate-Timeout";
@@ -104,7 +104,7 @@ void set_timeout_header(Duration of_try, Call& call) {
   set_header(kTimeoutHeader, std::to_string(std::max<int64_t>(timeout.millis(), 1)) + "ms", call);
 }
 
-// `age`: of the key, when the call was `first` sent.
+// `age` is the age the idempotency key had at `first`, the time of the first attempt.
 void set_age(Duration age, LeaseClock::time_point first, Call& call) {
   const Duration since = Duration::nanos((LeaseClock::now() - first).count());
   set_header("Idempotency-Age", std::to_string((age + since).millis()), call);
@@ -112,8 +112,8 @@ void set_age(Duration age, LeaseClock::time_point first, Call& call) {
 
 bool is_over(const Call& call) { return call.is_over && call.is_over(); }
 
-// A code that means "nothing was done" only refers to its own attempt, not to earlier ones. A
-// refusal (retry "no") was decided by the cluster with the same key, so it refers to all.
+// An error that means "nothing was done" applies only to its own attempt, not to earlier ones. A
+// permanent error (retry "no") was decided by the cluster for the same key, so it applies to all.
 Status unknown_if(bool maybe_done, const Status& last) {
   const bool decided = row_of(last.code()).retry == Retry::kNo;
   return maybe_done && !decided ? Status(Code::kUnknownOutcome, last.message()) : last;
@@ -233,9 +233,9 @@ struct HttpClient::State {
     }
   }
 
-  // A pause between half and all of what it has doubled to, so that clients do not march in step.
-  // Returns whether there is time for another try. If all tries of a write were refused, one with
-  // too little time would turn that into an unknown outcome.
+  // Sleeps for the backoff with jitter, so that clients do not retry in lockstep. Returns whether
+  // there is time for another attempt. If all attempts of a write were rejected, one more with too
+  // little time would turn that certain failure into an unknown outcome.
   [[nodiscard]] bool pause(const Call& call, Instant deadline, bool was_refused) {
     if (was_refused && !changes_nothing(call)) {
       deadline = deadline - std::min(options.timeout / 5, kPauseMax);
@@ -254,13 +254,13 @@ struct HttpClient::State {
   Prng prng;
   Identity own_identity;
   size_t position = 0;      // in options.nodes
-  size_t silent_nodes = 0;  // of options.nodes, one after the other
+  size_t silent_nodes = 0;  // consecutive nodes of options.nodes that did not respond
   std::string node;
   std::string connected_to;
   std::unique_ptr<Connection> connection;
-  std::unique_ptr<Connection> probe;  // of the node of the call that waits
+  std::unique_ptr<Connection> probe;  // to the node of a waiting call
   bool is_wait_cut = false;           // by a node, in the last call
-  int silences = 0;                   // one after the other, of its answers
+  int silences = 0;                   // consecutive probes without a response
   Instant probed_at;
   Duration next_pause = kPauseFirst;
 };
@@ -283,10 +283,10 @@ Result<Answer> HttpClient::call(const Call& call) {
   state_->next_pause = kPauseFirst;
   Status last;
   const Instant begun = now();
-  Call sent = call;         // saying more than it, of this try
-  bool maybe_done = false;  // some try of this write may have had an effect
-  bool was_told = false;    // `last` is a node's own word
-  bool was_heard = false;   // by some node, in an earlier try
+  Call sent = call;         // the call with the headers of this attempt
+  bool maybe_done = false;  // an attempt of this write may have taken effect
+  bool was_told = false;    // `last` came from a node, not from the connection
+  bool was_heard = false;   // a node has responded to an earlier attempt
   state_->is_wait_cut = false;
   const LeaseClock::time_point first = LeaseClock::now();
   if (call.age > Duration()) {

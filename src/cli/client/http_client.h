@@ -1,17 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-// HttpClient: one blocking connection to a cluster over HTTP, by any of its nodes that is up.
+// HttpClient: a blocking HTTP client for a cluster. It connects to any node that is up.
 //
-// A call is retried while that is safe and time is left: if no connection can be made, if the
-// answer says retry "safe", and, if the call is idempotent (a read, or it carries an
-// Idempotency-Key), also if the answer got lost. The next attempt goes to the node that a
-// not_leader answer names, otherwise to the next of the list, after a pause that doubles. If the
-// call must not be retried, a lost answer is unknown_outcome, never "failed". A repeated write says
-// how old it is, so that a cluster which has forgotten its key refuses it.
+// A call is retried as long as that is safe and time is left: if no connection can be made, if the
+// response says retry "safe", and, for an idempotent call (a read, or one with an Idempotency-Key),
+// if the response was lost. The next attempt goes to the node that a not_leader error names, or
+// else to the next one in the list, with exponential backoff. If the call must not be retried, a
+// lost response is reported as unknown_outcome. A retried write includes its age, so that a cluster
+// that has already forgotten its key rejects it.
 //
 // One connection is kept open. An HttpClient must not be used by several threads at once.
 #pragma once
 
+#include <unistd.h>
+
 #include <cstdint>
+#include <cstring>
 #include <functional>
 #include <memory>
 #include <optional>
@@ -27,24 +30,25 @@ namespace quorate::client {
 
 class OtherNodes;
 
-// True if a node has ended a wait for a lock. An owner that was made for the wait ends with it.
+// True if a node has cancelled a wait for a lock. An owner that was created for the wait ends with
+// it.
 [[nodiscard]] inline bool is_wait_given_up(const Status& status) {
   return status.reason() == Reason::kWaitCancelled || status.reason() == Reason::kOwnerEnded;
 }
 
 struct Options {
-  std::vector<std::string> nodes = {"127.0.0.1:8001"};  // host:port of HTTP
-  Duration timeout = Duration::seconds(10);             // of a call with all its tries
-  Duration try_timeout = Duration::seconds(5);          // of one try
+  std::vector<std::string> nodes = {"127.0.0.1:8001"};  // HTTP addresses, as host:port
+  Duration timeout = Duration::seconds(10);             // for a call with all its attempts
+  Duration try_timeout = Duration::seconds(5);          // for one attempt
   bool tls = false;
-  std::string tls_authority = {};    // PEM file; empty: those that the system trusts
+  std::string tls_authority = {};    // a PEM file; empty uses the system's authorities
   std::string tls_certificate = {};  // PEM files, if the server asks for them
   std::string tls_key = {};
-  std::string token = {};  // or else, if the cluster controls access:
+  std::string token = {};  // with access control: a token, or a user and password
   std::string user = {};
   std::string password = {};
-  // If given: where the nodes of the cluster are that `nodes` does not name. They are used while
-  // none of `nodes` responds, but never get a password or token without TLS.
+  // Optional: discovers the nodes that are not in `nodes`. They are used while none of `nodes`
+  // responds, but never receive a password or token without TLS.
   std::shared_ptr<OtherNodes> others = {};
   // Called before each pause, with the result of the last attempt and the time since the call
   // began.
@@ -56,16 +60,16 @@ struct Call {
   std::string target = "/";
   std::string body = {};
   std::vector<std::pair<std::string, std::string>> headers = {};
-  bool idempotent = false;  // it may be sent twice: a read, or with a key
+  bool idempotent = false;  // it may be sent twice, because it reads or has a key
   bool reads = false;       // it changes nothing, though it is a POST
   // If an earlier call had the same key: the time since then.
   Duration age = {};
-  // For a lock: a timeout or a deadlock is its result and not an error of the environment. The call
-  // may be long, so its node is probed meanwhile; after about 9 s without an answer the connection
-  // counts as lost.
+  // For acquiring a lock: a timeout or a deadlock is the result of the call and is not retried. The
+  // call may take long, so its node is probed meanwhile. After about 9 s without a response, the
+  // connection counts as lost.
   bool waits = false;
-  // Called between two attempts, and now and then while the call waits. True ends the call like a
-  // timeout.
+  // Called between attempts, and periodically while the call waits. Returning true ends the call
+  // like a timeout.
   std::function<bool()> is_over = {};
 };
 
@@ -73,8 +77,8 @@ struct Answer {
   int status = 0;
   std::vector<std::pair<std::string, std::string>> headers;
   std::string body;
-  std::string node;  // who answered
-  int tries = 1;     // of the call
+  std::string node;  // the node that responded
+  int tries = 1;     // the number of attempts
 
   [[nodiscard]] std::optional<std::string_view> header(std::string_view name) const;
 };
@@ -89,15 +93,14 @@ class HttpClient {
   HttpClient(const HttpClient&) = delete;
   HttpClient& operator=(const HttpClient&) = delete;
 
-  // Returns an answer of 2xx or 3xx, or the error in the server's body, or the error of the
-  // connection.
+  // Returns a 2xx or 3xx response, the error in the server's response, or a connection error.
   [[nodiscard]] Result<Answer> call(const Call& call);
-  // True if a node gave up the last call's wait for a lock, because the connection broke or the
-  // node stopped. Nobody else has cancelled it, so the caller may begin a new wait.
+  // True if a node cancelled the last call's wait for a lock because the connection broke or the
+  // node stopped. No client has cancelled it, so the caller may start a new wait.
   [[nodiscard]] bool is_wait_cut() const;
-  // Reads a body without a known end, from the first node that answers. Succeeds if the body ended
-  // or the caller ended it. Never retried: after kUnavailable the caller knows how far it came. The
-  // connection counts as lost after a `silence`.
+  // Reads a streaming response from the first node that responds. Succeeds if the server or the
+  // caller ends the stream. It is not retried, because only the caller knows where to resume. The
+  // connection counts as lost if nothing arrives for `silence`.
   [[nodiscard]] Status stream(const Call& call, Duration silence, const OnPiece& piece);
 
  private:
@@ -107,5 +110,16 @@ class HttpClient {
 
 // Returns 128 random bits as hex. They identify one write, so that its repetitions are recognised.
 [[nodiscard]] std::string new_idempotency_key();
+
+// For a process that runs other people's code. The kernel exposes the initial environment of a
+// process as /proc/PID/environ, which a task or a script could read. This function moves passwords
+// and tokens to memory where only getenv() finds them. Call it before other threads start.
+inline void hide_environment() {
+  for (char** each = environ; *each != nullptr; ++each) {
+    char* const shown = *each;
+    *each = ::strdup(shown);
+    ::explicit_bzero(shown, std::strlen(shown));
+  }
+}
 
 }  // namespace quorate::client

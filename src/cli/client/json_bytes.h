@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Bytes as fields of JSON in the HTTP API: text is unchanged, and everything else is in base64, in
-// a field with another name.
+// Bytes in the JSON of the HTTP API: text is sent unchanged as "NAME", and other bytes as
+// "NAME_base64".
 #pragma once
 
 #include <boost/json/object.hpp>

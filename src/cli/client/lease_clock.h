@@ -32,7 +32,7 @@ struct LeaseClock {
   return std::chrono::nanoseconds(duration.nanos());
 }
 
-// In whole milliseconds, as requests have it; zero once the time has come.
+// Returns whole milliseconds, as requests use them, or zero if `end` has passed.
 [[nodiscard]] inline Duration left_until(LeaseClock::time_point end) {
   const auto left = std::chrono::duration_cast<std::chrono::milliseconds>(end - LeaseClock::now());
   return Duration::millis(left.count() > 0 ? left.count() : 0);

@@ -12,7 +12,7 @@ namespace quorate::client {
 namespace {
 
 constexpr std::chrono::minutes kBetweenLessons(1);
-// The caller waits meanwhile.
+// This is short, because the query blocks the caller.
 constexpr Duration kStatusTimeout = Duration::seconds(1);
 
 struct ClusterNodes {

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// OtherNodes: the nodes of a cluster that a program was not given. A program that runs for long
-// learns their addresses from the cluster, so that it goes on after the end of the nodes that it
-// was given.
+// OtherNodes: discovers the nodes of a cluster that a program was not configured with, so that a
+// long-running program keeps working after the configured nodes are gone.
 //
-// Clients made from copies of one Options share it. Any thread may call it.
+// Clients created from copies of one Options share this object. It is thread-safe.
 #pragma once
 
 #include <chrono>
@@ -17,9 +16,10 @@
 
 namespace quorate::client {
 
-// Identity: the cluster that a program talks to. The first response says which it is, and nodes of
-// any other cluster refuse the requests from then on. If most of the given addresses lead to one
-// other cluster, that one has replaced the first, as after a restore, and the program moves to it.
+// Identity: pins the cluster that a program talks to. The first response identifies it, and nodes
+// of any other cluster reject the requests from then on. If most of the configured addresses lead
+// to the same other cluster, that one has replaced the first, as after a restore, and the program
+// switches to it.
 class Identity {
  public:
   // The value of the header Quorate-Cluster for the next request.
@@ -30,15 +30,15 @@ class Identity {
  private:
   std::mutex mutex_;
   std::string cluster_;
-  std::map<std::string, std::string> said_;  // by each given address, last
+  std::map<std::string, std::string> said_;  // the last identity seen at each configured address
 };
 
 class OtherNodes {
  public:
   Identity identity;
 
-  // Asks `node`, which has just answered, for the addresses of all. Does so once a minute at most,
-  // and not in the first second, because most commands end before it.
+  // Asks `node`, which has just responded, for the addresses of all nodes. It does so at most once
+  // a minute, and not in the first second, because most commands finish before that.
   void learn(const Options& options, const std::string& node);
   // Returns another node that responds, or an empty text. Each call tries one address, because the
   // addresses that nodes advertise may be unreachable from here.
@@ -47,7 +47,7 @@ class OtherNodes {
  private:
   using Clock = std::chrono::steady_clock;
 
-  std::mutex mutex_;  // of everything below; never held during a request
+  std::mutex mutex_;  // guards the members below; never held during a request
   Clock::time_point learn_at_ = Clock::now() + std::chrono::seconds(1);
   std::string cluster_;
   std::vector<std::string> addresses_;

@@ -47,7 +47,8 @@ template <class AnyOptions>
          SSL_set1_host(tls, host.c_str()) == 1;
 }
 
-// The fault of the node's certificate, after a handshake that failed: ": it has expired".
+// After a failed handshake, describes what is wrong with the node's certificate: ": it has
+// expired".
 [[nodiscard]] inline std::string verdict_on(const SSL* tls) {
   const long code = SSL_get_verify_result(tls);
   return code == X509_V_OK ? "" : std::string(": ") + X509_verify_cert_error_string(code);

@@ -78,7 +78,7 @@ class GivenSink final : public verb::FieldSink {
   std::vector<Given*> open_ = {&root_};
 };
 
-// Removes the fields of a struct that a node would fill in by itself, and marks the others.
+// Removes the fields that have their default values, and marks which of the others are required.
 void drop_defaults(Given& given, const Given& defaults) {
   std::vector<Given> kept;
   for (Given& field : given.parts) {
@@ -110,7 +110,7 @@ Given given_of(const Fields& fields, const Texts& more = {}) {
   drop_defaults(given, defaults);
   for (const auto& [name, text] : more) {
     std::erase_if(given.parts, [&name = name](const Given& field) { return field.name == name; });
-    // A fence is no field of the verb, and stands in the query string as a scope does.
+    // A fence is not a field of the verb. Like a scope, it goes into the query string.
     const auto known = std::ranges::find(defaults.parts, name, &Given::name);
     const verb::Rule* const other = name.starts_with("fence") ? &kInQuery : &verb::kAnyValue;
     given.parts.push_back(
@@ -153,7 +153,7 @@ json::value tree_of(const Given& given) {
                                      : json::value(query_text(given));
 }
 
-// The place of "{name}" or "{name...}" in the pattern of a route.
+// Returns the position of "{name}" or "{name...}" in the pattern of a route.
 size_t place_in(std::string_view pattern, std::string_view name) {
   const std::string braced = "{" + std::string(name);
   return std::min(pattern.find(braced + "}"), pattern.find(braced + "...}"));
@@ -161,7 +161,7 @@ size_t place_in(std::string_view pattern, std::string_view name) {
 
 void add_words(const Given& given, std::vector<std::string>& words);
 
-// One value: that of a field, or an item of its list.
+// Appends the value of a field, or one item of a list.
 void add_value(const Given& value, std::vector<std::string>& words) {
   if (value.kind == Kind::kStruct) {
     const size_t count = words.size();
@@ -276,6 +276,74 @@ Result<std::shared_ptr<Body>> parse_body(std::string text, const std::string& or
   return body;
 }
 
+namespace {
+
+// The visitor that fills an answer from a part of a response. A field that the response lacks, or
+// has with another type, keeps its value.
+class AnswerInput final : public verb::MutableVisitor {
+ public:
+  AnswerInput(const json::value& part, Body& body) : part_(part), body_(body) {}
+
+  void visit(std::string_view name, verb::MutableValue value, const verb::Rule& rule) override;
+
+ private:
+  using Pairs = std::vector<std::pair<std::string_view, std::string_view>>;
+
+  // In all of these, an empty name means the part itself.
+  [[nodiscard]] const json::value* find(std::string_view name) const;
+  [[nodiscard]] const json::value* object(std::string_view name) const;
+  [[nodiscard]] std::span<const json::value> items(std::string_view name) const;
+  [[nodiscard]] Pairs pairs(std::string_view name) const;
+  [[nodiscard]] std::optional<std::string_view> text(std::string_view name) const;
+  [[nodiscard]] std::optional<uint64_t> number(std::string_view name) const;
+  [[nodiscard]] std::optional<Duration> duration(std::string_view name) const;
+  [[nodiscard]] std::optional<Stamp> stamp(std::string_view name, const verb::Rule& rule) const;
+  [[nodiscard]] std::optional<size_t> choice(std::string_view name,
+                                             std::span<const std::string_view> words) const;
+
+  const json::value& part_;
+  Body& body_;
+};
+
+template <class T>
+void assign_if_given(const std::optional<T>& given, verb::MutableValue value) {
+  if (given.has_value()) {
+    value.as<T>() = *given;
+  }
+}
+
+void AnswerInput::visit(std::string_view name, verb::MutableValue value, const verb::Rule& rule) {
+  using verb::ValueKind;
+  const verb::MutableType& type = *value.type;
+  switch (type.kind) {
+    case ValueKind::kText: return assign_if_given(text(name), value);
+    case ValueKind::kDuration: return assign_if_given(duration(name), value);
+    case ValueKind::kStamp: return assign_if_given(stamp(name, rule), value);
+    case ValueKind::kFlag: return value.set_number(number(name).value_or(value.number()) != 0);
+    case ValueKind::kNumber: return value.set_number(number(name).value_or(value.number()));
+    case ValueKind::kEnum:
+      return value.set_number(choice(name, type.names).value_or(value.number()));
+    case ValueKind::kWord: (void)type.parse(text(name).value_or(""), value.address); return;
+    case ValueKind::kList:
+      for (const json::value& item : items(name)) {
+        AnswerInput(item, body_).visit("", value.add_item(), verb::kAnyValue);
+      }
+      return;
+    case ValueKind::kPairs:
+      for (const auto& [key, content] : pairs(name)) {
+        type.add_pair(value.address, key, content);
+      }
+      return;
+    case ValueKind::kStruct:
+      if (const json::value* const inner = object(name)) {
+        AnswerInput input(*inner, body_);
+        type.fields(value.address, input);
+      }
+      return;
+    default: ASSERT(false, "the client cannot read a field of this type");
+  }
+}
+
 const json::value* AnswerInput::find(std::string_view name) const {
   if (name.empty()) {
     return &part_;
@@ -283,7 +351,7 @@ const json::value* AnswerInput::find(std::string_view name) const {
   if (part_.is_object()) {
     return part_.get_object().if_contains(name);
   }
-  // A map of the Redis protocol is a list of names and values in turn.
+  // A map in a Redis reply is a list of alternating names and values.
   const std::span<const json::value> map = items("");
   for (size_t at = 0; at + 1 < map.size(); at += 2) {
     if (map[at].is_string() && map[at].get_string() == name) {
@@ -293,7 +361,7 @@ const json::value* AnswerInput::find(std::string_view name) const {
   return nullptr;
 }
 
-// In a Redis reply, the fields of an inner struct stand among the others.
+// In a Redis reply, the fields of a nested struct are flattened into the outer one.
 const json::value* AnswerInput::object(std::string_view name) const {
   return part_.is_array() ? &part_ : find(name);
 }
@@ -381,6 +449,12 @@ std::optional<size_t> AnswerInput::choice(std::string_view name,
   const std::optional<std::string_view> word = text(name);
   const auto found = word ? std::ranges::find(words, *word) : words.end();
   return found == words.end() ? std::nullopt : std::optional<size_t>(found - words.begin());
+}
+
+}  // namespace
+
+void read_response(verb::MutableValue answer, Body& body) {
+  AnswerInput(body.tree, body).visit("", answer, verb::kAnyValue);
 }
 
 }  // namespace quorate::client

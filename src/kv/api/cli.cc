@@ -58,7 +58,7 @@ constexpr Flag kImportFlags[] = {
     {"--redis-authority", "FILE", "PEM file of the authority that signed Redis's certificate"},
     kKeyspace};
 
-// A field is a flag if it is optional and has a text, except for these.
+// Every optional field with documentation becomes a flag, except for these.
 constexpr std::string_view kNoFlags[] = {"by", "return_previous"};
 // The names of values in the help, for flags whose type says too little.
 constexpr std::pair<std::string_view, std::string_view> kValueNames[] = {
@@ -70,8 +70,8 @@ constexpr std::pair<std::string_view, std::string_view> kValueNames[] = {
 
 constexpr size_t kMany = limits::kBatchItemsMax;
 
-// Adds to a command what its verb says: the summary unless it has one, the details, and the flags
-// after its own. The command refers to memory that is never freed.
+// Completes a command from its verb: the summary unless it has one, the details, and the flags of
+// the fields. The command refers to memory that is never freed.
 Command with_verb(const VerbInfo& verb, Command command) {
   static std::deque<std::string> texts;
   static std::deque<std::vector<Flag>> flag_lists;
@@ -257,7 +257,7 @@ const Command kKvCommands[] = {
     command_of<kv::Stats>({"stats", "", "Example:\n  quorate kv stats --json"}),
 };
 
-// A number, true, false, null or "text" as in JSON; what is none of them is text itself.
+// Parses a JSON number, true, false, null or "text". Any other word is taken as a string.
 json::value scalar_of(const std::string& word) {
   json::value value = parse_json(word);
   const bool is_word = value.is_null() && word != "null";

@@ -2,6 +2,10 @@
 // The commands of "quorate kv".
 #pragma once
 
+#include <boost/json/object.hpp>
+
+#include <functional>
+
 #include "cli/requests.h"
 #include "cli/session.h"
 
@@ -30,7 +34,7 @@ namespace quorate::cli {
 
 // ---- commands that do more than that ------------------------------------------------------------
 
-// One key; cli_single.cc.
+// One key (cli_keys.cc).
 [[nodiscard]] Exit kv_put(Session& session);
 [[nodiscard]] Exit kv_cas(Session& session);
 [[nodiscard]] Exit kv_get(Session& session);
@@ -42,7 +46,7 @@ namespace quorate::cli {
 [[nodiscard]] Exit kv_decr(Session& session);
 [[nodiscard]] Exit kv_rate_limit(Session& session);
 
-// Many keys; cli_many.cc.
+// Many keys (cli_keys.cc).
 [[nodiscard]] Exit kv_put_many(Session& session);
 [[nodiscard]] Exit kv_get_many(Session& session);
 [[nodiscard]] Exit kv_exists(Session& session);
@@ -63,8 +67,12 @@ using ExportOutput = std::function<Status(std::string_view bytes)>;
 [[nodiscard]] Status export_resp(Session& session, const ExportOutput& output, uint64_t& exported);
 [[nodiscard]] Exit kv_import_redis(Session& session);
 
-// cli_watch.cc.
+// Transactions and watches (cli_keys.cc).
 [[nodiscard]] Exit kv_txn(Session& session);
 [[nodiscard]] Exit kv_watch(Session& session);
+
+// Visits every keyspace of the cluster, in the order of their names.
+[[nodiscard]] Status each_keyspace(Session& session,
+                                   const std::function<void(const boost::json::object&)>& take);
 
 }  // namespace quorate::cli

@@ -32,7 +32,7 @@ size_t size_of(const Strings& words) {
 
 // ---- reading -----------------------------------------------------------------------------------
 
-// Reads one collection. After an error reply it has named the key as a failure, and reads no more.
+// Reads one collection. After an error reply, it records the key as a failure and stops.
 class CollectionReader {
  public:
   CollectionReader(Peer& source, Paging paging, KeySink& sink)
@@ -138,8 +138,9 @@ class CollectionReader {
     return Status::success();
   }
 
-  // An entry may be pending though it was deleted or trimmed. Only one that exists can be claimed,
-  // so an empty entry stands in for it until then. This adds those before `end`, or all.
+  // A stream entry may be pending although it was deleted or trimmed. XCLAIM needs an existing
+  // entry, so an empty placeholder is added for it. This adds the placeholders up to `end`, or all
+  // of them.
   Status add_stand_ins(std::optional<EntryId> end) {
     while (!pending_.empty() && (!end.has_value() || pending_.begin()->first <= *end)) {
       const auto next = pending_.extract(pending_.begin());
@@ -194,7 +195,7 @@ class CollectionReader {
   ReplyTree stream_;
   std::vector<Strings> groups_;             // the commands that follow its entries
   std::map<EntryId, std::string> pending_;  // ids behind the entries so far
-  uint64_t length_ = 0;                     // without those that stand in
+  uint64_t length_ = 0;                     // without the placeholders
 };
 
 Status read_some_keys(Peer& source, std::span<const std::string> keys, KeySink& sink) {

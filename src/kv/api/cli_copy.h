@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Copies of keys by plain commands of Redis. A key is read as the commands that rebuild it; an
-// import and a restore run those, an export prints them, and a comparison hashes them.
+// Copies keys with ordinary Redis commands. A key is read as the commands that rebuild it. An
+// import or a restore runs them, an export prints them, and a comparison hashes them.
 #pragma once
 
 #include <cstdint>
@@ -16,22 +16,23 @@ namespace quorate::cli {
 class KeySink {
  public:
   virtual ~KeySink() = default;
-  // The commands of a key come together, and replace what it held.
+  // The commands for one key are consecutive, and replace its old content.
   [[nodiscard]] virtual Status add_command(const std::string& key, Strings command) = 0;
 
   std::map<std::string, std::string> failures;  // the reason, for each key that cannot be copied
 };
 
-// So many keys are read with one pipeline.
+// The number of keys that one pipeline reads.
 inline constexpr size_t kKeysAtOnce = 200;
-// Passes over keys that do not exist. A key that changes meanwhile may be read as it never was.
+// Skips keys that do not exist. A key that is modified meanwhile may be read in an inconsistent
+// state.
 [[nodiscard]] Status read_keys(Peer& source, std::span<const std::string> keys, KeySink& sink);
 
 class KeyWriter final : public KeySink {
  public:
   explicit KeyWriter(Peer& target) : target_(target) {}
   [[nodiscard]] Status add_command(const std::string& key, Strings command) override;
-  // Sends the rest, and removes the collections that were written in part.
+  // Sends the remaining commands, and deletes the collections that were only partly written.
   [[nodiscard]] Status finish();
 
  private:

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate keyspace: named sets of keys with a quota and an order of their own.
+// quorate keyspace: manages keyspaces, which are named sets of keys with their own quotas.
 #include <boost/json/array.hpp>
 #include <boost/json/serialize.hpp>
 
@@ -7,9 +7,27 @@
 #include "cli/commands.h"
 #include "cli/requests.h"
 #include "cli/table.h"
-#include "kv/api/cli_keyspace_list.h"
+#include "kv/api/cli.h"
 
 namespace quorate::cli {
+
+namespace json = boost::json;
+
+Status each_keyspace(Session& session, const std::function<void(const json::object&)>& take) {
+  std::string after;
+  do {
+    const Result<client::Answer> answer =
+        session.call({.target = "/v1/keyspaces?after=" + percent_encode(after)});
+    RETURN_IF_ERROR(answer);
+    const json::object page = object_of(answer);
+    for (const json::value& each : get_list(page, "keyspaces")) {
+      take(each.as_object());
+    }
+    after = get_bytes(page, "after");
+  } while (!after.empty());
+  return Status::success();
+}
+
 namespace {
 
 namespace json = boost::json;
@@ -44,7 +62,7 @@ std::string describe(const json::object& keyspace) {
   return text + "\n";
 }
 
-// "none" takes a quota, or the compression, away.
+// "none" removes a quota or turns compression off.
 Status put_wishes(const Arguments& arguments, json::object& body) {
   for (const auto& [flag, name] :
        {std::pair("--keys-max", "keys_max"), std::pair("--bytes-max", "bytes_max"),

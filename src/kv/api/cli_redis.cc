@@ -98,7 +98,11 @@ class RedisImport {
       cursor = page->at(0).text;
       for (const ReplyTree& key : page->at(1).items) {
         const std::string_view error = redis::key_error(key.text);
-        error.empty() ? keys.push_back(key.text) : fail(database, key.text, error);
+        if (error.empty()) {
+          keys.push_back(key.text);
+        } else {
+          fail(database, key.text, error);
+        }
       }
     } while (cursor != "0" && !cursor.empty());
     std::erase_if(keys, [&](const std::string& key) { return database.failures.contains(key); });

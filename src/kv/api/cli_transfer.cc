@@ -69,7 +69,7 @@ Status export_json(Session& session, const ExportOutput& output, uint64_t& expor
   });
 }
 
-// A field that is not read would be lost in silence: an end, for one.
+// Rejects unknown fields, which would be lost silently. A misspelled expiry is an example.
 Status check_line(const json::object& entry) {
   constexpr std::string_view kTexts[] = {"key", "key_base64", "value", "value_base64", "ttl"};
   for (const auto& [field, value] : entry) {
@@ -196,7 +196,7 @@ Exit kv_import(Session& session) {
     return session.fail(lines.status());
   }
   Upload upload(session, arguments.value("--keyspace").value_or(""));
-  upload.leave_ended();  // the key may live anew
+  upload.leave_ended();  // the key may have been created again
   const Status status = import_lines(*lines, upload);
   if (!status.ok()) {
     session.tell_done("stored", upload.stored());

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Upload: many keys sent in batches of a size that the server takes, with one batch in memory.
+// Upload: sends many keys in batches that the server accepts, with one batch in memory.
 #pragma once
 
 #include <boost/json/array.hpp>
@@ -17,13 +17,13 @@ namespace quorate::cli {
 
 class Upload {
  public:
-  // Ends are as far away as they were `then` (milliseconds since 1970); if that is not given, where
-  // they were.
+  // If `then` is given, in milliseconds since 1970, keys get the TTL that they had at that time.
+  // Otherwise they keep their expiry times.
   Upload(Session& session, std::string keyspace, std::optional<uint64_t> then = {});
 
-  // {"key","value","expires_at_ms" or "ttl"}, or {"key","gone":true}; bytes also as "..._base64".
-  // What has ended is deleted, or passed over if leave_ended() was called. A later entry of a key
-  // replaces an earlier one. kInvalidArgument without a key.
+  // Accepts {"key","value","expires_at_ms" or "ttl"} or {"key","gone":true}, with bytes also as
+  // "..._base64". An expired key is deleted, or skipped if leave_ended() was called. A later entry
+  // for a key replaces an earlier one. Returns kInvalidArgument if the entry has no key.
   [[nodiscard]] Status add(const boost::json::object& entry);
   [[nodiscard]] Status finish();
   void leave_ended() { leaves_ended_ = true; }
@@ -41,15 +41,15 @@ class Upload {
   Session& session_;
   const std::string keyspace_;
   const std::optional<uint64_t> then_;
-  std::string items_;  // in the making, separated by commas
+  std::string items_;  // the current batch, separated by commas
   size_t items_count_ = 0;
   boost::json::array gone_;
   std::set<std::string> gone_keys_;
   uint64_t stored_ = 0;
   bool leaves_ended_ = false;
-  uint64_t ended_ = 0;  // passed over
+  uint64_t ended_ = 0;  // expired keys that were skipped
   bool keeps_existing_ = false;
-  uint64_t kept_ = 0;  // that existed
+  uint64_t kept_ = 0;  // existing keys that were not replaced
 };
 
 }  // namespace quorate::cli

@@ -8,7 +8,7 @@
 #include "kv/state.h"
 #include "meta/state.h"
 #include "redis/lua/lua.h"
-#include "verb/describe.h"
+#include "verb/service_info.h"
 
 namespace quorate::kv {
 namespace {

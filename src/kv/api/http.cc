@@ -4,14 +4,108 @@
 #include "kv/api/http.h"
 
 #include <algorithm>
+#include <array>
 #include <deque>
+#include <map>
 #include <memory>
 
+#include "base/limits.h"
 #include "base/text.h"
+#include "env/clock.h"
+#include "http/arguments.h"
 #include "http/bind_verbs.h"
-#include "kv/api/http_rows.h"
+#include "kv/api.h"
+#include "kv/api/elements.h"
+#include "kv/api/http_arguments.h"
+#include "kv/api/http_watch.h"
+#include "redis/wire/reply.h"
 
 namespace quorate::http {
+
+// A request whose query parameters are known ones of its row.
+struct Asked {
+  const Request& request;
+  kv::KeyspaceId keyspace;
+};
+
+// Adds ETag, and the headers with the type, version and expiry.
+void add_item_headers(const kv::Item& item, Response& response);
+
+// A response with a JSON object. Its functions are not inlined, because every verb uses them.
+class JsonResponse {
+ public:
+  [[gnu::noinline]] JsonResponse() {
+    response_.body.reserve(64);  // enough for most writes
+    json_.begin_object();
+  }
+  [[gnu::noinline]] ~JsonResponse() = default;
+
+  [[nodiscard]] JsonWriter& json() { return json_; }
+  [[gnu::noinline]] void send(const Responder& responder, const state::Origin& origin) {
+    json_.end_object();
+    response_.body += '\n';
+    add_origin(origin, response_);
+    responder.send(std::move(response_));
+  }
+
+ private:
+  Response response_;
+  JsonWriter json_{response_.body};
+};
+
+// KvRows: the handlers of the routes for keys.
+class KvRows {
+ public:
+  KvRows(kv::Api& api, const env::Clock& clock, env::Timer& timer)
+      : api_(api), clock_(clock), watches_(std::make_shared<KeyWatches>(api, clock, timer)) {}
+
+  // Runs a declared verb. `kCall` is the function of the Api for it; by default, write().
+  template <class V, auto kCall = nullptr>
+  [[nodiscard]] Status declared(const Asked& asked, const Responder& responder);
+  // The same for a Put, with a fast path for the most common request.
+  [[nodiscard]] Status put(const Asked& asked, const Responder& responder);
+
+  [[nodiscard]] Status get(const Asked& asked, const Responder& responder);
+
+  // Whole groups.
+  [[nodiscard]] Status dump(const Asked& asked, const Responder& responder);
+  [[nodiscard]] Status trail(const Asked& asked, const Responder& responder);
+
+  [[nodiscard]] Status commands(const Asked& asked, const Responder& responder);
+  [[nodiscard]] Status txn(const Asked& asked, const Responder& responder);
+  [[nodiscard]] Status watch(const Asked& asked, const Responder& responder) {
+    return watches_->watch(asked.keyspace, asked.request, responder);
+  }
+
+ private:
+  // The key of `get` is a view of the responder's request.
+  void get_any(const kv::Get& get, const kv::ReadOptions& options, const Responder& responder);
+  void send_item(const kv::Get& get, const Responder& responder, Status status,
+                 const kv::Item& item, const state::Origin& origin);
+  // Responds with a page of a collection. REQUIRES: the caller may read it.
+  [[nodiscard]] Status browse(const Asked& asked, const kv::Item& item, const Responder& responder);
+  // Returns a callback that responds with the fields that `write` writes, or with the error.
+  template <class T, class Write>
+  auto answer(const Responder& responder, Write write) const;
+
+  kv::Api& api_;
+  const env::Clock& clock_;
+  std::shared_ptr<KeyWatches> watches_;
+};
+
+template <class T, class Write>
+auto KvRows::answer(const Responder& responder, Write write) const {
+  return [responder, write = std::move(write), this](const Result<T>& fields,
+                                                     const state::Origin& origin) {
+    if (!fields.ok()) {
+      fail_from(responder, fields.status(), origin);
+      return;
+    }
+    JsonResponse response;
+    write(*fields, response.json(), clock_.wall());
+    response.send(responder, origin);
+  };
+}
 
 namespace {
 
@@ -35,28 +129,41 @@ auto read_options_of(const Request& request) {
   }
 }
 
-// The verb views the request, `body` and `texts`.
-template <class V>
-Status read_verb(const Asked& asked, boost::json::object& body, kv::Texts& texts, V& verb) {
-  const Request& request = asked.request;
-  if constexpr (kv::has_json_body(V::kVerb)) {
-    Result<boost::json::object> parsed = parse_object(request.body);
-    RETURN_IF_ERROR(parsed);
-    body = std::move(*parsed);
-    KvBody source(body, texts);
-    verb = kv::Form(source, asked.keyspace, texts).read<V>();
-    RETURN_IF_ERROR(source.finish());
-  } else {
-    KvQuery source(request, texts);
-    verb = kv::Form(source, asked.keyspace, texts).read<V>();
-    RETURN_IF_ERROR(source.finish());
+// Reads a verb from the query string or the JSON body, and owns the memory that the verb refers to.
+// Its functions are not inlined, because every verb uses them.
+class VerbReader {
+ public:
+  [[gnu::noinline]] VerbReader(const Asked& asked, bool has_json_body)
+      : keyspace_(asked.keyspace), query_(asked.request, texts_) {
+    if (has_json_body) {
+      Result<boost::json::object> parsed = parse_object(asked.request.body);
+      parse_status_ = parsed.status();
+      if (parsed.ok()) {
+        body_ = std::move(*parsed);
+      }
+      source_ = &json_;
+    }
   }
-  if constexpr (requires { verb.condition; }) {
-    return read_tags(request, verb.condition);
-  } else {
-    return Status::success();
+  [[gnu::noinline]] ~VerbReader() = default;
+
+  template <class V>
+  [[nodiscard]] V read() {
+    return kv::Form(*source_, keyspace_, texts_).read<V>();
   }
-}
+  // Returns the first error in the request.
+  [[nodiscard, gnu::noinline]] Status finish() {
+    return parse_status_.ok() ? source_->finish() : parse_status_;
+  }
+
+ private:
+  const kv::KeyspaceId keyspace_;
+  boost::json::object body_;
+  Status parse_status_;
+  kv::Texts texts_;
+  KvQuery query_;
+  KvBody json_{body_, texts_};
+  verb::FieldSource* source_ = &query_;
+};
 
 // True if the request has nothing but a key and a value. The names of all headers that a write
 // reads begin with "If-", "Idempotency-" or "Quorate-".
@@ -74,10 +181,12 @@ template <class V, auto kCall>
 Status KvRows::declared(const Asked& asked, const Responder& responder) {
   const auto options = read_options_of<V>(asked.request);
   RETURN_IF_ERROR(options);
-  boost::json::object body;
-  kv::Texts texts;
-  V verb;
-  RETURN_IF_ERROR(read_verb(asked, body, texts, verb));
+  VerbReader reader(asked, kv::has_json_body(V::kVerb));
+  V verb = reader.read<V>();
+  RETURN_IF_ERROR(reader.finish());
+  if constexpr (requires { verb.condition; }) {
+    RETURN_IF_ERROR(read_tags(asked.request, verb.condition));
+  }
   auto done = answer<typename V::Answer>(responder, writer_of(verb));
   if constexpr (std::is_null_pointer_v<decltype(kCall)>) {
     api_.write(verb, *options, std::move(done));
@@ -246,7 +355,7 @@ constexpr KvRoute kKvRoutes[] = {
 
 // ---- from a row to a route ----------------------------------------------------------------------
 
-// The text views the members below it, so this lives as long as the handler.
+// The RouteText refers to the members below it, so the handler keeps this struct alive.
 struct BoundRoute {
   std::shared_ptr<KvRows> rows;
   kv::Keyspaces& keyspaces;
@@ -355,10 +464,14 @@ Status serve(const std::shared_ptr<BoundRoute>& route, const Request& request,
   RETURN_IF_ERROR(check_query(request, route->text.parameters));
   RETURN_IF_ERROR(check_no_body(request, route->text));
   if (const auto name = argument(request, "keyspace", "Quorate-Keyspace")) {
-    route->keyspaces.resolve(
-        std::string(*name), [route, responder](const Status& found, kv::KeyspaceId keyspace) {
-          found.ok() ? run_route(keyspace, *route, responder) : responder.fail(found);
-        });
+    route->keyspaces.resolve(std::string(*name),
+                             [route, responder](const Status& found, kv::KeyspaceId keyspace) {
+                               if (found.ok()) {
+                                 run_route(keyspace, *route, responder);
+                               } else {
+                                 responder.fail(found);
+                               }
+                             });
   } else {
     run_route({}, *route, responder);
   }
@@ -381,6 +494,717 @@ void bind_kv(const KvParts& parts, Router& router) {
       }
     });
   }
+}
+
+// ---- GET of one key -----------------------------------------------------------------------------
+
+namespace {
+
+// The header has one tag, a list, or *; weak tags are accepted.
+bool names_tag(std::string_view header, std::string_view tag) {
+  return header == "*" || header.find(tag) != std::string_view::npos;
+}
+
+// A cached response shows the expiry as well, so a new one changes the tag.
+std::string tag_of(const kv::Item& item) {
+  const std::string modified = std::to_string(item.modified.value());
+  return item.expires == Stamp::never()
+             ? "\"" + modified + "\""
+             : "\"" + modified + "-" + std::to_string(item.expires.millis()) + "\"";
+}
+
+// Checks the local replica, which may lag.
+bool is_large_here(kv::Api& api, const kv::Get& get) {
+  constexpr size_t kLargeBytes = 256 * 1024;  // copying this takes a tenth of a millisecond
+  const state::LocalRead here =
+      api.proposer().read_here(api.group_of(get.keyspace, get.key), state::ServiceId::kKv,
+                               {state::Consistency::kEventual, {}});
+  const kv::State* const state = state::typed<kv::State>(here.machine);
+  return state != nullptr &&
+         state->get_more({get.keyspace, get.key, false}, here.now).value_bytes > kLargeBytes;
+}
+
+// The value itself, or JSON if that is what the client accepts.
+Response value_response(const Request& request, const kv::Item& item, bool meta, Stamp now) {
+  Response response;
+  const bool is_json =
+      meta || request.header("Accept").value_or("").starts_with("application/json");
+  const bool counts_down = is_json && item.expires != Stamp::never();  // ttl_ms
+  if (!counts_down && names_tag(request.header("If-None-Match").value_or(""), tag_of(item))) {
+    response.status = 304;
+  } else if (is_json) {
+    JsonWriter json(response.body);
+    json.begin_object();
+    write_fields(kv::ShownItem::of(request.parameter("key"), item, !meta), now, json);
+    json.end_object();
+    response.body += '\n';
+  } else {
+    response.content_type = "application/octet-stream";
+    response.body = std::string(item.value);
+  }
+  add_item_headers(item, response);
+  return response;
+}
+
+}  // namespace
+
+void add_item_headers(const kv::Item& item, Response& response) {
+  response.headers.reserve(10);
+  if (item.is_collection()) {
+    response.headers.emplace_back("Quorate-Type", redis::name_of(item.type));
+  }
+  response.headers.emplace_back("ETag", tag_of(item));
+  response.headers.emplace_back("Vary", "Accept");
+  response.headers.emplace_back("Quorate-Version", std::to_string(item.version));
+  response.headers.emplace_back("Quorate-Created", std::to_string(item.created.value()));
+  response.headers.emplace_back("Quorate-Modified", std::to_string(item.modified.value()));
+  if (item.expires != Stamp::never()) {
+    response.headers.emplace_back("Quorate-Expires-At-Ms", std::to_string(item.expires.millis()));
+  }
+}
+
+Status KvRows::get(const Asked& asked, const Responder& responder) {
+  const Request& request = asked.request;
+  Reading read;
+  const kv::ReadOptions options = read(read_read_options(request));
+  const bool meta = read(read_flag(request, "meta"));
+  if (const auto limit = request.query_value("limit"); limit.has_value()) {
+    (void)read(parse_number(*limit, "limit"));  // an invalid limit is an error for any type of key
+  }
+  RETURN_IF_ERROR(read.status());
+  kv::Get get;
+  get.keyspace = asked.keyspace;
+  get.key = request.parameter("key");
+  get.with_value = !meta;
+  if (get.with_value && is_large_here(api_, get)) {
+    // the node paces such queries, even if it could answer at once
+    get_any(get, options, responder);
+    return Status::success();
+  }
+  api_.get(
+      get, options,
+      [this, responder, get, options](const Result<kv::Found>& found, const state::Origin& origin) {
+        if (found.status().reason() == Reason::kWrongType) {
+          get_any(get, options, responder);
+        } else {
+          send_item(get, responder, found.status(), found.ok() ? found->item : kv::Item(), origin);
+        }
+      });
+  return Status::success();
+}
+
+// Unlike a Get, this also finds a collection.
+void KvRows::get_any(const kv::Get& get, const kv::ReadOptions& options,
+                     const Responder& responder) {
+  api_.get_many(
+      {.keyspace = get.keyspace, .keys = {get.key}}, options,
+      [this, responder, get](const Result<kv::Items>& items, const state::Origin& origin) {
+        send_item(get, responder, items.status(), items.ok() ? items->items.front() : kv::Item(),
+                  origin);
+      });
+}
+
+void KvRows::send_item(const kv::Get& get, const Responder& responder, Status status,
+                       const kv::Item& item, const state::Origin& origin) {
+  const Request& request = responder.request();
+  if (status.ok() && !item.found()) {
+    status = Status(Reason::kNoSuchKey);
+  } else if (status.ok() && item.is_collection() && get.with_value) {
+    status = browse({request, get.keyspace}, item, responder);
+  } else if (status.ok()) {
+    Response response = value_response(request, item, !get.with_value, clock_.wall());
+    add_origin(origin, response);
+    responder.send(std::move(response));
+  }
+  if (!status.ok()) {
+    fail_from(responder, status, origin);
+  }
+}
+
+// ---- backups: the contents of a group, page by page, and its changes ----------------------------
+
+namespace {
+
+// JSON and base64 make a page a third larger, and it must stay below the limit of clients.
+constexpr uint64_t kDumpPageBytes = 4 * 1024 * 1024;
+
+// A cursor holds the bytes of the next request.
+std::string cursor_of(const kv::Dumped& dumped) {
+  std::string bytes;
+  kv::encode(kv::Query(kv::Dump{.after = dumped.after,
+                                .is_behind = true,
+                                .is_done = dumped.is_done,
+                                .since = dumped.since,
+                                .bytes_max = kDumpPageBytes}),
+             bytes);
+  return base64_encode(bytes);
+}
+
+// The views of the request live in `bytes`.
+Result<kv::Dump> read_cursor(const std::optional<std::string>& text, std::string& bytes) {
+  if (!text.has_value()) {
+    return kv::Dump{.bytes_max = kDumpPageBytes};
+  }
+  bytes = base64_decode(*text).value_or("");
+  Result<kv::Query> query = kv::decode_query(bytes);
+  if (!query.ok() || !std::holds_alternative<kv::Dump>(*query)) {
+    return Status(Code::kInvalidArgument, "'cursor' must be what the page before gave");
+  }
+  return std::get<kv::Dump>(*query);
+}
+
+// The head of a collection gets another field name than a value, so that no client mistakes it for
+// a string.
+void write_stored(redis::Type type, std::string_view value, JsonWriter& json) {
+  write_bytes(type == redis::Type::kString ? "value" : "head", value, json);
+  if (type != redis::Type::kString) {
+    json.field("key_type", redis::name_of(type));
+  }
+}
+
+void write_entry(const kv::Dumped::Entry& entry, JsonWriter& json) {
+  json.begin_object();
+  if (!entry.is_row) {
+    json.field("keyspace", entry.keyspace.value());
+  }
+  write_bytes(entry.is_row ? "row" : "key", entry.key, json);
+  if (!entry.item.found()) {
+    json.field("gone", true).end_object();
+    return;
+  }
+  write_stored(entry.item.type, entry.item.value, json);
+  if (!entry.is_row) {
+    json.field("version", entry.item.version);
+  }
+  if (entry.item.expires != Stamp::never()) {
+    json.field("expires_at_ms", entry.item.expires.millis());
+  }
+  json.end_object();
+}
+
+// Reads the number of a group that holds keys.
+Result<GroupId> read_group(const boost::json::object& body, uint64_t groups) {
+  const Result<std::optional<uint64_t>> group = number_field(body, "group");
+  RETURN_IF_ERROR(group);
+  if (group->value_or(0) == 0 || **group > groups) {
+    return Status(Code::kInvalidArgument, "'group' must be the number of a group that holds keys");
+  }
+  return GroupId(static_cast<uint32_t>(**group));
+}
+
+void write_entry(const kv::Trailed::Entry& entry, JsonWriter& json) {
+  using Kind = kv::Change::Kind;
+  const kv::Change& change = entry.change;
+  json.begin_object().field("type", name_of(change.kind));
+  json.field("keyspace", entry.keyspace.value());
+  json.field("revision", change.revision.value()).field("at_ms", entry.at.millis());
+  if (change.kind == Kind::kIndex || change.kind == Kind::kUnindex) {
+    write_bytes("index", change.key, json);
+  } else if (change.kind == Kind::kRow || change.kind == Kind::kUnrow) {
+    write_bytes("row", change.key, json);
+  } else if (!change.key.empty()) {
+    write_bytes("key", change.key, json);
+  }
+  if (change.kind == Kind::kIndex) {
+    write_bytes("field", change.value, json);
+    json.field("unique", change.version != 0);
+  } else if (change.kind == Kind::kPut || change.kind == Kind::kRow) {
+    write_stored(change.type, change.value, json);
+  }
+  if (change.kind == Kind::kPut || change.kind == Kind::kTouch) {
+    json.field("version", change.version);
+  } else if (change.kind == Kind::kSettle) {
+    json.field("settings", change.version);
+  }
+  if (entry.expires != Stamp::never()) {
+    json.field("expires_at_ms", entry.expires.millis());
+  }
+  if (entry.has_more) {
+    json.field("more", true);
+  }
+  json.end_object();
+}
+
+}  // namespace
+
+// Returns all changes of whole groups. The route has already checked the caller's rights.
+Status KvRows::trail(const Asked& asked, const Responder& responder) {
+  Reading read;
+  const kv::ReadOptions options = read(read_read_options(asked.request));
+  const auto body = read(read_body(asked.request, {"group", "after", "limit"}));
+  const GroupId group = read(read_group(body, api_.proposer().groups()));
+  const auto after = read(number_field(body, "after"));
+  const uint64_t limit = read(number_field(body, "limit")).value_or(0);
+  RETURN_IF_ERROR(read.status());
+  if (!after) {
+    return Status(Code::kInvalidArgument, "'after' must be a revision of the group");
+  }
+  const kv::Trail trail{.after = Revision(*after), .limit = limit, .bytes_max = kDumpPageBytes};
+  api_.trail(
+      group, trail, options,
+      answer<kv::Trailed>(responder, [](const kv::Trailed& trailed, JsonWriter& json, Stamp) {
+        json.field("through", trailed.through.value());
+        json.field("revision", trailed.revision.value());
+        json.field("at_ms", trailed.at.millis());
+        json.key("changes").begin_array();
+        for (const kv::Trailed::Entry& entry : trailed.entries) {
+          write_entry(entry, json);
+        }
+        json.end_array();
+      }));
+  return Status::success();
+}
+
+Status KvRows::dump(const Asked& asked, const Responder& responder) {
+  Reading read;
+  const kv::ReadOptions options = read(read_read_options(asked.request));
+  const auto body = read(read_body(asked.request, {"group", "cursor"}));
+  const GroupId group = read(read_group(body, api_.proposer().groups()));
+  std::string bytes;
+  const kv::Dump dump = read(read_cursor(read(text_field(body, "cursor")), bytes));
+  RETURN_IF_ERROR(read.status());
+  api_.dump(group, dump, options,
+            answer<kv::Dumped>(responder, [](const kv::Dumped& dumped, JsonWriter& json, Stamp) {
+              json.field("complete", dumped.is_done && dumped.since == dumped.revision);
+              json.field("revision", dumped.since.value());
+              json.field("at_ms", dumped.at.millis());
+              json.field("cursor", std::string_view(cursor_of(dumped)));
+              json.key("entries").begin_array();
+              for (const kv::Dumped::Entry& entry : dumped.entries) {
+                write_entry(entry, json);
+              }
+              json.end_array();
+            }));
+  return Status::success();
+}
+
+// ---- transactions -------------------------------------------------------------------------------
+
+namespace json = boost::json;
+
+namespace {
+
+kv::Compare read_compare(verb::FieldSource& source) {
+  using Relation = kv::Compare::Relation;
+  using What = kv::Compare::What;
+  constexpr std::array<std::string_view, 4> kRelations = {"=", "!=", "<", ">"};  // as Relation
+  kv::Compare compare{.key = source.text({.name = "key", .is_required = true}).value_or("")};
+  size_t given = 0;
+  for (const What what : {What::kVersion, What::kCreated, What::kModified}) {
+    if (const auto number = source.number({verb::kNamesOf<What>[static_cast<size_t>(what)]})) {
+      ++given;
+      compare.what = what;
+      compare.number = *number;
+    }
+  }
+  if (const auto value = source.text({"value"})) {
+    ++given;
+    compare.what = What::kValue;
+    compare.value = *value;
+  }
+  const auto exists = source.flag({"exists"});
+  const auto is = source.text({"is"});
+  // The version of an absent key is 0.
+  const std::string_view name = exists.value_or(false) ? "!=" : is.value_or("=");
+  const auto* const relation = std::find(kRelations.begin(), kRelations.end(), name);
+  if (relation == kRelations.end()) {
+    source.note(wrong("'is' must be =, !=, < or >"));
+  } else if (given + (exists ? 1 : 0) != 1 || (exists && is)) {
+    source.note(wrong(
+        "a compare names one of version, created, modified, value, exists (which takes no 'is')"));
+  } else {
+    compare.relation = static_cast<Relation>(relation - kRelations.begin());
+  }
+  return compare;
+}
+
+// The field "op" is the name of a verb, and the other fields are those of that verb. Returns false
+// if it names none of these.
+template <class... V>
+bool read_op(std::string_view name, kv::Form& form, std::variant<V...>& op) {
+  return ((name == V::kVerb.name && (op = form.read<V>(), true)) || ...);
+}
+
+void read_ops(KvBody& body, std::string_view list, kv::Texts& texts, kv::Txn& txn) {
+  std::vector<kv::Txn::Op>& ops = list == "then" ? txn.then : txn.otherwise;
+  body.list({list}, [&](verb::FieldSource& item) {
+    kv::Form form(item, txn.keyspace, texts);
+    if (!read_op(item.text({"op"}).value_or(""), form, ops.emplace_back())) {
+      // The item itself would report its other fields as unknown.
+      body.note(wrong("'op' must be get, put, delete, touch, increment, append or set_range"));
+    }
+  });
+}
+
+Status read_fence_field(const json::value& value, kv::Texts& texts, verb::Fence& fence) {
+  if (!value.is_object() || !fence.none()) {
+    return wrong("'fence' must be an object, and must be given only once");
+  }
+  KvBody source(value.get_object(), texts);
+  const std::string_view lock = source.text({"lock"}).value_or("");
+  const uint64_t token = source.number({"token"}).value_or(0);
+  const uint64_t domain = source.number({"domain"}).value_or(0);
+  RETURN_IF_ERROR(source.finish());
+  if (domain > UINT32_MAX) {
+    return wrong("the 'domain' of a fence is too large");
+  }
+  fence = {verb::DomainId(static_cast<uint32_t>(domain)), lock, Token(token)};
+  return verb::check(fence);
+}
+
+struct OpAnswerWriter {
+  JsonWriter& out;
+  Stamp now;
+
+  void operator()(const Status& refusal) {
+    out.key("error").begin_object().field("code", row_of(refusal.code()).name);
+    if (refusal.reason() != Reason::kNone) {
+      out.field("reason", row_of(refusal.reason()).name);
+    }
+    out.field("message", std::string_view(refusal.message())).end_object();
+  }
+  void operator()(const kv::Found& found) {
+    write_fields(kv::ShownItem::of({}, found.item, true), now, out);
+  }
+  void operator()(const kv::Written& written) {
+    write_fields(kv::PutResponse::of(written, {}), now, out);
+    out.field("bytes", written.value_bytes);  // it may be that of an append
+  }
+  void operator()(const kv::Removed& removed) {
+    write_fields(kv::DeleteResponse::of(removed, {}), now, out);
+  }
+  void operator()(const auto& answer) { write_fields(answer, now, out); }
+};
+
+}  // namespace
+
+Status KvRows::txn(const Asked& asked, const Responder& responder) {
+  Reading read;
+  kv::WriteOptions options = read(read_write_options(asked.request));
+  const json::object object = read(parse_object(asked.request.body));
+  RETURN_IF_ERROR(read.status());
+  kv::Texts texts;
+  KvBody body(object, texts);
+  kv::Txn txn{.keyspace = asked.keyspace};
+  body.list({"compare"},
+            [&txn](verb::FieldSource& item) { txn.compares.push_back(read_compare(item)); });
+  read_ops(body, "then", texts, txn);
+  read_ops(body, "else", texts, txn);
+  if (const json::value* const fence = body.find("fence")) {
+    body.note(read_fence_field(*fence, texts, options.fence));
+  }
+  RETURN_IF_ERROR(body.finish());
+  api_.txn(txn, options,
+           answer<kv::TxnDone>(responder, [](const kv::TxnDone& done, JsonWriter& out, Stamp now) {
+             out.field("held", done.held).field("revision", done.revision.value());
+             out.key("answers").begin_array();
+             for (const kv::OpAnswer& each : done.answers) {
+               out.begin_object();
+               std::visit(OpAnswerWriter{out, now}, each);
+               out.end_object();
+             }
+             out.end_array();
+           }));
+  return Status::success();
+}
+
+// ---- routes that run Redis commands: pages of collections, and copying keys ---------------------
+
+namespace {
+
+// A page aims at this size, and no further group is asked once the replies have it.
+constexpr uint64_t kRepliesBytes = 1 << 20;
+
+kv::Run run_in(kv::KeyspaceId keyspace, std::string_view commands) {
+  return {
+      .keyspace = kv::parent_keyspace(keyspace), .db = kv::db_of(keyspace), .commands = commands};
+}
+
+// Answers at least the first command. If that is too long for a query, it runs speculatively as a
+// write.
+void read_by_commands(kv::Api& api, GroupId group, const kv::Run& run,
+                      const kv::ReadOptions& options, verb::DoneOf<kv::Run> done) {
+  api.run_query(group, run, options,
+                [&api, group, speculative = run, commands = std::string(run.commands),
+                 timeout = options.timeout, done = std::move(done)](
+                    const Result<kv::Ran>& ran, const state::Origin& origin) mutable {
+                  if (!ran.ok() || !ran->sizes.empty()) {
+                    return done(ran, origin);
+                  }
+                  speculative.is_speculative = true;
+                  speculative.commands = commands;
+                  api.run(group, speculative, {.timeout = timeout}, std::move(done));
+                });
+}
+
+// ---- a page of a collection --------------------------------------------------------------------
+
+void write_element(redis::Type type, const kv::Strings& element, JsonWriter& json) {
+  json.begin_object();
+  if (type == redis::Type::kStream) {
+    json.field("id", std::string_view(element[0])).key("fields").begin_array();
+    for (size_t at = 1; at + 1 < element.size(); at += 2) {
+      write_element(redis::Type::kHash, {element[at], element[at + 1]}, json);
+    }
+    json.end_array();
+  } else if (type == redis::Type::kHash) {
+    write_bytes("field", element[0], json);
+    write_bytes("value", element[1], json);
+  } else {
+    write_bytes("value", element[0], json);
+  }
+  if (type == redis::Type::kSortedSet) {
+    json.field("score", std::string_view(element[1]));  // JSON has no number for "inf"
+  }
+  json.end_object();
+}
+
+struct Browsing {
+  kv::Api& api;
+  const env::Clock& clock;
+  Responder responder;
+  kv::KeyspaceId keyspace;
+  kv::ReadOptions options;
+  kv::Item item;
+  kv::Paging paging;
+
+  void ask() const {
+    const kv::Strings words = paging.command();
+    std::string command;
+    redis::append_command(std::vector<std::string_view>(words.begin(), words.end()), command);
+    read_by_commands(
+        api, api.group_of(keyspace, paging.key), run_in(keyspace, command), options,
+        [self = *this](const Result<kv::Ran>& ran, const state::Origin& origin) mutable {
+          if (ran.ok()) {
+            self.handle_replies(ran->replies, origin);
+          } else {
+            fail_from(self.responder, ran.status(), origin);
+          }
+        });
+  }
+
+  void handle_replies(std::string_view bytes, const state::Origin& origin) {
+    kv::ReplyTree reply;
+    const bool is_whole = kv::take_reply(bytes, reply);
+    if (reply.is_too_large() && paging.limit > 1) {
+      paging.limit /= 2;
+      return ask();
+    }
+    if (!is_whole || reply.is_error()) {  // the key has just got another type, for example
+      return fail_from(responder, Status(Code::kUnavailable, reply.text), origin);
+    }
+    const bool is_first = paging.cursor.empty();
+    const std::vector<kv::Strings> elements = paging.parse_page(reply);
+    const bool is_all = is_first && elements.size() == item.count;
+    Response response;
+    JsonWriter json(response.body);
+    json.begin_object();
+    write_fields(kv::ShownItem::of(paging.key, item, false), clock.wall(), json);
+    json.key("elements").begin_array();
+    for (const kv::Strings& element : elements) {
+      write_element(item.type, element, json);
+    }
+    json.end_array();
+    if (!paging.cursor.empty() && !is_all) {
+      json.field("next", std::string_view(paging.cursor));
+    }
+    json.end_object();
+    response.body += '\n';
+    add_item_headers(item, response);
+    add_origin(origin, response);
+    responder.send(std::move(response));
+  }
+};
+
+// ---- commands ----------------------------------------------------------------------------------
+
+// Each of them has one key or none, does not block, and runs no code of the client.
+constexpr std::string_view kCopyingCommands[] = {
+    "del",    "exists",   "get",       "hscan",       "hset",          "lrange",
+    "rpush",  "sadd",     "set",       "sscan",       "time",          "type",
+    "pttl",   "xadd",     "xclaim",    "xdel",        "xgroup",        "xinfo",
+    "xrange", "xsetid",   "xtrim",     "zadd",        "function list", "function load",
+    "zrange", "xpending", "pexpireat", "pexpiretime", "script load",   "config set"};
+
+bool is_for_copying(redis::Arguments words) {
+  const std::string name = lower_case(words[0]);
+  const std::string both = name + " " + lower_case(words.size() > 1 ? words[1].substr(0, 8) : "");
+  return std::any_of(std::begin(kCopyingCommands), std::end(kCopyingCommands),
+                     [&](std::string_view known) { return known == name || known == both; });
+}
+
+bool take_words(std::string_view& body, std::vector<std::string_view>& words) {
+  redis::Part part;
+  if (!take_part(body, part) || part.kind != '*' || part.number == 0) {
+    return false;
+  }
+  words.clear();
+  for (int64_t left = part.number; left > 0; --left) {
+    if (!take_part(body, part) || part.kind != '$') {
+      return false;
+    }
+    words.push_back(part.text);
+  }
+  return true;
+}
+
+// Runs the commands of a request, in one group after the other.
+class Commanding : public std::enable_shared_from_this<Commanding> {
+ public:
+  Commanding(kv::Api& api, Responder responder, kv::KeyspaceId keyspace)
+      : api_(api), responder_(std::move(responder)), keyspace_(keyspace) {}
+
+  Status start(const Request& request) {
+    Reading read;
+    reading_ = read(read_read_options(request));
+    writing_ = read(read_write_options(request));
+    RETURN_IF_ERROR(read.status());
+    std::vector<std::string_view> words;
+    for (std::string_view body = request.body; !body.empty();) {
+      if (replies_.size() == limits::kBatchItemsMax || !take_words(body, words)) {
+        return Status(Code::kInvalidArgument, "the body must be at most 10,000 commands in RESP");
+      }
+      RETURN_IF_ERROR(add(words));
+    }
+    go_on();
+    return Status::success();
+  }
+
+ private:
+  struct Share {
+    std::string commands;
+    std::vector<size_t> places;  // of their replies
+    bool is_speculative = false;
+  };
+  struct Replied {
+    size_t groups_left = 0;
+    std::string bytes = {};
+  };
+
+  Status add(std::vector<std::string_view> words) {
+    if (!is_for_copying(words)) {
+      return Status(Code::kInvalidArgument, "this route takes only the commands that copy keys");
+    }
+    const bool is_setting = is_word(words[0], "config");
+    if (is_setting) {
+      words.erase(words.begin());
+      words[0] = "_set";
+    }
+    std::string error;
+    const redis::Command* const command = redis::find_command(words, error);
+    if (command == nullptr) {
+      return Status(Code::kInvalidArgument, error);
+    }
+    redis::KeyUses uses;
+    command->add_keys(words, uses);
+    if (uses.size() > 1) {
+      return Status(Code::kInvalidArgument, "each command must have one key");
+    }
+    const bool is_for_all = uses.empty() && command->may_change();
+    const Caller* const caller = writing_.caller;
+    const Caller::Place place{static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()};
+    if (is_for_all && caller != nullptr && !caller->may(rights::kAdmin, place, "")) {
+      return verb::not_permitted(*caller, "administer", "");
+    }
+    RETURN_IF_ERROR(is_setting ? Status() : kv::Api::permit(caller, keyspace_, *command, words));
+    const std::vector<GroupId> groups =
+        is_for_all ? api_.groups_of(keyspace_, {})
+                   : std::vector{api_.group_of(keyspace_, uses.empty() ? "" : uses[0].key)};
+    for (const GroupId group : groups) {
+      Share& share = shares_[group];
+      redis::append_command(words, share.commands);
+      share.places.push_back(replies_.size());
+      share.is_speculative = share.is_speculative || (command->flags & redis::kSpeculative) != 0;
+    }
+    replies_.push_back({groups.size()});
+    changes_ = changes_ || command->may_change();
+    return Status::success();
+  }
+
+  void go_on() {
+    if (shares_.empty() || bytes_ >= kRepliesBytes) {
+      return respond();
+    }
+    const auto& [group, share] = *shares_.begin();
+    kv::Run run = run_in(keyspace_, share.commands);
+    run.is_speculative = share.is_speculative && changes_;
+    auto done = [self = shared_from_this()](const Result<kv::Ran>& ran,
+                                            const state::Origin& origin) {
+      self->handle_replies(ran, origin);
+    };
+    if (changes_) {
+      api_.run(group, run, writing_, done);
+    } else {
+      read_by_commands(api_, group, run, reading_, done);
+    }
+  }
+
+  void handle_replies(const Result<kv::Ran>& ran, const state::Origin& origin) {
+    if (!ran.ok()) {
+      const bool is_partly_done = changes_ && bytes_ > 0;
+      return fail_from(
+          responder_,
+          is_partly_done ? Status(Code::kUnknownOutcome, ran.status().message()) : ran.status(),
+          origin);
+    }
+    const auto share = shares_.extract(shares_.begin());
+    std::string_view rest = ran->replies;
+    for (size_t at = 0; at < ran->sizes.size(); ++at) {
+      Replied& reply = replies_[share.mapped().places[at]];
+      --reply.groups_left;
+      if (!reply.bytes.starts_with('-')) {
+        reply.bytes = rest.substr(0, ran->sizes[at]);
+      }
+      rest.remove_prefix(ran->sizes[at]);
+    }
+    bytes_ += ran->replies.size();
+    go_on();
+  }
+
+  void respond() const {
+    Response response;
+    response.content_type = "application/octet-stream";
+    for (const Replied& reply : replies_) {
+      response.body += reply.groups_left == 0 ? reply.bytes : "-NOTRUN send it again\r\n";
+    }
+    responder_.send(std::move(response));
+  }
+
+  kv::Api& api_;
+  const Responder responder_;
+  const kv::KeyspaceId keyspace_;
+  kv::ReadOptions reading_;
+  kv::WriteOptions writing_;
+  std::map<GroupId, Share> shares_;  // that have yet to run
+  std::vector<Replied> replies_;
+  bool changes_ = false;
+  size_t bytes_ = 0;  // of the replies
+};
+
+}  // namespace
+
+Status KvRows::commands(const Asked& asked, const Responder& responder) {
+  return std::make_shared<Commanding>(api_, responder, asked.keyspace)->start(asked.request);
+}
+
+Status KvRows::browse(const Asked& asked, const kv::Item& item, const Responder& responder) {
+  constexpr uint64_t kElementsMax = 1'000;
+  const Request& request = asked.request;
+  Reading read;
+  const kv::ReadOptions options = read(read_read_options(request));
+  const uint64_t limit = read(parse_number(request.query_value("limit").value_or("100"), "limit"));
+  RETURN_IF_ERROR(read.status());
+  const uint64_t fitting = 1 + kRepliesBytes / (1 + item.value_bytes / (1 + item.count));
+  const kv::Paging paging{item.type, request.parameter("key"),
+                          std::string(request.query_value("cursor").value_or("")),
+                          std::min({limit, fitting, kElementsMax})};
+  if (limit == 0 || !paging.has_valid_cursor()) {
+    return Status(Code::kInvalidArgument,
+                  limit == 0 ? "'limit' must be at least 1"
+                             : "'cursor' must be the 'next' of a page of this key");
+  }
+  Browsing{api_, clock_, responder, asked.keyspace, options, item, paging}.ask();
+  return Status::success();
 }
 
 }  // namespace quorate::http

@@ -25,4 +25,7 @@ struct KvParts {
 
 void bind_kv(const KvParts& parts, Router& router);
 
+// Adds /v1/keyspaces and /v1/keyspaces/{name}. The arguments must outlive the router.
+void bind_keyspaces(kv::Keyspaces& keyspaces, kv::Api& api, Router& router);
+
 }  // namespace quorate::http

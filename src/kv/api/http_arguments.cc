@@ -45,8 +45,8 @@ Result<std::string_view> decode_field(std::string_view name, bool has_text, std:
   return std::string_view(texts.emplace_front(std::move(*bytes)));
 }
 
-// An entity tag begins with the revision of the last change: a version comes again when a key is
-// deleted and made anew. The expiry may stand behind it, and does not matter to a write.
+// An entity tag begins with the revision of the last change, because a version number repeats when
+// a key is deleted and created again. The expiry may follow, but is ignored for a write.
 Result<kv::Condition> tag_condition(std::string_view text) {
   if (text.size() >= 2 && text.front() == '"' && text.back() == '"') {
     text = text.substr(1, text.size() - 2);

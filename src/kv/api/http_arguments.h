@@ -10,7 +10,7 @@
 #include "base/status.h"
 #include "base/time.h"
 #include "http/arguments.h"
-#include "http/json_sink.h"
+#include "http/json_fields.h"
 #include "http/message.h"
 #include "kv/api.h"
 #include "kv/form.h"

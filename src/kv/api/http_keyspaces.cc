@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "kv/api/http_keyspaces.h"
+#include "kv/api/http.h"
 
 #include <algorithm>
 #include <memory>
@@ -30,7 +30,11 @@ std::string_view stage_name(kv::KeyspaceSettings::Stage stage) {
 }
 
 void write_quota(std::string_view name, uint64_t quota, JsonWriter& json) {
-  quota == 0 ? json.key(name).null() : json.field(name, quota);
+  if (quota == 0) {
+    json.key(name).null();
+  } else {
+    json.field(name, quota);
+  }
 }
 
 // Without braces.
@@ -63,7 +67,7 @@ kv::Keyspaces::Done<kv::Keyspace> answer_changed(const Responder& responder) {
 
 // ---- rows --------------------------------------------------------------------------------------
 
-// A quota of null takes it away, and so it is with compression.
+// A null removes a quota or turns compression off.
 Status read_wish(const boost::json::object& body, std::string_view name,
                  std::optional<uint64_t>& wish) {
   const Result<std::optional<uint64_t>> number = number_field(body, name);
@@ -112,7 +116,11 @@ Status change(const Rows& rows, const Request& request, const Responder& respond
 Status drop(const Rows& rows, const Request& request, const Responder& responder) {
   rows.keyspaces.drop(request.parameter("name"),
                       [responder](const Status& status, const kv::Keyspace&) {
-                        status.ok() ? responder.send({.body = "{}\n"}) : responder.fail(status);
+                        if (status.ok()) {
+                          responder.send({.body = "{}\n"});
+                        } else {
+                          responder.fail(status);
+                        }
                       });
   return Status::success();
 }
@@ -172,8 +180,8 @@ struct Listing {
   }
 };
 
-// Adds those that have keys. The counts need no leader, so that the list needs only the
-// catalogue's.
+// Adds the Redis databases that have keys. The counts are read without a leader, so listing needs
+// only the leader of the meta group.
 void add_databases(kv::Api& api, const std::string& after,
                    const std::shared_ptr<Listing>& listing) {
   const kv::ReadOptions options{.mode = {state::Consistency::kEventual, {}},

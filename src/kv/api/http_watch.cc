@@ -15,7 +15,7 @@ namespace quorate::http {
 namespace {
 
 constexpr std::string_view kCompacted = R"({"compacted":true})";
-// The size of a large value. For a smaller one, looking up its JSON takes as long as making it.
+// Smaller values are not cached, because a lookup would take as long as encoding them.
 constexpr size_t kLargeBytes = 4 * 1024;
 // A large change is written in pieces of this size.
 constexpr size_t kPieceBytes = 64 * 1024;
@@ -153,11 +153,11 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
   }
 
   LargeChanges& large_;
-  bool has_moved_ = false;                 // beyond the last cursor that was sent
-  std::deque<LargeChanges::Text> pieces_;  // that were not handed to the stream yet, none is empty
-  size_t sent_ = 0;                        // of the first
-  Instant sent_at_;                        // when the client took some; never before the first try
-  bool is_over_ = false;                   // the stream ends behind them
+  bool has_moved_ = false;                 // the position is past the last cursor that was sent
+  std::deque<LargeChanges::Text> pieces_;  // not yet written to the stream; none is empty
+  size_t sent_ = 0;                        // bytes of the first piece
+  Instant sent_at_;                        // when the client last read something
+  bool is_over_ = false;                   // the stream ends after these pieces
 };
 
 Result<std::string> read_prefix(const Request& request) {

@@ -19,15 +19,15 @@
 
 namespace quorate::http {
 
-// Large changes. Their JSON is made once for all who watch them: only the cursor behind it is
-// everybody's own. It leaves in pieces, as fast as each client reads, and is never copied whole.
+// A cache of the JSON of large changes. It is encoded once for all watchers; only the cursor at its
+// end differs. It is sent in pieces, as fast as each client reads, and is never copied as a whole.
 class LargeChanges {
  public:
   using Text = std::shared_ptr<const std::string>;
 
-  // Open, without its end.
+  // Returns the JSON object without its closing brace.
   [[nodiscard]] Text json_of(GroupId group, const kv::Change& change);
-  // Beyond this no large change is looked up for anybody.
+  // While this is false, no watch reads another large change.
   [[nodiscard]] bool has_room() const { return *held_bytes_ < kHeldBytesMax; }
   void clear() { newest_.clear(); }
 
@@ -42,7 +42,7 @@ class LargeChanges {
     Revision revision;
     Text json;
   };
-  // All watches are at about the same change.
+  // A few entries are enough, because all watches are at about the same change.
   static constexpr size_t kNewest = 4;
   static constexpr size_t kHeldBytesMax = 256 * 1024 * 1024;
   const std::shared_ptr<size_t> held_bytes_ = std::make_shared<size_t>(0);
@@ -54,7 +54,7 @@ class KeyWatches {
   // All must outlive it.
   KeyWatches(kv::Api& api, const env::Clock& clock, env::Timer& timer);
 
-  // Answers now or later, also what is wrong with the request.
+  // Responds now or later, or returns the error in the request.
   [[nodiscard]] Status watch(kv::KeyspaceId keyspace, const Request& request,
                              const Responder& responder);
 

@@ -4,7 +4,7 @@
 #include <string>
 #include <utility>
 
-#include "verb/quiet_sink.h"
+#include "verb/form.h"
 
 namespace quorate::resp {
 

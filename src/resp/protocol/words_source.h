@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// WordsSource: the fields of a verb as the arguments of a Redis command have them: required fields
-// by position, the others by name, in any order.
+// WordsSource: reads the fields of a verb from the arguments of a Redis command. Required fields
+// come first, by position; the others follow by name, in any order.
 //
 //   QUEUE.EXTEND jobs 1-17-42 1-18-43 LEASE 60000
 //
-// Durations are milliseconds. A flag is there or not; one that can also stay as it is has a value,
-// YES or NO. Pairs are given one by one: HEADER name value HEADER name value. So are the items of
-// an optional list. An item that is a struct is the number of its words, and then these:
+// Durations are milliseconds. A flag is set by its name alone; an optional flag takes YES or NO.
+// Pairs repeat their name, HEADER name value HEADER name value, and so do the items of an optional
+// list. An item that is a struct begins with the number of its words:
 //
 //   STREAM.COMPLETE ... STEP 5 visits BUSY 40 BUSY 38 STEP 3 pages INPUTS 0
 #pragma once

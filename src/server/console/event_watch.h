@@ -19,7 +19,7 @@
 #include "base/time.h"
 #include "http/admin.h"
 #include "server/console/event.h"
-#include "verb/live.h"
+#include "verb/service_info.h"
 
 namespace quorate::server {
 
@@ -27,7 +27,7 @@ class EventWatch {
  public:
   // One service in one group.
   using Place = std::pair<GroupId, state::ServiceId>;
-  // A total changes whenever there are other incidents (verb/live.h).
+  // A total changes whenever there are other incidents (verb/service_info.h).
   using Totals = std::map<Place, uint64_t>;
   struct StatusUpdate {
     const http::ClusterStatus& status;

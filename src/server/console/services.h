@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The live data of all services (verb/live.h) in the groups that this node leads.
+// The live data of all services (verb/service_info.h) in the groups that this node leads.
 #pragma once
 
 #include <map>

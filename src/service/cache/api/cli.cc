@@ -12,7 +12,7 @@
 #include "cli/table.h"
 #include "cli/typed.h"
 #include "cli/verb_commands.h"
-#include "kv/api/cli_keyspace_list.h"
+#include "kv/api/cli.h"
 #include "service/cache/api/describe.h"
 #include "service/cache/verbs.h"
 
@@ -50,7 +50,7 @@ Exit get_many(Session& session) {
 
 Exit load(Session& session) {
   const std::vector<std::string>& words = session.arguments().words;
-  // Another client may load the value. It has it soon, or its lease ends.
+  // Another client may be loading the value. It finishes soon, or its lease expires.
   constexpr Duration kLoadTimeout = Duration::seconds(20);
   client::HttpClient http = session.client_for(kLoadTimeout);
   while (true) {
@@ -288,7 +288,7 @@ std::span<const Command> cache_commands() {
   static const std::vector<Command> kAll = [] {
     std::vector<Command> commands = verb_commands(service::describe_cache(), kCommands);
     std::erase_if(commands, [](const Command& command) { return command.name == "settings"; });
-    return commands;  // backups use that one; `ls` and `info` are for people
+    return commands;  // that verb is for backups; people use `ls` and `info`
   }();
   return kAll;
 }

@@ -4,7 +4,7 @@
 #include "coherence/front.h"
 #include "coherence/state.h"
 #include "service/cache/caches.h"
-#include "verb/describe.h"
+#include "verb/service_info.h"
 
 namespace quorate::service {
 

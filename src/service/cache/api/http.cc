@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/cache/api/http.h"
+#include "service/cache/api/protocols.h"
 
 #include <memory>
 #include <string>
@@ -7,7 +7,7 @@
 
 #include "http/arguments.h"
 #include "http/bind_verbs.h"
-#include "http/json_source.h"
+#include "http/json_fields.h"
 #include "service/cache/caches.h"
 
 namespace quorate::http {

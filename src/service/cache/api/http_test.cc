@@ -8,7 +8,7 @@
 #include "http/testing.h"
 #include "kv/cluster_test.h"
 #include "listener/testing.h"
-#include "service/cache/api/http.h"
+#include "service/cache/api/protocols.h"
 #include "service/cache/caches.h"
 
 namespace quorate::http {

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// RedisBacking: real Redis servers behind regions of the cache. Keys and values are as they are, so
-// other programs can use them, too.
+// RedisBacking: Redis servers as the backing store of cache regions. Keys and values are stored
+// unchanged, so other programs can use them too.
 //
-// Every access is a script that first compares its number with the largest so far, which Redis
-// keeps for each of the 16,384 slots of keys under quorate:fence:*.
+// Every access is a script that first compares its fencing token with the largest one so far. Redis
+// stores that for each of the 16,384 hash slots, under quorate:fence:*.
 #pragma once
 
 #include <map>
@@ -27,7 +27,7 @@ class RedisBacking final : public service::cache::Backing {
   void save(const Access& access, const Value& value, Saved done) override;
 
  private:
-  // Null if the address does not parse, which configure() does not let through.
+  // Returns null if the address is invalid, which configure() has already rejected.
   [[nodiscard]] RedisLink* link_of(const service::cache::Region& region);
 
   const RedisLink::World world_;

@@ -4,11 +4,93 @@
 #include <boost/asio/buffer.hpp>
 #include <boost/asio/connect.hpp>
 #include <boost/asio/write.hpp>
+
+#include <optional>
 #include <utility>
 
 #include "base/limits.h"
+#include "base/text.h"
 
 namespace quorate::server {
+namespace {
+
+constexpr int64_t kReplyBytesMax = 512LL * 1024 * 1024;  // of a Redis string
+constexpr int64_t kReplyItemsMax = 1'000;
+
+std::optional<std::string_view> take_line(std::string_view& bytes) {
+  const size_t end = bytes.find("\r\n");
+  if (end == std::string_view::npos) {
+    return std::nullopt;
+  }
+  const std::string_view line = bytes.substr(0, end);
+  bytes.remove_prefix(end + 2);
+  return line;
+}
+
+// Parses an item that is not an array.
+Taken take_item(char kind, std::string_view text, std::string_view& bytes, RedisReply& reply) {
+  if (kind == '+' || kind == '-' || kind == ':') {
+    reply.items.emplace_back(text);
+    return Taken::kWhole;
+  }
+  int64_t size = 0;
+  if (kind != '$' || !read_whole(text, size) || size > kReplyBytesMax) {
+    return Taken::kWrong;
+  }
+  if (size < 0) {
+    reply.items.emplace_back();
+    return Taken::kWhole;
+  }
+  const auto length = static_cast<size_t>(size);
+  if (bytes.size() < length + 2) {
+    return Taken::kPart;
+  }
+  reply.items.emplace_back(bytes.substr(0, length));
+  bytes.remove_prefix(length + 2);
+  return Taken::kWhole;
+}
+
+}  // namespace
+
+Taken take_reply(std::string_view& bytes, RedisReply& reply) {
+  reply = {};
+  std::string_view rest = bytes;
+  int64_t left = 1;
+  for (bool is_first = true; left > 0; --left) {
+    const std::optional<std::string_view> line = take_line(rest);
+    if (!line.has_value()) {
+      return Taken::kPart;
+    }
+    if (line->empty()) {
+      return Taken::kWrong;
+    }
+    if (is_first && line->front() == '*') {
+      if (!read_whole(line->substr(1), left) || left > kReplyItemsMax) {
+        return Taken::kWrong;
+      }
+      ++left;  // the loop takes one for this line
+    } else {
+      reply.is_error = is_first && line->front() == '-';
+      const Taken taken = take_item(line->front(), line->substr(1), rest, reply);
+      if (taken != Taken::kWhole) {
+        return taken;
+      }
+    }
+    is_first = false;
+  }
+  bytes = rest;
+  return Taken::kWhole;
+}
+
+void write_command(const std::vector<std::string_view>& words, std::string& out) {
+  out += '*' + std::to_string(words.size()) + "\r\n";
+  for (const std::string_view word : words) {
+    out += '$' + std::to_string(word.size()) + "\r\n";
+    out += word;
+    out += "\r\n";
+  }
+}
+
 namespace {
 
 namespace asio = boost::asio;
@@ -61,8 +143,8 @@ void RedisLink::connect() {
   const auto is_old = [self = shared_from_this(), connection = ++connection_] {
     return self->connection_ != connection;
   };
-  // The kernel tries for minutes, with longer and longer pauses. No call would notice it, because
-  // calls are refused meanwhile.
+  // The kernel would retry the connection for minutes. No call's timeout would end that, because
+  // calls are rejected meanwhile.
   world_.timer.start(world_.clock.now() + kCallTimeout, [weak = weak_from_this(),
                                                          connection = connection_] {
     const auto self = weak.lock();
@@ -86,7 +168,11 @@ void RedisLink::connect() {
               if (is_old()) {
                 return;
               }
-              refused ? fail(refused.message()) : log_in();
+              if (refused) {
+                fail(refused.message());
+              } else {
+                log_in();
+              }
             });
       });
 }
@@ -120,7 +206,11 @@ void RedisLink::expect(void (*then)(RedisLink&)) {
       {[weak = weak_from_this(), then](const Status& status, const RedisReply& reply) {
          const auto self = weak.lock();
          if (status.ok() && self != nullptr) {
-           reply.is_error ? self->fail(reply.items.front()) : then(*self);
+           if (reply.is_error) {
+             self->fail(reply.items.front());
+           } else {
+             then(*self);
+           }
          }
        },
        world_.clock.now() + kCallTimeout});
@@ -148,7 +238,11 @@ void RedisLink::send() {
                         return;
                       }
                       self->sending_.clear();
-                      error ? self->fail(error.message()) : self->write();
+                      if (error) {
+                        self->fail(error.message());
+                      } else {
+                        self->write();
+                      }
                     });
 }
 
@@ -159,12 +253,16 @@ void RedisLink::read() {
                             if (self->connection_ != connection) {
                               return;
                             }
-                            error ? self->fail(error.message()) : self->on_bytes(size);
+                            if (error) {
+                              self->fail(error.message());
+                            } else {
+                              self->on_bytes(size);
+                            }
                           });
 }
 
 void RedisLink::on_bytes(size_t size) {
-  const auto self = shared_from_this();  // a callback may let go of the last other one
+  const auto self = shared_from_this();  // a callback may release the last other reference
   received_.append(piece_.data(), size);
   std::string bytes = std::exchange(received_, {});
   std::string_view rest = bytes;
@@ -185,8 +283,8 @@ void RedisLink::on_bytes(size_t size) {
   if (taken == Taken::kWrong) {
     return fail("it does not speak the protocol of Redis");
   }
-  // A long response comes in many pieces. What has come is kept where it is, since copying it for
-  // each piece would hold up the loop.
+  // A long reply arrives in many pieces. The buffer is moved, because copying it for each piece
+  // would block the loop.
   if (rest.size() == bytes.size()) {
     received_ = std::move(bytes);
   } else {
@@ -210,8 +308,11 @@ void RedisLink::watch() {
     }
     self->is_watched_ = false;
     if (!self->calls_.empty()) {
-      self->calls_.front().deadline <= self->world_.clock.now() ? self->fail("it does not answer")
-                                                                : self->watch();
+      if (self->calls_.front().deadline <= self->world_.clock.now()) {
+        self->fail("it does not answer");
+      } else {
+        self->watch();
+      }
     }
   });
 }

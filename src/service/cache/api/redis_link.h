@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 // RedisLink: one connection to a Redis server, over which calls are pipelined.
 //
-// It connects when the first call comes. When the connection breaks it tries again and again, and
-// refuses calls until that has worked. A call whose connection broke after it was sent ends as
-// unknown_outcome. All on one loop.
+// It connects at the first call. If the connection breaks, it keeps reconnecting, and rejects calls
+// until it has succeeded. A call whose connection broke after it was sent fails with
+// unknown_outcome. Everything runs on one loop.
 #pragma once
 
-#include <array>
 #include <boost/asio/io_context.hpp>
 #include <boost/asio/ip/tcp.hpp>
+
+#include <array>
 #include <cstdint>
 #include <deque>
 #include <memory>
@@ -21,10 +22,22 @@
 #include "base/time.h"
 #include "env/clock.h"
 #include "env/timer.h"
-#include "service/cache/api/redis_reply.h"
 #include "service/cache/redis_address.h"
 
 namespace quorate::server {
+
+// RedisReply: a reply of a Redis server without nesting: the items of an array, or one string.
+
+struct RedisReply {
+  bool is_error = false;
+  std::vector<std::string> items = {};  // an empty text for null
+};
+
+enum class Taken : uint8_t { kWhole, kPart, kWrong };
+// Removes one reply from the front of the bytes, if it is complete.
+[[nodiscard]] Taken take_reply(std::string_view& bytes, RedisReply& reply);
+
+void write_command(const std::vector<std::string_view>& words, std::string& out);
 
 class RedisLink : public std::enable_shared_from_this<RedisLink> {
  public:
@@ -39,7 +52,7 @@ class RedisLink : public std::enable_shared_from_this<RedisLink> {
       : world_(world), address_(std::move(address)), socket_(world.io) {}
 
   void call(const std::vector<std::string_view>& words, Done done);
-  // Why calls are refused now.
+  // Returns the error with which calls are currently rejected, or ok.
   [[nodiscard]] Status ready() const;
   // Ends all calls; no callback of a socket or timer does anything afterwards.
   void close();
@@ -68,8 +81,8 @@ class RedisLink : public std::enable_shared_from_this<RedisLink> {
   boost::asio::ip::tcp::socket socket_;
   State state_ = State::kIdle;
   Instant up_since_;
-  uint64_t connection_ = 0;  // callbacks of an earlier one do nothing
-  std::string problem_;      // that ended the last connection; empty while all is well
+  uint64_t connection_ = 0;  // a generation number; callbacks of earlier connections do nothing
+  std::string problem_;      // why the last connection ended; empty if there is no problem
   std::string unsent_;
   std::string sending_;
   std::deque<Call> calls_;  // in the order of their responses

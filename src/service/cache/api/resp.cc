@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// CACHE commands on keys. They are pipelined like those of Redis, so they name their keys to
-// the session; the generic commands of verb_rows.h would hold it.
-#include "service/cache/api/resp.h"
+// The CACHE commands on keys. They declare their keys to the session, so that they are pipelined
+// like Redis commands. The generated commands of verb_rows.h would block the session.
+#include "service/cache/api/protocols.h"
 
 #include <concepts>
 #include <string_view>
@@ -76,7 +76,11 @@ Taken get_many(Client& client, Arguments arguments) {
                            place.finish([&](Reply& reply) {
                              reply.array(count);
                              for (const cache::Entry& entry : entries->entries) {
-                               entry.version == 0 ? reply.null() : reply.bulk(entry.value);
+                               if (entry.version == 0) {
+                                 reply.null();
+                               } else {
+                                 reply.bulk(entry.value);
+                               }
                              }
                            });
                          });
@@ -93,8 +97,11 @@ Taken write(Client& client, const V& verb, const std::vector<std::string_view>& 
       verb, call_options(client),
       [place = place_of(client, *ticket)](const Result<typename V::Answer>& answer, const Origin&) {
         place.finish([&](Reply& reply) {
-          answer.ok() ? ReplySink::write(verb::Printable(*answer), V::kVerb.reply, reply)
-                      : write_failure(answer.status(), reply);
+          if (answer.ok()) {
+            ReplySink::write(verb::Printable(*answer), V::kVerb.reply, reply);
+          } else {
+            write_failure(answer.status(), reply);
+          }
         });
       });
   return Taken::kYes;
@@ -104,7 +111,7 @@ Taken write(Client& client, const V& verb, const std::vector<std::string_view>& 
 // CACHE.STORE region key value load [TTL ms]
 template <class V>
 Taken write_one(Client& client, Arguments arguments) {
-  // An empty value is a value, so the declaration has it as an option; people write it third.
+  // The value may be empty, so it is declared as an optional field. Users still write it third.
   constexpr bool kHasLoad = std::same_as<V, cache::Store>;
   std::vector<std::string_view> words = {arguments[1], arguments[2]};
   if (kHasLoad) {

@@ -1,12 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate lock: the commands that run programs, print tables or say who has a lock. The others are
-// generic (verb_commands.h).
+// quorate lock: the table of commands, and those that acquire, release and inspect locks. The
+// others are generated (verb_commands.h).
 #include "service/lock/api/cli.h"
 
+#include <unistd.h>
+
 #include <algorithm>
+#include <array>
+#include <chrono>
+#include <thread>
+#include <utility>
+#include <vector>
 
 #include "base/limits.h"
+#include "cli/client/lease_clock.h"
 #include "cli/commands.h"
+#include "cli/requests.h"
+#include "cli/table.h"
 #include "cli/verb_commands.h"
 #include "service/lock/api/describe.h"
 
@@ -126,7 +136,7 @@ Exit lock_main(const std::vector<std::string>& words, Io& io) {
     all.insert(all.begin(), "run");
   }
   const Exit exit = run_command("lock", kIntro, lock_commands(), all, io);
-  // A name was taken for a command of ours, or the "--" was forgotten.
+  // The user has chosen a lock name that is also a command, or has forgotten the "--".
   const bool is_name = !all.empty() && !all[0].starts_with('-') && all[0] != "run" &&
                        has_command == is_command(all[0]);
   if (exit == Exit::kUsage && is_name) {
@@ -134,6 +144,334 @@ Exit lock_main(const std::vector<std::string>& words, Io& io) {
              (has_command ? "run " : "") + all[0] + " -- COMMAND\n");
   }
   return exit;
+}
+
+// ---- acquiring and releasing --------------------------------------------------------------------
+
+namespace lock = service::lock;
+
+namespace {
+
+// Sends a verb that may wait for a lock. If a node gives up the wait, because it stops or the
+// connection breaks, another one begins with the remaining time.
+template <class V>
+client::Answered<V> ask_for_hold(Session& session, const V& verb) {
+  const Result<Duration> wait =
+      parse_span(session.arguments().value("--wait").value_or("0"), "--wait");
+  RETURN_IF_ERROR(wait);
+  const client::LeaseClock::time_point end = client::LeaseClock::now() + client::nanos(*wait);
+  for (Duration left = *wait;; left = client::left_until(end)) {
+    client::HttpClient http = session.client_for(left);
+    client::Call how = client::with_key();
+    how.waits = true;
+    const client::Texts waits = left == Duration() ? client::Texts() : client::waiting_for(left);
+    auto answer = client::ask(http, verb, how, passed(session, {"--domain", "--lease"}, waits));
+    if (!http.is_wait_cut() || client::left_until(end) == Duration()) {
+      return answer;
+    }
+    std::this_thread::sleep_for(kPauseBetweenWaits);
+  }
+}
+
+// Upgrade or Downgrade: the words are the lock and its owner.
+template <class V>
+Exit change_mode(Session& session) {
+  const Arguments& arguments = session.arguments();
+  const auto answer = ask_for_hold(session, V{{.owner = arguments.words[1]}, arguments.words[0]});
+  if (!answer.ok()) {
+    return fail_to_take(session, answer.status(), Names(arguments.words).first(1));
+  }
+  return show(session, answer, [](const lock::Acquired& held) {
+    return "token " + std::to_string(held.token.value()) + "\n";
+  });
+}
+
+}  // namespace
+
+std::string new_owner() {
+  std::array<char, 256> host{};
+  if (gethostname(host.data(), host.size() - 1) != 0) {
+    host[0] = '\0';
+  }
+  return std::string(host.data()).substr(0, 128) + ":" + std::to_string(getpid()) + ":" +
+         client::new_idempotency_key().substr(0, 8);
+}
+
+Exit fail_to_take(Session& session, const Status& status, Names names) {
+  const bool is_busy =
+      status.code() == Code::kTimeout || status.code() == Code::kPreconditionFailed;
+  std::string text = status.message();
+  for (const std::string& name : is_busy ? names : Names()) {
+    const std::string holders = holders_of(session, name);
+    if (!holders.empty()) {
+      text +=
+          "; " + (names.size() == 1 ? std::string() : shown(name) + " is ") + "held by " + holders;
+    }
+  }
+  const Exit exit = session.fail(status.saying(std::move(text)));
+  const bool is_refusal = status.code() == Code::kTimeout || status.code() == Code::kDeadlock;
+  return is_refusal ? Exit::kRefused : exit;
+}
+
+Result<LockItems> items_of(const Session& session, Names names) {
+  const Arguments& arguments = session.arguments();
+  lock::Acquire::Item kind = {.mode = arguments.has("--shared") ? lock::Mode::kShared
+                                                                : lock::Mode::kExclusive};
+  if (arguments.has("--shared") && arguments.has("--permits")) {
+    return Status(Code::kInvalidArgument, "--shared and --permits exclude each other");
+  }
+  if (const auto text = arguments.value("--permits")) {  // "2/10", or "/10" for one of them
+    const size_t slash = text->find('/');
+    const Result<uint64_t> permits =
+        parse_whole(slash == 0 ? "1" : text->substr(0, slash), "--permits");
+    const Result<uint64_t> limit =
+        parse_whole(slash == std::string::npos ? "" : text->substr(slash + 1), "--permits");
+    if (!permits.ok() || !limit.ok()) {
+      return Status(Code::kInvalidArgument, "--permits must be N/LIMIT, such as 1/4");
+    }
+    kind = {.mode = lock::Mode::kPermits, .permits = *permits, .limit = *limit};
+  }
+  LockItems items;
+  for (const std::string& name : names) {
+    items.emplace_back(kind).name = name;
+  }
+  return items;
+}
+
+Exit lock_acquire(Session& session) {
+  const Arguments& arguments = session.arguments();
+  const Result<LockItems> items = items_of(session, arguments.words);
+  if (!items.ok()) {
+    return session.usage_error(items.status().message());
+  }
+  const std::string owner = arguments.value("--owner").value_or(new_owner());
+  const auto answer =
+      ask_for_hold(session, lock::Acquire{.who = {.owner = owner},
+                                          .items = *items,
+                                          .lease = Duration::millis(lock::kLeasePresetMillis)});
+  if (!answer.ok()) {
+    return fail_to_take(session, answer.status(), arguments.words);
+  }
+  return show(session, answer, [&](const lock::Acquired& taken) {
+    return "token " + std::to_string(taken.token.value()) + "\towner " + owner + "\n";
+  });
+}
+
+Exit lock_upgrade(Session& session) { return change_mode<lock::Upgrade>(session); }
+Exit lock_downgrade(Session& session) { return change_mode<lock::Downgrade>(session); }
+
+Exit lock_release(Session& session) {
+  const Arguments& arguments = session.arguments();
+  lock::Release release = {.who = {.owner = arguments.words[1]},
+                           .name = arguments.words[0],
+                           .count = arguments.has("--all") ? 0U : 1U};
+  if (const auto text = arguments.value("--token")) {
+    const Result<uint64_t> token = parse_whole(*text, "--token");
+    if (!token.ok()) {
+      return session.usage_error(token.status().message());
+    }
+    if (*token == 0) {  // in the verb, 0 would mean any token
+      return session.fail(Status(Code::kInvalidArgument, std::string(lock::kNoToken)));
+    }
+    release.token = Token(*token);
+  }
+  return show(session, ask(session, release, {"--domain"}), [](const lock::Released& released) {
+    const uint64_t left = released.left;
+    return left == 0 ? std::string("released\n")
+                     : "still held " + std::to_string(left) + " time(s)\n";
+  });
+}
+
+// ---- inspecting ---------------------------------------------------------------------------------
+
+namespace json = boost::json;
+namespace lock = service::lock;
+
+namespace {
+
+// The server sends a progress event every 5 s, so a longer silence means that the node is lost.
+constexpr Duration kSilence = Duration::seconds(15);
+
+std::string mode_of(const lock::LockSummary& lock) {
+  return lock.limit == 0 ? word_for(lock.mode)
+                         : std::to_string(lock.used) + "/" + std::to_string(lock.limit);
+}
+
+std::string holder_of(const lock::LockSummary& lock) {
+  const std::string others = lock.holders > 1 ? " +" + std::to_string(lock.holders - 1) : "";
+  return lock.holders == 0 ? "-" : shown(lock.owner) + others;
+}
+
+std::string seconds_of(Duration span) {
+  return std::to_string(span.millis() / 1'000) + "." + std::to_string(span.millis() % 1'000 / 100) +
+         " s";
+}
+
+// Uses this machine's clock; the cluster's may be a little ahead.
+Duration time_since(Stamp stamp) {
+  const auto now = std::chrono::duration_cast<std::chrono::milliseconds>(
+      std::chrono::system_clock::now().time_since_epoch());
+  return std::max(Stamp::from_millis(now.count()) - stamp, Duration());
+}
+
+std::string describe_details(const std::string& name, const Received<lock::LockDetails>& lock) {
+  std::string text = shown(name) + ": " + std::to_string(lock.holder_count) + " holder(s), " +
+                     std::to_string(lock.waiter_count) + " waiter(s)";
+  if (lock.limit != 0) {
+    text += ", " + std::to_string(lock.used) + " of " + std::to_string(lock.limit) + " permits";
+  }
+  text += "\n";
+  for (const lock::Holder& who : lock.holders) {
+    text += "  holds  " + word_for(who.mode) + "  " + shown(who.owner) + "  token " +
+            std::to_string(who.token.value()) + "  for " + seconds_of(time_since(who.since)) + "\n";
+  }
+  for (const lock::Waiter& who : lock.waiters) {
+    text += "  waits  " + word_for(who.mode) + "  " + shown(who.owner) + "  for at most " +
+            seconds_of(lock.left_until(who.deadline)) + "\n";
+  }
+  return text;
+}
+
+// The rest of the lease and the awaited locks are only in the form that clients see.
+std::string describe_owner(const std::string& name, const Received<lock::OwnerDetails>& owner) {
+  const json::object& more = owner.body->tree.get_object();
+  const auto left = Duration::millis(static_cast<int64_t>(get_number(more, "lease_left_ms")));
+  std::string text = name + ": lease " + seconds_of(owner.lease) + "; expires within " +
+                     seconds_of(left) + " if it is not renewed\n";
+  for (const lock::Held& held : owner.held) {
+    text += "  holds  " + word_for(held.mode) + "  " + shown(held.name) + "  token " +
+            std::to_string(held.token.value()) + "\n";
+  }
+  for (const json::value& each : get_list(get_object(more, "wait"), "locks")) {
+    text += "  waits  " + shown(get_bytes(each.as_object(), "name")) + "\n";
+  }
+  return text;
+}
+
+// Splits the stream of a watch into lines, and prints them.
+class LockLines {
+ public:
+  LockLines(Session& session, uint64_t max) : session_(session), left_(max) {}
+
+  // Returns false when enough events were printed.
+  bool handle_chunk(std::string_view piece) {
+    rest_ += piece;
+    for (size_t end = rest_.find('\n'); end != std::string::npos; end = rest_.find('\n')) {
+      const std::string line = rest_.substr(0, end);
+      rest_.erase(0, end + 1);
+      moved_ = true;
+      if (!show_line(line)) {
+        return false;
+      }
+    }
+    return true;
+  }
+  void begin_again() { rest_.clear(); }
+  [[nodiscard]] bool is_enough() const { return left_ == 0; }
+  [[nodiscard]] bool moved() { return std::exchange(moved_, false); }
+
+ private:
+  bool show_line(const std::string& line) {
+    const auto event = client::received<lock::LockSummary>(client::parse_body(line, "a node"));
+    const std::string type = event.ok() ? get_bytes(event->body->tree.get_object(), "type") : "";
+    if (type != "lock" && type != "free") {
+      return true;
+    }
+    session_.print(session_.json() ? line + "\n" : describe(type, *event));
+    return --left_ > 0;
+  }
+  static std::string describe(const std::string& type, const lock::LockSummary& event) {
+    const std::string name = shown(event.name);
+    return type == "free" ? "free\t" + name + "\n"
+                          : "lock\t" + name + "\t" + mode_of(event) + "\t" + holder_of(event) +
+                                "\t" + std::to_string(event.waiters) + " waiting\ttoken " +
+                                std::to_string(event.token.value()) + "\n";
+  }
+
+  Session& session_;
+  uint64_t left_;
+  std::string rest_;
+  bool moved_ = false;
+};
+
+}  // namespace
+
+std::string holders_of(Session& session, std::string_view name) {
+  const lock::Info info = {.name = name};
+  const auto lock = client::received<lock::LockDetails>(client::body_of(session.call_once(
+      client::call_of(info.kVerb, client::Fields(info), {}, domain_of(session)))));
+  if (!lock.ok() || lock->holders.empty()) {
+    return "";
+  }
+  const uint64_t count = lock->holder_count;
+  return shown(lock->holders.front().owner) +
+         (count > 1 ? " and " + std::to_string(count - 1) + " more" : "");
+}
+
+// Prints all pages.
+Exit lock_list(Session& session) {
+  const std::string prefix = session.arguments().words.empty() ? "" : session.arguments().words[0];
+  std::vector<std::vector<std::string>> rows = {{"NAME", "MODE", "HELD BY", "WAITING", "TOKEN"}};
+  std::string after;
+  for (bool more = true; more;) {
+    const auto page = ask(session, lock::List{.prefix = prefix, .after = after}, {"--domain"});
+    if (const Status status = print_items(session, page, "locks"); !status.ok()) {
+      return session.fail(status);
+    }
+    for (const lock::LockSummary& lock : page->locks) {
+      after = lock.name;
+      rows.push_back({after, mode_of(lock), holder_of(lock), std::to_string(lock.waiters),
+                      std::to_string(lock.token.value())});
+    }
+    more = !page->locks.empty() && page->more;
+  }
+  if (!session.json()) {
+    session.print(table(rows, 3));
+  }
+  return Exit::kDone;
+}
+
+Exit lock_info(Session& session) {
+  const std::string& name = session.arguments().words[0];
+  return show(session, ask(session, lock::Info{.name = name}, {"--domain"}),
+              [&](const auto& body) { return describe_details(name, body); });
+}
+
+Exit lock_owner(Session& session) {
+  const std::string& name = session.arguments().words[0];
+  return show(session, ask(session, lock::OwnerOf{{.owner = name}}, {"--domain"}),
+              [&](const auto& body) { return describe_owner(name, body); });
+}
+
+// If a node fails, continues at another one, which sends all states again.
+Exit lock_watch(Session& session) {
+  const Arguments& arguments = session.arguments();
+  const Result<uint64_t> count = parse_whole(arguments.value("--count").value_or("0"), "--count");
+  if (!count.ok()) {
+    return session.usage_error(count.status().message());
+  }
+  LockLines lines(session, *count == 0 ? UINT64_MAX : *count);
+  for (RetryTimer retry_timer = session.retry_timer();;) {
+    Target target("/v1/locks:watch");
+    target.pass(arguments, "--domain", "domain");
+    target.add("prefix", arguments.words.empty() ? "" : arguments.words[0]).add("format", "lines");
+    lines.begin_again();
+    const Status status =
+        session.stream({.target = target.text()}, kSilence,
+                       [&](std::string piece) { return lines.handle_chunk(piece); });
+    if (!status.ok() && row_of(status.code()).retry == Retry::kNo) {
+      return session.fail(status);
+    }
+    if (status.ok() && lines.is_enough()) {
+      return Exit::kDone;
+    }
+    if (lines.moved()) {
+      retry_timer = session.retry_timer();
+    }
+    if (!retry_timer.wait()) {
+      return session.fail(status.ok() ? Status(Code::kUnavailable, "the watch ended") : status);
+    }
+  }
 }
 
 }  // namespace quorate::cli

@@ -16,16 +16,14 @@ namespace quorate::cli {
 [[nodiscard]] std::span<const Command> lock_commands();
 [[nodiscard]] Exit lock_main(const std::vector<std::string>& words, Io& io);
 
-// Before a wait that a node gave up begins again.
+// The pause before a wait that a node has cancelled starts again.
 inline constexpr std::chrono::milliseconds kPauseBetweenWaits(50);
 
-// cli_inspect.cc
 [[nodiscard]] Exit lock_list(Session& session);
 [[nodiscard]] Exit lock_info(Session& session);
 [[nodiscard]] Exit lock_owner(Session& session);
 [[nodiscard]] Exit lock_watch(Session& session);
 
-// cli_hold.cc
 [[nodiscard]] Exit lock_acquire(Session& session);
 [[nodiscard]] Exit lock_upgrade(Session& session);
 [[nodiscard]] Exit lock_downgrade(Session& session);
@@ -34,7 +32,7 @@ inline constexpr std::chrono::milliseconds kPauseBetweenWaits(50);
 // cli_run.cc
 [[nodiscard]] Exit lock_run(Session& session);
 
-// The flag --domain, which each request about locks must have.
+// Returns the flag --domain, which must be passed with every request about locks.
 [[nodiscard]] inline client::Texts domain_of(const Session& session) {
   return passed(session, {"--domain"});
 }

@@ -1,28 +1,472 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate lock NAME... -- CMD: a command that runs only while it holds a lock, or several.
+// quorate lock NAME... -- CMD: runs a command only while it holds one or more locks.
 //
-// The command has an owner of its own, which a thread keeps alive (cli_keeper.h) and which is
-// closed at the end in any case. If its lease expires, or another client takes the lock from it,
-// the command gets SIGTERM, and after a grace period SIGKILL. An owner that was named may also
-// belong to another process, for example to a command around this one. Then only the locks that
-// were acquired here are released.
+// The command gets its own owner, which a thread keeps alive (Keeper) and which is always closed at
+// the end. If the lease expires, or another client breaks the lock, the command gets SIGTERM, and
+// SIGKILL after a grace period. An owner that the user has named may be shared with another
+// process, such as an enclosing `quorate lock`. In that case only the locks acquired here are
+// released.
+#include <dirent.h>
+#include <sys/prctl.h>
+#include <sys/types.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
 #include <algorithm>
+#include <atomic>
 #include <cerrno>
+#include <charconv>
 #include <chrono>
+#include <condition_variable>
+#include <cstdint>
 #include <cstdlib>
 #include <cstring>
+#include <fstream>
+#include <functional>
 #include <map>
 #include <memory>
+#include <mutex>
+#include <string>
+#include <string_view>
 #include <thread>
+#include <utility>
+#include <vector>
 
+#include "base/time.h"
+#include "cli/client/lease_clock.h"
+#include "cli/client/verbs.h"
 #include "cli/table.h"
+#include "service/lock/answers.h"
 #include "service/lock/api/cli.h"
-#include "service/lock/api/cli_child.h"
-#include "service/lock/api/cli_claim.h"
-#include "service/lock/api/cli_keeper.h"
 #include "service/lock/api/cli_signals.h"
 
 namespace quorate::cli {
+
+// Child: the command that runs under a lock, with all of its descendants.
+//
+// The children of a script survive when the script is terminated, and would continue the work that
+// the lock protects. So this process becomes a subreaper, which adopts orphans, and finds all
+// descendants by walking the process tree. This leaves process groups and terminals unchanged, and
+// also finds a command that starts its own session. A process may have only one Child.
+
+class Child {
+ public:
+  // `signals` must outlive this object.
+  explicit Child(const Signals& signals);
+  // Returns false if no process can be created.
+  [[nodiscard]] bool start(const std::vector<std::string>& command);
+  // Waits briefly for a signal, and forwards it if only this process has received it.
+  void attend() const;
+  // True once the command itself has ended.
+  [[nodiscard]] bool ended();
+  // True once all of its descendants have ended too.
+  [[nodiscard]] bool all_ended();
+  // Sends the signal to the command and to all processes that it started.
+  void signal_all(int number) const;
+  // The exit code of the command, as a shell reports it. REQUIRES: ended().
+  [[nodiscard]] int code() const { return code_; }
+
+ private:
+  const Signals& signals_;
+  pid_t pid_ = -1;
+  bool ended_ = false;
+  int code_ = 0;
+};
+
+namespace {
+
+constexpr int kNotExecutable = 126;  // the exit code that shells use
+constexpr int kNotFound = 127;
+constexpr int kBySignal = 128;
+constexpr auto kChildPollInterval = std::chrono::milliseconds(20);
+
+// Returns the parent of a process, or zero if it has ended or is a zombie. The file has the form
+// "pid (name) state parent ...", and the name may contain any character.
+pid_t parent_of(const std::string& number) {
+  std::ifstream file("/proc/" + number + "/stat");
+  std::string line;
+  std::getline(file, line, '\0');
+  const size_t end = line.rfind(')');
+  if (end == std::string::npos || line.size() < end + 4 || line[end + 2] == 'Z') {
+    return 0;
+  }
+  pid_t parent = 0;
+  (void)std::from_chars(line.data() + end + 4, line.data() + line.size(), parent);
+  return parent;
+}
+
+// Returns all descendants of this process.
+std::vector<pid_t> descendants() {
+  std::multimap<pid_t, pid_t> children;
+  DIR* const all = opendir("/proc");
+  for (const dirent* entry = all == nullptr ? nullptr : readdir(all); entry != nullptr;
+       entry = readdir(all)) {
+    const std::string name = entry->d_name;
+    pid_t pid = 0;
+    const auto [end, error] = std::from_chars(name.data(), name.data() + name.size(), pid);
+    if (error == std::errc() && end == name.data() + name.size()) {
+      children.emplace(parent_of(name), pid);
+    }
+  }
+  if (all != nullptr) {
+    closedir(all);
+  }
+  std::vector<pid_t> found = {getpid()};
+  for (size_t at = 0; at < found.size(); ++at) {
+    const auto [begin, end] = children.equal_range(found[at]);
+    for (auto child = begin; child != end; ++child) {
+      found.push_back(child->second);
+    }
+  }
+  found.erase(found.begin());
+  return found;
+}
+
+}  // namespace
+
+Child::Child(const Signals& signals) : signals_(signals) { prctl(PR_SET_CHILD_SUBREAPER, 1); }
+
+bool Child::start(const std::vector<std::string>& command) {
+  std::vector<char*> words;
+  for (const std::string& word : command) {
+    words.push_back(const_cast<char*>(word.c_str()));
+  }
+  words.push_back(nullptr);
+  const pid_t parent = getpid();
+  pid_ = fork();
+  if (pid_ == 0) {
+    // The process that guards the lock is gone, so the command must not go on.
+    prctl(PR_SET_PDEATHSIG, SIGTERM);
+    if (getppid() != parent) {
+      _exit(kBySignal + SIGTERM);
+    }
+    sigprocmask(SIG_SETMASK, &signals_.usual(), nullptr);
+    execvp(words[0], words.data());
+    const int code = errno == ENOENT ? kNotFound : kNotExecutable;
+    const std::string text = "quorate: " + command[0] + ": " + std::strerror(errno) + "\n";
+    (void)!write(STDERR_FILENO, text.data(), text.size());
+    _exit(code);
+  }
+  return pid_ > 0;
+}
+
+void Child::attend() const {
+  const timespec pause = {0, std::chrono::nanoseconds(kChildPollInterval).count()};
+  siginfo_t info;
+  const int number = signals_.next(info, pause);
+  // The terminal sends its signals to the command as well, so they are not forwarded. After the
+  // command has ended, its pid may belong to another process.
+  if (number > 0 && number != SIGCHLD && info.si_code != SI_KERNEL && !ended_) {
+    kill(pid_, number);
+  }
+}
+
+bool Child::ended() {
+  int status = 0;
+  for (pid_t gone = waitpid(-1, &status, WNOHANG); gone > 0; gone = waitpid(-1, &status, WNOHANG)) {
+    if (gone == pid_) {
+      ended_ = true;
+      code_ = WIFEXITED(status) ? WEXITSTATUS(status) : kBySignal + WTERMSIG(status);
+    }
+  }
+  return ended_;
+}
+
+bool Child::all_ended() { return ended() && descendants().empty(); }
+
+void Child::signal_all(int number) const {
+  for (const pid_t each : descendants()) {
+    kill(each, number);
+  }
+}
+
+// Claim: the locks that "quorate lock run" acquires together for its command. The request may wait
+// for a day, so it survives lost connections, stopped nodes and the expiry of its idempotency key.
+//
+// The owner outlives the claim if another process shares it. So an abandoned claim must cancel its
+// wait, or release locks whose grant it has not received.
+
+class Claim {
+ public:
+  using Clock = client::LeaseClock;
+  using IsOver = std::function<bool()>;
+
+  // The names of the items must outlive it.
+  Claim(const Session& session, const std::string& owner, LockItems items);
+
+  // Records how many times the owner already holds each lock, or how many permits.
+  void note_held(const service::lock::OwnerDetails& owner);
+  // Returns the token, or the error. REQUIRES: the owner is open.
+  [[nodiscard]] Result<uint64_t> acquire(Duration wait, const IsOver& is_over);
+  // Cancels the wait, or releases what was granted. Another thread may call this during acquire(),
+  // which then sends no further requests. Each request of this function ends within `timeout`.
+  void withdraw(Duration timeout);
+  // Releases each lock once, with the permits that were taken. Returns false if one was already
+  // lost.
+  bool release(client::HttpClient& http) const;
+
+ private:
+  struct Fate {
+    uint64_t token = 0;   // 0: the locks were not granted
+    uint64_t ticket = 0;  // of the wait; 0: the owner does not wait
+  };
+  struct Request {
+    service::lock::Acquire verb;
+    std::string key = {};  // empty: it was not sent yet
+    Clock::time_point sent = {};
+  };
+
+  template <class V>
+  [[nodiscard]] client::Answered<V> send(client::HttpClient& http, const V& verb,
+                                         client::Call how = client::with_key()) const {
+    return client::ask(http, verb, std::move(how), domain_of(session_));
+  }
+  // Finds the outcome of a request whose key has expired, from the state of the owner.
+  [[nodiscard]] Result<Fate> fate_of(client::HttpClient& http, const IsOver& is_over) const;
+  // Repeats a request under its key, without blocking. The request keeps waiting in the cluster.
+  [[nodiscard]] Result<Fate> ask_again(client::HttpClient& http, Request request) const;
+
+  const Session& session_;
+  const std::string owner_;
+  const service::lock::OwnerRef who_ = {.owner = owner_};
+  const LockItems items_;
+  std::map<std::string, uint64_t, std::less<>> held_;  // before the claim
+  std::mutex mutex_;
+  Request request_;            // the newest one; guarded by mutex_
+  bool is_withdrawn_ = false;  // likewise; from then on, the request stays as it is
+};
+
+namespace lock = service::lock;
+using client::left_until;
+
+// The verb has no lease, because the owner is open.
+Claim::Claim(const Session& session, const std::string& owner, LockItems items)
+    : session_(session), owner_(owner), items_(std::move(items)), request_{{who_, items_}} {}
+
+void Claim::note_held(const lock::OwnerDetails& owner) {
+  for (const lock::Held& each : owner.held) {
+    held_[std::string(each.name)] = each.count;
+  }
+}
+
+// If an answer is lost, the request is repeated under its key, so that it counts once and its wait
+// continues. If a node ended the wait with the connection, a new wait begins with the remaining
+// time.
+Result<uint64_t> Claim::acquire(Duration wait, const IsOver& is_over) {
+  const Clock::time_point end = Clock::now() + client::nanos(wait);
+  for (;;) {
+    const Duration left = left_until(end);
+    std::unique_lock guard(mutex_);
+    if (is_withdrawn_) {
+      return Status(Code::kUnavailable, "the wait was given up");
+    }
+    request_.verb.wait = left;
+    request_.key = client::new_idempotency_key();
+    request_.sent = Clock::now();
+    const lock::Acquire verb = request_.verb;
+    client::Call call = client::with_key(request_.key);
+    guard.unlock();
+    call.waits = true;
+    call.is_over = is_over;
+    client::HttpClient http = session_.client_for(left);
+    const auto said = send(http, verb, call);
+    const Result<uint64_t> answer =
+        said.ok() ? Result<uint64_t>(said->token.value()) : Result<uint64_t>(said.status());
+    const bool is_forgotten = said.status().reason() == Reason::kForgotten;
+    const bool goes_on = http.is_wait_cut() || is_forgotten;
+    if (is_forgotten) {
+      const Result<Fate> fate = fate_of(http, is_over);
+      if (!fate.ok()) {
+        return answer;
+      }
+      if (fate->token != 0) {
+        return fate->token;
+      }
+      guard.lock();
+      if (!is_withdrawn_) {
+        // It may be granted before the next request comes.
+        request_.verb.ticket = lock::Ticket(fate->ticket);
+      }
+      guard.unlock();
+    }
+    if (!goes_on || Clock::now() >= end || is_over()) {
+      return answer;
+    }
+    std::this_thread::sleep_for(kPauseBetweenWaits);
+  }
+}
+
+Result<Claim::Fate> Claim::fate_of(client::HttpClient& http, const IsOver& is_over) const {
+  const auto owner = send(http, lock::OwnerOf{who_}, {.idempotent = true, .is_over = is_over});
+  RETURN_IF_ERROR(owner);
+  if (!owner->has("wait")) {
+    return Status(Code::kCorrupted, "the answer describes no owner");
+  }
+  if (owner->wait.state == lock::WaitState::kWaiting) {
+    return Fate{.ticket = owner->wait.ticket.value()};
+  }
+  Fate fate;
+  for (const lock::Acquire::Item& item : items_) {
+    const auto before = held_.find(item.name);
+    const auto now = std::ranges::find(owner->held, item.name, &lock::Held::name);
+    if (now == owner->held.end() || now->count <= (before == held_.end() ? 0 : before->second)) {
+      return Fate();
+    }
+    fate.token = std::max(fate.token, now->token.value());
+  }
+  return fate;
+}
+
+Result<Claim::Fate> Claim::ask_again(client::HttpClient& http, Request request) const {
+  request.verb.background = true;
+  client::Call call = client::with_key(request.key);
+  call.age = Duration::nanos((Clock::now() - request.sent).count());
+  const auto said = send(http, request.verb, call);
+  if (said.status().reason() == Reason::kForgotten) {
+    return fate_of(http, {});
+  }
+  RETURN_IF_ERROR(said);
+  return Fate{.token = said->token.value(), .ticket = said->ticket.value()};
+}
+
+void Claim::withdraw(Duration timeout) {
+  std::unique_lock guard(mutex_);
+  is_withdrawn_ = true;
+  const Request request = request_;
+  guard.unlock();
+  if (request.key.empty()) {
+    return;
+  }
+  client::Options options = session_.client_options();
+  options.timeout = options.try_timeout = std::min(options.timeout, timeout);
+  client::HttpClient http(options);
+  const Result<Fate> fate = ask_again(http, request);
+  bool is_granted = fate.ok() && fate->token != 0;
+  if (fate.ok() && fate->ticket != 0) {
+    const lock::Ticket ticket(fate->ticket);
+    const auto ended = send(http, lock::Cancel{who_, ticket});
+    if (ended.ok() && !ended->cancelled) {
+      const auto wait = send(http, lock::WaitOf{who_}, {.idempotent = true});
+      is_granted = wait.ok() && wait->ticket == ticket && wait->state == lock::WaitState::kGranted;
+    }
+  }
+  if (is_granted) {
+    (void)release(http);
+  }
+}
+
+bool Claim::release(client::HttpClient& http) const {
+  bool was_there = true;
+  for (const lock::Acquire::Item& item : items_) {
+    const uint64_t count = item.mode == lock::Mode::kPermits ? item.permits : 1;
+    const auto released = send(http, lock::Release{who_, item.name, count});
+    was_there = released.status().code() != Code::kNotFound && was_there;
+  }
+  return was_there;
+}
+
+// Keeper: a thread that renews the lease of a lock's owner, and detects when the lease is lost.
+//
+// The local clock decides that: the lease is counted from just before the last successful renewal
+// was sent, regardless of network delays. Once it has expired, a late response does not revive it.
+// A lock may also be broken by another client, which the next renewal reports.
+
+class Keeper {
+ public:
+  using Clock = client::LeaseClock;
+
+  // `renewal` is the request that renews the lease. REQUIRES: the owner was opened by a call that
+  // began at `since`.
+  Keeper(client::Options options, client::Call renewal, Duration lease, Clock::time_point since);
+  ~Keeper();
+  Keeper(const Keeper&) = delete;
+  Keeper& operator=(const Keeper&) = delete;
+
+  // From now on the lock also counts as lost if `holds` returns false. This thread calls it
+  // whenever a lock was taken from the owner, and again if no node answers.
+  using Holds = std::function<Result<bool>(client::HttpClient& http)>;
+  void watch(Holds holds);
+  [[nodiscard]] bool lost() const;
+
+ private:
+  [[nodiscard]] bool holds(client::HttpClient& http, uint64_t broken);
+  void run(const client::Options& options, const client::Call& call);
+
+  const std::chrono::nanoseconds lease_;
+  std::atomic<Clock::time_point> good_until_;
+  mutable std::atomic<bool> lost_ = false;
+  std::mutex mutex_;
+  std::condition_variable wake_;
+  bool ends_ = false;  // this and the next member are guarded by mutex_
+  Holds holds_;
+  uint64_t broken_seen_ = 0;  // only used by the thread
+  std::thread thread_;
+};
+
+Keeper::Keeper(client::Options options, client::Call renewal, Duration lease,
+               Clock::time_point since)
+    : lease_(client::nanos(lease)), good_until_(since + lease_) {
+  // An attempt that hangs must leave time for another one before the lease expires.
+  options.timeout = Duration::nanos(lease.nanos() / 3);
+  options.try_timeout = Duration::nanos(lease.nanos() / 6);
+  thread_ = std::thread([this, options, call = std::move(renewal)] { run(options, call); });
+}
+
+Keeper::~Keeper() {
+  {
+    const std::lock_guard guard(mutex_);
+    ends_ = true;
+  }
+  wake_.notify_all();
+  thread_.join();
+}
+
+void Keeper::watch(Holds holds) {
+  const std::lock_guard guard(mutex_);
+  holds_ = std::move(holds);
+}
+
+bool Keeper::holds(client::HttpClient& http, uint64_t broken) {
+  Holds holds;
+  {
+    const std::lock_guard guard(mutex_);
+    holds = holds_;
+  }
+  if (!holds || broken == broken_seen_) {
+    return true;
+  }
+  const Result<bool> said = holds(http);
+  broken_seen_ = said.ok() ? broken : broken_seen_;
+  return !said.ok() || *said;
+}
+
+bool Keeper::lost() const {
+  if (Clock::now() >= good_until_.load()) {
+    lost_ = true;
+  }
+  return lost_;
+}
+
+void Keeper::run(const client::Options& options, const client::Call& call) {
+  client::HttpClient http(options);
+  std::unique_lock guard(mutex_);
+  while (!ends_ && !lost()) {
+    guard.unlock();
+    const Clock::time_point sent = Clock::now();
+    const auto answer = client::received<service::lock::Owned>(client::body_of(http.call(call)));
+    if (answer.status().code() == Code::kLeaseLost) {
+      lost_ = true;
+    } else if (answer.ok() && !lost()) {
+      good_until_ = sent + lease_;
+      if (!holds(http, answer->broken)) {
+        lost_ = true;
+      }
+    }
+    guard.lock();
+    const auto pause = lease_ / (answer.ok() ? 3 : 20);
+    wake_.wait_for(guard, pause, [this] { return ends_; });
+  }
+}
 
 namespace lock = service::lock;
 using client::nanos;
@@ -56,12 +500,12 @@ bool attend(Child& child, const Keeper& keeper, Duration grace) {
     return false;
   }
   child.signal_all(SIGTERM);
-  child.signal_all(SIGCONT);  // who is stopped hears it too
+  child.signal_all(SIGCONT);  // a stopped process must run to handle the signal
   const Clock::time_point kill_at = Clock::now() + nanos(grace);
   while (!child.all_ended()) {
     child.attend();
     if (Clock::now() >= kill_at) {
-      child.signal_all(SIGKILL);  // again and again: they may begin others meanwhile
+      child.signal_all(SIGKILL);  // repeated, because they may have started others meanwhile
     }
   }
   return true;
@@ -73,7 +517,7 @@ struct Plan {
   std::vector<std::string> names;  // of the locks
   std::vector<std::string> command;
   std::string owner;
-  bool is_named = false;  // the owner; it may be another's too
+  bool is_named = false;  // the user has named the owner, so it may be shared
   Duration lease;
   Duration wait;
   Duration grace;
@@ -150,7 +594,7 @@ void give_up(const Session& session, const Plan& plan) {
   (void)client::ask(http, lock::Close{plan.who()}, {}, domain_of(session));
 }
 
-// A wait may be a day long.
+// The wait may last a day, so the user is told who holds the lock.
 void tell_whom_it_waits_for(Session& session, const Plan& plan) {
   const Arguments& arguments = session.arguments();
   const bool is_exclusive = !arguments.has("--shared") && !arguments.has("--permits");
@@ -163,7 +607,7 @@ void tell_whom_it_waits_for(Session& session, const Plan& plan) {
   }
 }
 
-// Its owner lives from then on.
+// The result of acquiring the locks. The keeper renews the owner's lease from then on.
 struct Taken {
   std::unique_ptr<Keeper> keeper;
   Result<uint64_t> answer;  // the token
@@ -187,7 +631,8 @@ Taken acquire_locks(Session& session, const Signals& signals, Plan& plan) {
   return {std::move(keeper), std::move(answer)};
 }
 
-// It would wait for itself, and no cluster can know: the holder is another owner.
+// A nested command would wait for the enclosing one. The cluster cannot detect this deadlock,
+// because the two are different owners.
 void warn_of_itself(Session& session, const Plan& plan) {
   const char* const name = std::getenv("QUORATE_LOCK_NAME");
   const char* const owner = std::getenv("QUORATE_LOCK_OWNER");
@@ -263,7 +708,8 @@ Exit run_command_under(Session& session, const Signals& signals, const Plan& pla
   return static_cast<Exit>(child.code());
 }
 
-// A named owner would be granted the lock later, without a command to use it. So its wait is ended.
+// Cancels the wait of a named owner, which would otherwise get the lock later, without a command to
+// use it.
 Exit end_without(Session& session, const Plan& plan, const Taken& taken) {
   const Code code = taken.answer.status().code();
   if (plan.is_named && (code == Code::kUnavailable || code == Code::kUnknownOutcome)) {

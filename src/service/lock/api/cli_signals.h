@@ -20,8 +20,8 @@ class Signals {
   Signals();
   // The signals that the thread accepted before; the command gets this mask.
   [[nodiscard]] const sigset_t& usual() const { return usual_; }
-  // The number of the next one, of whom `info` tells more; not positive if none came within
-  // `timeout`. SIGCHLD: look who has ended.
+  // Waits for a signal, fills `info`, and returns its number. The result is not positive after a
+  // timeout. SIGCHLD means that a child may have ended.
   [[nodiscard]] int next(siginfo_t& info, const timespec& timeout) const;
 
  private:

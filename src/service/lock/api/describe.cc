@@ -4,7 +4,7 @@
 #include "service/lock/api.h"
 #include "service/lock/detector.h"
 #include "service/lock/state.h"
-#include "verb/describe.h"
+#include "verb/service_info.h"
 
 namespace quorate::service {
 

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/lock/api/http.h"
+#include "service/lock/api/protocols.h"
 
 #include <memory>
 #include <utility>
 
 #include "http/arguments.h"
 #include "http/bind_verbs.h"
-#include "http/json_source.h"
+#include "http/json_fields.h"
 #include "service/lock/api/http_watch.h"
 #include "service/lock/state.h"
 

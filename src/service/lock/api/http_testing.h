@@ -16,7 +16,7 @@
 #include "http/testing.h"
 #include "listener/testing.h"
 #include "service/lock/api.h"
-#include "service/lock/api/http.h"
+#include "service/lock/api/protocols.h"
 #include "service/lock/state.h"
 #include "state/listeners_test.h"
 #include "state/machines_test.h"
@@ -106,7 +106,7 @@ class LocksOverHttp : public ::testing::Test {
   Response post(std::string target, std::string body = {}) {
     return say(Method::kPost, std::move(target), std::move(body));
   }
-  // Announces the entries so far, and runs the timers once the pause after the last look is over.
+  // Announces the applied entries, and runs the timers once the pause after the last scan is over.
   void poll_watches() {
     group_.notify();
     clock_.monotonic = clock_.monotonic + Duration::millis(10);

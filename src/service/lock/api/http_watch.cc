@@ -10,8 +10,7 @@
 #include "base/limits.h"
 #include "http/arguments.h"
 #include "http/event_stream.h"
-#include "http/json_sink.h"
-#include "http/json_source.h"
+#include "http/json_fields.h"
 #include "verb/permit.h"
 
 namespace quorate::http {
@@ -20,13 +19,13 @@ namespace lock = service::lock;
 
 namespace {
 
-// The least time between two pages, so that a busy lock does not cause an event for each entry.
+// The minimum time between two pages, so that a busy lock does not cause an event for every entry.
 constexpr Duration kPagePause = Duration::millis(10);
-// The least time between two looks if this node has no replica of the group, and asks another node.
+// The minimum time between two scans if this node has no replica and must ask another node.
 constexpr Duration kAskPause = Duration::millis(250);
-// A look at many locks takes long, so a pause that grows with their number follows it.
+// A scan of many locks is expensive, so the pause after it grows with the number of pages.
 constexpr Duration kRestPerPage = Duration::millis(50);
-// The memory of a lock that a watch knows, besides its name.
+// The memory that a watch needs for each lock, besides its name.
 constexpr size_t kKnownBytes = 96;
 
 constexpr state::ReadMode kHere = {
@@ -45,7 +44,8 @@ class LockStream final : public EventStream<verb::WatchClient> {
   }
 };
 
-// A look reads all locks of the scope, page by page, and sends those that differ from the last one.
+// Each scan reads all watched locks, page by page, and sends those that have changed since the last
+// scan.
 class LockWatches::LockWatch final : public verb::Watch {
  public:
   struct Scope {
@@ -121,7 +121,7 @@ class LockWatches::LockWatch final : public verb::Watch {
       return;
     }
     if (details.ok()) {
-      std::string state;  // what is left of a wait is no news
+      std::string state;  // without the remaining wait times, which always change
       verb::write_value(*details, state);
       tell(scope_.name, state, [&](JsonWriter& json, JsonSink& sink) {
         write_bytes("name", scope_.name, json);
@@ -159,7 +159,7 @@ class LockWatches::LockWatch final : public verb::Watch {
     }
   }
 
-  // `state` differs exactly if there is something to tell.
+  // Sends an event if `state` differs from the last one sent for this lock.
   template <class Write>
   void tell(std::string_view name, std::string_view state, Write write) {
     auto known = known_.find(name);
@@ -202,7 +202,7 @@ class LockWatches::LockWatch final : public verb::Watch {
       say("ready", R"({"type":"ready"})");
     }
   }
-  // A group without a leader has no news either.
+  // A failed query is simply retried, because the locks of a group without a leader do not change.
   void retry() {
     pages_ = 0;
     scanned_index_.reset();
@@ -216,7 +216,7 @@ class LockWatches::LockWatch final : public verb::Watch {
 
   struct Known {
     uint64_t digest = 0;     // of the state that was sent last
-    uint64_t last_scan = 0;  // that saw the lock last
+    uint64_t last_scan = 0;  // the last scan that found the lock
   };
 
   LockWatches& owner_;
@@ -225,12 +225,12 @@ class LockWatches::LockWatch final : public verb::Watch {
   LockStream& stream_;                               // the base class owns it
   std::map<std::string, Known, std::less<>> known_;  // by the name of a lock
   size_t known_bytes_ = 0;
-  uint64_t scan_number_ = 0;            // the number of the look under way, or of the last one
-  std::optional<Index> scanned_index_;  // of this node's replica, when that look began
+  uint64_t scan_number_ = 0;            // of the current or last scan
+  std::optional<Index> scanned_index_;  // of the local replica, when that scan began
   Instant ask_at_;
   Instant rested_at_;
-  std::string next_page_;  // of the look under way, behind this name
-  size_t pages_ = 0;       // of it so far
+  std::string next_page_;  // the current scan continues after this name
+  size_t pages_ = 0;       // read by the current scan
   bool is_asking_ = false;
   bool ready_ = false;
 };

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // LockWatches: the clients of this node that watch locks.
 //
-// A watch sends states, not steps: whenever the state of a lock differs from the last one that was
-// sent, it sends the present one. Changes in quick succession are reported as one. So there
-// is nothing to resume and nothing to miss: a client that reconnects gets all states again. The
-// states are those of this node's replica. If the client loses its right to read them, it gets an
-// "error", and the stream ends. Internal to the folder.
+// A watch is level-triggered: whenever the state of a lock differs from the last one sent, it sends
+// the current state. Changes in quick succession are reported as one. So a client cannot miss
+// anything and need not resume; after reconnecting, it gets all states again. The states come from
+// the local replica. If the client loses its right to read them, it gets an "error" event and the
+// stream ends. Internal to the folder.
 #pragma once
 
 #include <memory>

@@ -1,23 +1,146 @@
 // SPDX-License-Identifier: Apache-2.0
-// LOCK commands that do not fit the convention of verb_rows.h. A lock that is not free is a
-// null, as with SET NX; what a client did wrong, a deadlock and a lost lease are errors.
-#include "service/lock/api/resp.h"
+// The LOCK commands that do not fit the convention of verb_rows.h. If a lock is not free, the reply
+// is null, as for SET NX. An invalid request, a deadlock and a lost lease are errors.
+#include "service/lock/api/protocols.h"
 
 #include <cinttypes>
 #include <cstdio>
+#include <optional>
 
 #include "base/limits.h"
 #include "base/text.h"
-#include "http/json_source.h"
+#include "http/json_fields.h"
 #include "meta/state.h"
+#include "resp/command.h"
 #include "resp/place.h"
 #include "resp/protocol/reply_sink.h"
 #include "resp/protocol/words_source.h"
 #include "resp/verb_rows.h"
+#include "service/lock/answers.h"
 #include "service/lock/api.h"
-#include "service/lock/api/resp_words.h"
+#include "service/lock/commands.h"
 
 namespace quorate::resp {
+
+// The options of the commands. Each struct extends an earlier one.
+struct DomainOption {
+  service::lock::DomainId domain = {};
+  static void fields(auto& self, auto& io) { io("domain", self.domain, service::lock::kDomain); }
+};
+struct ReleaseOptions : DomainOption {
+  uint64_t count = 1;
+  Token token = {};
+  static void fields(auto& self, auto& io) {
+    DomainOption::fields(self, io);
+    io("count", self.count);
+    io("token", self.token, service::lock::Release::kToken);
+  }
+};
+struct LockOptions : DomainOption {
+  Duration wait = {};
+  static void fields(auto& self, auto& io) {
+    DomainOption::fields(self, io);
+    io("wait", self.wait, service::lock::kWaitLimit);
+  }
+};
+struct OwnerOptions : LockOptions {
+  Duration lease = {};
+  service::lock::Ticket ticket = {};
+  static void fields(auto& self, auto& io) {
+    LockOptions::fields(self, io);
+    io("lease", self.lease, service::lock::kLeaseIfMade);
+    io("ticket", self.ticket, service::lock::Acquire::kTicket);
+  }
+};
+struct AcquireOptions : OwnerOptions {
+  std::optional<uint64_t> count = {};  // permits of a semaphore
+  uint64_t limit = 0;
+  static void fields(auto& self, auto& io) {
+    OwnerOptions::fields(self, io);
+    io("count", self.count);
+    io("limit", self.limit);
+  }
+};
+
+// False if the word is no mode.
+[[nodiscard]] bool read_mode(std::string_view word, service::lock::Mode& mode);
+// Parses one lock of several: "name SHARED", "name EXCLUSIVE" or "name PERMITS [COUNT n] LIMIT n",
+// and removes its words from the front. Returns false for anything else.
+[[nodiscard]] bool take_item(Arguments& words, service::lock::Acquire::Item& item);
+
+void write_owner(const service::lock::OwnerDetails& details, Reply& reply);
+
+namespace lock = service::lock;
+
+namespace {
+
+void write_wait(const lock::WaitStatus& wait, Reply& reply) {
+  const bool is_deadlock = wait.state == lock::WaitState::kDeadlock;
+  reply.map(is_deadlock ? 5 : 4);
+  reply.field("state", lock::name_of(wait.state));
+  reply.field("ticket", wait.ticket.value());
+  reply.field("token", wait.token.value());
+  reply.field("ahead", wait.ahead);
+  if (is_deadlock) {
+    reply.field("cycle", wait.cycle);
+  }
+}
+
+// Parses a named number, such as "COUNT n", and removes both words from the front.
+bool take_number(Arguments& words, std::string_view name, uint64_t& number) {
+  if (words.size() < 2 || !is_word(words[0], name) || !read_whole(words[1], number)) {
+    return false;
+  }
+  words = words.subspan(2);
+  return true;
+}
+
+}  // namespace
+
+bool read_mode(std::string_view word, lock::Mode& mode) {
+  for (size_t at = 0; at < verb::kNamesOf<lock::Mode>.size(); ++at) {
+    if (is_word(word, verb::kNamesOf<lock::Mode>[at])) {
+      mode = static_cast<lock::Mode>(at);
+      return true;
+    }
+  }
+  return false;
+}
+
+bool take_item(Arguments& words, lock::Acquire::Item& item) {
+  if (words.size() < 2 || !read_mode(words[1], item.mode)) {
+    return false;
+  }
+  item.name = words[0];
+  words = words.subspan(2);
+  if (item.mode != lock::Mode::kPermits) {
+    return true;
+  }
+  if (!take_number(words, "count", item.permits)) {
+    item.permits = 1;
+  }
+  return take_number(words, "limit", item.limit);
+}
+
+void write_owner(const lock::OwnerDetails& details, Reply& reply) {
+  reply.map(6);
+  reply.field("lease_ms", details.lease.millis());
+  reply.field("lease_end_ms", details.wait.lease_end.millis());
+  reply.field("broken", details.broken);
+  reply.field("held_count", details.held_count);
+  reply.bulk("held");
+  reply.array(details.held.size());
+  for (const lock::Held& held : details.held) {
+    reply.map(4);
+    reply.field("name", held.name);
+    reply.field("mode", lock::name_of(held.mode));
+    reply.field("count", held.count);
+    reply.field("token", held.token.value());
+  }
+  reply.bulk("wait");
+  write_wait(details.wait, reply);
+}
+
 namespace {
 
 namespace lock = service::lock;
@@ -27,8 +150,8 @@ bool is_busy(const Status& status) {
   return status.code() == Code::kTimeout || status.reason() == Reason::kLockNotFree;
 }
 
-// An Acquire or an Upgrade. While it waits, the connection goes no further, as in any command that
-// blocks; a peer that leaves gives it up.
+// Sends an Acquire or an Upgrade. Like any blocking command, it blocks the connection while it
+// waits. If the client disconnects, the wait is cancelled.
 template <class V>
 void take_lock(const Place& place, const V& verb) {
   lock::Api& locks = place.client().context().of<lock::State>();
@@ -183,7 +306,7 @@ void start_open(Client& client, Arguments arguments, Ticket ticket) {
   }
 }
 
-// LOCK.RENEW owner [WITHBROKEN]: then also how many of its locks others took from it.
+// LOCK.RENEW owner [WITHBROKEN]; the option also returns how many of its locks were broken
 struct RenewWords {
   lock::OwnerRef who = {};
   bool with_broken = false;

@@ -9,12 +9,10 @@ namespace quorate::cli {
 [[nodiscard]] std::span<const Command> queue_commands();
 [[nodiscard]] Exit queue_main(const std::vector<std::string>& words, Io& io);
 
-// cli_messages.cc
 [[nodiscard]] Exit queue_produce(Session& session);
 [[nodiscard]] Exit queue_consume(Session& session);
 [[nodiscard]] Exit queue_peek(Session& session);
 
-// cli_queues.cc
 [[nodiscard]] Exit queue_list(Session& session);
 [[nodiscard]] Exit queue_info(Session& session);
 [[nodiscard]] Exit queue_partitions(Session& session);

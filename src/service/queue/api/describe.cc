@@ -2,7 +2,7 @@
 #include "service/queue/api/describe.h"
 
 #include "service/queue/state.h"
-#include "verb/describe.h"
+#include "verb/service_info.h"
 
 namespace quorate::service {
 namespace {
@@ -39,7 +39,7 @@ ServiceInfo describe_queue() {
             usage.counts.died};
   };
   info.incidents = queues_with_dead;
-  // A queue that loses messages all the time is one event a minute.
+  // A queue whose messages keep dying causes at most one event a minute.
   info.incident_text = {.kind = "dead",
                         .one = "1 dead message in {name}",
                         .many = "{count} dead messages in {name}",

@@ -1,13 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/queue/api/http.h"
+#include "service/queue/api/protocols.h"
 
 #include <memory>
 #include <utility>
 
 #include "http/arguments.h"
 #include "http/bind_verbs.h"
-#include "http/json_sink.h"
-#include "http/json_source.h"
+#include "http/json_fields.h"
 #include "service/queue/state.h"
 
 namespace quorate::http {
@@ -23,7 +22,7 @@ struct RouteContext {
   verb::AnyApi any;
 };
 
-// The body is the message, byte for byte; its other fields stand in the query string.
+// The body is the message, byte for byte. Its other fields are in the query string.
 Status send(RouteContext& context, const Request& request, const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   const Result<verb::Fence> fence = read_fence(request);
@@ -65,7 +64,11 @@ void ack_and_respond(RouteContext& context, const queue::Delivered& delivered,
   context.api.call(
       queue::Ack{responder.request().parameter("queue"), {delivered.receipt_of(message)}}, {},
       [responder, response](const Result<queue::Settled>& acked, const Origin& where) {
-        acked.ok() ? responder.send(response) : fail_from(responder, acked.status(), where);
+        if (acked.ok()) {
+          responder.send(response);
+        } else {
+          fail_from(responder, acked.status(), where);
+        }
       });
 }
 
@@ -80,8 +83,11 @@ Status consume_old(RouteContext& context, const Request& request, const Responde
       queue::Consume{.queue = request.parameter("queue")},
       {.timeout = call->timeout, .caller = call->caller, .until = until},
       [&context, responder](const Result<queue::Delivered>& answer, const Origin& origin) {
-        answer.ok() ? ack_and_respond(context, *answer, responder)
-                    : fail_from(responder, answer.status(), origin);
+        if (answer.ok()) {
+          ack_and_respond(context, *answer, responder);
+        } else {
+          fail_from(responder, answer.status(), origin);
+        }
       });
   if (until != Instant()) {
     give_up_if_gone(context.any, waiting, responder);

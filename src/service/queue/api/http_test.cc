@@ -11,7 +11,7 @@
 #include "http/bind_verbs.h"
 #include "http/testing.h"
 #include "listener/testing.h"
-#include "service/queue/api/http.h"
+#include "service/queue/api/protocols.h"
 #include "service/queue/state.h"
 #include "state/one_group_test.h"
 

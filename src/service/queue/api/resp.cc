@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // QUEUE commands that do not fit the convention of verb_rows.h: lists of structs as words.
-#include "service/queue/api/resp.h"
+#include "service/queue/api/protocols.h"
 
 #include <string>
 #include <vector>
@@ -28,7 +28,11 @@ Taken produce(Client& client, const queue::Produce& produce, Write write_reply) 
       [place = place_of(client, *ticket), write_reply](const Result<queue::Produced>& produced,
                                                        const state::Origin&) {
         place.finish([&](Reply& reply) {
-          produced.ok() ? write_reply(*produced, reply) : write_refusal(produced.status(), reply);
+          if (produced.ok()) {
+            write_reply(*produced, reply);
+          } else {
+            write_refusal(produced.status(), reply);
+          }
         });
       });
   return Taken::kYes;

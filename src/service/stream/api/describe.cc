@@ -7,7 +7,7 @@
 
 #include "base/text.h"
 #include "service/stream/state.h"
-#include "verb/describe.h"
+#include "verb/service_info.h"
 
 namespace quorate::service {
 namespace {
@@ -25,7 +25,7 @@ std::vector<Incident> failed_jobs(const Hosted& machine, Stamp now) {
   return incidents;
 }
 
-// Each job is a dozen series of the node that leads its group.
+// Each job adds a dozen series to the metrics of the node that leads its group.
 constexpr size_t kJobsShownMax = 1'000;
 
 uint64_t millis_since(Stamp then, Stamp now) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "service/stream/api/http.h"
+#include "service/stream/api/protocols.h"
 
 #include <cstdio>
 #include <string>
@@ -7,8 +7,7 @@
 #include "base/hash.h"
 #include "http/arguments.h"
 #include "http/bind_verbs.h"
-#include "http/json_sink.h"
-#include "http/json_source.h"
+#include "http/json_fields.h"
 #include "service/stream/api/http_form.h"
 #include "service/stream/state.h"
 
@@ -28,7 +27,7 @@ struct SubmittedJob {
   }
 };
 
-// The same script is the same job, so that to send it twice is as good as once.
+// The id is a hash of the script, so submitting a script twice creates one job.
 std::string id_of(std::string_view script) {
   char text[24];
   (void)std::snprintf(text, sizeof(text), "job-%016llx",
@@ -62,7 +61,7 @@ Status submit(RouteContext& context, const Request& request, const Responder& re
   return Status::success();
 }
 
-// `part`: what of the job to send.
+// `part` selects what the response shows of the job.
 template <class Part>
 Status tell(RouteContext& context, const Request& request, const Responder& responder,
             const Part& part) {

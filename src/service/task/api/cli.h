@@ -24,14 +24,14 @@ inline constexpr Flag kPoolFlag = {"--pool", "POOL", "the workers that share the
 // take over the wait within --timeout.
 inline constexpr Duration kRunWait = Duration::seconds(5);
 
-// cli_run_task.cc: the tasks of one run.
+// The tasks of one run.
 [[nodiscard]] Exit run_submit(Session& session);
 [[nodiscard]] Exit run_results(Session& session);
 [[nodiscard]] Exit run_follow(Session& session);
 [[nodiscard]] Exit run_audit(Session& session);
 [[nodiscard]] Exit run_tests(Session& session);
 
-// How a run has ended, as the exit code: kRefused unless all of it has passed.
+// Returns the exit code for the outcome of a run: kRefused unless all tasks have passed.
 [[nodiscard]] Exit exit_of_run(service::task::RunOutcome outcome);
 // "834 passed, 2 failed": of the counts that are not zero.
 [[nodiscard]] std::string describe_counts(const service::task::Counts& counts);

@@ -3,7 +3,7 @@
 
 #include "service/task/fit.h"
 #include "service/task/state.h"
-#include "verb/describe.h"
+#include "verb/service_info.h"
 
 namespace quorate::service {
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// TASK commands whose verbs have lists of structs. A Redis client says one task, or one result, per
-// command, and pipelines many of them.
-#include "service/task/api/resp.h"
+// The TASK commands whose verbs have lists of structs. A Redis client sends one task or one result
+// in each command, and pipelines many of them.
+#include "service/task/api/protocols.h"
 
 #include <string_view>
 #include <utility>
@@ -17,10 +17,10 @@ namespace {
 
 namespace task = service::task;
 
-// Its place is behind the name, even if it is empty.
+// The minimum makes the payload a positional argument after the name. It may still be empty.
 constexpr verb::Rule kPayloadWord = {.min = 1, .text = "What the worker is to do."};
 
-// One task and its run: the fields of task::Submit that can be said in words.
+// One task and its run: the fields of task::Submit that a Redis command can express.
 struct SubmitWords {
   task::Submit submit = {};
   task::Submit::Task item = {};
@@ -66,7 +66,7 @@ struct RegisterWords {
   }
 };
 
-// Sends a verb; `tell` writes its answer.
+// Sends a verb; `write_reply` writes the reply.
 template <class Verb, class Write>
 void call(Client& client, Ticket ticket, const Verb& verb, Write write_reply) {
   client.context().of<task::State>().call(
@@ -74,7 +74,11 @@ void call(Client& client, Ticket ticket, const Verb& verb, Write write_reply) {
       [place = place_of(client, ticket), write_reply](const Result<typename Verb::Answer>& answer,
                                                       const state::Origin&) {
         place.finish([&](Reply& reply) {
-          answer.ok() ? write_reply(*answer, reply) : write_refusal(answer.status(), reply);
+          if (answer.ok()) {
+            write_reply(*answer, reply);
+          } else {
+            write_refusal(answer.status(), reply);
+          }
         });
       });
 }

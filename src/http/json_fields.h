@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+// JsonSource: reads the fields of a verb from an HTTP request. A field comes from the path if the
+// pattern names it, otherwise from the JSON body, or, without a body, from the query string. A
+// scope, such as a domain of locks, is always in the query string.
+#pragma once
+
+#include <boost/json/object.hpp>
+#include <boost/json/value.hpp>
+
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/time.h"
+#include "http/arguments.h"
+#include "http/json.h"
+#include "verb/form.h"
+
+namespace quorate::http {
+
+class JsonSource final : public verb::FieldSource {
+ public:
+  enum class In : uint8_t { kBody, kQuery };
+
+  // The request must outlive it.
+  JsonSource(const Request& request, In in);
+
+  std::optional<std::string_view> text(const verb::Field& field) override;
+  std::optional<uint64_t> number(const verb::Field& field) override;
+  std::optional<Duration> duration(const verb::Field& field) override;
+  std::optional<bool> flag(const verb::Field& field) override;
+  void list(const verb::Field& field, UniqueFunction<void(FieldSource&)> each) override;
+  void pairs(const verb::Field& field, Pairs each) override;
+  // Unknown fields of the body are reported first, because a typing error explains a missing field.
+  [[nodiscard]] Status finish() override;
+
+ private:
+  // Creates the source for one item of a list.
+  JsonSource(const boost::json::value& item, std::string_view list, Arena& arena);
+
+  [[nodiscard]] std::optional<std::string_view> outside_body(const verb::Field& field);
+  // Returns null if the field is missing.
+  [[nodiscard]] const boost::json::value* find(const verb::Field& field);
+  template <class T, class Read>
+  [[nodiscard]] std::optional<T> read(Read read);
+
+  const Request* request_ = nullptr;  // null for an item of a list
+  In in_ = In::kBody;
+  boost::json::object body_;
+  const boost::json::object* object_ = nullptr;
+  const boost::json::value* item_ = nullptr;  // the item itself, read as a field without a name
+  std::string_view list_;                     // the name of the item's list
+  std::vector<std::string_view> asked_;
+  Arena own_arena_;
+  Arena& arena_;
+};
+
+// JsonSink: writes an answer as JSON. Bytes that are not text become "NAME_base64". Durations and
+// stamps become "NAME_ms", in milliseconds; Stamp::never() is null.
+
+class JsonSink final : public verb::FieldSink {
+ public:
+  enum class Kind : uint8_t { kAnswer, kExample };
+
+  JsonSink(JsonWriter& json, Stamp now, Kind kind = Kind::kAnswer)
+      : json_(json), now_(now), kind_(kind) {}
+
+  void text(const verb::Field& field, std::string_view value) override;
+  void number(const verb::Field& field, uint64_t value) override;
+  void signed_number(const verb::Field& field, int64_t value) override;
+  void null(const verb::Field& field) override;
+  void duration(const verb::Field& field, Duration value) override;
+  void stamp(const verb::Field& field, Stamp value) override;
+  void flag(const verb::Field& field, bool value) override;
+  void begin_list(const verb::Field& field, size_t size) override;
+  void end_list() override { json_.end_array(); }
+  void begin_object(const verb::Field& field) override;
+  void end_object() override { json_.end_object(); }
+  void begin_pairs(const verb::Field& field, size_t) override { begin_object(field); }
+  void end_pairs() override { end_object(); }
+  [[nodiscard]] bool omits() const override { return kind_ == Kind::kAnswer; }
+  [[nodiscard]] bool is_example() const override { return kind_ == Kind::kExample; }
+
+ private:
+  void name(const verb::Field& field);
+  void millis(std::string_view name, int64_t value);
+
+  JsonWriter& json_;
+  const Stamp now_;
+  const Kind kind_;
+};
+
+}  // namespace quorate::http

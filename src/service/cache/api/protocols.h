@@ -1,0 +1,23 @@
+// SPDX-License-Identifier: Apache-2.0
+// The hand-written HTTP routes and Redis commands of caches. All others are generated
+// (bind_verbs.h, verb_rows.h).
+#pragma once
+
+#include <span>
+
+#include "http/bind_verbs.h"
+#include "resp/command.h"
+
+namespace quorate::http {
+
+// Adds GET, PUT and DELETE of /v1/caches/{region}/{key} for raw values, and the routes for
+// compatibility with older caches: GET /cache/{key} and POST /cache.
+void bind_cache(const ServiceParts& parts, Router& router);
+
+}  // namespace quorate::http
+
+namespace quorate::resp {
+
+[[nodiscard]] std::span<const Row> cache_rows();
+
+}  // namespace quorate::resp

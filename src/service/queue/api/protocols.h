@@ -1,0 +1,23 @@
+// SPDX-License-Identifier: Apache-2.0
+// The hand-written HTTP routes and Redis commands of queues. All others are generated
+// (bind_verbs.h, verb_rows.h).
+#pragma once
+
+#include <span>
+
+#include "http/bind_verbs.h"
+#include "resp/command.h"
+
+namespace quorate::http {
+
+// Adds the route for a raw body as one message, and those for compatibility with older queue
+// services: POST /queue/produce/{queue} and GET /queue/consume/{queue}.
+void bind_queue(const ServiceParts& parts, Router& router);
+
+}  // namespace quorate::http
+
+namespace quorate::resp {
+
+[[nodiscard]] std::span<const Row> queue_rows();
+
+}  // namespace quorate::resp

@@ -1,0 +1,22 @@
+// SPDX-License-Identifier: Apache-2.0
+// The hand-written HTTP routes and Redis commands of tasks. All others are generated (bind_verbs.h,
+// verb_rows.h).
+#pragma once
+
+#include <span>
+
+#include "http/bind_verbs.h"
+#include "resp/command.h"
+
+namespace quorate::http {
+
+// Adds the event stream of a run, and four routes for compatibility with older test coordinators.
+void bind_task(const ServiceParts& parts, Router& router);
+
+}  // namespace quorate::http
+
+namespace quorate::resp {
+
+[[nodiscard]] std::span<const Row> task_rows();
+
+}  // namespace quorate::resp

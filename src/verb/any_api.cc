@@ -1,0 +1,19 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "verb/any_api.h"
+
+namespace quorate::verb::detail {
+
+bool read_arguments(MutableValue verb, FieldSource& source, PrintableDone& done) {
+  FieldInput(source).visit("", verb, kAnyValue);
+  const Status status = source.finish();
+  if (!status.ok()) {
+    fail_call(done, status);
+  }
+  return status.ok();
+}
+
+void deliver_answer(Printable answer, const Origin& origin, PrintableDone& done) {
+  done(answer, origin);
+}
+
+}  // namespace quorate::verb::detail

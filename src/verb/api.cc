@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "verb/api.h"
+
+namespace quorate::verb {
+
+ApiBase::ApiBase(Proposer& proposer, ServiceId service)
+    : proposer_(proposer),
+      service_(service),
+      waiters_(proposer, service, limits::kQueueWaitersMax) {}
+
+ApiBase::~ApiBase() = default;
+
+GroupId ApiBase::group_of(std::string_view name) const {
+  return proposer_.group_of_slot(slot_of(name));
+}
+
+Status ApiBase::admit_options(const CallOptions& options, bool can_be_fenced, bool may_grow) const {
+  if (!options.fence.none()) {
+    RETURN_IF_ERROR(permit_fence(options.caller, options.fence));
+    if (!can_be_fenced) {
+      return Status(Code::kInvalidArgument, "a fence cannot guard this command");
+    }
+    RETURN_IF_ERROR(check(options.fence));
+  }
+  if (may_grow && proposer_.is_short_of_memory(service_)) {
+    return Status(Reason::kShortOfMemory);
+  }
+  return Status::success();
+}
+
+void ApiBase::send_command(GroupId group, Encodable command, const CallOptions& options,
+                           Done&& done) {
+  // The buffer is moved out, because `done` may send another command before propose() returns.
+  std::string body = std::exchange(scratch_, {});
+  body.clear();
+  const uint8_t level = command.encode(command.verb, body);
+  proposer_.propose({.group = group,
+                     .service = service_,
+                     .session = {},
+                     .body = body,
+                     .timeout = options.timeout,
+                     .key = options.key,
+                     .level = level},
+                    std::move(done));
+  scratch_ = std::move(body);
+}
+
+Query ApiBase::encode_query(GroupId group, Encodable query, const CallOptions& options,
+                            std::string& body) const {
+  query.encode(query.verb, body);
+  return {.group = group,
+          .service = service_,
+          .mode = options.mode,
+          .body = body,
+          .timeout = options.timeout};
+}
+
+void ApiBase::send_query(GroupId group, Encodable query, const CallOptions& options, Done&& done) {
+  std::string body;
+  proposer_.query(encode_query(group, query, options, body), std::move(done));
+}
+
+void ApiBase::send_heartbeat(GroupId group, Encodable query, const CallOptions& options,
+                             Done&& done) {
+  std::string body;
+  proposer_.heartbeat(encode_query(group, query, options, body), std::move(done));
+}
+
+void ApiBase::send_to_all(Encodable query, const CallOptions& options, const Gather& all) {
+  std::string body;
+  Query request = encode_query({}, query, options, body);
+  for (size_t at = 0; at < all->answers.size(); ++at) {
+    request.group = GroupId(static_cast<uint32_t>(at + 1));
+    gather(proposer_, request, all, at);
+  }
+}
+
+}  // namespace quorate::verb

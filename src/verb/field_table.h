@@ -1,0 +1,381 @@
+// SPDX-License-Identifier: Apache-2.0
+// Field tables: declared structs (rules.h) as data, for code that is compiled once for all verbs.
+//
+// The fields() of a struct yields one row for each field: its name, its rule, its address, and a
+// constant table that describes its type. Functions that are not templates read these rows to parse
+// arguments and print results (form.cc), to explain a violated limit (check.cc), and to decode a
+// response in a client (cli/client/verbs.cc). So a struct costs the compiler one short function for
+// each direction, regardless of the number of protocols.
+//
+// The rows are passed to a visitor one by one and are not stored, because fields() may pass a
+// temporary value, and may list a field only if an earlier one has a certain value.
+//
+// Encoding (bytes.h) and the first check of limits (check.h) run for every command on every
+// replica. They do not use the tables, so that the compiler can inline them.
+#pragma once
+
+#include <cstdint>
+#include <span>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <variant>
+
+#include "verb/rules.h"
+
+namespace quorate::verb {
+
+enum class ValueKind : uint8_t {
+  kText,
+  kFlag,
+  kNumber,  // an unsigned integer or an id
+  kSigned,
+  kEnum,
+  kDuration,
+  kStamp,
+  kOptional,
+  kList,
+  kPairs,  // a list of PairValue
+  kVariant,
+  kWord,  // a WordValue
+  kStruct,
+  kOpaque,  // a type that only the byte format supports, such as std::string
+};
+
+template <class T>
+consteval ValueKind value_kind_of() {
+  if constexpr (std::same_as<T, std::string_view>) {
+    return ValueKind::kText;
+  } else if constexpr (std::same_as<T, bool>) {
+    return ValueKind::kFlag;
+  } else if constexpr (NumberValue<T> || kIsId<T>) {
+    return ValueKind::kNumber;
+  } else if constexpr (std::same_as<T, int64_t>) {
+    return ValueKind::kSigned;
+  } else if constexpr (std::is_enum_v<T>) {
+    return ValueKind::kEnum;
+  } else if constexpr (std::same_as<T, Duration>) {
+    return ValueKind::kDuration;
+  } else if constexpr (std::same_as<T, Stamp>) {
+    return ValueKind::kStamp;
+  } else if constexpr (kIsOptional<T>) {
+    return ValueKind::kOptional;
+  } else if constexpr (kIsList<T>) {
+    return PairValue<typename T::value_type> ? ValueKind::kPairs : ValueKind::kList;
+  } else if constexpr (kIsVariant<T>) {
+    return ValueKind::kVariant;
+  } else if constexpr (WordValue<T>) {
+    return ValueKind::kWord;
+  } else {
+    return FieldsValue<T> ? ValueKind::kStruct : ValueKind::kOpaque;
+  }
+}
+
+// The rule for the items of a list.
+[[nodiscard]] constexpr const Rule& item_rule_of(const Rule& list) {
+  return list.each == nullptr ? kAnyValue : *list.each;
+}
+
+// ---- reading a struct ---------------------------------------------------------------------------
+
+struct ConstType;
+class ConstVisitor;
+
+// A read-only reference to a value of any type that a field can have.
+struct ConstValue {
+  const void* address;
+  const ConstType* type;
+
+  // REQUIRES: T is the type of the value.
+  template <class T>
+  [[nodiscard]] const T& as() const {
+    return *static_cast<const T*>(address);
+  }
+  // REQUIRES: the kind is kFlag, kNumber, kSigned or kEnum.
+  [[nodiscard]] uint64_t number() const;
+  // True if the value equals a value-initialized object of its type. REQUIRES: a struct is a field,
+  // not an item of a container.
+  [[nodiscard]] bool is_default() const;
+};
+
+// The content of a list, an optional or a variant: `size` consecutive values.
+struct ConstItems {
+  ConstValue first;
+  size_t size;
+
+  [[nodiscard]] ConstValue operator[](size_t at) const;
+};
+
+// The table of a type. A function that does not apply to the type is null.
+struct ConstType {
+  ValueKind kind;
+  uint32_t bytes;                                // sizeof
+  std::span<const std::string_view> names = {};  // of an enumeration
+
+  // For containers.
+  ConstItems (*items)(const void* container) = nullptr;
+  // Visits a default item without a name, for an example in the documentation.
+  void (*visit_example)(ConstVisitor& visitor, const Rule& rule) = nullptr;
+
+  // For structs.
+  void (*fields)(const void* value, ConstVisitor& visitor) = nullptr;
+  std::string (*word)(const void* value) = nullptr;
+  std::pair<std::string_view, std::string_view> (*pair)(const void* value) = nullptr;
+  FieldError (*error)(const void* value) = nullptr;
+  bool (*is_null)(const void* value) = nullptr;
+  bool (*is_default)(const void* value) = nullptr;
+};
+
+// Receives the rows of a const struct. Pass it to fields() as `io`.
+class ConstVisitor {
+ public:
+  template <class T>
+  void operator()(std::string_view name, const T& value, const Rule& rule = kAnyValue);
+
+  virtual void visit(std::string_view name, ConstValue value, const Rule& rule) = 0;
+
+ protected:
+  ~ConstVisitor() = default;
+};
+
+template <class T>
+void visit_const_fields(const void* value, ConstVisitor& visitor) {
+  T::fields(*static_cast<const T*>(value), visitor);
+}
+
+template <class T>
+constexpr ConstType make_const_type();
+template <class T>
+inline constexpr ConstType kConstTypeOf = make_const_type<T>();
+
+template <class T>
+[[nodiscard]] ConstValue const_value_of(const T& value) {
+  return {&value, &kConstTypeOf<T>};
+}
+
+namespace detail {
+
+template <class... T>
+ConstValue alternative_of(const std::variant<T...>& variant) {
+  ConstValue chosen = {};
+  ((std::holds_alternative<T>(variant) &&
+    (chosen = {std::get_if<T>(&variant), &kConstTypeOf<T>}, true)) ||
+   ...);
+  return chosen;
+}
+
+template <class T>
+ConstItems items_of(const void* address) {
+  const T& container = *static_cast<const T*>(address);
+  if constexpr (kIsVariant<T>) {
+    return {alternative_of(container), 1};
+  } else if constexpr (kIsOptional<T>) {
+    return container.has_value() ? ConstItems{const_value_of(*container), 1} : ConstItems{};
+  } else {
+    return {{container.data(), &kConstTypeOf<typename T::value_type>}, container.size()};
+  }
+}
+
+template <class Item>
+void visit_example(ConstVisitor& visitor, const Rule& rule) {
+  visitor.visit({}, const_value_of(Item()), rule);
+}
+
+template <class T>
+constexpr void add_struct_functions(ConstType& type) {
+  if constexpr (FieldsValue<T>) {
+    type.fields = visit_const_fields<T>;
+  }
+  if constexpr (WordValue<T>) {
+    type.word = [](const void* at) -> std::string { return text_of(*static_cast<const T*>(at)); };
+  }
+  if constexpr (PairValue<T>) {
+    type.pair = [](const void* at) -> std::pair<std::string_view, std::string_view> {
+      return {static_cast<const T*>(at)->name, static_cast<const T*>(at)->value};
+    };
+  }
+  if constexpr (HasError<T>) {
+    type.error = [](const void* at) { return static_cast<const T*>(at)->error(); };
+  }
+  if constexpr (requires { requires std::same_as<decltype(T::is_null), bool>; }) {
+    type.is_null = [](const void* at) { return static_cast<const T*>(at)->is_null; };
+  }
+}
+
+// Only a struct that is a field is ever compared with its default. A table of its own for that case
+// saves compiling operator== for every verb and every item of a list.
+template <class T>
+inline constexpr ConstType kComparableTypeOf = [] {
+  ConstType type = kConstTypeOf<T>;
+  type.is_default = [](const void* at) { return *static_cast<const T*>(at) == T(); };
+  return type;
+}();
+
+}  // namespace detail
+
+template <class T>
+constexpr ConstType make_const_type() {
+  constexpr ValueKind kKind = value_kind_of<T>();
+  ConstType type = {.kind = kKind, .bytes = sizeof(T)};
+  if constexpr (kKind == ValueKind::kEnum) {
+    type.names = kNamesOf<T>;
+  } else if constexpr (kIsList<T> || kIsOptional<T> || kIsVariant<T>) {
+    type.items = detail::items_of<T>;
+    if constexpr (kKind == ValueKind::kList) {
+      type.visit_example = detail::visit_example<typename T::value_type>;
+    }
+  } else if constexpr (kKind == ValueKind::kStruct || kKind == ValueKind::kWord) {
+    detail::add_struct_functions<T>(type);
+  }
+  return type;
+}
+
+template <class T>
+void ConstVisitor::operator()(std::string_view name, const T& value, const Rule& rule) {
+  if constexpr (value_kind_of<T>() >= ValueKind::kWord && requires { value == T(); }) {
+    visit(name, {&value, &detail::kComparableTypeOf<T>}, rule);
+  } else {
+    visit(name, {&value, &kConstTypeOf<T>}, rule);
+  }
+}
+
+// ---- filling a struct ---------------------------------------------------------------------------
+
+struct MutableType;
+class MutableVisitor;
+
+// A writable reference to a value of any type that a client can send or receive.
+struct MutableValue {
+  void* address;
+  const MutableType* type;
+
+  // REQUIRES: T is the type of the value.
+  template <class T>
+  [[nodiscard]] T& as() const {
+    return *static_cast<T*>(address);
+  }
+  // Both require the kind kFlag, kNumber or kEnum. A number that is too large is truncated.
+  [[nodiscard]] uint64_t number() const;
+  void set_number(uint64_t number) const;
+  // Appends a default item to a list, or gives an empty optional a value. Returns that item.
+  [[nodiscard]] MutableValue add_item() const;
+};
+
+// The table of a type. A function that does not apply to the type is null.
+struct MutableType {
+  ValueKind kind;
+  uint32_t bytes;                                // sizeof
+  std::span<const std::string_view> names = {};  // of an enumeration
+
+  // For containers.
+  const MutableType* item = nullptr;
+  void* (*add_item)(void* container) = nullptr;
+  void (*add_pair)(void* list, std::string_view name, std::string_view value) = nullptr;
+
+  // For structs.
+  void (*fields)(void* value, MutableVisitor& visitor) = nullptr;
+  // Visits the fields of T::Input instead (rules.h), and converts the result.
+  void (*input_fields)(void* value, MutableVisitor& visitor) = nullptr;
+
+  // For words. After an error, the value is unchanged.
+  Status (*parse)(std::string_view text, void* value) = nullptr;
+  ConstValue (*view)(const void* value) = nullptr;
+};
+
+// Receives the rows of a struct that it fills. Pass it to fields() as `io`.
+class MutableVisitor {
+ public:
+  template <class T>
+  void operator()(std::string_view name, T& value, const Rule& rule = kAnyValue);
+
+  virtual void visit(std::string_view name, MutableValue value, const Rule& rule) = 0;
+
+ protected:
+  ~MutableVisitor() = default;
+};
+
+template <class T>
+void visit_mutable_fields(void* value, MutableVisitor& visitor) {
+  T::fields(*static_cast<T*>(value), visitor);
+}
+
+template <class T>
+constexpr MutableType make_mutable_type();
+template <class T>
+inline constexpr MutableType kMutableTypeOf = make_mutable_type<T>();
+
+template <class T>
+[[nodiscard]] MutableValue mutable_value_of(T& value) {
+  return {&value, &kMutableTypeOf<T>};
+}
+
+namespace detail {
+
+template <class T>
+void* add_item(void* address) {
+  T& container = *static_cast<T*>(address);
+  if constexpr (kIsOptional<T>) {
+    return container.has_value() ? &*container : &container.emplace();
+  } else {
+    return &container.emplace_back();
+  }
+}
+
+template <class T>
+void add_pair(void* list, std::string_view name, std::string_view value) {
+  auto& pair = static_cast<T*>(list)->emplace_back();
+  pair.name = name;
+  pair.value = value;
+}
+
+template <class T>
+void visit_input_fields(void* value, MutableVisitor& visitor) {
+  typename T::Input input;
+  T::Input::fields(input, visitor);
+  *static_cast<T*>(value) = input.value();
+}
+
+template <class T>
+Status parse_word(std::string_view text, void* value) {
+  const Result<T> parsed = T::parse(text);
+  if (parsed.ok()) {
+    *static_cast<T*>(value) = *parsed;
+  }
+  return parsed.status();
+}
+
+}  // namespace detail
+
+template <class T>
+constexpr MutableType make_mutable_type() {
+  constexpr ValueKind kKind = value_kind_of<T>();
+  static_assert(
+      kKind != ValueKind::kSigned && kKind != ValueKind::kVariant && kKind != ValueKind::kOpaque,
+      "the protocols cannot read a field of this type");
+  MutableType type = {.kind = kKind, .bytes = sizeof(T)};
+  if constexpr (kKind == ValueKind::kEnum) {
+    type.names = kNamesOf<T>;
+  } else if constexpr (kKind == ValueKind::kPairs) {
+    type.add_pair = detail::add_pair<T>;
+  } else if constexpr (kKind == ValueKind::kList || kKind == ValueKind::kOptional) {
+    type.item = &kMutableTypeOf<typename T::value_type>;
+    type.add_item = detail::add_item<T>;
+  } else if constexpr (kKind == ValueKind::kWord) {
+    type.parse = detail::parse_word<T>;
+    type.view = [](const void* at) { return const_value_of(*static_cast<const T*>(at)); };
+  } else if constexpr (kKind == ValueKind::kStruct) {
+    type.fields = visit_mutable_fields<T>;
+    // The name of a struct Input is also a member of that struct itself.
+    if constexpr (requires { requires !std::same_as<typename T::Input, T>; }) {
+      type.input_fields = detail::visit_input_fields<T>;
+    }
+  }
+  return type;
+}
+
+template <class T>
+void MutableVisitor::operator()(std::string_view name, T& value, const Rule& rule) {
+  visit(name, {&value, &kMutableTypeOf<T>}, rule);
+}
+
+}  // namespace quorate::verb
