@@ -1,21 +1,239 @@
 // SPDX-License-Identifier: Apache-2.0
-// bench kv: the key-value store by the Redis protocol, beside Redis and etcd on the same machine in
-// the same run. All servers and the load share the machine's cores. The rates of three nodes
-// against Redis are in redis.cc.
-#include "bench/common/benches.h"
+// bench kv: the key-value store over RESP, compared with Redis and etcd on the same machine in the
+// same run. All servers and the load share the machine's cores. See redis.cc for the throughput of
+// three nodes compared with Redis.
+#include <sys/epoll.h>
+#include <unistd.h>
 
 #include <algorithm>
+#include <array>
+#include <cstdint>
 #include <cstdio>
 #include <functional>
 #include <memory>
+#include <string>
+#include <string_view>
+#include <thread>
 #include <vector>
 
+#include "base/histogram.h"
+#include "base/prng.h"
+#include "base/time.h"
 #include "bench/common/bare.h"
+#include "bench/common/benches.h"
 #include "bench/common/etcd.h"
+#include "bench/common/link.h"
+#include "bench/common/prober.h"
+#include "bench/common/report.h"
 #include "bench/common/resp_load.h"
-#include "bench/kv/sessions.h"
+#include "os/clock.h"
 
 namespace quorate::bench {
+
+// A session-store workload: one connection per session, which reads and refreshes its key.
+struct SessionLoad {
+  uint32_t sessions = 10'000;
+  uint32_t reads_percent = 70;  // the other requests rewrite the session
+  uint32_t lifetime_s = 1'800;
+  Duration lasts = Duration::seconds(5);       // duration of each rate
+  std::vector<uint32_t> rates = {3'000};       // requests per second, tried in order
+  Duration p999_max = Duration::seconds(100);  // stop after a rate that exceeds this p99.9
+};
+
+struct SessionResult {
+  uint32_t per_second = 0;
+  Histogram seconds;  // latency from the due time, not from the send time
+  Histogram reads;    // the same for reads only
+  Histogram moving;   // without the time that the machine was suspended
+};
+
+// An open-loop load: requests are due at fixed intervals. Returns one result for each rate tried.
+[[nodiscard]] std::vector<SessionResult> run_sessions(uint16_t port, const SessionLoad& load);
+[[nodiscard]] Proof find_sessions(uint16_t port, const SessionLoad& load);
+
+namespace {
+
+// A request without a response within this time has failed.
+constexpr Duration kSessionTimeout = Duration::seconds(kTimeoutSeconds);
+constexpr size_t kSessionValueBytes = 100;
+// Limits concurrent initial writes, so that the server's listen backlog does not overflow.
+constexpr size_t kBeginAtOnce = 64;
+
+std::string session_key(uint64_t number) { return "session:" + std::to_string(number); }
+
+class Sessions {
+ public:
+  Sessions(uint16_t port, const SessionLoad& load)
+      : load_(load), set_(epoll_create1(EPOLL_CLOEXEC)), all_(load.sessions) {
+    const std::string value(kSessionValueBytes, 's');
+    for (size_t n = 0; n < all_.size(); ++n) {
+      const std::string key = session_key(n);
+      all_[n].descriptor = connect_to(port);
+      all_[n].get = "*2\r\n" + bulk("GET") + bulk(key);
+      all_[n].set = "*5\r\n" + bulk("SET") + bulk(key) + bulk(value) + bulk("EX") +
+                    bulk(std::to_string(load.lifetime_s));
+      epoll_event event{};
+      event.events = EPOLLIN;
+      event.data.u64 = n;
+      require(epoll_ctl(set_, EPOLL_CTL_ADD, all_[n].descriptor, &event) == 0,
+              "a session cannot connect");
+    }
+  }
+  ~Sessions() {
+    for (const Session& session : all_) {
+      close(session.descriptor);
+    }
+    close(set_);
+  }
+  Sessions(const Sessions&) = delete;
+  Sessions& operator=(const Sessions&) = delete;
+
+  std::vector<SessionResult> run() {
+    std::vector<SessionResult> results;
+    begin_all();
+    for (const uint32_t rate : load_.rates) {
+      result_ = {};
+      result_.per_second = rate;
+      asked_.clear();
+      asked_.reserve(rate * static_cast<size_t>(load_.lasts.micros() / 1'000'000 + 1));
+      Standstills standstills;
+      keep_rate();
+      standstills.stop();
+      count(standstills);
+      results.push_back(result_);
+      const auto p999 = static_cast<int64_t>(result_.seconds.quantile(999'000));
+      if (p999 > load_.p999_max.nanos()) {
+        break;
+      }
+    }
+    return results;
+  }
+
+ private:
+  struct Session {
+    int descriptor = -1;
+    std::string get;
+    std::string set;
+    std::string answer;  // a partial response
+    Instant due;
+    bool waits = false;
+    bool writes = false;
+  };
+
+  void count(const Standstills& standstills) {
+    for (const Probe& probe : asked_) {
+      result_.seconds.record(probe.took);
+      if (!probe.writes) {
+        result_.reads.record(probe.took);
+      }
+      result_.moving.record(probe.took - standstills.within(probe.due, probe.due + probe.took));
+    }
+  }
+
+  // Writes each session once. These writes are not measured.
+  void begin_all() {
+    for (Session& session : all_) {
+      wait_until_at_most(kBeginAtOnce - 1);
+      ask(session, false, clock_.now());
+    }
+    wait_until_at_most(0);
+  }
+
+  void wait_until_at_most(size_t waiting) {
+    const Instant end = clock_.now() + kSessionTimeout;
+    while (waiting_ > waiting) {
+      require(clock_.now() < end, "a session gets no response");
+      take_answers(clock_.now() + Duration::millis(10));
+    }
+  }
+
+  void keep_rate() {
+    const Duration distance = Duration::nanos(1'000'000'000 / result_.per_second);
+    const Instant begin = clock_.now();
+    Instant due = begin;
+    while (due < begin + load_.lasts) {
+      for (; due <= clock_.now() && due < begin + load_.lasts; due = due + distance) {
+        ask(idle_one(), prng_.below(100) < load_.reads_percent, due);
+      }
+      take_answers(due);
+    }
+    wait_until_at_most(0);
+  }
+
+  // If most sessions are busy, the next request is delayed, and the delay counts as its latency.
+  Session& idle_one() {
+    wait_until_at_most(all_.size() / 2);
+    while (true) {
+      Session& session = all_[prng_.below(all_.size())];
+      if (!session.waits) {
+        return session;
+      }
+    }
+  }
+
+  void ask(Session& session, bool reads, Instant due) {
+    const std::string& request = reads ? session.get : session.set;
+    session.due = due;
+    session.writes = !reads;
+    session.waits = true;
+    ++waiting_;
+    require(send_all(session.descriptor, request), "a session has lost its connection");
+  }
+
+  void take_answers(Instant until) {
+    std::array<epoll_event, 256> events;
+    const int64_t nanos = std::max<int64_t>((until - clock_.now()).nanos(), 0);
+    const timespec timeout{nanos / 1'000'000'000, nanos % 1'000'000'000};
+    const int count = epoll_pwait2(set_, events.data(), events.size(), &timeout, nullptr);
+    for (int at = 0; at < count; ++at) {
+      hear(all_[events[static_cast<size_t>(at)].data.u64]);
+    }
+  }
+
+  void hear(Session& session) {
+    require(read_more(session.descriptor, session.answer), "a session has lost its connection");
+    if (resp_size(session.answer) == 0) {
+      return;
+    }
+    if (!session.answer.starts_with(session.writes ? "+OK" : "$100")) {
+      fail("a session got the response " + session.answer);
+    }
+    session.waits = false;
+    --waiting_;
+    asked_.push_back({session.due, clock_.now() - session.due, session.writes});
+    session.answer.clear();
+  }
+
+  const SessionLoad load_;
+  const os::Clock clock_;
+  const int set_;
+  std::vector<Session> all_;
+  Prng prng_{7};
+  size_t waiting_ = 0;
+  std::vector<Probe> asked_;
+  SessionResult result_;
+};
+
+}  // namespace
+
+std::vector<SessionResult> run_sessions(uint16_t port, const SessionLoad& load) {
+  std::vector<SessionResult> results;
+  // Uses a separate thread, because child processes would inherit the real-time priority.
+  std::thread client([&] {
+    // Clients on other machines would not compete with the servers for a core.
+    (void)take_rank(1);
+    results = Sessions(port, load).run();
+  });
+  client.join();
+  return results;
+}
+
+Proof find_sessions(uint16_t port, const SessionLoad& load) {
+  const auto get = [](uint64_t number) { return Words{"GET", session_key(number)}; };
+  return {"sessions read back", RedisClient(port).ask_many(load.sessions, get, "$100"),
+          load.sessions};
+}
+
 namespace {
 
 constexpr uint32_t kBatchKeys = 500;
@@ -99,7 +317,7 @@ class KvBench {
                 batch.proof);
   }
 
-  // Each is reached at its leader and by its own protocol: etcd by gRPC, ours by RESP.
+  // Each is accessed at its leader with its own protocol: etcd with gRPC, Quorate with RESP.
   void against_etcd() {
     if (!arguments_.wants("etcd_put64_x")) {
       return;
@@ -119,10 +337,10 @@ class KvBench {
               by_turns(arguments_, std::move(sides)));
   }
 
-  // A closed loop at full load says nothing about waiting, so the load keeps a rate: the one that
-  // is stated, and, with time enough, higher ones until p99.9 is over the bar. Three writes of ten
-  // requests wait for the disk, so its own tail is most of theirs, at whatever rate. The row counts
-  // it, and its note tells it: of rounds in which three processes do nothing but write and sync.
+  // A saturated closed loop says nothing about latency, so this load has a fixed rate: first the
+  // stated one and then, if there is time, higher ones until p99.9 exceeds the target. 30 % of the
+  // requests are writes, so the tail latency of the disk dominates at any rate. It counts towards
+  // the result; the note shows it separately, as measured by measure_bare_round().
   void sessions() {
     constexpr double kBarMs = 5;
     const bool wants_rates =
@@ -189,7 +407,7 @@ int run_kv(const Arguments& arguments) {
                      report.fact("redis", RedisStore::version());
                      report.fact("etcd", EtcdStore::version());
                      report.header();
-                     // The servers settle while the rows are measured that need none of them.
+                     // The servers settle while the rows that do not need them are measured.
                      KvBench servers(report, arguments, directory);
                      const std::function<void()> pauses =
                          begin_kv_pauses(report, arguments, directory);

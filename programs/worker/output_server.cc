@@ -5,12 +5,15 @@
 #include <netdb.h>
 #include <poll.h>
 #include <sys/socket.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <array>
 #include <cerrno>
 #include <chrono>
+#include <cstdint>
 #include <cstring>
+#include <utility>
 
 #include "base/text.h"
 #include "programs/runner/machine.h"
@@ -20,9 +23,141 @@
 namespace quorate::worker {
 namespace {
 
+constexpr auto kExitTimeout = std::chrono::seconds(30);
+// Bounds the number of sessions. A killed client never ends its session.
+constexpr size_t kSessionsMax = 1'000;
+// The logs of a session must fit into one message of a KeyedStream.
+constexpr size_t kSessionLogBytesMax = 60 * 1024 * 1024;
+constexpr size_t kAllLogBytesMax = 4 * kSessionLogBytesMax;
+
+}  // namespace
+
+void Sessions::begin(const std::string& run, const std::string& key, int wake) {
+  const std::lock_guard lock(mutex_);
+  if (sessions_.size() >= kSessionsMax && !sessions_.contains(run)) {
+    sessions_.erase(std::min_element(
+        sessions_.begin(), sessions_.end(),
+        [](const auto& a, const auto& b) { return a.second.number < b.second.number; }));
+  }
+  Session& session = sessions_[run];
+  if (session.key != key) {  // same run number, but from a different cluster
+    session = {};
+  }
+  session.key = key;
+  session.number = ++begun_;
+  session.wake = wake;
+}
+
+void Sessions::add_error(const std::string& run, const std::string& text) {
+  const std::lock_guard lock(mutex_);
+  const auto found = sessions_.find(run);
+  if (found != sessions_.end()) {
+    found->second.errors += (found->second.errors.empty() ? "" : "\n") + text;
+  }
+}
+
+void Sessions::add_log(const std::string& run, const std::string& log) {
+  const std::lock_guard lock(mutex_);
+  const auto found = sessions_.find(run);
+  if (found == sessions_.end() || found->second.logs.size() + log.size() > kSessionLogBytesMax) {
+    return;
+  }
+  found->second.logs += log + " ";
+  make_room();
+}
+
+void Sessions::keep(const std::string& run, const std::string& name, std::string text) {
+  const std::lock_guard lock(mutex_);
+  const auto found = sessions_.find(run);
+  if (found != sessions_.end() && text.size() <= kSessionLogBytesMax) {
+    found->second.texts[name] = std::move(text);
+    make_room();
+  }
+}
+
+std::string Sessions::extract_text(const std::string& run, const std::string& name) {
+  const std::lock_guard lock(mutex_);
+  const auto found = sessions_.find(run);
+  if (found == sessions_.end()) {
+    return "";
+  }
+  const auto text = found->second.texts.extract(name);
+  return text ? std::move(text.mapped()) : "";
+}
+
+// Killed clients never fetch their logs and texts, so those of the oldest sessions are evicted.
+void Sessions::make_room() {
+  std::map<uint64_t, Session*, std::greater<>> newest_first;
+  for (auto& [name, session] : sessions_) {
+    newest_first[session.number] = &session;
+  }
+  size_t bytes = 0;
+  for (const auto& [number, session] : newest_first) {
+    bytes += session->logs.size();
+    for (const auto& [name, text] : session->texts) {
+      bytes += text.size();
+    }
+    if (bytes > kAllLogBytesMax) {
+      session->texts.clear();
+      std::string().swap(session->logs);
+    }
+  }
+}
+
+bool Sessions::must_end(const std::string& run) const {
+  const std::lock_guard lock(mutex_);
+  const auto found = sessions_.find(run);
+  return found != sessions_.end() && found->second.must_end;
+}
+
+void Sessions::finish_others(const std::set<std::string>& living) {
+  const std::lock_guard lock(mutex_);
+  for (auto& [run, session] : sessions_) {
+    session.must_end = session.must_end && living.contains(run);
+  }
+  changed_.notify_all();
+}
+
+void Sessions::close() {
+  const std::lock_guard lock(mutex_);
+  is_closed_ = true;
+  changed_.notify_all();
+}
+
+std::string Sessions::key_of(const std::string& run) const {
+  const std::lock_guard lock(mutex_);
+  const auto found = sessions_.find(run);
+  return found == sessions_.end() ? "" : found->second.key;
+}
+
+std::string Sessions::end(const std::string& run) {
+  std::unique_lock lock(mutex_);
+  const auto found = sessions_.find(run);
+  if (found == sessions_.end()) {
+    return "";
+  }
+  if (!is_closed_) {
+    found->second.must_end = true;
+    const uint64_t one = 1;
+    (void)!write(found->second.wake, &one, sizeof(one));
+  }
+  changed_.wait_for(lock, kExitTimeout, [&] {
+    const auto session = sessions_.find(run);
+    return is_closed_ || session == sessions_.end() || !session->second.must_end;
+  });
+  const auto session = sessions_.find(run);
+  if (session == sessions_.end()) {
+    return "";
+  }
+  const std::string late = session->second.must_end ? "pytest did not end in time\n" : "";
+  return std::exchange(session->second.logs, {}) + "\n" + late + session->second.errors;
+}
+
+namespace {
+
 constexpr int kReadersMax = 64;
 constexpr size_t kStrangersMax = 64;
-constexpr timeval kSocketTimeout = {10, 0};  // of a reader that neither sends nor receives
+constexpr timeval kSocketTimeout = {10, 0};  // for clients that neither send nor receive
 constexpr int kPollTimeoutMillis = 200;
 constexpr Duration kForRest = Duration::seconds(30);
 constexpr std::string_view kOutput = "output ";
@@ -34,7 +169,7 @@ constexpr std::string_view kContents = "contents ";
 
 using Addresses = std::unique_ptr<addrinfo, void (*)(addrinfo*)>;
 
-// "host:port", with brackets around an address of IPv6.
+// Resolves "host:port", with an IPv6 address in brackets.
 Addresses resolve(const std::string& address, int type) {
   const size_t colon = std::min(address.rfind(':'), address.size());
   std::string host = address.substr(0, colon);
@@ -56,7 +191,7 @@ Addresses resolve(const std::string& address, int type) {
           }};
 }
 
-// The own side of a socket: host and port.
+// Returns the local host and port of a socket.
 std::pair<std::string, std::string> name_of(int socket) {
   sockaddr_storage address = {};
   socklen_t size = sizeof(address);
@@ -72,7 +207,7 @@ std::pair<std::string, std::string> name_of(int socket) {
   return {has_colons ? "[" + std::string(host.data()) + "]" : host.data(), port.data()};
 }
 
-// Names of runs are parts of a path: nothing but digits.
+// Run numbers become part of file paths, so only digits are accepted.
 bool is_number(std::string_view text) {
   return !text.empty() &&
          std::all_of(text.begin(), text.end(), [](char c) { return c >= '0' && c <= '9'; });
@@ -83,7 +218,7 @@ bool is_number(std::string_view text) {
 std::string own_host_towards(const std::string& node) {
   const Addresses found = resolve(node, SOCK_DGRAM);
   for (const addrinfo* each = found.get(); each != nullptr; each = each->ai_next) {
-    // Connecting a socket for datagrams sends nothing; it only looks for the way.
+    // Connecting a UDP socket sends nothing; it only selects the route.
     const runner::Descriptor probe(
         socket(each->ai_family, each->ai_socktype | SOCK_CLOEXEC, each->ai_protocol));
     if (probe.is_open() && connect(probe.get(), each->ai_addr, each->ai_addrlen) == 0) {
@@ -128,6 +263,7 @@ OutputServer::~OutputServer() {
   ends_ = true;
   thread_.join();
   const Instant until = runner::Machine::now() + kForRest;
+  // The connection threads are detached and use this object, so wait for all of them.
   while (threads_ > 0) {
     gives_up_ = runner::Machine::now() >= until;
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
@@ -153,8 +289,8 @@ void OutputServer::accept_all() {
   }
 }
 
-// A client shows its key at once. So the connection that has waited longest makes room, and idle
-// ones keep nobody out.
+// Registers an unauthenticated connection, and closes the oldest one if there are too many. A real
+// client authenticates immediately, so idle connections cannot lock it out.
 uint64_t OutputServer::add_stranger(int socket) {
   const std::lock_guard lock(mutex_);
   if (strangers_.size() >= kStrangersMax) {
@@ -186,7 +322,7 @@ void OutputServer::serve(runner::Descriptor connection, uint64_t number) {
   if (!client.ok()) {
     return;
   }
-  if (++readers_ <= kReadersMax) {  // otherwise the client loses the connection, and comes back
+  if (++readers_ <= kReadersMax) {  // otherwise disconnect; the client will retry
     serve(*client);
   }
   --readers_;
@@ -247,7 +383,8 @@ Result<std::string> OutputServer::respond(const std::string& run, std::string_vi
   return std::string(inputs_.is_wanted(run) ? "yes" : "no");  // "wanted"
 }
 
-// `request`: "3-17-4711 0". A client knows the key of one run, and gets no output of others.
+// `request` is an attempt ID and an offset: "3-17-4711 0". A client may only read the output of the
+// run whose key it has presented.
 void OutputServer::send_output(const tasks::KeyedStream& client, std::string_view request) {
   const size_t space = std::min(request.find(' '), request.size());
   const std::string batch = runner::batch_of(std::string(request.substr(0, space)));
@@ -270,8 +407,8 @@ void OutputServer::send_output(const tasks::KeyedStream& client, std::string_vie
       return;
     }
   }
-  // Without the empty message, the reader knows that something is missing. A task that has written
-  // nothing has no file.
+  // The empty message tells the reader that the output is complete. A task that has written nothing
+  // has no file, which also counts as complete.
   if (is_whole || (!piece && from == begin)) {
     (void)client.send("");
   }

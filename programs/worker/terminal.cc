@@ -11,7 +11,7 @@
 namespace quorate::cli {
 namespace {
 
-// Terminals that know these codes show the frame when it is complete; others ignore them.
+// Synchronized output avoids flicker. Terminals that do not support it ignore these sequences.
 constexpr std::string_view kFrameBegin = "\x1b[?2026h";
 constexpr std::string_view kFrameEnd = "\x1b[?2026l";
 
@@ -53,6 +53,7 @@ void Terminal::draw(std::string_view text, const std::string& area) {
   }
   std::string frame;
   if (lines_ > 0) {
+    // Move the cursor to the start of the old area and erase to the end of the screen.
     frame += "\r" + (lines_ > 1 ? "\x1b[" + std::to_string(lines_ - 1) + "A" : "") + "\x1b[J";
   }
   frame.append(text).append(area);
@@ -62,6 +63,48 @@ void Terminal::draw(std::string_view text, const std::string& area) {
   write_all(descriptor_, frame);
   last_ = area;
   lines_ = area.empty() ? 0 : 1 + static_cast<size_t>(std::count(area.begin(), area.end(), '\n'));
+}
+
+namespace {
+
+constexpr Duration kFrame = Duration::millis(100);
+constexpr Duration kReportEvery = Duration::seconds(30);  // when not on a terminal
+
+}  // namespace
+
+Display::Display(const runner::Progress& run, Terminal& terminal, Instant now)
+    : terminal_(terminal),
+      tty_(terminal.info()),
+      screen_(run, tty_, now),
+      next_(now + (tty_.is_terminal ? kFrame : kReportEvery)) {}
+
+void Display::open() {
+  is_open_ = true;
+  terminal_.draw(screen_.opening() + (tty_.is_terminal ? "\n" : ""), "");
+}
+
+void Display::show(Instant now, const std::vector<runner::RecordId>& tests, std::string text) {
+  for (const runner::RecordId test : tests) {
+    text += screen_.update_text(test);
+  }
+  if (!tty_.is_terminal) {
+    if (now >= next_) {
+      text += screen_.progress(now);
+      next_ = now + kReportEvery;
+    }
+    terminal_.draw(text, "");
+    return;
+  }
+  if (now >= next_ || !text.empty()) {
+    const runner::TerminalInfo info = terminal_.info();
+    screen_.resize(info.width, info.height);
+    terminal_.draw(text, is_open_ ? screen_.area(now) : "");
+    next_ = now + kFrame;
+  }
+}
+
+void Display::close(Instant now) {
+  terminal_.draw((tty_.is_terminal ? "" : "quorate: ") + screen_.summary(now), "");
 }
 
 }  // namespace quorate::cli

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "programs/worker/test_command.h"
+#include "programs/worker/commands.h"
 
 #include <unistd.h>
 
@@ -10,6 +10,8 @@
 #include <fstream>
 #include <iostream>
 #include <map>
+#include <string>
+#include <vector>
 
 #include "base/text.h"
 #include "programs/runner/adapter/adapter.h"
@@ -18,15 +20,123 @@
 #include "programs/runner/plan/screen.h"
 #include "programs/runner/plan/words.h"
 #include "programs/runner/processors.h"
+#include "programs/runner/store.h"
 #include "programs/worker/audit.h"
 #include "programs/worker/drive.h"
-#include "programs/worker/fleet_choice.h"
 #include "programs/worker/fleet_drive.h"
 #include "programs/worker/options.h"
-#include "programs/worker/past.h"
 #include "programs/worker/sources.h"
 
 namespace quorate::cli {
+
+namespace {
+
+using runner::PastResult;
+
+constexpr size_t kSlowestMax = 20;
+
+std::string padded(std::string text, size_t width) {
+  text.resize(std::max(text.size(), width), ' ');
+  return text;
+}
+
+void print(const PastResult& result, bool with_output) {
+  std::cout << padded(result.is_flaky ? "flaky" : result.outcome, 18)
+            << padded(result.has_run() ? runner::in_words(result.duration) : "", 12) << result.test
+            << "\n";
+  const std::string& text = result.output.empty() ? result.detail : result.output;
+  if (with_output && result.has_failed()) {
+    for (const std::string& line : runner::lines_of(text)) {
+      std::cout << "    " << line << "\n";
+    }
+  }
+}
+
+}  // namespace
+
+// quorate test results: prints the results of an earlier run in this directory.
+Result<TestExit> show_results(const runner::Store& store, const std::vector<std::string>& words) {
+  std::string id;
+  std::string view;
+  for (const std::string& word : words) {
+    uint32_t number = 0;
+    if (read_whole(word, number)) {
+      id = word;
+    } else if (word == "--failed" || word == "--flaky" || word == "--slowest" || word == "--json") {
+      view = word;
+    } else {
+      return Status(Code::kInvalidArgument,
+                    "results takes the number of a run, --failed, --flaky, --slowest or --json, "
+                    "not " +
+                        word);
+    }
+  }
+  const Result<runner::PastRun> run = store.run(id);
+  RETURN_IF_ERROR(run);
+  if (view == "--json") {  // print the path; DuckDB and jq can read the file directly
+    std::cout << store.path_of_results(run->id) << "\n";
+    return TestExit::kPassed;
+  }
+  std::vector<PastResult> results = run->results;
+  if (view == "--failed" || view == "--flaky") {
+    std::erase_if(results, [&view](const PastResult& result) {
+      return view == "--failed" ? !result.has_failed() : !result.is_flaky;
+    });
+  } else if (view == "--slowest") {
+    std::stable_sort(results.begin(), results.end(), [](const PastResult& a, const PastResult& b) {
+      return a.duration > b.duration;
+    });
+    results.resize(std::min(results.size(), kSlowestMax));
+  }
+  std::cout << "run " << run->id << ", " << run->date << ", quorate test";
+  for (const std::string& word : run->words) {
+    std::cout << " " << word;
+  }
+  std::cout << ": " << run->summary << "\n";
+  for (const PastResult& result : results) {
+    print(result, view == "--failed");
+  }
+  return TestExit::kPassed;
+}
+
+// quorate test flaky. With a cluster, it includes tests that were flaky in other people's runs.
+Result<TestExit> show_flaky(const runner::Store& store, const TestOptions& options) {
+  struct Flaky {
+    std::string name;
+    uint64_t flakes = 0;
+    uint64_t runs = 1;
+  };
+  const Result<std::optional<client::Options>> cluster = cluster_of(options);
+  RETURN_IF_ERROR(cluster);
+  std::vector<Flaky> tests;
+  for (const std::string& suite : store.suites()) {
+    if (*cluster) {
+      const auto add = [&tests](const tasks::verbs::HistoryView& test) {
+        tests.push_back({std::string(test.name), test.flakes, std::max<uint64_t>(test.runs, 1)});
+      };
+      RETURN_IF_ERROR(
+          tasks::Calls(**cluster).history(options.pool, cluster_suite(suite), true, add));
+      continue;
+    }
+    for (const auto& [name, history] : store.tests_of(suite)) {
+      if (history.flaky > 0) {
+        tests.push_back({name, history.flaky, history.runs});
+      }
+    }
+  }
+  std::stable_sort(tests.begin(), tests.end(), [](const Flaky& a, const Flaky& b) {
+    return a.flakes * b.runs > b.flakes * a.runs;
+  });
+  for (const Flaky& test : tests) {
+    std::cout << "flaky in " << test.flakes << " of " << test.runs << " runs  " << test.name
+              << "\n";
+  }
+  if (tests.empty()) {
+    std::cout << "No test has failed first and passed when it ran again (--retries).\n";
+  }
+  return TestExit::kPassed;
+}
+
 namespace {
 
 namespace fs = std::filesystem;
@@ -99,7 +209,7 @@ int fail_without_tests(const TestOptions& options) {
                                     : options.tool + " finds no test");
 }
 
-// A temporary folder for files of the run.
+// A temporary directory for the files of the run.
 class Scratch {
  public:
   Scratch() {
@@ -131,7 +241,7 @@ std::string now_as_text() {
 
 // ---- one run ------------------------------------------------------------------------------------
 
-// Writes a report that a flag requested; "-" is the standard output.
+// Writes a report to `path`; "-" means standard output.
 bool write_report(const std::string& path, const std::string& text) {
   if (path == "-") {
     std::cout << text << std::flush;
@@ -166,8 +276,8 @@ runner::Record record_of(const runner::PastResult& result) {
   return record;
 }
 
-// Adds the results of the continued run that no newer one replaces, and prints its failures.
-// Returns whether there is none.
+// Adds the results of the continued run that have not been superseded, and prints their failures.
+// Returns true if none of them failed.
 bool recall(const TestOptions& options, std::vector<runner::Record>& records) {
   std::map<std::string, size_t> newer;
   for (size_t at = 0; at < records.size(); ++at) {
@@ -200,12 +310,13 @@ runner::RunFacts facts_of(const TestOptions& options, const Store& store) {
   return facts;
 }
 
-// Writes the reports that flags have requested, and returns the exit code.
+// Writes the requested reports and returns the exit code.
 int publish(const TestOptions& options, const runner::RunFacts& facts,
             const std::vector<runner::Record>& records, TestExit exit) {
   const auto write = [&](const std::string& path, const auto& format) {
     return path.empty() || write_report(path, format(facts, records));
   };
+  // Bitwise &, so that all reports are written even if one fails.
   const bool written = write(options.json, runner::json_lines) &
                        write(options.junit, runner::junit_xml) &
                        write(options.html, runner::html_page);
@@ -220,13 +331,14 @@ int finish(const runner::Progress& run, const Driven& driven, const TestOptions&
   facts.began = driven.began;
   facts.duration = driven.duration;
   std::vector<runner::Record> records = run.ledger().records();
-  // Errors of the cache folder are not fatal: without it, everything works but is slower.
+  // The store is only a cache, so its errors are not fatal.
   const Status learned = store.learn(suite_of(options), records);
   const bool has_passed_before = recall(options, records);
   const bool seems_passed = std::ranges::all_of(
       records, [](const runner::Record& each) { return each.is_done && !each.has_failed(); });
   if (options.tool == "pytest" && driven.exit != TestExit::kPassed && seems_passed) {
-    records.push_back({std::string(runner::kPytestSession), {}, false});  // stopped in its checks
+    // the session check is unfinished
+    records.push_back({std::string(runner::kPytestSession), {}, false});
   }
   const Status kept = store.add_run({facts.id,
                                      options.given,
@@ -296,7 +408,8 @@ int run_pytest(const TestOptions& options, Store& store, const std::string& fold
                                   : static_cast<int>(driven.exit);
 }
 
-// Returns into how many suites a tool should divide its tests. All shards must get the same number.
+// Returns the number of suites into which a tool should split its tests. With --shard, the number
+// must be the same on all shards.
 uint32_t count_parts(const TestOptions& options, const std::optional<client::Options>& cluster) {
   constexpr uint32_t kPartsPerWorker = 2;
   if (options.shards > 1 || !cluster || runner::find_adapter(options.tool) == nullptr) {
@@ -357,7 +470,7 @@ int run_tool(const TestOptions& options, Store& store) {
                                   : run_found(options, store, scratch.path(), *cluster);
 }
 
-// ---- again --------------------------------------------------------------------------------------
+// ---- reruns -------------------------------------------------------------------------------------
 
 // Selects the tests of an earlier run for which `is_wanted` is true.
 Status choose(const Store& store, const std::string& id,
@@ -370,7 +483,7 @@ Status choose(const Store& store, const std::string& id,
       options.only->push_back(result.test);
     }
   }
-  // A failure that belongs to no test or file can only be repeated by running all tests.
+  // A failure that belongs to no test or file can only be reproduced by running all tests.
   const auto is_of_session = [](const std::string& name) {
     const bool is_in_file = name.find("::") != std::string::npos || name.ends_with(".py");
     return !is_in_file || name.starts_with("fixtures ") || name.ends_with(" (repeated)");
@@ -416,7 +529,7 @@ int run_chosen(TestOptions options, Store& store) {
   return run_tool(options, store);
 }
 
-// `words` are the number of a run (optional) and flags for another run of the same command.
+// Repeats the command of an earlier run. `words` are an optional run number and additional flags.
 int run_again(Store& store, const Words& words, bool only_failed) {
   uint32_t number = 0;
   const bool has_number = !words.empty() && read_whole(words[0], number);
@@ -449,7 +562,7 @@ int run_again(Store& store, const Words& words, bool only_failed) {
   return chosen.ok() ? run_chosen(*options, store) : fail(chosen);
 }
 
-// ---- which tool ---------------------------------------------------------------------------------
+// ---- choosing the tool --------------------------------------------------------------------------
 
 int run_named(Store& store, const std::string& tool, const Words& words) {
   std::vector<std::string_view> names = {"ctest", "gtest", "pytest", "list"};
@@ -482,7 +595,7 @@ int run_recognised(Store& store, Words flags) {
   }
   const Result<TestOptions> own = parse_test_options(found->front(), flags);
   if (own.ok() && !own->words.empty()) {
-    return fail(TestExit::kUsage, "name the tool that takes " + own->words.front());
+    return fail(TestExit::kUsage, "specify the tool that takes the argument " + own->words.front());
   }
   std::cerr << "quorate: this is 'quorate test";
   for (const std::string& word : *found) {

@@ -2,27 +2,193 @@
 #include "programs/worker/worker.h"
 
 #include <sys/eventfd.h>
+#include <sys/prctl.h>
 #include <unistd.h>
 
 #include <algorithm>
+#include <cerrno>
+#include <csignal>
+#include <cstring>
 #include <filesystem>
 #include <fstream>
 #include <map>
 #include <memory>
 #include <set>
+#include <string>
 #include <utility>
 
+#include "base/status.h"
+#include "programs/runner/adapter/adapter.h"
+#include "programs/runner/child.h"
 #include "programs/runner/machine.h"
 #include "programs/runner/plan/conclusion.h"
-#include "programs/runner/plugin.h"
-#include "programs/worker/guard.h"
+#include "programs/runner/plan/test.h"
+#include "programs/runner/pytest_monitor.h"
+#include "programs/worker/inputs.h"
 #include "programs/worker/job.h"
 #include "programs/worker/link.h"
 #include "programs/worker/output_server.h"
-#include "programs/worker/sessions.h"
-#include "programs/worker/setup.h"
+#include "programs/worker/payload.h"
 
 namespace quorate::worker {
+
+// A small process that kills everything a worker has started if the worker itself is killed.
+//
+// The kernel kills the direct children of a dead worker, but not their descendants. The guard waits
+// for the worker to exit, and then kills all processes that have the worker's mark in their
+// environment.
+class Guard {
+ public:
+  // `mark` is a "NAME=value" unique to this worker.
+  // REQUIRES: the process is still single-threaded, because this function forks.
+  [[nodiscard]] static Result<Guard> start(const std::string& mark);
+
+ private:
+  explicit Guard(runner::Descriptor lifeline) : lifeline_(std::move(lifeline)) {}
+
+  runner::Descriptor lifeline_;  // write end of a pipe; closing it wakes the guard
+};
+
+Result<Guard> Guard::start(const std::string& mark) {
+  Result<runner::Pipe> lifeline = runner::make_pipe();
+  RETURN_IF_ERROR(lifeline);
+  const pid_t process = fork();
+  if (process < 0) {
+    return Status(Code::kUnavailable,
+                  std::string("cannot start a process: ") + std::strerror(errno));
+  }
+  if (process > 0) {
+    return Guard(std::move(lifeline->write));
+  }
+  // Start a new session, so that signals which a terminal or supervisor sends to the worker's
+  // process group do not reach the guard.
+  setsid();
+  prctl(PR_SET_NAME, "quorate-guard");
+  for (const int number : {SIGINT, SIGTERM, SIGHUP, SIGPIPE}) {
+    std::signal(number, SIG_IGN);
+  }
+  // Close all inherited descriptors. Otherwise the guard would keep the worker's output pipes open
+  // and its file locks held.
+  const auto kept = static_cast<unsigned>(lifeline->read.get());
+  close_range(0, kept - 1, 0);
+  close_range(kept + 1, ~0U, 0);
+  char byte = 0;
+  while (read(lifeline->read.get(), &byte, 1) < 0 && errno == EINTR) {
+  }
+  runner::end_marked(mark);
+  _exit(0);
+}
+
+namespace {
+
+constexpr Duration kSetupTimeout = Duration::seconds(3'600);
+
+// Runs a project's setup command, or restores its result from a cache. This is a separate process
+// because copying an environment takes seconds, and the worker's loop must not block.
+//
+// A setup may compile the project's own sources, so the lock files alone do not determine its
+// result. A cache entry therefore contains:
+//   files  everything that the command created or changed
+//   used   the paths that it read, listed or wrote
+//   seen   the state of those paths before it ran
+// An entry is reused only if `seen` still matches. Reads are detected from access times; if the
+// filesystem does not record them, every file counts as read. Nothing is cached if a file name
+// contains a control character, or if the command removed one of the client's files.
+//
+// An entry is renamed into place once it is complete and synced, and renamed away before it is
+// removed. Each run gets a copy, because tests may modify it. The eight newest entries are kept.
+constexpr const char* kSetupScript = R"sh(set -euf
+cache=$1 top=$2 folder=$3 what=$4 locks=$5
+shift 5
+IFS='
+'
+cd "$folder"
+[ -n "$locks" ] && [ -z "$(find "$top" -name '*[[:cntrl:]]*')" ] || exec "$@"
+sums=$(sha256sum -- $locks)
+entry=$cache/$(printf '%s\n' "$what" "$sums" | sha256sum | cut -c 1-32)
+part=$cache.part notes=$cache.notes
+cd "$top"
+mkdir -p "$cache"
+exec 9> "$cache.lock"
+flock 9
+rm -rf "$part" "$notes"
+mkdir "$part" "$notes"
+each() { list=$1; shift; xargs -r -d '\n' "$@" < "$list"; }
+seen() { awk -F '\t' 'FILENAME == ARGV[1] { used[$0]; next } $1 in used' "$1" "$notes/all"; }
+{
+  find . -printf '%p\t%y %m %l\n%h\thas %f\n'
+  find . -type f -exec sha256sum -z {} + | tr '\0' '\n' | sed -E 's/^(.{64})  (.*)/\2\t\1/'
+} | LC_ALL=C sort > "$notes/all"
+if [ -f "$entry/used" ] && seen "$entry/used" | cmp -s - "$entry/seen"; then
+  touch "$entry"
+  exec cp -a --reflink=auto --remove-destination "$entry/files/." .
+fi
+find . > "$notes/sent"
+find . ! -type d > "$notes/files"
+each "$notes/files" stat --printf '%n\t%a %i %.9Y\n' > "$notes/before"
+each "$notes/sent" touch -h -a -d @0
+touch -a -d @0 "$notes" "$notes/all"
+ls "$notes" | cat - "$notes/all" > /dev/null
+unread=0
+if stat -c %X "$notes" "$notes/all" | grep -qx 0; then unread=none; fi
+"$@" 9>&-
+each "$notes/sent" stat --printf '%n\t%X\n' > "$notes/read" 2> /dev/null || exit 0
+each "$notes/files" stat --printf '%n\t%a %i %.9Y\n' |
+  grep -vxFf "$notes/before" | cut -f 1 > "$notes/made"
+find . -printf '%p\t%h\n' | awk -F '\t' 'FILENAME == ARGV[1] { sent[$0]; next }
+  !($1 in sent) && $2 in sent { print $1 }' "$notes/sent" - >> "$notes/made"
+awk -F '\t' -v unread=$unread '$2 != unread { print $1 }' "$notes/read" |
+  cat - "$notes/made" > "$part/used"
+seen "$part/used" > "$part/seen"
+mkdir "$part/files"
+each "$notes/made" cp -a --reflink=auto --parents -t "$part/files" || exit 0
+sync -f "$part"
+[ ! -e "$entry" ] || mv "$entry" "$notes/old"
+mv "$part" "$entry"
+for old in $(ls -t "$cache" | tail -n +9); do
+  mv "$cache/$old" "$notes/$old"
+done
+rm -rf "$notes"
+)sh";
+
+std::string one_per_line(const std::vector<std::string>& texts) {
+  std::string lines;
+  for (const std::string& text : texts) {
+    lines += text + "\n";
+  }
+  return lines;
+}
+
+}  // namespace
+
+// Returns the command that runs kSetupScript on the uploaded files of a run. `cache` is a directory
+// of the worker, which need not exist yet.
+runner::Command setup_command(const tasks::Shared& shared, const Inputs::Found& files,
+                              const std::string& cache) {
+  const tasks::Setup& setup = shared.setup;
+  const auto place = std::find_if(files.places.begin(), files.places.end(), [&](const Place& each) {
+    return (setup.folder + "/").starts_with(each.path + "/");
+  });
+  const std::string top = place == files.places.end() ? setup.folder : place->path;
+  runner::Command command;
+  // The directory is part of the cache key, because a Python virtual environment embeds its own
+  // path.
+  command.words = {"sh",
+                   "-c",
+                   kSetupScript,
+                   "set-up",
+                   cache,
+                   own_path(files.places, top),
+                   own_path(files.places, setup.folder),
+                   one_per_line({top, setup.folder, setup.command}),
+                   one_per_line(setup.locks)};
+  command.words = runner::joined(runner::joined(command.words, files.words),
+                                 {setup.folder, "sh", "-c", setup.command});
+  command.environment = shared.environment;
+  command.time_limit = kSetupTimeout;
+  return command;
+}
+
 namespace {
 
 namespace fs = std::filesystem;
@@ -31,19 +197,19 @@ using runner::Fixtures;
 using runner::Machine;
 using runner::Process;
 
-// Processes that the cluster wants to stop get SIGINT, and after this SIGKILL.
+// Time between SIGINT and SIGKILL for the processes of a cancelled task.
 constexpr Duration kGrace = Duration::seconds(3);
-// A pytest process without a file ends after this. Until then it keeps the fixtures of its session.
+// An idle pytest process exits after this time. Until then it keeps its session fixtures.
 constexpr Duration kPytestIdleMax = Duration::seconds(10);
 constexpr Duration kPytestExitTimeout = Duration::seconds(25);
 constexpr Duration kPollIntervalMax = Duration::seconds(1);
-// A client that is silent for so long sends no files any more.
+// The tasks of a run are returned if its client sends no files for this long.
 constexpr Duration kSilenceMax = Duration::seconds(60);
 constexpr Duration kFilePollInterval = Duration::millis(50);
-constexpr std::string_view kRunOfPytest = "quorate-";  // and its number
+constexpr std::string_view kRunOfPytest = "quorate-";  // followed by the run number
 constexpr std::string_view kMark = "QUORATE_WORKER_MARK=";
 
-// Tasks whose client has yet to send the files, or that wait for the set-up.
+// Tasks that are waiting for the client's files or for the setup command.
 struct WaitingJob {
   tasks::Shared shared;
   std::vector<tasks::Lease> leases;
@@ -51,24 +217,24 @@ struct WaitingJob {
 
 struct ActiveJob {
   std::unique_ptr<Job> job;
-  Inputs::Found files;  // without words if the worker sees those of the client
+  Inputs::Found files;  // `words` is empty if the filesystem is shared
   std::vector<runner::GroupAllocation> resources;
   Instant kill_at = Instant::never();
 };
 
-// The set-up of a run, while tasks wait for it.
+// A setup command for which tasks are waiting.
 struct ActiveSetup {
   uint32_t process = 0;
   uint32_t slot = 0;
-  std::optional<runner::Report> report = {};  // when it has ended
+  std::optional<runner::Report> report = {};  // set when it has ended
 };
 
-// The slot of a process, and its number in its job.
+// Maps a process of the Machine to its job, and to its number within that job.
 struct ProcessOfJob {
   std::string batch;
   uint32_t number = 0;
   uint32_t slot = 0;
-  bool is_running = true;  // afterwards its slot may belong to another process
+  bool is_running = true;  // once false, the slot may belong to another process
 };
 
 // A pytest process stays alive between jobs of the same run.
@@ -79,7 +245,7 @@ struct PytestSlot {
   Instant idle_since;
 };
 
-// The files of tasks.
+// The state shared with OutputServer.
 struct Files {
   Outputs& outputs;
   Inputs& inputs;
@@ -128,9 +294,9 @@ class Worker {
     runner::MachineOptions machine;
     machine.environment = runner::inherited_environment();
     for (const char* const secret : {"QUORATE_TOKEN", "QUORATE_USER", "QUORATE_PASSWORD"}) {
-      machine.environment.erase(secret);  // a task is not the worker
+      machine.environment.erase(secret);  // tasks must not get the worker's credentials
     }
-    // Only the client's values may change what pytest does.
+    // Only the client's environment may configure pytest, not the worker's.
     for (const char* const name : {"ADDOPTS", "PLUGINS", "DISABLE_PLUGIN_AUTOLOAD"}) {
       machine.environment.erase(std::string("PYTEST_") + name);
     }
@@ -139,7 +305,7 @@ class Worker {
     machine.signals = &signals_;
     machine.pytest.folder = options_.folder;
     machine.pytest.workers = static_cast<uint32_t>(options_.offer.cpu);
-    machine.ends_daemons = true;  // they would gather on a machine that runs tests for months
+    machine.ends_daemons = true;  // otherwise they accumulate on a long-running worker
     machine.wake = wake_.get();
     machine.on_output = [this](uint32_t process, runner::Stream stream, std::string_view bytes) {
       const auto found = processes_.find(process);
@@ -183,6 +349,7 @@ class Worker {
     std::error_code error;
     if (!shared.ok()) {
       refuse(leases, shared.status().message());
+      // The worker shares the client's filesystem, so no upload is needed.
     } else if (shared->marker.empty() || fs::exists(shared->marker, error)) {
       start_job(*shared, std::move(leases), {});
     } else {
@@ -220,7 +387,8 @@ class Worker {
       } else if (files.state == Inputs::State::kFailed) {
         refuse(each.leases, files.error);
       } else if (files.silence > kSilenceMax) {
-        refuse(each.leases, "the client does not send the files of " + each.shared.folder);
+        refuse(each.leases,
+               "timed out waiting for the client to send the files of " + each.shared.folder);
       } else {
         still.push_back(std::move(each));
       }
@@ -229,7 +397,7 @@ class Worker {
     end_setups();
   }
 
-  // Starts the set-up unless it runs. Returns its report if it has failed.
+  // Starts the run's setup command unless it has been started. Returns its report if it has failed.
   std::optional<runner::Report> set_up(const std::string& run, const tasks::Shared& shared,
                                        const Inputs::Found& files) {
     const auto [setup, is_new] =
@@ -253,6 +421,7 @@ class Worker {
     return std::nullopt;
   }
 
+  // Forgets the setups for which no task waits any longer, and kills those that still run.
   void end_setups() {
     std::erase_if(setups_, [this](const auto& each) {
       const auto& [run, setup] = each;
@@ -266,7 +435,8 @@ class Worker {
     });
   }
 
-  // The cluster gives these attempts and the rest of their run to other workers.
+  // Declares this worker unfit for the run. The cluster gives these attempts and the rest of the
+  // run to other workers.
   void leave_run(const tasks::Shared& shared, const std::vector<std::string>& attempts,
                  const runner::Report& defect) {
     if (!attempts.empty()) {
@@ -297,7 +467,7 @@ class Worker {
     }
     if (!job.resources().empty() && active.resources.empty() && !job.is_over()) {
       if (!resources_.can_hold(job.resources())) {
-        job.refuse("this worker has not enough resources for RESOURCE_GROUPS");
+        job.refuse("this worker does not have enough resources for RESOURCE_GROUPS");
       }
       auto taken = resources_.allocate(job.resources());
       if (!taken && !job.is_over()) {
@@ -333,7 +503,8 @@ class Worker {
     }
   }
 
-  // The folder and the files of the command exist only in its view.
+  // Wraps the command so that it runs in the run's mount namespace. Its directory and required
+  // files exist only there, so they cannot be checked from outside.
   static void enter_view(const std::vector<std::string>& enter, runner::Command& command) {
     std::vector<std::string> words = enter;
     words.push_back(std::exchange(command.folder, ""));
@@ -360,7 +531,8 @@ class Worker {
     machine_.start(process);
   }
 
-  // A number that no process on this machine has, so that tests can choose ports by it.
+  // Returns the lowest slot number that no process of this worker has. Tests can derive ports from
+  // it.
   [[nodiscard]] uint32_t free_slot() const {
     uint32_t slot = 0;
     while (machine_.has_process(slot) || pytests_.contains(slot)) {
@@ -382,7 +554,7 @@ class Worker {
   }
 
   void take_event(Event event) {
-    for (auto& [run, setup] : setups_) {  // the first report is that of the command, if it started
+    for (auto& [run, setup] : setups_) {  // only the first result or exit event counts
       const bool is_end = event.type == Event::Type::kResult || event.type == Event::Type::kEnded;
       if (setup.process == event.process && is_end && !setup.report) {
         setup.report = event.report;
@@ -390,7 +562,7 @@ class Worker {
     }
     const auto found = processes_.find(event.process);
     const auto job = found == processes_.end() ? jobs_.end() : jobs_.find(found->second.batch);
-    if (job == jobs_.end()) {  // of a pytest process without a file
+    if (job == jobs_.end()) {  // the event is from an idle pytest process
       if (event.report.group.starts_with(kRunOfPytest)) {
         take_event_of_session(event.report.group.substr(kRunOfPytest.size()), event);
       }
@@ -455,7 +627,7 @@ class Worker {
     inputs_.forget_unused(busy);
   }
 
-  // The fixtures of a session may take a while to end, but not for ever.
+  // Asks idle pytest processes to exit, and kills those whose session teardown takes too long.
   void end_idle_pytest() {
     const Instant now = Machine::now();
     const bool is_last = drains_ && link_.is_clear();
@@ -479,9 +651,10 @@ class Worker {
     sessions_.finish_others(living);
   }
 
-  // ---- ends -------------------------------------------------------------------------------------
+  // ---- cancellation and signals -----------------------------------------------------------------
 
-  // The cluster does not want a result of this attempt any more.
+  // Handles an attempt that the cluster has cancelled. The job's processes are stopped only when
+  // none of its attempts is still wanted.
   void stop(const std::string& attempt) {
     for (WaitingJob& each : waiting_) {
       if (std::erase_if(each.leases,
@@ -562,7 +735,7 @@ Status run_worker(WorkerOptions options) {
   const std::string mark = std::string(kMark) + client::new_idempotency_key();
   const Result<Guard> guard = Guard::start(mark);
   RETURN_IF_ERROR(guard);
-  const runner::Signals signals;  // before the first thread, which inherits what is blocked
+  const runner::Signals signals;  // must precede all threads, which inherit its signal mask
   RETURN_IF_ERROR(write_plugin(options.folder));
   Result<Journal> journal = Journal::open(options.folder + "/journal");
   RETURN_IF_ERROR(journal);

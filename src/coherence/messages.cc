@@ -76,7 +76,7 @@ Result<Message> read_whole(Reader& reader) {
   Each message;
   read(reader, message);
   if (!reader.done()) {
-    return Status(Code::kCorrupted, "a message of the cache cannot be read");
+    return Status(Code::kCorrupted, "cannot decode a cache message");
   }
   return Message(std::move(message));
 }
@@ -93,14 +93,14 @@ void encode(const Message& message, std::string& out) {
 Result<Message> decode_message(std::string_view bytes) {
   Reader reader(bytes);
   if (reader.u8() != kVersion) {
-    return Status(Code::kCorrupted, "a message of the cache is of another version");
+    return Status(Code::kCorrupted, "a cache message has an unsupported version");
   }
   switch (reader.u8()) {
     case 0: return read_whole<Renew>(reader);
     case 1: return read_whole<Grant>(reader);
     case 2: return read_whole<Invalidation>(reader);
     case 3: return read_whole<Acknowledgement>(reader);
-    default: return Status(Code::kCorrupted, "a message of the cache is of no known kind");
+    default: return Status(Code::kCorrupted, "a cache message has an unknown kind");
   }
 }
 
@@ -125,7 +125,7 @@ Result<Fill> take_fill(std::string_view& bytes) {
   }
   bytes = reader.rest();
   if (!reader.ok()) {
-    return Status(Code::kCorrupted, "the answer to a cached read cannot be read");
+    return Status(Code::kCorrupted, "cannot decode the response to a cached read");
   }
   return fill;
 }

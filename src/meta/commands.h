@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands of the meta group, and their bytes; queries and answers are in answers.h.
+// The commands, queries and answers of the meta group, and their encoding (docs/formats/meta.md).
 //
-// The numbers in the log are the positions in the variant: append only. Format: docs/formats/
-// meta.md; every struct names its fields once (verb/rules.h).
+// The position of a type in its variant is its tag in the log and on the wire, so only append to
+// the variants. Every struct lists its fields once (verb/rules.h).
 #pragma once
 
 #include <string>
@@ -30,8 +30,7 @@ struct NodeSpec {
 
 // ---- commands -----------------------------------------------------------------------------------
 
-// The first command of a cluster's life. Repeated with the same cluster id it changes nothing; with
-// another one it is refused.
+// Creates the cluster. A repeat with the same cluster id changes nothing; another id is rejected.
 struct Bootstrap {
   Settings settings;
   uint32_t groups = 12;
@@ -45,8 +44,8 @@ struct Bootstrap {
   }
 };
 
-// Adds a node. Id zero stands for the next free one. May be repeated: while the node is joining,
-// the same raft address gets the same id again.
+// Adds a node. Id zero requests the next free id. It is idempotent: while the node is joining, the
+// same Raft address gets the same id again.
 struct AddNode {
   NodeSpec node;
   NodeId replaces;
@@ -58,8 +57,8 @@ struct AddNode {
   }
 };
 
-// Sent by a joining node when it sees itself in its own copy of the meta state: it is alive, and
-// has caught up. Now it gets its share.
+// Sent by a joining node once it appears in its own copy of the meta state, which proves that it
+// has caught up. The node is then assigned its share of replicas.
 struct ActivateNode {
   NodeId node;
 
@@ -101,7 +100,7 @@ struct DrainNode {
   }
 };
 
-// Takes a draining node back.
+// Cancels the drain of a node.
 struct ResumeNode {
   NodeId node;
 
@@ -109,7 +108,8 @@ struct ResumeNode {
   static void fields(auto& self, auto& io) { io("node", self.node); }
 };
 
-// Only once no group needs it. With `force` at once, whatever is on it: for a machine that burnt.
+// Removes a node that no group needs. With `force` it removes the node regardless of its replicas,
+// for a machine that is permanently lost.
 struct RemoveNode {
   NodeId node;
   bool force = false;
@@ -204,7 +204,8 @@ struct DeleteObject {
   }
 };
 
-// A user without a hash keeps the old one. A token gets no other: its secret was given away.
+// Creates or updates a user or token. An empty hash keeps the old one. A token's hash cannot
+// change.
 struct PutPrincipal {
   Principal principal;
 
@@ -223,8 +224,8 @@ struct DeletePrincipal {
   }
 };
 
-// Changes the options of an object, or removes it, if it still has this number and these options:
-// several clients may change the same object, and a name may be reused.
+// Changes the options of an object, or removes it, if its id and options are as expected
+// (compare-and-swap). Several clients may change the same object, and a name may be reused.
 struct ChangeObject {
   ServiceId kind = {};
   std::string name;
@@ -244,7 +245,7 @@ struct ChangeObject {
   }
 };
 
-// Sent by a node whose configuration has another site than the map.
+// Sent by a node whose configured site differs from the one in the map.
 struct SetNodeSite {
   NodeId node;
   Site site;
@@ -288,4 +289,175 @@ using Command =
 namespace quorate::verb {
 template <>
 inline constexpr uint8_t kFirstTag<meta::Command> = 1;
+}  // namespace quorate::verb
+
+namespace quorate::meta {
+
+// ---- queries ------------------------------------------------------------------------------------
+
+// Returns the whole map, unless the caller already has this generation.
+struct GetMap {
+  uint64_t known_generation = 0;
+
+  bool operator==(const GetMap&) const = default;
+  static void fields(auto& self, auto& io) { io("known_generation", self.known_generation); }
+};
+
+struct GetObject {
+  ServiceId kind = {};
+  std::string name;
+
+  bool operator==(const GetObject&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("kind", self.kind);
+    io("name", self.name);
+  }
+};
+
+// Lists the objects whose names come after `after`, in name order.
+struct ListObjects {
+  ServiceId kind = {};
+  std::string after;
+  uint32_t limit = 100;
+
+  bool operator==(const ListObjects&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("kind", self.kind);
+    io("after", self.after);
+    io("limit", self.limit);
+  }
+};
+
+struct GetPrincipal {
+  PrincipalKind kind = PrincipalKind::kUser;
+  std::string name;
+
+  bool operator==(const GetPrincipal&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("kind", self.kind);
+    io("name", self.name);
+  }
+};
+
+struct ListPrincipals {
+  PrincipalKind kind = PrincipalKind::kUser;
+  std::string after;
+  uint32_t limit = 100;
+
+  bool operator==(const ListPrincipals&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("kind", self.kind);
+    io("after", self.after);
+    io("limit", self.limit);
+  }
+};
+
+using Query = std::variant<GetMap, GetObject, ListObjects, GetPrincipal, ListPrincipals>;
+
+// ---- answers ------------------------------------------------------------------------------------
+
+struct Done {
+  uint64_t generation = 0;
+
+  bool operator==(const Done&) const = default;
+  static void fields(auto& self, auto& io) { io("generation", self.generation); }
+};
+
+struct Added {
+  NodeId node;
+  uint64_t cluster_id = 0;
+  uint64_t generation = 0;
+
+  bool operator==(const Added&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("node", self.node);
+    io("cluster_id", self.cluster_id);
+    io("generation", self.generation);
+  }
+};
+
+// Placement changed: this many replicas and leaders have to move.
+struct Placed {
+  uint64_t replicas_moved = 0;
+  uint64_t leaders_moved = 0;
+  uint64_t generation = 0;
+
+  bool operator==(const Placed&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("replicas_moved", self.replicas_moved);
+    io("leaders_moved", self.leaders_moved);
+    io("generation", self.generation);
+  }
+};
+
+struct ObjectFound {
+  Object object;
+
+  bool operator==(const ObjectFound&) const = default;
+  static void fields(auto& self, auto& io) { io("object", self.object); }
+};
+
+struct ObjectList {
+  std::vector<Object> objects;
+  bool more = false;
+
+  bool operator==(const ObjectList&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("objects", self.objects);
+    io("more", self.more);
+  }
+};
+
+struct PrincipalFound {
+  Principal principal;
+
+  bool operator==(const PrincipalFound&) const = default;
+  static void fields(auto& self, auto& io) { io("principal", self.principal); }
+};
+
+struct PrincipalList {
+  std::vector<Principal> principals;
+  bool more = false;
+
+  bool operator==(const PrincipalList&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("principals", self.principals);
+    io("more", self.more);
+  }
+};
+
+struct MapUnchanged {
+  uint64_t generation = 0;
+
+  bool operator==(const MapUnchanged&) const = default;
+  static void fields(auto& self, auto& io) { io("generation", self.generation); }
+};
+
+struct MapFound {
+  Map map;
+
+  bool operator==(const MapFound&) const = default;
+  static void fields(auto& self, auto& io) { io("map", self.map); }
+};
+
+using Success = std::variant<Done, Added, Placed, ObjectFound, ObjectList, PrincipalFound,
+                             PrincipalList, MapUnchanged, MapFound>;
+
+// A rejected command or query returns its Status.
+using Answer = Result<Success>;
+
+[[nodiscard]] std::string encode_query(const Query& query);
+[[nodiscard]] Result<Query> decode_query(std::string_view bytes);
+// Writes the status, as every service does (registry.h), and then the result if the status is ok.
+void encode_answer(const Answer& answer, std::string& out);
+// kCorrupted if the bytes are not an answer.
+[[nodiscard]] Answer decode_answer(std::string_view bytes);
+
+}  // namespace quorate::meta
+
+namespace quorate::verb {
+template <>
+inline constexpr uint8_t kFirstTag<meta::Query> = 1;
+template <>
+inline constexpr uint8_t kFirstTag<meta::Success> = 1;
 }  // namespace quorate::verb

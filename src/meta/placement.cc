@@ -1,22 +1,72 @@
 // SPDX-License-Identifier: Apache-2.0
-// The assignment of replicas is a flow problem: groups need replicas, nodes have quotas. The
-// highest score decides nearly always. If that gets stuck, a shortest path of moves through other
-// groups makes room. By the theory of flows such a path exists whenever the quotas can be met at
-// all, and Domains::shares() only makes quotas that can be met. With limits for zones and hosts the
-// same holds by the theory of matroids, because the path is a shortest one.
+// Assigning replicas is a flow problem: groups need replicas, and nodes have quotas. A greedy
+// choice by score nearly always works. If it gets stuck, a shortest augmenting path of moves
+// through other groups makes room. Such a path exists whenever the quotas are feasible, and
+// Domains::shares() only produces feasible quotas. With limits for zones and hosts this is matroid
+// intersection, which is why the path must be a shortest one.
 #include "meta/placement.h"
 
 #include <algorithm>
+#include <cstddef>
+#include <cstdint>
+#include <map>
+#include <string>
 #include <tuple>
 #include <utility>
+#include <vector>
 
 #include "base/assert.h"
 #include "base/prng.h"
-#include "meta/domains.h"
-#include "meta/flow.h"
 
 namespace quorate::meta {
 namespace {
+
+// A counter for each ordered pair of nodes. Nodes are identified by their position.
+class PairCounts {
+ public:
+  explicit PairCounts(size_t nodes) : nodes_(nodes), counts_(nodes * nodes) {}
+
+  [[nodiscard]] uint32_t of(size_t a, size_t b) const { return counts_[a * nodes_ + b]; }
+  void add(size_t a, size_t b, bool more) {
+    uint32_t& count = counts_[a * nodes_ + b];
+    ASSERT(more || count > 0);
+    count = more ? count + 1 : count - 1;
+  }
+
+ private:
+  size_t nodes_;
+  std::vector<uint32_t> counts_;
+};
+
+// Searches breadth-first from `sources`, along the edges `joined(a, b)`, for a node with
+// `target(node)`. Returns the path including both ends, or an empty vector.
+template <class Joined, class Target>
+[[nodiscard]] std::vector<size_t> shortest_path(size_t nodes, const std::vector<size_t>& sources,
+                                                const Joined& joined, const Target& target) {
+  constexpr size_t kUnseen = static_cast<size_t>(-1);
+  std::vector<size_t> from(nodes, kUnseen);
+  std::vector<size_t> queue = sources;
+  for (const size_t source : sources) {
+    from[source] = source;
+  }
+  for (size_t next = 0; next < queue.size(); ++next) {
+    const size_t node = queue[next];
+    if (target(node)) {
+      std::vector<size_t> path{node};
+      while (from[path.back()] != path.back()) {
+        path.push_back(from[path.back()]);
+      }
+      return {path.rbegin(), path.rend()};
+    }
+    for (size_t other = 0; other < nodes; ++other) {
+      if (from[other] == kUnseen && joined(node, other)) {
+        from[other] = node;
+        queue.push_back(other);
+      }
+    }
+  }
+  return {};
+}
 
 GroupId group_at(size_t position) { return GroupId(static_cast<uint32_t>(position) + 1); }
 
@@ -73,8 +123,8 @@ class ReplicaSpread {
     return static_cast<int64_t>(load_[node]) - static_cast<int64_t>(quota_[node]);
   }
 
-  // True if the limits of zones and hosts let the group have `node` in place of `giver`. The two
-  // may be the same, and `giver` may be nodes_, which is none.
+  // True if the zone and host limits allow `node` to replace `giver` in the group. The two may be
+  // equal. A `giver` of nodes_ means that no replica is replaced.
   [[nodiscard]] bool admits(size_t group, size_t node, size_t giver) const {
     if (!domains_.restricts()) {
       return true;
@@ -132,8 +182,8 @@ class ReplicaSpread {
     }
   }
 
-  // The replica to remove, or nodes_ if there is none too many. Those in crowded zones and hosts go
-  // first, then those on the fullest nodes, and of these the lowest scores.
+  // Returns the replica to remove, or nodes_ if the group has no surplus. It prefers replicas that
+  // violate a zone or host limit, then those on the most loaded nodes, then the lowest score.
   [[nodiscard]] size_t surplus_of(size_t group) const {
     size_t victim = nodes_;
     std::tuple<bool, int64_t, uint64_t> worst;
@@ -164,7 +214,7 @@ class ReplicaSpread {
     }
   }
 
-  // The group can take no node with room, so another node passes on one of its replicas.
+  // No node below its quota can join this group, so another node passes on one of its replicas.
   size_t make_room(size_t group) {
     std::vector<size_t> outside;
     for (size_t node = 0; node < nodes_; ++node) {
@@ -386,8 +436,9 @@ class LeaderSpread {
     }
   }
 
-  // The rest needs chains of transfers. With weights or dead nodes the quotas may be impossible.
-  // Each chain makes two loads more equal, so this ends at the most even distribution.
+  // Balances the remaining excess with chains of transfers. Weights or dead nodes may make the
+  // quotas infeasible. Each chain evens out two loads, so the loop terminates at the most even
+  // distribution.
   void take_by_paths() {
     for (bool changed = true; changed;) {
       changed = false;
@@ -403,9 +454,9 @@ class LeaderSpread {
     }
   }
 
-  // Nodes of equal weight may have quotas that differ by one, and the larger ones were given out
-  // without a look at the replicas. If a quota is missed, two such nodes trade theirs where that
-  // lets a chain make their loads more equal.
+  // Nodes of equal weight may have quotas that differ by one, and the larger quotas were assigned
+  // without regard to where the replicas are. Two such nodes swap quotas if a chain of transfers
+  // can then even out their loads.
   [[nodiscard]] bool trade_quotas() {
     for (size_t giver = 0; giver < nodes_; ++giver) {
       const std::vector<size_t> path = shortest_path(
@@ -552,6 +603,109 @@ std::vector<NodeId> place_meta(const PlacementRules& rules, uint32_t voters_max,
   }
   std::sort(voters.begin(), voters.end());
   return voters;
+}
+
+Domains::Domains(const std::vector<Candidate>& nodes, size_t replicas)
+    : nodes_(nodes), replicas_(replicas) {
+  ASSERT(replicas > 0 && replicas <= nodes.size());
+  std::map<Site, size_t> zones;
+  std::map<Site, size_t> hosts;
+  for (size_t node = 0; node < nodes.size(); ++node) {
+    const Site& site = nodes[node].site;
+    const Site zone = site.zone.empty() ? site : Site{.zone = site.zone};
+    zone_of_.push_back(zone == Site() ? zones_.size()
+                                      : zones.try_emplace(zone, zones_.size()).first->second);
+    zones_.resize(std::max(zones_.size(), zone_of_.back() + 1));
+    Zone& own = zones_[zone_of_.back()];
+    host_of_.push_back(site.host.empty() ? own.size()
+                                         : hosts.try_emplace(site, own.size()).first->second);
+    own.resize(std::max(own.size(), host_of_.back() + 1));
+    own[host_of_.back()].push_back(node);
+  }
+  on_host_max_ = replicas;
+  for (in_zone_max_ = std::max<size_t>((replicas - 1) / 2, 1); room() < replicas;) {
+    ++in_zone_max_;
+  }
+  for (on_host_max_ = 1; room() < replicas;) {
+    ++on_host_max_;
+  }
+  for (const Zone& zone : zones_) {
+    size_t size = 0;
+    for (const Host& host : zone) {
+      size += host.size();
+      restricts_ = restricts_ || std::min(host.size(), replicas) > on_host_max_;
+    }
+    restricts_ = restricts_ || std::min(size, replicas) > in_zone_max_;
+  }
+}
+
+bool Domains::admits(std::span<const size_t> members, size_t node) const {
+  size_t in_zone = 0;
+  size_t on_host = 0;
+  for (const size_t member : members) {
+    if (zone_of_[member] == zone_of_[node]) {
+      ++in_zone;
+      on_host += host_of_[member] == host_of_[node] ? 1 : 0;
+    }
+  }
+  return in_zone < in_zone_max_ && on_host < on_host_max_;
+}
+
+// The zones share all replicas, the hosts of a zone share its part, and the nodes that of their
+// host. No part exceeds what its domain may have, so an assignment with these shares exists.
+std::vector<uint32_t> Domains::shares(uint32_t groups, const std::vector<uint32_t>& held) const {
+  const auto claim_of = [&](const Zone& hosts, size_t room) {
+    Claim claim{.weight = 0, .cap = groups * static_cast<uint32_t>(room), .held = 0};
+    for (const Host& host : hosts) {
+      for (const size_t node : host) {
+        claim.weight += nodes_[node].weight;
+        claim.held += held[node];
+      }
+    }
+    return claim;
+  };
+  const auto divide = [](const auto& parts, uint32_t total, const auto& claim) {
+    std::vector<Claim> claims;
+    for (const auto& part : parts) {
+      claims.push_back(claim(part));
+    }
+    return quotas(claims, total);
+  };
+  std::vector<uint32_t> result(nodes_.size());
+  const auto of_zones = divide(zones_, groups * static_cast<uint32_t>(replicas_),
+                               [&](const Zone& zone) { return claim_of(zone, room_of(zone)); });
+  for (size_t z = 0; z < zones_.size(); ++z) {
+    const auto of_hosts = divide(zones_[z], of_zones[z],
+                                 [&](const Host& host) { return claim_of({host}, room_of(host)); });
+    for (size_t h = 0; h < of_hosts.size(); ++h) {
+      const Host& host = zones_[z][h];
+      const auto of_nodes = divide(host, of_hosts[h], [&](size_t node) {
+        return Claim{nodes_[node].weight, groups, held[node]};
+      });
+      for (size_t n = 0; n < host.size(); ++n) {
+        result[host[n]] = of_nodes[n];
+      }
+    }
+  }
+  return result;
+}
+
+size_t Domains::room_of(const Host& host) const { return std::min(host.size(), on_host_max_); }
+
+size_t Domains::room_of(const Zone& zone) const {
+  size_t sum = 0;
+  for (const Host& host : zone) {
+    sum += room_of(host);
+  }
+  return std::min(sum, in_zone_max_);
+}
+
+size_t Domains::room() const {
+  size_t sum = 0;
+  for (const Zone& zone : zones_) {
+    sum += room_of(zone);
+  }
+  return sum;
 }
 
 }  // namespace quorate::meta

@@ -1,13 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/runner/plan/ledger.h"
 
-#include "programs/runner/plan/explain.h"
+#include "programs/runner/plan/verdict.h"
 
 namespace quorate::runner {
 namespace {
 
-// The outputs of all failures together have at most this size. Beyond it, only the lines that
-// explain a failure are kept.
+// Limit for the total output of all failures. Beyond it, only the explaining lines are kept.
 constexpr size_t kOutputBytesMax = 64 * 1024 * 1024;
 
 }  // namespace

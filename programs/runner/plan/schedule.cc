@@ -2,6 +2,7 @@
 #include "programs/runner/plan/schedule.h"
 
 #include <algorithm>
+#include <numeric>
 #include <utility>
 
 #include "base/assert.h"
@@ -9,13 +10,13 @@
 namespace quorate::runner {
 namespace {
 
-// Tests share a process for at most this long: when the run ends, no slot waits longer for another.
+// Maximum expected duration of a shared process. It bounds how long slots idle at the end of a run.
 constexpr Duration kProcessTimeMax = Duration::seconds(1);
-// With fewer tests, a process would take longer to start than to run them.
+// Lower bound for that limit. Below it, process startup would dominate.
 constexpr Duration kProcessLeast = Duration::millis(20);
-// Processes per slot that the rest of the run is divided into.
+// The remaining work is split into about this many processes per slot.
 constexpr uint32_t kShares = 4;
-// Tests without a recorded time may be slow: few of them share a process.
+// Maximum number of tests with an unknown duration in one process, since they may be slow.
 constexpr size_t kUnknownMax = 64;
 
 }  // namespace
@@ -51,7 +52,7 @@ void Schedule::link(TestId id, const std::vector<TestId>& others, bool needs_suc
   }
 }
 
-// Ends tests as if they all ran; what cannot end that way is in a cycle, or behind one.
+// A topological sort. Any test that it does not reach is in a cycle or depends on one.
 std::optional<TestId> Schedule::find_cycle() const {
   std::vector<uint32_t> open(entries_.size());
   std::vector<TestId> free;
@@ -112,7 +113,7 @@ std::optional<Process> Schedule::next_process() {
       process.resources = std::move(*taken);
     }
     fill(process);
-    // The process needs the slots once, however many tests share it.
+    // The process needs its slots only once. Its last test holds them.
     for (size_t at = 0; at < process.tests.size(); ++at) {
       start(process.tests[at]);
       entries_[process.tests[at]].holds_slots = at + 1 == process.tests.size();
@@ -134,7 +135,7 @@ void Schedule::start(TestId id) {
   expected_left_ = expected_left_ - entry.expected;
 }
 
-// Adds neighbours of the first test, which are likely to share what is expensive to set up.
+// Adds neighbours of the first test to the process. They are likely to share expensive setup.
 void Schedule::fill(Process& process) {
   const TestId first = process.tests.front();
   const Entry& model = entries_[first];
@@ -234,6 +235,97 @@ std::optional<TestId> Schedule::take_blocked() {
   const TestId id = blocked_.front();
   blocked_.pop_front();
   return id;
+}
+
+namespace {
+
+// Extends `wanted` with the needed setup tests and their cleanup tests, until nothing changes.
+void add_needed(const std::vector<Test>& tests, std::vector<bool>& wanted) {
+  for (bool grows = true; std::exchange(grows, false);) {
+    for (TestId id = 0; id < tests.size(); ++id) {
+      for (const TestId setup : tests[id].cleans_up) {
+        grows = grows || (wanted[setup] && !wanted[id]);
+        wanted[id] = wanted[id] || wanted[setup];
+      }
+      for (const TestId needed : tests[id].needs) {
+        grows = grows || (wanted[id] && !wanted[needed]);
+        wanted[needed] = wanted[needed] || wanted[id];
+      }
+    }
+  }
+}
+
+}  // namespace
+
+std::vector<Test> select(std::vector<Test> tests, std::vector<bool> wanted) {
+  add_needed(tests, wanted);
+  std::vector<TestId> numbers(tests.size());
+  TestId count = 0;
+  for (TestId id = 0; id < tests.size(); ++id) {
+    numbers[id] = count;
+    count += wanted[id] ? 1 : 0;
+  }
+  std::vector<Test> selected;
+  for (TestId id = 0; id < tests.size(); ++id) {
+    if (!wanted[id]) {
+      continue;
+    }
+    Test& test = selected.emplace_back(std::move(tests[id]));
+    for (auto* list : {&test.after, &test.needs, &test.cleans_up}) {
+      std::erase_if(*list, [&wanted](TestId other) { return !wanted[other]; });
+      for (TestId& other : *list) {
+        other = numbers[other];
+      }
+    }
+  }
+  return selected;
+}
+
+std::vector<TestId> firsts_of_groups(const std::vector<Test>& tests,
+                                     std::vector<TestId> Test::*joins) {
+  // Union-find with path halving. The root of each group is its first test.
+  std::vector<TestId> parents(tests.size());
+  std::iota(parents.begin(), parents.end(), 0);
+  const auto first_of = [&parents](TestId id) {
+    while (parents[id] != id) {
+      id = parents[id] = parents[parents[id]];
+    }
+    return id;
+  };
+  for (TestId id = 0; id < tests.size(); ++id) {
+    for (const auto* list : {&(tests[id].*joins), &tests[id].needs}) {
+      for (const TestId other : *list) {
+        const TestId a = first_of(id);
+        const TestId b = first_of(other);
+        parents[std::max(a, b)] = std::min(a, b);
+      }
+    }
+  }
+  for (TestId id = 0; id < tests.size(); ++id) {
+    parents[id] = first_of(id);
+  }
+  return parents;
+}
+
+std::vector<bool> shard_of(const std::vector<Test>& tests, uint32_t index, uint32_t count) {
+  const std::vector<TestId> firsts = firsts_of_groups(tests, &Test::after);
+  std::vector<size_t> sizes(tests.size());
+  for (const TestId first : firsts) {
+    ++sizes[first];
+  }
+  // Each group goes to the shard with the fewest tests so far.
+  std::vector<size_t> loads(count);
+  std::vector<size_t> parts(tests.size());
+  std::vector<bool> chosen(tests.size());
+  for (TestId id = 0; id < tests.size(); ++id) {
+    const TestId first = firsts[id];
+    if (first == id) {
+      parts[id] = static_cast<size_t>(std::min_element(loads.begin(), loads.end()) - loads.begin());
+      loads[parts[id]] += sizes[id];
+    }
+    chosen[id] = parts[first] == index;
+  }
+  return chosen;
 }
 
 }  // namespace quorate::runner

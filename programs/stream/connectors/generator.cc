@@ -4,28 +4,123 @@
 #include <algorithm>
 #include <array>
 #include <chrono>
+#include <cstdint>
 #include <ctime>
 #include <limits>
+#include <string>
+#include <string_view>
 #include <thread>
 
 #include "base/codec.h"
 #include "base/text.h"
 #include "programs/stream/connectors/names.h"
-#include "programs/stream/connectors/nexmark.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/connectors/table_query.h"
-#include "programs/stream/kernel/input.h"
+#include "programs/stream/kernel/batch.h"
 
 namespace quorate::stream {
+
+// The events of Nexmark, as SQL over a counter. Of every 50 events, one is a person, three are
+// auctions and 46 are bids. Proportions, hot keys and the price distribution follow the benchmark,
+// but the texts are shorter. Hashes of the counter replace its random numbers.
+struct Nexmark {
+  std::string query;  // selects from the column n of the table `edge`
+  int64_t first = 0;  // position of the first event of this kind in each cycle of 50
+  int64_t share = 0;  // events of this kind in each cycle
+
+  // Returns how many of the first `events` events are of this kind.
+  [[nodiscard]] int64_t rows_in(int64_t events) const;
+};
+
+// `kind` is person, auction or bid. The rate counts events of all kinds, in event time.
+[[nodiscard]] Nexmark nexmark_events(std::string_view kind, int64_t events_per_second);
+
 namespace {
 
-// Numbers lie in stripes, so that several readers can share them, and others can take over:
+// u1 to u8 are independent pseudo-random numbers in [0, 2^31).
+constexpr std::string_view kDraws =
+    "(hash(n, 1) >> 33)::BIGINT AS u1, (hash(n, 2) >> 33)::BIGINT AS u2, (hash(n, 3) >> "
+    "33)::BIGINT AS u3, "
+    "(hash(n, 4) >> 33)::BIGINT AS u4, (hash(n, 5) >> 33)::BIGINT AS u5, (hash(n, 6) >> "
+    "33)::BIGINT AS u6, "
+    "(hash(n, 7) >> 33)::BIGINT AS u7, (hash(n, 8) >> 33)::BIGINT AS u8";
+
+constexpr std::string_view kPerson = R"(
+SELECT 1000 + n AS id,
+  ['Peter', 'Paul', 'Luke', 'John', 'Saul', 'Vicky', 'Kate', 'Julie', 'Sarah', 'Deiter', 'Walter']
+    [1 + u1 % 11] || ' ' ||
+  ['Shultz', 'Abrams', 'Spencer', 'White', 'Bartels', 'Walton', 'Smith', 'Jones', 'Noris']
+    [1 + u2 % 9] AS name,
+  'p' || n || '@example.com' AS email_address,
+  lpad((u3 % 10000)::VARCHAR, 4, '0') || ' ' || lpad((u4 % 10000)::VARCHAR, 4, '0') AS credit_card,
+  ['Phoenix', 'Los Angeles', 'San Francisco', 'Boise', 'Portland', 'Bend', 'Redmond', 'Seattle',
+   'Kent', 'Cheyenne'][1 + u5 % 10] AS city,
+  ['AZ', 'CA', 'ID', 'OR', 'WA', 'WY'][1 + u6 % 6] AS state,
+  date_time, md5(n::VARCHAR) AS extra)";
+
+constexpr std::string_view kAuction = R"(
+SELECT 1000 + n AS id, 'item ' || u1 % 1000 AS item_name, md5((n + 1)::VARCHAR) AS description,
+  round(100 * 10 ** (6 * u2 / 2147483648))::BIGINT AS initial_bid,
+  initial_bid + round(100 * 10 ** (6 * u3 / 2147483648))::BIGINT AS reserve,
+  date_time,
+  date_time + to_microseconds(1000 + (u4 / 2147483648 * 2 * 1666 * step)::BIGINT) AS expires,
+  1000 + CASE WHEN u5 % 4 > 0 THEN cycle // 100 * 100
+              ELSE greatest(cycle - u6 % 1000, 0) END AS seller,
+  10 + u7 % 5 AS category, md5(n::VARCHAR) AS extra)";
+
+constexpr std::string_view kBid = R"(
+SELECT 1000 + CASE WHEN u1 % 2 > 0 THEN (3 * cycle + 2) // 100 * 100
+                   ELSE greatest(3 * cycle + 2 - u2 % 100, 0) END AS auction,
+  1000 + CASE WHEN u3 % 4 > 0 THEN cycle // 100 * 100 + 1
+              ELSE greatest(cycle - u4 % 1000, 0) END AS bidder,
+  round(100 * 10 ** (6 * u5 / 2147483648))::BIGINT AS price,
+  CASE WHEN u6 % 2 > 0 THEN ['Google', 'Facebook', 'Baidu', 'Apple'][1 + u7 % 4]
+       ELSE 'channel-' || u7 % 10000 END AS channel,
+  'https://www.nexmark.com/' || ['abo', 'bidu', 'ecco', 'fisk'][1 + u7 % 4] ||
+    '/item.htm?query=1' || CASE WHEN u6 % 2 = 0 AND u8 % 10 > 0
+                                THEN '&channel_id=' || u7 % 10000 ELSE '' END AS url,
+  date_time, md5(n::VARCHAR) AS extra)";
+
+}  // namespace
+
+int64_t Nexmark::rows_in(int64_t events) const {
+  return events / 50 * share + std::clamp<int64_t>(events % 50 - first, 0, share);
+}
+
+Nexmark nexmark_events(std::string_view kind, int64_t events_per_second) {
+  Nexmark events;
+  std::string_view columns = kBid;
+  events.first = 4;
+  events.share = 46;
+  if (kind == "person") {
+    columns = kPerson;
+    events.first = 0;
+    events.share = 1;
+  } else if (kind == "auction") {
+    columns = kAuction;
+    events.first = 1;
+    events.share = 3;
+  }
+  const std::string share = std::to_string(events.share);
+  const std::string rate = std::to_string(events_per_second);
+  events.query = std::string(columns) + " FROM (SELECT n, n // " + share +
+                 " AS cycle, 1000000.0 / " + rate + " AS step, make_timestamp(" +
+                 "1767225600000000 + (n // " + share + " * 50 + " + std::to_string(events.first) +
+                 " + n % " + share + ") * 1000000 // " + rate + ") AS date_time, " +
+                 std::string(kDraws) + " FROM edge)";
+  return events;
+}
+
+namespace {
+
+// The counter values are divided into stripes, so that any number of readers can share them and
+// resume each other's work:
 //
 //   |0 1|2 3|4 5|...|126 127|128 129|...      blocks of two numbers
 //     0   1   2       63      0               their stripes
 constexpr size_t kStripes = 64;
 
-// The time that this thread has run.
+// Returns the CPU time of this thread.
 std::chrono::nanoseconds processor_time() {
   timespec time = {};
   (void)::clock_gettime(CLOCK_THREAD_CPUTIME_ID, &time);
@@ -34,7 +129,8 @@ std::chrono::nanoseconds processor_time() {
 
 class Generator final : public Source {
  public:
-  // `query` makes the rows from the column n of `edge`. Rate: rows per second; 0: no limit.
+  // `query` computes the rows from the column n of the table `edge`. `rate` is in rows per second;
+  // 0 means unlimited.
   Generator(kernel::Engine& engine, kernel::Table table, std::string query, int64_t rows,
             int64_t rate)
       : engine_(engine),
@@ -42,7 +138,7 @@ class Generator final : public Source {
         query_(std::move(query)),
         rows_(rows),
         rate_(rate),
-        // Slow rows must not wait for those of the same block.
+        // At a low rate, blocks are small, so that a row does not wait for the rest of its block.
         block_(rate == 0 ? static_cast<int64_t>(kernel::kBatchRowsMax)
                          : std::clamp<int64_t>(rate / 1'000, 1, kernel::kBatchRowsMax)) {}
 
@@ -67,7 +163,7 @@ class Generator final : public Source {
     done_[stripe] += count;
     made_ += count;
     const std::chrono::nanoseconds begin = processor_time();
-    std::chrono::nanoseconds others = {};  // the time of those that get the rows
+    std::chrono::nanoseconds others = {};  // CPU time of the downstream operators
     RETURN_IF_ERROR(chain_.push(numbers, [&](kernel::Batch& rows) {
       const std::chrono::nanoseconds made = processor_time();
       Status status = visit(rows);
@@ -75,7 +171,7 @@ class Generator final : public Source {
       return status;
     }));
     making_.processor_time += processor_time() - begin - others;
-    if (rate_ > 0) {  // that of the first row, which has waited for the others
+    if (rate_ > 0) {  // all rows count with the latency of the first, which waited longest
       const std::chrono::nanoseconds took = Clock::now() - due_at;
       making_.latencies.record_many(static_cast<uint64_t>(took.count()),
                                     static_cast<uint64_t>(count));
@@ -87,8 +183,8 @@ class Generator final : public Source {
 
   const Making* making() const override { return &making_; }
 
-  // The position is the size of a block, and how many numbers of each stripe were made. The size
-  // must stay when the rate changes, because it decides which numbers a stripe has.
+  // The position is the block size and the count of generated numbers in each stripe. The block
+  // size must survive a change of the rate, because it decides which numbers belong to a stripe.
   Result<std::string> position() const override {
     std::string bytes;
     Writer writer(bytes);
@@ -112,7 +208,7 @@ class Generator final : public Source {
  private:
   using Clock = std::chrono::steady_clock;
 
-  // The wanted columns are known only when all queries are.
+  // Compiles lazily, because the used columns are only known once all queries are planned.
   Status compile() {
     const std::vector<bool> wanted = wanted_columns(engine_, table_);
     std::vector<std::string> values;
@@ -128,7 +224,7 @@ class Generator final : public Source {
     return Status::success();
   }
 
-  // When the next row is due.
+  // Returns when the next row is due.
   [[nodiscard]] Clock::time_point due() const {
     return rate_ == 0
                ? begin_
@@ -141,7 +237,7 @@ class Generator final : public Source {
     const int64_t block = round * int64_t{kStripes} + static_cast<int64_t>(stripe);
     return block * block_ + done_[stripe] % block_;
   }
-  // Returns the stripe of ours whose next number is the smallest; kStripes: none is ours.
+  // Returns this reader's stripe with the smallest next number, or kStripes if it has no stripe.
   [[nodiscard]] size_t next_stripe() const {
     size_t next = kStripes;
     for (size_t stripe = 0; stripe < kStripes; ++stripe) {
@@ -162,7 +258,7 @@ class Generator final : public Source {
   std::array<int64_t, kStripes> done_ = {};  // by stripe
   kernel::NumberRows numbers_;
   kernel::Chain chain_;
-  int64_t made_ = 0;  // by this process
+  int64_t made_ = 0;  // rows generated by this instance
   Making making_;
   bool is_compiled_ = false;
   Clock::time_point begin_;

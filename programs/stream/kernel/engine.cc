@@ -1,21 +1,285 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/stream/kernel/engine.h"
 
-#include <algorithm>
-#include <cctype>
 #include <duckdb/optimizer/cte_inlining.hpp>
+#include <duckdb/parser/constraints/unique_constraint.hpp>
+#include <duckdb/parser/expression/cast_expression.hpp>
 #include <duckdb/parser/parsed_data/create_view_info.hpp>
 #include <duckdb/parser/statement/drop_statement.hpp>
 #include <duckdb/parser/statement/multi_statement.hpp>
 #include <duckdb/storage/buffer_manager.hpp>
 
-#include "programs/stream/kernel/declaration.h"
+#include <algorithm>
+#include <cctype>
+
+#include "programs/stream/kernel/duckdb.h"
 #include "programs/stream/kernel/function_text.h"
 #include "programs/stream/kernel/guarded.h"
 #include "programs/stream/kernel/planner.h"
+#include "programs/stream/kernel/program_body.h"
 #include "programs/stream/kernel/rewrite.h"
 
 namespace quorate::stream::kernel {
+
+// The next functions handle what the declaration of a stream has besides names and types: a key,
+// computed columns and an event time. They throw DuckDB's exceptions.
+
+// Moves the options, the key and the expressions of computed columns from `info` into `table`, so
+// that the statement creates only plain columns. A source evaluates computed columns once. DuckDB
+// would evaluate them in each query, where they could not serve as the event time.
+void take_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& info, Table& table);
+
+// Adds the hidden column kDeleted to a changing table, and parses the options that name a column or
+// a duration. REQUIRES: `table.columns` has been filled from the catalogue.
+void complete_declaration(duckdb::ClientContext& context, Table& table);
+
+namespace {
+
+constexpr const char* kArrival = "_arrival";
+
+// The message metadata that a computed column can use besides the columns of its table.
+const std::vector<Column>& message_columns() {
+  static const std::vector<Column> columns = {{"_key", "VARCHAR"},
+                                              {"_timestamp", "TIMESTAMP"},
+                                              {"_headers", "MAP(VARCHAR, VARCHAR)"},
+                                              {"_partition", "BIGINT"},
+                                              {"_offset", "BIGINT"}};
+  return columns;
+}
+
+bool has_option(const Table& table, const std::string& name, std::string_view value) {
+  const auto found = table.options.find(name);
+  return found != table.options.end() && found->second == value;
+}
+
+void take_key(duckdb::CreateTableInfo& info, Table& table) {
+  table.is_changing =
+      has_option(table, "format", "debezium") || has_option(table, "changes", "upsert");
+  for (const auto& constraint : info.constraints) {
+    if (!table.key.empty() || constraint->type != duckdb::ConstraintType::UNIQUE ||
+        !constraint->Cast<duckdb::UniqueConstraint>().IsPrimaryKey()) {
+      throw duckdb::BinderException(
+          "table %s: a stream has no constraints, such as NOT NULL, other than one PRIMARY KEY",
+          table.name);
+    }
+    const auto& key = constraint->Cast<duckdb::UniqueConstraint>();
+    const auto names =
+        key.HasIndex()
+            ? duckdb::vector<duckdb::Identifier>{info.columns.GetColumn(key.GetIndex()).Name()}
+            : key.GetColumnNames();
+    for (const duckdb::Identifier& name : names) {
+      if (!info.columns.ColumnExists(name)) {
+        throw duckdb::BinderException("table %s has no column %s, which its PRIMARY KEY names",
+                                      table.name, name.GetIdentifierName());
+      }
+      table.key.push_back(info.columns.GetColumn(name).Name().GetIdentifierName());
+    }
+  }
+  info.constraints.clear();
+  if (table.is_changing && table.key.empty()) {
+    throw duckdb::BinderException("table %s changes its rows, so it needs a PRIMARY KEY",
+                                  table.name);
+  }
+  if (table.is_changing && info.columns.ColumnExists(duckdb::Identifier(kDeleted))) {
+    throw duckdb::BinderException("table %s: the name %s is reserved for the deletion flag",
+                                  table.name, kDeleted);
+  }
+}
+
+bool is_arrival(const duckdb::ParsedExpression& expression) {
+  if (expression.GetExpressionClass() == duckdb::ExpressionClass::CAST) {
+    return is_arrival(expression.Cast<duckdb::CastExpression>().Child());
+  }
+  return expression.GetExpressionClass() == duckdb::ExpressionClass::COLUMN_REF &&
+         expression.Cast<duckdb::ColumnRefExpression>().GetColumnName() == kArrival;
+}
+
+// Records in `table` which columns and which message metadata the expression uses.
+void note_inputs(const duckdb::ParsedExpression& expression, const duckdb::ColumnList& columns,
+                 Table& table) {
+  duckdb::ParsedExpressionIterator::VisitExpression<duckdb::ColumnRefExpression>(
+      expression, [&](const duckdb::ColumnRefExpression& reference) {
+        const duckdb::Identifier& name = reference.GetColumnName();
+        const auto is_named = [&name](const Column& column) { return name == column.name; };
+        if (columns.ColumnExists(name)) {
+          table.inputs.push_back(columns.GetColumn(name).Name().GetIdentifierName());
+        } else if (name == kArrival) {
+          throw duckdb::BinderException(
+              "_arrival must be a column of its own, as in: arrived TIMESTAMP AS (_arrival). "
+              "Queries can compute with that column");
+        } else if (std::none_of(table.message.begin(), table.message.end(), is_named)) {
+          std::copy_if(message_columns().begin(), message_columns().end(),
+                       std::back_inserter(table.message), is_named);
+        }
+      });
+}
+
+// Returns the type of the most recently added computed column, by binding its expression over a row
+// of NULLs. Throws if the expression is not deterministic.
+duckdb::LogicalType type_of_last(duckdb::ClientContext& context, const duckdb::ColumnList& columns,
+                                 const Table& table) {
+  std::string row;
+  const auto add = [&row](const std::string& name, const std::string& type) {
+    row += (row.empty() ? "NULL::" : ", NULL::") + type + " AS " +
+           duckdb::SQLIdentifier::ToString(name);
+  };
+  for (const auto& column : columns.Physical()) {
+    add(column.Name().GetIdentifierName(), column.Type().ToString());
+  }
+  for (const Column& column : table.message) {
+    add(column.name, column.type);
+  }
+  duckdb::Parser parser(context);
+  parser.ParseQuery("FROM " + with_computed(table, "(SELECT " + row + ")"));
+  duckdb::LogicalType type;
+  std::vector<std::string> unrepeatable;
+  context.RunFunctionInTransaction([&] {
+    duckdb::Planner planner(context);
+    planner.CreatePlan(std::move(parser.statements[0]));
+    find_unrepeatable(*planner.plan, unrepeatable);
+    type = planner.types.back();
+  });
+  if (!unrepeatable.empty()) {
+    throw duckdb::BinderException(
+        "its value must depend only on the row. For the time at which a row is read, write "
+        "AS (_arrival)");
+  }
+  return type;
+}
+
+duckdb::LogicalType take_computed(duckdb::ClientContext& context, const duckdb::ColumnList& columns,
+                                  const duckdb::ColumnDefinition& column, Table& table) {
+  const std::string name = column.Name().GetIdentifierName();
+  if (std::any_of(message_columns().begin(), message_columns().end(),
+                  [&column](const Column& one) { return column.Name() == one.name; })) {
+    throw duckdb::BinderException("this name is reserved for message metadata");
+  }
+  const duckdb::ParsedExpression& expression = column.GeneratedExpression();
+  const std::string type =
+      column.Type().id() == duckdb::LogicalTypeId::ANY ? "" : column.Type().ToString();
+  if (is_arrival(expression)) {
+    if (!table.arrival.empty() ||
+        !(type.empty() || duckdb::StringUtil::CIEquals(type, "TIMESTAMP") ||
+          duckdb::StringUtil::CIEquals(type, "\"TIMESTAMP\""))) {
+      throw duckdb::BinderException("only one column can be _arrival, and its type is TIMESTAMP");
+    }
+    table.arrival = name;
+    return duckdb::LogicalType::TIMESTAMP;
+  }
+  note_inputs(expression, columns, table);
+  const std::string text = expression.ToString();
+  table.computed.push_back({name, type.empty() ? text : "CAST(" + text + " AS " + type + ")"});
+  return type_of_last(context, columns, table);
+}
+
+// Returns the name of the column that the option `watermark` refers to, or "" without the option.
+std::string event_time_of(duckdb::ClientContext& context, const Table& table) {
+  const auto watermark = table.options.find("watermark");
+  if (watermark == table.options.end()) {
+    return {};
+  }
+  duckdb::vector<duckdb::unique_ptr<duckdb::ParsedExpression>> expressions;
+  try {
+    expressions = duckdb::Parser(context).ParseExpressionList(watermark->second);
+    // rethrow without the position, which is within the option
+  } catch (const std::exception& error) {
+    throw duckdb::BinderException("the option watermark of table %s: %s", table.name,
+                                  duckdb::ErrorData(error).RawMessage());
+  }
+  std::string name;
+  for (const auto& expression : expressions) {
+    duckdb::ParsedExpressionIterator::VisitExpression<duckdb::ColumnRefExpression>(
+        *expression, [&](const duckdb::ColumnRefExpression& column) {
+          const auto& parts = column.ColumnNames();
+          name = parts.size() == 1 ? parts[0].GetIdentifierName() : column.ToString();
+        });
+  }
+  const auto found =
+      std::find_if(table.columns.begin(), table.columns.end(),
+                   [&](const Column& column) { return duckdb::Identifier(column.name) == name; });
+  if (found == table.columns.end()) {
+    throw duckdb::BinderException(
+        "the option watermark of table %s must name one of its columns, for example "
+        "'date_time - INTERVAL 4 SECOND'. A nested field needs a computed column, for example "
+        "date_time TIMESTAMP AS ((payload).sent)",
+        table.name);
+  }
+  if (found->type != "TIMESTAMP") {
+    throw duckdb::BinderException(
+        "the event time of table %s must be a TIMESTAMP, and %s is a %s. A TIMESTAMP has times "
+        "with a zone in UTC if the option timestamps is 'zoned'",
+        table.name, found->name, found->type);
+  }
+  return found->name;
+}
+
+// Parses an option that is a duration, in microseconds. Returns 0 if the option is not set.
+Time option_length(const Table& table, const std::string& option, bool is_event_time) {
+  const auto found = table.options.find(option);
+  if (found == table.options.end()) {
+    return 0;
+  }
+  const Time time = duckdb::Interval::GetMicro(duckdb::Value(found->second)
+                                                   .DefaultCastAs(duckdb::LogicalType::INTERVAL)
+                                                   .GetValue<duckdb::interval_t>());
+  if (time <= 0 || (is_event_time && table.event_time.empty())) {
+    throw duckdb::BinderException(
+        "table %s: the option %s must be a length above zero, for example '1 hour'%s", table.name,
+        option, is_event_time ? ", and needs the option watermark" : "");
+  }
+  return time;
+}
+
+}  // namespace
+
+std::string with_computed(const Table& table, std::string from) {
+  for (const Computed& column : table.computed) {
+    from = "(SELECT *, " + column.expression + " AS " +
+           duckdb::SQLIdentifier::ToString(column.name) + " FROM " + from + ")";
+  }
+  return from;
+}
+
+void take_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& info, Table& table) {
+  table.name = info.GetTableName().GetIdentifierName();
+  for (const auto& [name, value] : info.options) {
+    if (value->GetExpressionClass() != duckdb::ExpressionClass::CONSTANT) {
+      throw duckdb::BinderException("the option %s must be a constant", name);
+    }
+    table.options[duckdb::StringUtil::Lower(name)] =
+        value->Cast<duckdb::ConstantExpression>().GetLiteral().text;
+  }
+  info.options.clear();
+  take_key(info, table);
+  duckdb::ColumnList plain;
+  for (const auto& column : info.columns.Logical()) {
+    try {
+      plain.AddColumn(column.Generated()
+                          ? duckdb::ColumnDefinition(
+                                column.Name(), take_computed(context, info.columns, column, table))
+                          : column.Copy());
+      // rethrow without the position, which is not in the script
+    } catch (const std::exception& error) {
+      throw duckdb::BinderException("table %s, column %s: %s", table.name,
+                                    column.Name().GetIdentifierName(),
+                                    duckdb::ErrorData(error).RawMessage());
+    }
+  }
+  info.columns = std::move(plain);
+}
+
+void complete_declaration(duckdb::ClientContext& context, Table& table) {
+  table.event_time = event_time_of(context, table);
+  table.keep = option_length(table, "keep", true);
+  table.state_ttl = option_length(table, "state_ttl", true);
+  table.ahead = option_length(table, "ahead", true);
+  table.rotate = option_length(table, "rotate", false);
+  if (table.is_changing) {
+    table.columns.push_back({kDeleted, "BOOLEAN"});
+    table.shapes.emplace_back();
+  }
+}
+
 namespace {
 
 constexpr const char* kConnectorTable = "edge";
@@ -24,7 +288,8 @@ void run(duckdb::Connection& connection, const std::string& sql) {
   connection.Query(sql)->ThrowIfError();
 }
 
-// Only what keeps one node for each clause; a query gets all of them when it runs.
+// Returns the optimizer rules to disable during planning: all except those that keep one plan node
+// per clause. All rules apply again when a query is executed.
 std::string optimizers_off(duckdb::Connection& connection) {
   const auto rows = connection.Query(
       "SELECT string_agg(name, ',') FROM duckdb_optimizers() WHERE name NOT IN "
@@ -33,7 +298,7 @@ std::string optimizers_off(duckdb::Connection& connection) {
   return rows->Collection().GetValue(0, 0).ToString();
 }
 
-// `begin`: where the statement begins in the script, for errors that have no place of their own.
+// `begin` is the offset of the statement in the script. It is used for errors without a position.
 std::string describe(const duckdb::ErrorData& error, std::string_view name, std::string_view script,
                      size_t begin) {
   const auto known = error.ExtraInfo().find("position");
@@ -68,13 +333,13 @@ void check_target(const Table& target) {
         target.name);
   }
   if (!target.computed.empty() || !target.arrival.empty()) {
-    throw duckdb::BinderException("table %s has computed columns, so no query can write there",
-                                  target.name);
+    throw duckdb::BinderException("table %s has computed columns, so it is read-only", target.name);
   }
 }
 
-// PlanCheck: sees the plan of each statement that DuckDB is about to run. To plan a statement only
-// to check it would open its files twice, and a pipe gives its rows once.
+// PlanCheck: an optimizer hook that inspects the plan of each statement that DuckDB is about to
+// run. Planning the statement separately would open its files twice, and a pipe can only be read
+// once.
 struct PlanCheck final : duckdb::OptimizerExtensionInfo {
   using Check = std::function<void(const duckdb::LogicalOperator&)>;
   explicit PlanCheck(Check function) : check(std::move(function)) {}
@@ -125,14 +390,15 @@ struct Engine::Body {
   std::string optimizers_off;
   std::map<std::string, Table> tables;
   std::map<std::string, std::vector<bool>> used;
-  // Streams, and tables that queries read. The plans refer to these very entries of the catalogue.
+  // The streams, and the tables that queries read. Plans point to these catalogue entries, so they
+  // must not be dropped or replaced.
   std::map<const duckdb::CatalogEntry*, duckdb::QualifiedName> kept;
-  bool is_ordinary = false;  // the statement that runs now may not use a stream
+  bool is_ordinary = false;  // the running statement must not use a stream
   std::function<bool(const Table&)> will_end = [](const Table&) { return false; };
   size_t macro_copies = 0;
   Outside* outside = nullptr;
   bool only_checks = false;
-  bool is_blind = false;  // it only checks, and cannot know what the next statements mean
+  bool is_blind = false;  // validation mode has stopped checking; see only_check()
 };
 
 Engine::Engine(std::unique_ptr<Body> body) : body_(std::move(body)) {}
@@ -142,7 +408,8 @@ Result<std::unique_ptr<Engine>> Engine::open() {
   std::unique_ptr<Body> body;
   RETURN_IF_ERROR(guarded([&] {
     body = std::make_unique<Body>();
-    run(body->connection, "SET threads = 1");  // a slot is one thread, and results keep an order
+    // a job slot is one thread, and row order must be stable
+    run(body->connection, "SET threads = 1");
     run(body->connection, "SET TimeZone = 'UTC'");
     run(body->connection, "SET autoinstall_known_extensions = false");
     run(body->connection, "SET delim_join_as_cte = false");  // a subquery stays below its join
@@ -173,7 +440,7 @@ duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
       inline_ctes(*planner.plan);
       duckdb::Optimizer optimizer(*planner.binder, *connection.context);
       plan = optimizer.Optimize(std::move(planner.plan));
-      inline_ctes(*plan);  // the optimizer writes mode() beside other aggregates with a new one
+      inline_ctes(*plan);  // the optimizer adds a CTE for mode() next to other aggregates
       plan = duckdb::CTEInlining(optimizer).Optimize(std::move(plan));
       plan->ResolveOperatorTypes();
       for (size_t i = 0; result != nullptr && i < planner.names.size(); ++i) {
@@ -189,7 +456,7 @@ duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
   return plan;
 }
 
-// Sets what the catalogue knows of the table.
+// Fills in the id, columns and shapes of `table` from the catalogue.
 const duckdb::CatalogEntry& Engine::Body::look_up(Table& table) {
   const duckdb::TableCatalogEntry* entry = nullptr;
   connection.context->RunFunctionInTransaction([&] {
@@ -206,9 +473,9 @@ const duckdb::CatalogEntry& Engine::Body::look_up(Table& table) {
   return *entry;
 }
 
-// `definition`: what follows the name in CREATE TABLE.
+// `definition` is the text that follows the name in CREATE TABLE.
 void Engine::Body::add_companion(const std::string& name, const std::string& definition) {
-  const auto known = tables.find(name);  // if the stream itself was replaced
+  const auto known = tables.find(name);  // exists if the stream is being replaced
   const bool replaces = known != tables.end() && known->second.is_companion;
   run(connection, std::string(replaces ? "CREATE OR REPLACE" : "CREATE") + " TABLE " +
                       duckdb::SQLIdentifier::ToString(name) + definition);
@@ -234,6 +501,8 @@ void Engine::Body::read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed,
   try {
     plan_query(parsed->Copy(), statement, live);
   } catch (const Obstacle& obstacle) {
+    // The query cannot run incrementally. Plan it again as if all inputs were bounded, so that it
+    // runs once when they end.
     statement.plan = {};
     statement.plan.obstacle = obstacle.text;
     plan_query(std::move(parsed), statement, {});
@@ -266,7 +535,7 @@ void Engine::Body::plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, S
   statement.plan.nodes = planner.run(std::move(plan));
 }
 
-// The stream of this name; null: there is none.
+// Returns the stream with this name, or null.
 const Table* Engine::Body::stream_named(const duckdb::QualifiedName& name) {
   const Table* stream = nullptr;
   connection.context->RunFunctionInTransaction([&] {
@@ -278,7 +547,7 @@ const Table* Engine::Body::stream_named(const duckdb::QualifiedName& name) {
   return stream;
 }
 
-// A stream that the plan reads or writes; null: there is none.
+// Returns any stream that the plan reads or writes, or null.
 const Table* Engine::Body::stream_in(const duckdb::LogicalOperator& plan) const {
   const Table* stream = nullptr;
   if (plan.type == duckdb::LogicalOperatorType::LOGICAL_GET) {
@@ -294,8 +563,8 @@ const Table* Engine::Body::stream_in(const duckdb::LogicalOperator& plan) const 
   return stream;
 }
 
-// A statement that runs while the script is read would find a stream empty, and lose what it writes
-// there.
+// Rejects streams in statements that execute while the script is read. Such a statement would see
+// the stream as empty, and its writes to the stream would be lost.
 void Engine::Body::check_ordinary(const duckdb::LogicalOperator& plan) const {
   if (const Table* const stream = is_ordinary ? stream_in(plan) : nullptr; stream != nullptr) {
     throw duckdb::BinderException(
@@ -313,7 +582,7 @@ void Engine::Body::keep(const duckdb::CatalogEntry& table) {
 void Engine::Body::keep_tables_of(const duckdb::LogicalOperator& plan) {
   if (plan.type == duckdb::LogicalOperatorType::LOGICAL_GET) {
     if (const auto table = plan.Cast<duckdb::LogicalGet>().GetTable();
-        table && table->IsDuckTable()) {  // others change with each transaction
+        table && table->IsDuckTable()) {  // other kinds of entries change with each transaction
       keep(*table);
     }
   }
@@ -338,7 +607,8 @@ void Engine::Body::check_kept() {
 }
 
 void Engine::Body::execute(duckdb::unique_ptr<duckdb::SQLStatement> statement) {
-  const bool is_call = statement->type == duckdb::StatementType::CALL_STATEMENT;  // for its effect
+  // its rows may be dropped
+  const bool is_call = statement->type == duckdb::StatementType::CALL_STATEMENT;
   is_ordinary = true;
   const auto result = connection.Query(std::move(statement));
   is_ordinary = false;
@@ -363,7 +633,7 @@ void Engine::Body::create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, State
   }
   if (info.on_conflict == duckdb::OnCreateConflict::IGNORE_ON_CONFLICT &&
       connection.TableInfo(info.GetQualifiedName().Name()) != nullptr) {
-    return;  // IF NOT EXISTS, and it does
+    return;  // CREATE TABLE IF NOT EXISTS, and the table exists
   }
   const duckdb::QualifiedName name = info.GetQualifiedName();
   const bool has_rows = info.Cast<duckdb::CreateTableInfo>().query != nullptr;
@@ -401,9 +671,11 @@ Statement Engine::Body::read(duckdb::unique_ptr<duckdb::SQLStatement> parsed) {
   switch (parsed->type) {
     case duckdb::StatementType::CREATE_STATEMENT: create(std::move(parsed), statement); break;
     case duckdb::StatementType::INSERT_STATEMENT:
-      stream_named(parsed->Cast<duckdb::InsertStatement>().node->qualified_name) != nullptr
-          ? read_query(std::move(parsed), statement)
-          : execute(std::move(parsed));
+      if (stream_named(parsed->Cast<duckdb::InsertStatement>().node->qualified_name) != nullptr) {
+        read_query(std::move(parsed), statement);
+      } else {
+        execute(std::move(parsed));
+      }
       break;
     case duckdb::StatementType::SELECT_STATEMENT: read_query(std::move(parsed), statement); break;
     case duckdb::StatementType::EXPLAIN_STATEMENT:
@@ -456,7 +728,8 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
       if (body_->is_blind) {
         break;
       }
-      // DuckDB would put the line into the message, and lose the place.
+      // Hide the statement's text from DuckDB. Otherwise it would quote the line in error messages
+      // and drop the position.
       const std::string own = std::exchange(statement->query, {});
       if (is_function) {
         create_function(body_->connection, std::move(functions.front()), *body_->outside);
@@ -500,7 +773,8 @@ std::vector<Node> Engine::Body::plan_connector(const std::vector<Column>& column
     list += (list.empty() ? "" : ", ") + duckdb::SQLIdentifier::ToString(column.name) + " " +
             column.type;
   }
-  // The script may have a table of this name. Meanwhile this one stands before it.
+  // The script may have a table of the same name. The temporary table shadows it until it is
+  // dropped below.
   run(connection, "CREATE TEMP TABLE " + table.name + "(" + list + ")");
   const auto forget = [&] { run(connection, "DROP TABLE temp." + table.name); };
   std::vector<Node> nodes;
@@ -535,7 +809,7 @@ Result<Chain> Engine::compile(const std::vector<Column>& columns, const std::str
       if (node.kind == Node::Kind::kMap) {
         maps.push_back(node.map);
       } else if (node.kind != Node::Kind::kSource) {
-        throw duckdb::BinderException("an expression over single rows is expected here");
+        throw duckdb::BinderException("the expression must depend on a single row only");
       }
     }
   }));
@@ -550,10 +824,10 @@ std::string show_error(std::string_view message, std::string_view name, std::str
   }
   const std::string_view before = script.substr(0, position);
   const auto line = std::count(before.begin(), before.end(), '\n') + 1;
-  const size_t line_begin = before.rfind('\n') + 1;  // npos + 1 is the begin of the script
+  const size_t line_begin = before.rfind('\n') + 1;  // npos + 1 == 0 handles the first line
   const auto column = static_cast<size_t>(
       std::count_if(before.begin() + static_cast<std::ptrdiff_t>(line_begin), before.end(),
-                    [](char byte) { return (byte & 0xC0) != 0x80; }));  // characters in UTF-8
+                    [](char byte) { return (byte & 0xC0) != 0x80; }));  // counts UTF-8 characters
   const size_t line_end = std::min(script.find('\n', position), script.size());
   std::string text(name);
   text += ":" + std::to_string(line) + ":" + std::to_string(column + 1) + ": " +

@@ -4,6 +4,52 @@
 #include <algorithm>
 
 namespace quorate::stream {
+namespace {
+
+// These texts go into reports that are stored in the Raft log, so they must be short.
+constexpr size_t kTextBytesMax = 200;
+
+}  // namespace
+
+std::string shortened(std::string text) {
+  if (text.size() > kTextBytesMax) {
+    size_t end = kTextBytesMax;
+    while ((static_cast<unsigned char>(text[end]) & 0xC0) == 0x80) {
+      --end;
+    }
+    text.resize(end);
+  }
+  return text;
+}
+
+void Keys::add(const std::string& key, uint64_t rows) {
+  all_ += rows;
+  if (const auto known = rows_.find(key); known != rows_.end()) {
+    known->second += rows;
+  } else if (rows_.size() < kKeysMax) {
+    rows_.emplace(key, rows);
+  }
+}
+
+void Keys::add(const Keys& other) {
+  uint64_t counted = 0;
+  for (const auto& [key, rows] : other.rows_) {
+    add(key, rows);
+    counted += rows;
+  }
+  // Also count the rows whose keys did not fit into the other map.
+  all_ += other.all_ - counted;
+}
+
+Keys::Hot Keys::hottest() const {
+  if (all_ < kRowsLeast) {
+    return {};
+  }
+  const auto hottest = std::max_element(
+      rows_.begin(), rows_.end(),
+      [](const auto& left, const auto& right) { return left.second < right.second; });
+  return {hottest->first, hottest->second * 100 / all_};
+}
 
 Status Operator::advance(size_t input, Time time) {
   times_[input] = std::max(times_[input], time);
@@ -71,6 +117,7 @@ Status Operator::emit(Batch& batch) {
   for (const auto& [next, input] : next_) {
     RETURN_IF_ERROR(next->receive(input, batch));
   }
+  // The caller is being measured. Subtract the time that the downstream operators took.
   work_.time -= std::chrono::steady_clock::now() - begin;
   return Status::success();
 }
@@ -78,7 +125,7 @@ Status Operator::emit(Batch& batch) {
 Status duplicate_key(std::string_view key) {
   return Status(Code::kInvalidArgument,
                 "two rows of the result have the key '" + shortened(std::string(key)) +
-                    "'. Give the table a PRIMARY KEY that tells its rows apart");
+                    "'. Give the table a PRIMARY KEY that is unique for each row");
 }
 
 size_t bytes_of(const std::vector<kernel::Rows>& inputs) {

@@ -16,13 +16,13 @@
 
 #include "base/codec.h"
 #include "base/text.h"
-#include "programs/stream/connectors/field_name.h"
 #include "programs/stream/connectors/names.h"
 
 namespace quorate::stream {
 namespace {
 
-// For a batch, by default. Imports get at least as long.
+// The default timeout for a batch, and the minimum timeout for loading the function and its
+// imports.
 constexpr std::chrono::seconds kFunctionTimeout(60);
 constexpr uint64_t kResponseBytesMax = 1 << 30;
 constexpr int kChildSocket = 3;
@@ -90,8 +90,8 @@ Status PythonProcess::start() {
   }
   if (program_.empty()) {
     return failure(Code::kPermissionDenied,
-                   "cannot run, because Python is not allowed here. The owner of a worker allows "
-                   "it by: quorate stream worker --python python3");
+                   "cannot run, because Python is not allowed here. To allow it, start the worker "
+                   "with: quorate stream worker --python python3");
   }
   RETURN_IF_ERROR(spawn());
   const auto ready = exchange(description_of(function_), std::max(timeout_, kFunctionTimeout));
@@ -108,20 +108,21 @@ Result<PythonProcess::Answer> PythonProcess::call(std::string_view arguments) {
 }
 
 Status PythonProcess::spawn() {
-  int sockets[2];  // the first one stays here
+  int sockets[2];  // [0] is ours, [1] the child's
   if (::socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, sockets) != 0) {
     return failure(Code::kResourceExhausted, std::string("cannot start: ") + std::strerror(errno));
   }
   posix_spawn_file_actions_t actions;
   ::posix_spawn_file_actions_init(&actions);
   ::posix_spawn_file_actions_adddup2(&actions, sockets[1], kChildSocket);
-  // Standard input and output have the rows of the job, and other descriptors its connections.
+  // Keep the child away from standard input and output, which carry the job's rows, and from all
+  // other descriptors, such as connections.
   ::posix_spawn_file_actions_addopen(&actions, STDIN_FILENO, "/dev/null", O_RDONLY, 0);
   ::posix_spawn_file_actions_adddup2(&actions, STDERR_FILENO, STDOUT_FILENO);
   ::posix_spawn_file_actions_addclosefrom_np(&actions, kChildSocket + 1);
   posix_spawnattr_t attributes;
   ::posix_spawnattr_init(&attributes);
-  ::posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP);  // to end its children with it
+  ::posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP);  // so stop() kills its children
   const char* const words[] = {program_.c_str(), "-uc", kFunctionProgram, nullptr};
   const int error = ::posix_spawnp(&child_, words[0], &actions, &attributes,
                                    const_cast<char* const*>(words), child_environment().data());
@@ -178,11 +179,10 @@ Status PythonProcess::transfer(char* bytes, size_t size, short event, Clock::tim
                              : ::send(socket_, bytes, size, MSG_DONTWAIT | MSG_NOSIGNAL);
     if (done == 0 || (done < 0 && errno != EAGAIN && errno != EINTR)) {
       const int state = stop();
-      return failure(
-          Code::kUnavailable,
-          WIFSIGNALED(state)
-              ? "has crashed: its process died of signal " + std::to_string(WTERMSIG(state))
-              : "has ended its process, with exit code " + std::to_string(WEXITSTATUS(state)));
+      return failure(Code::kUnavailable,
+                     WIFSIGNALED(state) ? "has crashed: its process died of signal " +
+                                              std::to_string(WTERMSIG(state))
+                                        : "exited with code " + std::to_string(WEXITSTATUS(state)));
     }
     bytes += std::max<ssize_t>(done, 0);
     size -= static_cast<size_t>(std::max<ssize_t>(done, 0));
@@ -194,7 +194,7 @@ int PythonProcess::stop() {
   int state = 0;
   if (child_ != 0) {
     ::kill(-child_, SIGKILL);
-    ::kill(child_, SIGKILL);  // it may have left its group
+    ::kill(child_, SIGKILL);  // it may have left its process group
     while (::waitpid(child_, &state, 0) < 0 && errno == EINTR) {
     }
     ::close(socket_);

@@ -6,22 +6,42 @@
 //   GROUP BY page, window_end                       GROUP BY page, window_end, window_start
 //   price::BIGINT                                   CAST(price AS BIGINT)
 //
-// Statements without a counterpart there are refused here, by name. Functions stay as they are:
-// those that Flink does not know, it refuses itself.
+// Constructs that have no equivalent in Flink are rejected here. Function calls are passed through,
+// and Flink rejects those that it does not know.
 #pragma once
 
 #include <string>
 #include <string_view>
 #include <vector>
 
+#include "base/status.h"
 #include "programs/stream/kernel/engine.h"
 
 namespace quorate::stream::flink {
 
+// Word: a SQL token. The translation rewrites sequences of tokens.
+struct Word {
+  enum class Kind { kName, kQuoted, kText, kNumber, kSign };
+  Kind kind = Kind::kSign;
+  std::string text = {};  // strings and quoted names are stored without their quotes
+  bool is_behind_space = false;
+
+  // matches an unquoted name or a symbol, ignoring case
+  [[nodiscard]] bool is(std::string_view word) const;
+};
+using Words = std::vector<Word>;
+
+// Splits SQL into tokens, and drops comments.
+[[nodiscard]] Result<Words> words_of(std::string_view sql);
+// These produce SQL text with Flink's quoting.
+[[nodiscard]] std::string text_of(const Words& words);
+[[nodiscard]] std::string quoted(std::string_view name);
+[[nodiscard]] std::string literal(std::string_view text);
+
 [[nodiscard]] Result<std::string> translate(const kernel::Table& table);
-// A query or a view.
+// Translates a query or a view.
 [[nodiscard]] Result<std::string> translate(std::string_view sql);
-// All statements of a script, of which the last one starts the job.
+// Translates a whole script. The last statement of the result starts the job.
 [[nodiscard]] Result<std::vector<std::string>> translate(
     const std::vector<kernel::Statement>& statements);
 

@@ -9,6 +9,99 @@
 
 namespace quorate::server {
 
+using http::JsonWriter;
+
+namespace {
+
+void write_value(uint32_t value, JsonWriter& json) {
+  if (value == TrafficPoint::kNone) {
+    json.null();
+  } else {
+    json.number(value);
+  }
+}
+
+}  // namespace
+
+void History::push(Ring& ring, int64_t second, const TrafficPoints& points) {
+  ring.points.push_back({second, points});
+  const int64_t oldest = second - ring.step * static_cast<int64_t>(ring.size);
+  while (ring.points.front().second <= oldest) {
+    ring.points.pop_front();
+  }
+}
+
+void History::add(int64_t second, const TrafficPoints& points) {
+  push(seconds_, second, points);
+  if (minute_.count != 0 && second / 60 != minute_.begin / 60) {
+    end_minute();
+  }
+  if (minute_.count == 0) {
+    minute_.begin = second / 60 * 60;
+  }
+  ++minute_.count;
+  for (size_t service = 0; service < points.size(); ++service) {
+    const TrafficPoint& point = points[service];
+    TrafficPoint& worst = minute_.worst[service];
+    if (point.requests != TrafficPoint::kNone) {
+      minute_.requests[service] += point.requests;
+      worst.requests = 0;  // marks the minute as having data
+    }
+    if (point.p99_micros != TrafficPoint::kNone) {
+      worst.p99_micros = worst.p99_micros == TrafficPoint::kNone
+                             ? point.p99_micros
+                             : std::max(worst.p99_micros, point.p99_micros);
+    }
+  }
+}
+
+// A minute stores the mean rate but the worst p99, so that a short spike stays visible.
+void History::end_minute() {
+  TrafficPoints points = minute_.worst;
+  for (size_t service = 0; service < points.size(); ++service) {
+    if (points[service].requests != TrafficPoint::kNone) {
+      points[service].requests = static_cast<uint32_t>(minute_.requests[service] / minute_.count);
+    }
+  }
+  push(minutes_, minute_.begin, points);
+  minute_ = {};
+}
+
+void History::write(const Names& services, int64_t after, JsonWriter& json) const {
+  json.begin_object();
+  for (const auto& [name, ring] :
+       {std::pair("seconds", &seconds_), std::pair("minutes", &minutes_)}) {
+    json.key(name).begin_object().field("step", ring->step);
+    json.field("end", ring->points.empty() ? 0 : ring->points.back().second);
+    json.key("services").begin_object();
+    for (const auto& [service, label] : services) {
+      json.key(label).begin_object();
+      write_series("rate", *ring, after, {service, &TrafficPoint::requests}, json);
+      write_series("p99", *ring, after, {service, &TrafficPoint::p99_micros}, json);
+      json.end_object();
+    }
+    json.end_object().end_object();
+  }
+  json.end_object();
+}
+
+void History::write_series(std::string_view name, const Ring& ring, int64_t after, Line line,
+                           JsonWriter& json) {
+  json.key(name).begin_array();
+  int64_t next = 0;  // 0 until the first point is written
+  for (const Point& point : ring.points) {
+    if (point.second <= after) {
+      continue;
+    }
+    for (next = next == 0 ? point.second : next; next < point.second; next += ring.step) {
+      json.null();
+    }
+    next = point.second + ring.step;
+    write_value(point.services[static_cast<size_t>(line.service)].*line.value, json);
+  }
+  json.end_array();
+}
+
 using state::ServiceId;
 
 namespace {
@@ -74,8 +167,8 @@ struct Cell {
   bool behind = false;
   bool leaderless = false;
 
-  // n: one has no leader, b: one is behind, L: it leads all, f: it leads none; a digit: how many
-  // tenths it leads; a dot: it has none of them.
+  // 'n': a group has no leader. 'b': a replica is behind. 'L': the node leads all. 'f': it leads
+  // none. A digit: the tenths that it leads. '.': it has no replica of these groups.
   [[nodiscard]] char letter() const {
     if (leaderless || behind) {
       return leaderless ? 'n' : 'b';
@@ -160,7 +253,7 @@ void ClusterView::put_nodes(const http::ClusterStatus& status, Values& values) c
   const std::map<NodeId, Duration> lags = this->lags();
   for (const http::NodeStatus& node : status.nodes) {
     if (node.state == "removed") {
-      continue;  // the cluster remembers it, so that it can be refused
+      continue;  // kept in the map only to reject its connections
     }
     const std::string path = "nodes." + std::to_string(node.id.value()) + ".";
     values[path + "state"] = json_of(std::string_view(node.state));

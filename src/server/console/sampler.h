@@ -1,23 +1,126 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sampler: looks at this node once a second.
+// Sampler: collects this node's NodeSample once a second, with the help of Meter and LagWatch.
 #pragma once
 
+#include <algorithm>
+#include <deque>
+#include <functional>
+#include <map>
+#include <optional>
+#include <string>
 #include <string_view>
+#include <utility>
+#include <vector>
 
+#include "base/histogram.h"
+#include "base/ids.h"
 #include "base/metrics.h"
+#include "base/time.h"
 #include "env/clock.h"
+#include "http/router.h"
 #include "node/node.h"
 #include "os/disk.h"
 #include "server/console/event_watch.h"
-#include "server/console/lag_watch.h"
-#include "server/console/meter.h"
 #include "server/console/sample.h"
 
 namespace quorate::server {
 
+// Meter derives the request rate and latency of each service from the frontends' metrics.
+
+// Classifies a kind of request. Requests that concern the server itself have no Traffic.
+struct Traffic {
+  state::ServiceId service = {};
+  // True for a blocking request, whose duration says nothing about the server's latency.
+  bool waits = false;
+};
+[[nodiscard]] std::optional<Traffic> traffic_of_command(std::string_view command);
+
+// The last ten seconds of a cumulative histogram.
+class RecentHistogram {
+ public:
+  // Must be called once a second.
+  void add_sample(const Histogram& total);
+  [[nodiscard]] Histogram recent() const;
+
+ private:
+  static constexpr size_t kSeconds = 10;
+  std::deque<Histogram> totals_;
+};
+
+class Meter {
+ public:
+  // Both must outlive the Meter.
+  Meter(const Metrics& metrics, const http::Router& router) : metrics_(metrics), router_(router) {}
+
+  // Must be called once a second. Returns requests and latency of each service.
+  [[nodiscard]] std::vector<ServiceSample> collect(Instant now);
+
+ private:
+  struct Service {
+    uint64_t requests = 0;
+    RecentHistogram latency;
+  };
+
+  // Keyed by the `route` label of the metrics.
+  using Routes = std::map<std::string, Traffic, std::less<>>;
+  [[nodiscard]] static Routes routes_of(const http::Router& router);
+  [[nodiscard]] std::optional<Traffic> traffic_of(const Metrics::Series& series) const;
+
+  const Metrics& metrics_;
+  const http::Router& router_;
+  Routes routes_;
+  std::map<state::ServiceId, Service> services_;
+  Instant sampled_at_;
+};
+
+// LagWatch: measures replication lag, as the time for which a follower has lacked an entry that its
+// leader has. Each poll calls begin(), and then observe() for every follower.
+
+class LagWatch {
+ public:
+  void begin(Instant now) {
+    before_ = std::exchange(marks_, {});
+    now_ = now;
+    worst_ = {};
+  }
+  void observe(GroupId group, NodeId follower, Index match, Index last) {
+    if (match >= last) {
+      return;  // caught up: its old mark is not carried over
+    }
+    const auto at = before_.find({group, follower});
+    const bool still = at != before_.end() && match < at->second.index;
+    const Mark mark = still ? at->second : Mark{last, now_};
+    marks_.emplace(std::pair(group, follower), mark);
+    worst_ = std::max(worst_, now_ - mark.since);
+  }
+  // The largest lag observed since begin(). A follower that keeps up has no lag.
+  [[nodiscard]] Duration worst() const { return worst_; }
+  // Calls visit(group, follower, lag) for each follower that is behind.
+  template <class Visit>
+  void each(const Visit& visit) const {
+    for (const auto& [who, mark] : marks_) {
+      if (now_ > mark.since) {
+        visit(who.first, who.second, now_ - mark.since);
+      }
+    }
+  }
+
+ private:
+  struct Mark {
+    Index index;  // the follower has lacked this entry since `since`
+    Instant since;
+  };
+  using Marks = std::map<std::pair<GroupId, NodeId>, Mark>;
+
+  Marks before_;
+  Marks marks_;
+  Instant now_;
+  Duration worst_;
+};
+
 class Sampler {
  public:
-  // All must outlive it.
+  // All parts must outlive the Sampler.
   struct Parts {
     const env::Clock& clock;
     const os::Disk& disk;
@@ -29,7 +132,7 @@ class Sampler {
   };
   explicit Sampler(const Parts& parts);
 
-  // Everything but the events.
+  // Takes a new sample. The Console adds the events.
   void collect();
   [[nodiscard]] const NodeSample& sample() const { return sample_; }
   [[nodiscard]] const EventWatch::Totals& incidents() const { return incidents_; }
@@ -43,7 +146,7 @@ class Sampler {
   const Stamp started_;
   Meter meter_;
   RecentHistogram syncs_;
-  Duration cpu_;  // used until the last look
+  Duration cpu_;  // CPU time used at the last sample
   Instant sampled_at_;
   NodeSample sample_;
   EventWatch::Totals incidents_;  // of groups that this node leads

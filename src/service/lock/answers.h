@@ -1,18 +1,463 @@
 // SPDX-License-Identifier: Apache-2.0
-// The answers of the lock service. Their bytes follow from fields() (verb/rules.h).
+// The results of the lock service's commands and queries. Their encoding is derived from fields()
+// (verb/rules.h).
 //
-// Inside the machine the views of an answer point into it; decoded, into the bytes given.
+// The string views of a result point into the state machine or, after decoding, into the encoded
+// bytes.
 #pragma once
 
+#include <cstdint>
+#include <string>
 #include <string_view>
 #include <variant>
+#include <vector>
 
-#include "service/lock/details.h"
-#include "service/lock/edges.h"
-#include "service/lock/hold_answers.h"
+#include "base/ids.h"
+#include "base/status.h"
+#include "base/time.h"
+#include "service/lock/commands.h"
 #include "service/lock/queries.h"
 
 namespace quorate::service::lock {
+
+// ---- results of commands, and the status of a wait
+
+// These values are stored in the log and in snapshots, and must not change.
+enum class WaitState : uint8_t {
+  kNone = 0,  // the owner has never waited
+  kWaiting = 1,
+  kGranted = 2,
+  kTimedOut = 3,
+  kCancelled = 4,
+  kBroken = 5,    // a lock that the owner held and also waited for was broken
+  kDeadlock = 6,  // chosen as the victim of a deadlock across domains
+};
+
+// Clients see lease expiry times and deadlines together with the remaining time.
+inline constexpr Rule kLeaseEnd = {.left = "lease_left"};
+inline constexpr Rule kDeadline = {.left = "wait_left"};
+inline constexpr Rule kIfAny = {.omit_default = true};
+
+struct Owned {              // open, renew
+  OwnerNumber number = {};  // identifies this incarnation of the owner
+  bool opened = false;      // true if the command created the owner
+  Stamp lease_end = {};
+  uint64_t broken = 0;  // number of locks that this incarnation has lost to Break
+  static void fields(auto& self, auto& io) {
+    io("number", self.number);
+    io("opened", self.opened);
+    io("lease_end", self.lease_end, kLeaseEnd);
+    io("broken", self.broken);
+  }
+  bool operator==(const Owned&) const = default;
+};
+
+struct Closed {           // close
+  uint64_t released = 0;  // number of locks
+  static void fields(auto& self, auto& io) { io("released", self.released); }
+  bool operator==(const Closed&) const = default;
+};
+
+// The result of acquire, upgrade and downgrade. A request that is not granted has been queued;
+// WaitOf reports its outcome.
+struct Acquired {
+  bool granted = false;
+  Token token = {};    // the largest token of the items; all newly held items have this one
+  Ticket ticket = {};  // `ticket`, `ahead` and `deadline` are set only if queued
+  uint64_t ahead = 0;  // waiters ahead of this one, in the queue that has the most
+  Stamp deadline = {};
+  Stamp lease_end = {};
+  static void fields(auto& self, auto& io) {
+    io("granted", self.granted);
+    if (self.granted) {
+      io("token", self.token);
+    } else {
+      io("ticket", self.ticket);
+      io("ahead", self.ahead);
+      io("deadline", self.deadline, kDeadline);
+    }
+    io("lease_end", self.lease_end, kLeaseEnd);
+  }
+  static Acquired example() { return {.granted = true, .token = Token(17)}; }
+  bool operator==(const Acquired&) const = default;
+};
+
+struct Released {     // release
+  uint64_t left = 0;  // levels of re-entrance, or permits, that are still held
+  static void fields(auto& self, auto& io) { io("left", self.left); }
+  bool operator==(const Released&) const = default;
+};
+
+struct Cancelled {         // cancel
+  bool cancelled = false;  // false if the wait had already ended
+  static void fields(auto& self, auto& io) { io("cancelled", self.cancelled); }
+  bool operator==(const Cancelled&) const = default;
+};
+
+struct Broken {        // break
+  uint64_t count = 0;  // number of holders that lost the lock
+  static void fields(auto& self, auto& io) { io("count", self.count); }
+  bool operator==(const Broken&) const = default;
+};
+
+struct Expired {  // expire
+  uint64_t owners = 0;
+  uint64_t waits = 0;
+  static void fields(auto& self, auto& io) {
+    io("owners", self.owners);
+    io("waits", self.waits);
+  }
+  bool operator==(const Expired&) const = default;
+};
+
+struct WaitStatus {  // WaitOf
+  WaitState state = WaitState::kNone;
+  Ticket ticket = {};  // of the last wait
+  Token token = {};    // if granted
+  uint64_t ahead = 0;  // if waiting
+  Stamp deadline = {};
+  Stamp lease_end = {};
+  std::string_view cycle = {};  // describes the cycle, if the state is kDeadlock
+  static void fields(auto& self, auto& io) {
+    io("state", self.state);
+    io("ticket", self.ticket);
+    io("token", self.token);
+    io("ahead", self.ahead);
+    io("deadline", self.deadline);
+    io("lease_end", self.lease_end);
+    io("cycle", self.cycle);
+  }
+  // Clients see only the fields that are meaningful in the current state.
+  static void show(const WaitStatus& wait, auto& io) {
+    io("state", wait.state);
+    if (wait.state != WaitState::kNone) {
+      io("ticket", wait.ticket);
+    }
+    if (wait.state == WaitState::kGranted) {
+      io("token", wait.token);
+    }
+    if (wait.state == WaitState::kWaiting) {
+      io("ahead", wait.ahead);
+      io("deadline", wait.deadline, kDeadline);
+    }
+    if (wait.state == WaitState::kDeadlock) {
+      io("cycle", wait.cycle);
+    }
+  }
+  struct Shown;
+  [[nodiscard]] Shown shown() const;
+  bool operator==(const WaitStatus&) const = default;
+};
+struct WaitStatus::Shown {
+  const WaitStatus& wait;
+  static void fields(auto& self, auto& io) {
+    show(self.wait, io);
+    io("lease_end", self.wait.lease_end, kLeaseEnd);
+  }
+};
+inline WaitStatus::Shown WaitStatus::shown() const { return {*this}; }
+
+struct Alive {  // heartbeat
+  struct Life {
+    OwnerNumber number = {};  // none if the owner does not exist or has expired
+    Stamp lease_end = {};     // expiry time if no further heartbeat arrives
+    uint64_t broken = 0;      // see Owned; if it grows, the client checks its locks
+    static void fields(auto& self, auto& io) {
+      io("number", self.number);
+      io("lease_end", self.lease_end);
+      io("broken", self.broken);
+    }
+    bool operator==(const Life&) const = default;
+  };
+  std::vector<Life> lives = {};  // one per owner of the request, in the same order
+  static void fields(auto& self, auto& io) { io("lives", self.lives); }
+  bool operator==(const Alive&) const = default;
+};
+
+}  // namespace quorate::service::lock
+
+namespace quorate::verb {
+template <>
+inline constexpr std::array<std::string_view, 7> kNamesOf<service::lock::WaitState> = {
+    "none", "waiting", "granted", "timed_out", "cancelled", "broken", "deadlock"};
+}  // namespace quorate::verb
+
+namespace quorate::service::lock {
+
+// ---- results of queries about locks and owners
+
+struct Holder {
+  std::string_view owner = {};
+  Mode mode = Mode::kShared;
+  uint64_t count = 0;  // levels of re-entrance, or permits
+  Token token = {};
+  Stamp since = {};
+  static void fields(auto& self, auto& io) {
+    io("owner", self.owner);
+    io("mode", self.mode);
+    io("count", self.count);
+    io("token", self.token);
+    io("since", self.since);
+  }
+  bool operator==(const Holder&) const = default;
+};
+
+struct Waiter {
+  std::string_view owner = {};
+  Mode mode = Mode::kShared;
+  uint64_t permits = 0;
+  bool is_upgrade = false;
+  Ticket ticket = {};
+  Stamp since = {};
+  Stamp deadline = {};
+  static void fields(auto& self, auto& io) {
+    io("owner", self.owner);
+    io("mode", self.mode);
+    io("permits", self.permits, kIfAny);
+    io("upgrade", self.is_upgrade);
+    io("ticket", self.ticket);
+    io("since", self.since);
+    io("deadline", self.deadline, kDeadline);
+  }
+  bool operator==(const Waiter&) const = default;
+};
+
+struct LockDetails {          // info
+  uint64_t limit = 0;         // total permits of a semaphore; 0 for a lock
+  uint64_t used = 0;          // permits in use
+  uint64_t holder_count = 0;  // the totals; the lists below may be truncated
+  uint64_t waiter_count = 0;
+  std::vector<Holder> holders = {};  // oldest owner first
+  std::vector<Waiter> waiters = {};  // in queue order
+  Duration held_p50 = {};            // hold times of locks with this prefix (HoldTimes)
+  Duration held_p99 = {};
+  static void fields(auto& self, auto& io) {
+    io("limit", self.limit, kIfAny);
+    io("used", self.used, kIfAny);
+    io("holder_count", self.holder_count);
+    io("waiter_count", self.waiter_count);
+    io("holders", self.holders);
+    io("waiters", self.waiters);
+    io("held_p50", self.held_p50, kIfAny);
+    io("held_p99", self.held_p99, kIfAny);
+  }
+  bool operator==(const LockDetails&) const = default;
+};
+
+struct LockSummary {
+  std::string_view name = {};
+  Mode mode = Mode::kShared;  // the holders' mode, or the first waiter's if there are none
+  uint64_t limit = 0;
+  uint64_t used = 0;
+  uint64_t holders = 0;
+  uint64_t waiters = 0;
+  std::string_view owner = {};  // the first holder; empty if the lock is not held
+  Token token = {};             // the largest token among the first 64 holders
+  static void fields(auto& self, auto& io) {
+    io("name", self.name);
+    io("mode", self.mode);
+    io("limit", self.limit, kIfAny);
+    io("used", self.used, kIfAny);
+    io("holders", self.holders);
+    io("waiters", self.waiters);
+    io("owner", self.owner, kIfAny);
+    io("token", self.token, kIfAny);
+  }
+  bool operator==(const LockSummary&) const = default;
+};
+
+struct LockPage {  // list
+  std::vector<LockSummary> locks = {};
+  bool more = false;  // true if more locks follow the last one in this page
+  static void fields(auto& self, auto& io) {
+    io("locks", self.locks);
+    io("more", self.more);
+  }
+  bool operator==(const LockPage&) const = default;
+};
+
+struct Held {
+  std::string_view name = {};
+  Mode mode = Mode::kShared;
+  uint64_t count = 0;
+  Token token = {};
+  static void fields(auto& self, auto& io) {
+    io("name", self.name);
+    io("mode", self.mode);
+    io("count", self.count);
+    io("token", self.token);
+  }
+  bool operator==(const Held&) const = default;
+};
+
+struct OwnerDetails {  // OwnerOf
+  OwnerNumber number = {};
+  Duration lease = {};
+  bool is_transient = false;  // the owner is removed when it releases its last lock
+  uint64_t held_count = 0;
+  std::vector<Held> held = {};  // sorted by name; may be truncated
+  WaitStatus wait = {};
+  std::vector<std::string_view> waits_for = {};
+  uint64_t broken = 0;  // as in Owned
+  static void fields(auto& self, auto& io) {
+    io("number", self.number);
+    io("lease", self.lease);
+    io("transient", self.is_transient);
+    io("held_count", self.held_count);
+    io("held", self.held);
+    io("wait", self.wait);
+    io("waits_for", self.waits_for);
+    io("broken", self.broken);
+  }
+  struct Shown;
+  [[nodiscard]] Shown shown() const;
+  bool operator==(const OwnerDetails&) const = default;
+};
+
+// The form that clients see: the lease expiry is a field of the owner, and the awaited locks are a
+// field of the wait.
+struct OwnerDetails::Shown {
+  struct Name {
+    std::string_view name = {};
+    static void fields(auto& self, auto& io) { io("name", self.name); }
+    bool operator==(const Name&) const = default;
+  };
+  struct Wait {
+    WaitStatus status = {};
+    std::vector<Name> locks = {};
+    static void fields(auto& self, auto& io) {
+      WaitStatus::show(self.status, io);
+      io("locks", self.locks);
+    }
+    bool operator==(const Wait&) const = default;
+  };
+  const OwnerDetails& owner;
+  Wait wait;
+  static void fields(auto& self, auto& io) {
+    io("number", self.owner.number);
+    io("lease", self.owner.lease);
+    io("transient", self.owner.is_transient);
+    io("lease_end", self.owner.wait.lease_end, kLeaseEnd);
+    io("broken", self.owner.broken);
+    io("held_count", self.owner.held_count);
+    io("held", self.owner.held);
+    io("wait", self.wait);
+  }
+};
+inline OwnerDetails::Shown OwnerDetails::shown() const {
+  Shown shown{*this, {wait, {}}};
+  for (const std::string_view name : waits_for) {
+    shown.wait.locks.push_back({name});
+  }
+  return shown;
+}
+
+struct Usage {  // stats
+  static constexpr Rule kLocks = {.text = "Locks in use.", .metric = "locks"};
+  static constexpr Rule kHolds = {.text = "Holds of locks.", .metric = "holds"};
+  static constexpr Rule kWaits = {.text = "Owners that wait.", .metric = "waits"};
+  static constexpr Rule kOwners = {.text = "Owners of locks.", .metric = "owners"};
+  static constexpr Rule kGrants = {.text = "Grants.", .metric = "grants", .counter = true};
+  static constexpr Rule kQueued = {.text = "Waits begun.", .metric = "queued", .counter = true};
+  static constexpr Rule kTimedOut = {
+      .text = "Waits that timed out.", .metric = "timed_out", .counter = true};
+  static constexpr Rule kLeasesLost = {
+      .text = "Owners whose lease ended.", .metric = "leases_lost", .counter = true};
+  static constexpr Rule kBroken = {
+      .text = "Holds that were broken.", .metric = "broken", .counter = true};
+  static constexpr Rule kDetected = {
+      .text = "Deadlocks.", .metric = "deadlocks_detected", .counter = true};
+  static constexpr Rule kResolved = {.text = "Deadlocks ended by refusing a wait.",
+                                     .metric = "deadlocks_resolved",
+                                     .counter = true};
+
+  uint64_t locks = 0;
+  uint64_t holds = 0;
+  uint64_t waits = 0;
+  uint64_t owners = 0;
+  // Totals since the group was created:
+  uint64_t grants = 0;
+  uint64_t queued = 0;
+  uint64_t timed_out = 0;
+  uint64_t leases_lost = 0;
+  uint64_t broken = 0;
+  uint64_t deadlocks_detected = 0;
+  uint64_t deadlocks_resolved = 0;
+  static void fields(auto& self, auto& io) {
+    io("locks", self.locks, kLocks);
+    io("holds", self.holds, kHolds);
+    io("waits", self.waits, kWaits);
+    io("owners", self.owners, kOwners);
+    io("grants", self.grants, kGrants);
+    io("queued", self.queued, kQueued);
+    io("timed_out", self.timed_out, kTimedOut);
+    io("leases_lost", self.leases_lost, kLeasesLost);
+    io("broken", self.broken, kBroken);
+    io("deadlocks_detected", self.deadlocks_detected, kDetected);
+    io("deadlocks_resolved", self.deadlocks_resolved, kResolved);
+  }
+  bool operator==(const Usage&) const = default;
+};
+
+// ---- the wait-for graph, as groups send it to the deadlock detector (detector.h)
+
+// Blocker: an owner that prevents an item of a wait from being granted. The item can be granted
+// once all blockers with a count of zero are gone, and the permits of the remaining blockers plus
+// the requested permits are within the limit.
+struct Blocker {
+  std::string_view owner = {};
+  uint64_t count = 0;  // permits that it holds
+  static void fields(auto& self, auto& io) {
+    io("owner", self.owner);
+    io("count", self.count);
+  }
+  bool operator==(const Blocker&) const = default;
+};
+
+struct WaitEdges {
+  struct Item {
+    std::string_view name = {};
+    uint64_t permits = 0;  // `permits` and `limit` are set only for a semaphore
+    uint64_t limit = 0;
+    std::vector<Blocker> blockers = {};
+    static void fields(auto& self, auto& io) {
+      io("name", self.name);
+      io("permits", self.permits);
+      io("limit", self.limit);
+      io("blockers", self.blockers);
+    }
+    bool operator==(const Item&) const = default;
+  };
+  OwnerRef who = {};
+  Ticket ticket = {};
+  Stamp since = {};
+  std::vector<Item> items = {};
+  static void fields(auto& self, auto& io) {
+    io("", self.who);
+    io("ticket", self.ticket);
+    io("since", self.since);
+    io("items", self.items);
+  }
+  bool operator==(const WaitEdges&) const = default;
+  // The number of edges that this wait counts towards limits::kLockGraphEdgesMax.
+  [[nodiscard]] size_t size() const {
+    size_t sum = 1;
+    for (const Item& item : items) {
+      sum += item.blockers.size();
+    }
+    return sum;
+  }
+};
+
+struct Graph {  // edges
+  std::vector<WaitEdges> waits = {};
+  bool cut = false;  // true if waits were omitted because of the size limit
+  static void fields(auto& self, auto& io) {
+    io("waits", self.waits);
+    io("cut", self.cut);
+  }
+  bool operator==(const Graph&) const = default;
+};
 
 using Answer = std::variant<Status, Owned, Closed, Acquired, Released, Cancelled, Broken, Expired,
                             WaitStatus, LockDetails, LockPage, OwnerDetails, Usage, Alive, Graph>;

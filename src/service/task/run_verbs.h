@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs for clients that want tasks done: submit them, change or cancel a run, and query it.
+// The verbs with which clients submit tasks, and change, cancel, retry or drop a run.
 //
-// The client chooses the name of a run. A run lives in a pool: the workers that share its tasks.
-// All data of a pool (runs, workers, locks, recorded durations) is in one group, the one that a key
-// with the pool's name would have. So a single machine assigns the tasks.
+// A run is a set of tasks with a name that the client chooses. It belongs to a pool, which is the
+// set of workers that share its tasks. All data of a pool (runs, workers, locks, recorded
+// durations) is in the group that the pool's name maps to, so a single state machine schedules its
+// tasks.
 #pragma once
 
 #include <algorithm>
@@ -27,8 +28,8 @@ inline constexpr Rule kRunName = {.min = 1,
                                   .text = "Name of the run, which the client chooses.",
                                   .example = R"("nightly-17")",
                                   .resource = Resource::kName};
-// A client needs its right over the pool as well as over the run. Users share prefixes of runs such
-// as "exec-", and the settings of a run decide what the workers of its pool execute.
+// A client needs rights on the pool as well as on the run. Users share run prefixes such as
+// "exec-", and the settings of a run decide what the workers of its pool execute.
 inline constexpr Rule kPool = {.min = 1,
                                .max = limits::kNameBytesMax,
                                .text = "The workers that share the tasks (default).",
@@ -36,8 +37,8 @@ inline constexpr Rule kPool = {.min = 1,
                                .resource = Resource::kName};
 inline constexpr Rule kPosition = {.min = 1, .max = limits::kTasksOfRunMax};
 
-// A field with a value changes the run. Without a value the present setting stays, or a new run has
-// the default in parentheses.
+// Plan: changes to the settings of a run. A field without a value keeps the current setting, which
+// for a new run is the default shown in parentheses.
 struct Plan {
   static constexpr Rule kPriority = {
       .max = 9, .text = "0 to 9; runs with a larger one go first (5).", .example = "5"};
@@ -47,23 +48,23 @@ struct Plan {
       .text = "Share of the workers, compared with other runs of the same priority (10).",
       .example = "10"};
   static constexpr Rule kFailures = {
-      .text = "Cancel the rest after so many failed tasks; 0: never (0).", .example = "1"};
+      .text = "Cancel the run after this many failed tasks; 0: never (0).", .example = "1"};
   static constexpr Rule kLimit = {.text = "Cancel the run after this time; 0: never (0).",
                                   .example = R"("1h")"};
   static constexpr Rule kRetries = {.max = limits::kTaskRetriesMax,
-                                    .text = "Repeat a failed task so many times (0).",
+                                    .text = "Retry a failed task this many times (0).",
                                     .example = "2"};
-  static constexpr Rule kBackoff = {.text = "Pause before a repetition, doubled each time (0).",
+  static constexpr Rule kBackoff = {.text = "Backoff before a retry, doubled each time (0).",
                                     .example = R"("1s")"};
-  static constexpr Rule kKeep = {.text = "Forget the run so long after its end (1d).",
+  static constexpr Rule kKeep = {.text = "Remove the run this long after it has ended (1d).",
                                  .example = R"("1d")"};
   static constexpr Rule kSuite = {
       .max = limits::kNameBytesMax,
-      .text = "Remember how long each task takes, by its name, under this name; empty: do not.",
+      .text = "Record the duration of each task in the suite with this name; empty: do not record.",
       .example = R"("backend")"};
   static constexpr Rule kShared = {
       .max = limits::kTaskSharedBytesMax,
-      .text = "What all tasks have in common; workers get it beside each task.",
+      .text = "Data that all tasks share; workers receive it with each task.",
       .example = R"("{\"folder\":\"/src\"}")"};
   static constexpr Rule kSealAfter = {
       .text = "An open run ends when it has had no task to run for this long; 0: never (0).",
@@ -102,32 +103,34 @@ struct Submit {
   static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "submit",
-      .text = "Add tasks to a run, which begins with the first of them. All are added, or none.",
+      .text = "Add tasks to a run, all or none. The run is created if it does not exist.",
       .rights = rights::kWrite,
       .http = "POST /v1/runs/{run...}/tasks",
       .reply = "added",
       .said = "{added} added"};
 
   struct Task {
-    static constexpr Rule kName = {.min = 1,
-                                   .max = limits::kTaskNameBytesMax,
-                                   .text = "For people, and to remember how long it takes.",
-                                   .example = R"("parser.strings")"};
+    static constexpr Rule kName = {
+        .min = 1,
+        .max = limits::kTaskNameBytesMax,
+        .text = "Name of the task, for display and for the history of durations.",
+        .example = R"("parser.strings")"};
     static constexpr Rule kPayload = {
         .max = limits::kTaskPayloadBytesMax,
-        .text = "What the worker is to do: any bytes, which the cluster does not look at.",
+        .text = "Input for the worker: any bytes, which the cluster does not interpret.",
         .example = R"("{\"command\":[\"make\",\"check\"]}")"};
     static constexpr Rule kFamily = {
         .max = limits::kNameBytesMax,
         .text =
             "A worker may get several short tasks of one family at a time, with one token: "
-            "together they take the room of one.",
+            "together they use the resources of one task.",
         .example = R"("")"};
     static constexpr Rule kCpu = {
         .max = 100'000, .text = "Processors that it needs (1).", .example = "1"};
     static constexpr Rule kMemory = {.text = "Bytes of memory that it needs (0).", .example = "0"};
-    static constexpr Rule kSlots = {.max = limits::kTaskNeedsMax,
-                                    .text = "Other things that it needs, as workers name them."};
+    static constexpr Rule kSlots = {
+        .max = limits::kTaskNeedsMax,
+        .text = "Other resources that it needs, by the names that workers register."};
     static constexpr Rule kLocks = {
         .max = limits::kTaskNeedsMax,
         .text = "No two tasks of the pool with the same lock run at a time.",
@@ -145,16 +148,17 @@ struct Submit {
         .text = "Earlier tasks that must have succeeded: otherwise this one is not run.",
         .each = &kPosition};
     static constexpr Rule kExpected = {
-        .text = "How long it takes: the longest starts first (what the suite remembers).",
+        .text = "Expected duration; the longest task starts first (from the history of the suite).",
         .example = R"("2s")"};
     static constexpr Rule kLimit = {.text = "The worker ends it after this time; 0: never (0).",
                                     .example = R"("5m")"};
-    static constexpr Rule kOwnRetries = {.max = limits::kTaskRetriesMax,
-                                         .text = "Repeat it so many times (as the run says).",
-                                         .example = "0"};
+    static constexpr Rule kOwnRetries = {
+        .max = limits::kTaskRetriesMax,
+        .text = "Retry it this many times (the setting of the run).",
+        .example = "0"};
     static constexpr Rule kArguments = {
         .max = limits::kTaskArgumentsBytesMax,
-        .text = "For people: what tells it from other tasks of its name.",
+        .text = "Display text that distinguishes it from other tasks with the same name.",
         .example = R"("a.png, 100")"};
 
     std::string_view name = {};
@@ -193,12 +197,13 @@ struct Submit {
   };
   static constexpr Rule kFirst = {
       .max = limits::kTasksOfRunMax,
-      .text = "Place of the first of these tasks in the run, from 1 on; 0: behind all others (0).",
+      .text = "Position of the first of these tasks in the run, starting at 1; 0: append them (0).",
       .example = "1"};
   static constexpr Rule kTasks = {.max = limits::kTaskBatchMax,
                                   .text = "The tasks, in order: up to 1,000."};
   static constexpr Rule kLast = {
-      .text = "No more tasks come: the run ends when all of them have (no).", .example = "true"};
+      .text = "These are the last tasks: the run ends when all tasks have ended (no).",
+      .example = "true"};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
@@ -255,7 +260,8 @@ struct Configure {
   bool operator==(const Configure&) const = default;
 };
 
-// The cluster ends running attempts at once; workers learn of it by their next heartbeat.
+// Running attempts stop counting at once. Their workers are told to stop them at the next
+// heartbeat.
 struct Cancel {
   using Answer = Cancelled;
   static constexpr Verb kVerb = {.name = "cancel",
@@ -265,10 +271,10 @@ struct Cancel {
                                  .reply = "count",
                                  .said = "cancelled {count}"};
   static constexpr Rule kTasks = {.max = limits::kTaskBatchMax,
-                                  .text = "Only these tasks, by their places; empty: all.",
+                                  .text = "Only the tasks at these positions; empty: all.",
                                   .each = &kPosition};
   static constexpr Rule kReason = {.max = limits::kNameBytesMax,
-                                   .text = "Why, for those who look at the run.",
+                                   .text = "Reason to show in the status of the run.",
                                    .example = R"("a newer commit")"};
   static constexpr Rule kUnstarted = {
       .text = "Of these tasks, only those that no worker has got yet (no).", .example = "false"};
@@ -293,24 +299,23 @@ struct Cancel {
   bool operator==(const Cancel&) const = default;
 };
 
-// The tasks are copied, because a verdict never changes: clients have acted on it, and so have the
-// tasks that waited for it. The name of the new run begins with that of the old one, so the same
-// rights cover it.
+// The tasks are copied to a new run, because a verdict is final: clients and dependent tasks may
+// have acted on it. The name of the new run begins with that of the old one, so the same rights
+// cover it.
 struct Rerun {
   using Answer = Retried;
   static constexpr bool kMayGrow = true;
-  static constexpr Verb kVerb = {
-      .name = "retry",
-      .text =
-          "Run tasks that have ended once more, as a new run with the same settings. Their "
-          "verdicts in the old run stay.",
-      .rights = rights::kWrite,
-      .http = "POST /v1/runs/{run...}/retry",
-      .reply = "run",
-      .said = "{run}"};
+  static constexpr Verb kVerb = {.name = "retry",
+                                 .text =
+                                     "Run finished tasks again, as a new run with the same "
+                                     "settings. The old run keeps its verdicts.",
+                                 .rights = rights::kWrite,
+                                 .http = "POST /v1/runs/{run...}/retry",
+                                 .reply = "run",
+                                 .said = "{run}"};
   static constexpr Rule kTasks = {.min = 1,
                                   .max = limits::kTaskBatchMax,
-                                  .text = "The tasks, by their places.",
+                                  .text = "Positions of the tasks.",
                                   .example = "[1]",
                                   .each = &kPosition};
 
@@ -329,7 +334,7 @@ struct Rerun {
 struct Drop {
   using Answer = Dropped;
   static constexpr Verb kVerb = {.name = "drop",
-                                 .text = "Forget a run that has ended, with its results.",
+                                 .text = "Remove a run that has ended, with its results.",
                                  .rights = rights::kAdmin,
                                  .http = "DELETE /v1/runs/{run...}",
                                  .reply = "ok",

@@ -1,21 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
 // The verbs of workers. A worker registers, then does three things in parallel:
 //
-//   take    waits for tasks that fit into its free room; one call at a time
-//   beat    at least every third of its lease, and better every half second while tasks run: the
-//           answer names the tasks that it must stop
-//   report  sends results, in batches, until each is answered
+//   take    waits for tasks that fit its free resources; one call at a time
+//   beat    a heartbeat, at least three times per lease and preferably every half second while
+//           tasks run; the response lists the attempts that the worker must stop
+//   report  sends results in batches, and retries until each is acknowledged
 //
-// A worker that takes with `push` gets more tasks without asking: they are leased to it by the log
-// entry that submits them, or that makes room for them. It receives them by next, which is a query.
-// So a short task costs two log entries, its submission and its result.
+// After a take with `push`, the worker gets tasks without asking: the log entry that submits a
+// task, or frees resources for it, also leases it. The worker receives these leases through the
+// query `next`. So a short task costs two log entries, its submission and its result.
 //
-// A task that is cancelled keeps its room and its locks until its process is gone. The worker says
-// so by reporting any result of the attempt, or by a take that does not name it as held.
+// A cancelled task keeps its resources and locks until its process has exited. The worker confirms
+// this by reporting any result for the attempt, or by a take that does not list it as held.
 //
-// A worker that sends no heartbeat for its lease is lost: its tasks run elsewhere. If it comes
-// back, it registers again; its old results are accepted as long as no other attempt has begun. A
-// result only needs the id of its attempt and no registered worker. So a worker that was killed can
+// A worker that sends no heartbeat for its lease is lost, and its tasks run elsewhere. If it comes
+// back, it registers again; its old results are accepted as long as no other attempt has begun.
+// Reporting needs only the id of the attempt, not a registration, so a worker that was killed can
 // report finished tasks after its restart.
 #pragma once
 
@@ -33,25 +33,26 @@
 
 namespace quorate::service::task {
 
-inline constexpr Rule kWorkerName = {.min = 1,
-                                     .max = limits::kNameBytesMax,
-                                     .text = "Name of the worker, which it chooses: its host, say.",
-                                     .example = R"("build-3")"};
+inline constexpr Rule kWorkerName = {
+    .min = 1,
+    .max = limits::kNameBytesMax,
+    .text = "Name of the worker, which it chooses, for example its host name.",
+    .example = R"("build-3")"};
 inline constexpr Rule kInstance = {
     .text = "As register returned it; 0: whichever process has the name (0).", .example = "4711"};
 inline constexpr Rule kAttempt = {.example = R"("3-17-4711")"};
 inline constexpr Rule kHeld = {
     .max = limits::kTaskHeldMax,
-    .text = "All attempts that the worker has and whose results are not answered yet.",
+    .text = "All attempts of the worker whose results have not been acknowledged yet.",
     .example = R"(["3-17-4711"])",
     .each = &kAttempt};
 
-// Registers a process as this worker; an earlier process with that name is refused from now on. The
-// first take returns the tasks of that process, unless it lists them as held.
+// Registers a process as this worker, and fences off any earlier process with the same name. The
+// first take requeues the attempts of that process, unless it lists them as held.
 struct Register {
   using Answer = Registered;
   static constexpr Verb kVerb = {.name = "register",
-                                 .text = "Register a worker with what it has to offer.",
+                                 .text = "Register a worker with its resources and labels.",
                                  .rights = kToWork,
                                  .http = "PUT /v1/workers/{worker...}",
                                  .reply = "instance",
@@ -61,17 +62,18 @@ struct Register {
   static constexpr Rule kMemory = {.text = "Bytes of memory for tasks; 0: no limit (0).",
                                    .example = "17179869184"};
   static constexpr Rule kSlots = {.max = limits::kTaskNeedsMax,
-                                  .text = "Other things that tasks may need, such as GPUs."};
+                                  .text = "Other resources that tasks may need, such as GPUs."};
   static constexpr Rule kLabels = {.max = limits::kTaskNeedsMax,
                                    .text =
                                        "What tasks may ask for. A worker with labels that begin "
                                        "with task: or pickle: gets only tasks that ask for one.",
                                    .example = R"(["linux","x86"])",
                                    .each = &kNeedName};
-  static constexpr Rule kLease = {.min = 1'000,
-                                  .max = 3'600'000,
-                                  .text = "It is lost when it is silent for so long (10s).",
-                                  .example = R"("10s")"};
+  static constexpr Rule kLease = {
+      .min = 1'000,
+      .max = 3'600'000,
+      .text = "The worker expires after this time without a heartbeat (10s).",
+      .example = R"("10s")"};
   static constexpr Rule kAddress = {
       .max = limits::kAddressBytesMax,
       .text = "host:port where it serves the whole output of its tasks.",
@@ -100,15 +102,15 @@ struct Register {
 
 struct Return;
 
-// Leases tasks that fit now, at most `limit`; the Api waits if none fits. Attempts of this worker
-// that `held` does not name are returned as if they had never been leased, because the response
-// with them was lost. So a worker must have only one take in progress, number them upwards, and
-// list an attempt as held from the response on until its result is answered.
+// Leases at most `limit` tasks that fit now; if none fits, the Api does the waiting. Attempts of
+// this worker that are missing from `held` are assumed to have been lost with a response, and are
+// requeued as if they had never been leased. So a worker must have only one take in progress, must
+// use increasing numbers, and must list an attempt as held until its result is acknowledged.
 struct Take {
   using Answer = Taken;
   static constexpr Verb kVerb = {
       .name = "take",
-      .text = "Get tasks to run. If none fits into what the worker has free, wait for one.",
+      .text = "Get tasks to run. If none fits the free resources of the worker, wait for one.",
       .rights = kToWork,
       .http = "POST /v1/workers/{worker...}/take",
       .reply = "tasks"};
@@ -116,7 +118,7 @@ struct Take {
       .text = "Grows with each take; one that arrives after a later one gets nothing.",
       .example = "1"};
   static constexpr Rule kLimit = {.max = limits::kTaskHeldMax,
-                                  .text = "Most tasks in the answer; 0: none (1).",
+                                  .text = "Maximum number of tasks to return; 0: none (1).",
                                   .example = "8",
                                   .word = "count"};
   static constexpr Rule kPush = {.text =
@@ -141,7 +143,7 @@ struct Take {
     io("held", self.held, kHeld);
     io("push", self.push, kPush);
   }
-  // Clients wait for the worker's tasks, not for the pool's: a task that fits one worker need not
+  // The subject is the worker rather than the pool, because a task that fits one worker need not
   // fit another.
   [[nodiscard]] std::string subject() const { return subject_of(kTakes, pool, worker); }
   [[nodiscard]] uint64_t demand() const { return limit; }
@@ -158,8 +160,8 @@ struct Return {
   static constexpr Verb kVerb = {
       .name = "return",
       .text =
-          "Give tasks back that have not begun. It does not count as an attempt. A worker that "
-          "lacks what a run needs says so, and gets no more of its tasks.",
+          "Give tasks back that have not begun. It does not count as an attempt. With `unfit`, the "
+          "worker gets no more tasks of these runs.",
       .rights = kToWork,
       .http = "POST /v1/attempts/return",
       .reply = "count",
@@ -171,7 +173,7 @@ struct Return {
       .text = "The worker cannot run any task of these runs, until it registers again (no).",
       .example = "false"};
   static constexpr Rule kWhy = {.max = limits::kNameBytesMax,
-                                .text = "What it lacks, for those who look at the run.",
+                                .text = "Why the worker is unfit; shown in the status of the run.",
                                 .example = R"("there is no /src")"};
 
   std::string_view pool = kDefaultPool;
@@ -195,14 +197,14 @@ inline Return Take::undo(const Taken& answer) const {
   return back;
 }
 
-// Safe to repeat: a result that was reported before gets the same answer, and counts once.
+// Idempotent: a result that was already reported is acknowledged again, but counts only once.
 struct Report {
   using Answer = Reported;
   static constexpr Verb kVerb = {
       .name = "report",
       .text =
-          "Report how attempts ended. fates: in the same order, what became of each result. "
-          "Whatever it says, the worker need not report that result again.",
+          "Report how attempts ended. `fates` gives the effect of each result, in the same order. "
+          "No result needs to be reported again.",
       .rights = kToWork,
       .http = "POST /v1/attempts/report",
       .reply = "fates",
@@ -232,7 +234,7 @@ struct Drain {
   using Answer = Drained;
   static constexpr Verb kVerb = {
       .name = "drain",
-      .text = "Give a worker no more tasks; those that it has run to their ends.",
+      .text = "Give a worker no new tasks, and let it finish its current ones.",
       .rights = kToWork,
       .http = "POST /v1/workers/{worker...}/drain",
       .reply = "running",
@@ -250,11 +252,11 @@ struct Drain {
   bool operator==(const Drain&) const = default;
 };
 
-// The tasks of the worker run elsewhere, at once.
+// Unregisters a worker. Its tasks are requeued at once.
 struct Leave {
   using Answer = Left;
   static constexpr Verb kVerb = {.name = "leave",
-                                 .text = "Remove a worker. What it still has runs elsewhere.",
+                                 .text = "Remove a worker. Its unfinished tasks run elsewhere.",
                                  .rights = kToWork,
                                  .http = "DELETE /v1/workers/{worker...}",
                                  .reply = "ok",
@@ -269,7 +271,7 @@ struct Leave {
   bool operator==(const Leave&) const = default;
 };
 
-// Does the work that is due by `through`, at most `limit` steps. The leader proposes it.
+// Processes at most `limit` timers that are due at or before `through`. The leader proposes it.
 struct RunDue {
   using Answer = Ran;
   Stamp through = {};
@@ -281,6 +283,63 @@ struct RunDue {
     io("heard", self.heard);
   }
   bool operator==(const RunDue&) const = default;
+};
+
+// ---- queries of workers
+
+// A heartbeat. It is not logged; the leader records in memory that the worker is alive.
+struct Beat {
+  using Answer = Beaten;
+  static constexpr bool kIsHeartbeat = true;
+  static constexpr Verb kVerb = {
+      .name = "beat",
+      .text =
+          "Send a worker's heartbeat. `stop` lists the attempts whose processes it must end. After "
+          "not_found or lease_lost, it must register again.",
+      .rights = kToWork,
+      .http = "POST /v1/workers/{worker...}/beat",
+      .reply = "stop"};
+
+  std::string_view worker = {};
+  std::string_view pool = kDefaultPool;
+  Sequence instance = {};
+  std::vector<Attempt> held = {};
+  static constexpr void fields(auto& self, auto& io) {
+    io("worker", self.worker, kWorkerName);
+    io("pool", self.pool, kWorkPool);
+    io("instance", self.instance, kInstance);
+    io("held", self.held, kHeld);
+  }
+  bool operator==(const Beat&) const = default;
+};
+
+// Fetches the leases that were pushed to a worker. They are numbered, so after a lost response the
+// worker simply asks again.
+struct Next {
+  using Answer = Taken;
+  static constexpr Verb kVerb = {
+      .name = "next",
+      .text =
+          "Get the tasks that were leased to a worker since its take with `push`, or wait for one.",
+      .rights = kToWork,
+      .http = "POST /v1/workers/{worker...}/next",
+      .reply = "tasks"};
+  static constexpr Rule kAfter = {.text = "`last` of the newest response to take or next.",
+                                  .example = "0"};
+
+  std::string_view worker = {};
+  std::string_view pool = kDefaultPool;
+  Sequence instance = {};
+  Sequence after = {};
+  static constexpr void fields(auto& self, auto& io) {
+    io("worker", self.worker, kWorkerName);
+    io("pool", self.pool, kWorkPool);
+    io("instance", self.instance, kInstance);
+    io("after", self.after, kAfter);
+  }
+  [[nodiscard]] std::string subject() const { return subject_of(kLeases, pool, worker, after); }
+  [[nodiscard]] static bool is_empty(const Taken& answer) { return answer.tasks.empty(); }
+  bool operator==(const Next&) const = default;
 };
 
 }  // namespace quorate::service::task

@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+// The resources of this process and machine: memory limits, heap tuning, sync latency, disk space
+// and usage statistics.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "base/status.h"
+#include "base/time.h"
+
+namespace quorate::os {
+
+// The memory of the machine, or less if the control group of its container has a limit.
+[[nodiscard]] uint64_t memory_for_process();
+
+// Stops malloc from returning freed memory to the system. By default it trims the unused end of the
+// heap within a single free(), which blocks the loop for many milliseconds after a million keys
+// have expired.
+//
+// This affects the whole process. Call it before the loops start, and never from a library.
+void keep_freed_memory();
+
+// One pass over the free parts of the heap, which returns their pages to the system. It works in
+// steps, because malloc_trim() blocks for 80 ms after 10 million rows were deleted. Each step
+// allocates free blocks and releases their pages with madvise(). The blocks stay allocated until
+// the end, so that malloc does not return them again.
+//
+// For the main thread; the heaps of other threads stay as they are.
+class HeapSweep {
+ public:
+  HeapSweep() = default;
+  HeapSweep(const HeapSweep&) = delete;
+  HeapSweep& operator=(const HeapSweep&) = delete;
+  ~HeapSweep();
+
+  // Takes a few milliseconds. Returns false at the end.
+  [[nodiscard]] bool step();
+
+ private:
+  std::vector<std::unique_ptr<char[]>> blocks_;
+  size_t block_bytes_ = 1024 * 1024;
+};
+
+// The sync latency of a disk, which is the baseline for the latency of every durable operation.
+
+struct SyncProbe {
+  int samples = 0;
+  Duration p50;
+  Duration p90;
+  Duration p99;
+};
+
+// Overwrites 4 KiB and calls fdatasync, `samples` times, within a written file of 1 MiB that is
+// created in `directory` and removed afterwards. Blocks. REQUIRES: samples > 0.
+[[nodiscard]] Result<SyncProbe> measure_sync(const std::string& directory, int samples);
+
+struct ProcessUsage {
+  int pid = 0;
+  uint64_t resident_bytes = 0;
+  Duration user;  // CPU time
+  Duration system;
+  uint64_t descriptors = 0;
+};
+
+struct DiskSpace {
+  uint64_t free_bytes = 0;  // for users other than root
+  uint64_t total_bytes = 0;
+};
+// The space of the file system that has the directory.
+[[nodiscard]] Result<DiskSpace> disk_space(const std::string& directory);
+
+// Values that cannot be read are zero.
+[[nodiscard]] ProcessUsage process_usage();
+
+}  // namespace quorate::os
