@@ -37,6 +37,7 @@ quorate_joined_source(source boost boost/asio/impl/src.hpp boost/asio/ssl/impl/s
                       boost/json/src.hpp)
 add_library(boost STATIC EXCLUDE_FROM_ALL ${source} cmake/boost_throw.cc)
 target_compile_options(boost PRIVATE ${QUORATE_HOT})
+target_compile_definitions(boost PRIVATE BOOST_BEAST_SOURCE)  # instantiates the parser
 target_link_libraries(boost PUBLIC OpenSSL::SSL OpenSSL::Crypto)
 
 # Precompiled headers hold only the headers of others. They can hide a missing #include, so the
