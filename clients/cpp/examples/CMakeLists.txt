@@ -6,7 +6,7 @@ if(TARGET quorate-archive)
     add_executable(example-${example} ${example}.cc)
     target_link_libraries(example-${example} PRIVATE quorate-archive)
     target_compile_options(example-${example} PRIVATE ${QUORATE_COLD})
-    target_precompile_headers(example-${example} REUSE_FROM precompiled_throws)
+    target_precompile_headers(example-${example} REUSE_FROM precompiled_standard_throws)
     add_dependencies(tests example-${example})
     add_test(NAME examples.${example}
              COMMAND example-${example} ${CMAKE_CURRENT_BINARY_DIR}/data-${example})
