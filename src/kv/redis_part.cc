@@ -14,8 +14,8 @@
 #include "base/prng.h"
 #include "kv/key_commands.h"
 #include "redis/messages.h"
+#include "verb/bytes.h"
 #include "verb/call.h"
-#include "verb/to_bytes.h"
 
 namespace quorate::kv {
 namespace {

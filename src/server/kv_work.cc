@@ -10,7 +10,8 @@
 #include "kv/state.h"
 #include "node/pacer.h"
 #include "redis/command.h"
-#include "verb/to_bytes.h"
+#include "state/decimal.h"
+#include "verb/bytes.h"
 
 namespace quorate::server {
 namespace {

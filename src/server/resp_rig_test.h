@@ -6,7 +6,12 @@
 
 #include "http/testing.h"
 #include "kv/api/http.h"
-#include "kv/api/http_keyspaces.h"
+#include "kv/founded_test.h"
+#include "kv/state.h"
+#include "listener/testing.h"
+#include "meta/state.h"
+#include "resp/frontend.h"
+#include "resp/protocol/testing.h"
 #include "resp/rig_test.h"
 #include "server/all_frontends.h"
 #include "server/all_services.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "kv/api/http_keyspaces.h"
+#include "kv/api/http.h"
 
 #include <algorithm>
 #include <memory>
@@ -67,7 +67,7 @@ kv::Keyspaces::Done<kv::Keyspace> answer_changed(const Responder& responder) {
 
 // ---- rows --------------------------------------------------------------------------------------
 
-// A quota of null takes it away, and so it is with compression.
+// A null removes a quota or turns compression off.
 Status read_wish(const boost::json::object& body, std::string_view name,
                  std::optional<uint64_t>& wish) {
   const Result<std::optional<uint64_t>> number = number_field(body, name);
@@ -180,8 +180,8 @@ struct Listing {
   }
 };
 
-// Adds those that have keys. The counts need no leader, so that the list needs only the
-// catalogue's.
+// Adds the Redis databases that have keys. The counts are read without a leader, so listing needs
+// only the leader of the meta group.
 void add_databases(kv::Api& api, const std::string& after,
                    const std::shared_ptr<Listing>& listing) {
   const kv::ReadOptions options{.mode = {state::Consistency::kEventual, {}},
