@@ -116,9 +116,9 @@ TEST_F(KvWork, the_commands_of_one_entry_share_what_a_step_may_cost) {
     ASSERT_LT(++done, 100);
   }
   EXPECT_GE(done, 8);
-  EXPECT_EQ(code_of(apply_with_the_last(Put{.key = "a", .value = "x"})), Code::kResourceExhausted);
+  EXPECT_EQ(request_with_the_last(Append{.key = "a", .value = "x"}), Code::kResourceExhausted);
   EXPECT_EQ(bytes_of("a"), 0u);
-  EXPECT_EQ(code_of(apply(Put{.key = "a", .value = "x"})), Code::kOk) << "the next entry";
+  EXPECT_EQ(request(Append{.key = "a", .value = "x"}), Code::kOk) << "the next entry";
 }
 
 TEST_F(KvWork, a_replica_that_is_restored_forgets_the_work_of_its_last_entry) {

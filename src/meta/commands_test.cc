@@ -34,7 +34,7 @@ Group group() {
 }
 
 std::vector<Command> every_command() {
-  return {Bootstrap{{7, 3, true, 5}, 12, {spec(1), spec(2)}},
+  return {Bootstrap{{7, 3, 5, 9}, 12, {spec(1), spec(2)}},
           AddNode{spec(4), NodeId(2)},
           ActivateNode{NodeId(4)},
           SetNodeAddresses{NodeId(4), {"a:1", "b:2", "c:3"}},
@@ -182,7 +182,7 @@ TEST(meta_codec, the_longest_texts_and_lists_fit_their_records) {
     return state.apply(*decoded, {Stamp::from_millis(1), Index(++index)}).ok();
   };
   const std::string name(limits::kNameBytesMax, 'n');
-  EXPECT_TRUE(run(Bootstrap{{7, 1, false, 5}, 12, {spec(1)}}));
+  EXPECT_TRUE(run(Bootstrap{{7, 1, 5}, 12, {spec(1)}}));
   const std::string options(limits::kObjectOptionsBytesMax, 'o');
   EXPECT_TRUE(run(CreateObject{ServiceId::kKv, name, limits::kPartitionsMax, options}));
   const Grant grant{ServiceId::kKv, name, kRightRead, name};

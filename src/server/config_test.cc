@@ -223,7 +223,7 @@ TEST(config, what_is_wrong_is_named_with_its_line) {
       {"[consensus]\nheartbeat_interval = \"200ms\"", "at most half of election_timeout_min"},
       {"[consensus]\nelection_timeout_min = \"140ms\"", "must be at least consensus.lease"},
       {"[consensus]\nlease = \"200ms\"", "must be at least consensus.lease"},
-      {"[tls]\nkey = \"k\"", "go together"},
+      {"[tls]\nkey = \"k\"", "must be set together"},
       {"[tls]\nclients = \"required\"", "needs TLS"},
       {"[consensus]\nlease_reads = 1", "must be true or false"},
   };

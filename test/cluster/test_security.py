@@ -117,7 +117,7 @@ def crc32c(data):
 
 def hello(sender):
     """As in docs/formats/rpc.md."""
-    text = b"QRTE" + struct.pack("<HHQQII", 2, 0, 0, 77, sender, 0)
+    text = b"QRTE" + struct.pack("<HHQQII", 3, 0, 0, 77, sender, 0)
     return text + crc32c(text)
 
 
@@ -269,7 +269,7 @@ def check_redis_port(node, token):
         ("a writer breaks", [ada, (*call, "break", "0", '{"name":"app/1"}')], "ada may not"),
         ("a reader writes", [ci, ("SET", "app/1", "y")], "ci may not"),
         ("all keys", [ci, ("KEYS", "*")], "ci may not"),
-        ("who is connected", [ada, ("CLIENT", "LIST")], "administer"),
+        ("who is connected", [ada, ("CLIENT", "LIST")], "only administrators"),
         ("after RESET", [ada, ("RESET",), ("GET", "app/1")], "Authentication required"),
     ]
     for what, commands, expected in rows:
