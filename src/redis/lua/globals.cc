@@ -36,15 +36,20 @@ void make_strict(lua_State* lua) {
   lua_setmetatable(lua, -2);
 }
 
-// Replaces the table on top by an empty read-only proxy. The registry maps the proxy to the table.
-// getmetatable() of the proxy returns a proxy of an empty table, whose own metatable reads as
-// false.
+// Replaces the table on top by an empty read-only proxy. getmetatable() of the proxy returns a
+// proxy of an empty table, whose own metatable reads as false.
+//
+// The table is element 1 of the real metatable. A map from proxy to table would be hashed by
+// address. The order of garbage collection, and with it the points at which a script yields, would
+// then differ between two runs of the simulator with the same seed.
 void protect(lua_State* lua, bool shows_metatable = true) {
   const int table = lua_gettop(lua);
   lua_newtable(lua);
   lua_newtable(lua);
   lua_pushvalue(lua, table);
   lua_setfield(lua, -2, "__index");
+  lua_pushvalue(lua, table);
+  lua_rawseti(lua, -2, 1);
   add_functions(lua, {{"__newindex", refuse_change}});
   if (shows_metatable) {
     lua_newtable(lua);
@@ -54,23 +59,21 @@ void protect(lua_State* lua, bool shows_metatable = true) {
   }
   lua_setfield(lua, -2, "__metatable");
   lua_setmetatable(lua, -2);
-  lua_pushvalue(lua, -1);
-  lua_pushvalue(lua, table);
-  lua_rawset(lua, LUA_REGISTRYINDEX);
   lua_replace(lua, table);
 }
 
 // If the first argument is a proxy, this replaces it by its table.
 bool unwrap(lua_State* lua) {
-  if (!lua_istable(lua, 1)) {
+  if (!lua_istable(lua, 1) || luaL_getmetafield(lua, 1, "__newindex") == 0) {
     return false;
   }
-  lua_pushvalue(lua, 1);
-  lua_rawget(lua, LUA_REGISTRYINDEX);
-  const bool is_proxy = lua_istable(lua, -1);
+  // No script can obtain refuse_change(), so only a proxy has it in its metatable.
+  const bool is_proxy = lua_tocfunction(lua, -1) == refuse_change;
+  lua_pop(lua, 1);
   if (is_proxy) {
+    lua_getmetatable(lua, 1);
+    lua_rawgeti(lua, -1, 1);
     lua_replace(lua, 1);
-  } else {
     lua_pop(lua, 1);
   }
   return is_proxy;
