@@ -58,7 +58,7 @@ PROGRAMS = {
     "bin/compiler": COMPILER,
     "bin/program": PROGRAM,
     "build/venv/bin/pytest": PROGRAM,
-    "programs/stream/duckdb/fetch": 'echo "$TREE/src"',
+    "programs/stream/duckdb/fetch": 'echo "$TREE/programs"',
 }
 PASSED = '<testsuite><testcase classname="a" name="good"/></testsuite>'
 FAILED = """<testsuite><testcase classname="a" name="good"/>
@@ -165,7 +165,8 @@ class Build(Tree):
             self.assertEqual(self.call("./dev", "build", *words)[0], 0)
         self.assertEqual(self.read("calls").splitlines(), [
             "cmake --preset release -DQUORATE_DUCKDB=", "built quorate",
-            f"cmake --preset release -DQUORATE_DUCKDB={self.root}/src", "built quorate-stream"])
+            f"cmake --preset release -DQUORATE_DUCKDB={self.root}/programs",
+            "built quorate-stream"])
 
     def test_it_shows_the_errors_of_the_compiler(self):
         self.write("quorate.broken")

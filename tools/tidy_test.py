@@ -319,8 +319,8 @@ class Tidy(unittest.TestCase):
         self.assertEqual(self.findings(tree | {"src/raft/votes.cc": code}), [])
         other = code.replace("votes_twice", "never_votes")
         self.assertEqual(self.findings(tree | {"src/raft/votes.cc": other}), [
-            "src/raft/votes.cc:3: never_votes has no row in programs/sim/mutants.cc [mutants]",
-            "programs/sim/mutants.cc:3: votes_twice is nowhere in the code [mutants]"])
+            "programs/sim/mutants.cc:3: votes_twice is nowhere in the code [mutants]",
+            "src/raft/votes.cc:3: never_votes has no row in programs/sim/mutants.cc [mutants]"])
 
     def test_a_type_has_one_definition_in_its_namespace(self):
         space = "namespace quorate::cli {\n\n"

@@ -54,7 +54,7 @@ TEST(list, names_the_line_and_the_field_that_are_wrong) {
       {"{\"name\": \"x\"}", "line 1: command is missing"},
       {"\n{x", "line 2: this is not a JSON object"},
       {"{\"command\": []}", "line 1: command must be"},
-      {"{\"command\": \"x\", \"timeout\": -1}", "line 1: timeout is no field"},
+      {"{\"command\": \"x\", \"timeout\": -1}", "line 1: timeout is unknown"},
       {"{\"command\": \"x\", \"env\": {\"A\": 1}}", "line 1: env.A must be a string"},
       {"{\"command\": \"x\", \"needs\": {\"slots\": 0}}", "line 1: needs takes slots"}};
   for (const auto& [text, error] : rows) {

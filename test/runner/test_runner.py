@@ -93,7 +93,7 @@ exit 77
         "one": "passed", "two": "passed"}
     project.write("wrong", 'true\n{"comand": "x"}\n')
     done = project.call("list", "wrong")
-    assert done.returncode == 2 and "line 2: comand is no field" in done.stderr
+    assert done.returncode == 2 and "line 2: comand is unknown" in done.stderr
 
 
 def test_reports(project):

@@ -151,7 +151,7 @@ def test_all_tests_of_jest_follow_when_the_failed_ones_pass(project):
     ({"package.json": '{"scripts": {"test": "eslint . && jest"}}'}, "'npm test' does more"),
     ({"package.json": '{"scripts": {"test": "vitest run --watch"}}'}, "test vitest -- --watch'"),
     ({"quorate-test.json": '{"test": ["list", "nothing"]}', "go.mod": ""}, "cannot read nothing"),
-    ({"quorate-test.json": '{"tests": []}'}, "tests is no field"),
+    ({"quorate-test.json": '{"tests": []}'}, "tests is unknown"),
     ({}, "Usage:")])
 def test_a_project_is_recognised_or_refused(project, files, said):
     for name, text in files.items():
