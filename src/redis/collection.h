@@ -87,8 +87,8 @@ class Rows {
 class Collection {
  public:
   enum Open : uint8_t {
-    kAsItIs,  // fails if the key has another type; a missing key is an empty collection
-    kReplace,    // starts empty and without TTL; save() replaces the key of any type
+    kAsItIs,   // fails if the key has another type; a missing key is an empty collection
+    kReplace,  // starts empty and without TTL; save() replaces the key of any type
   };
   // The key's name must outlive the object.
   Collection(Call& call, Address at, Type type, Open open = kAsItIs);

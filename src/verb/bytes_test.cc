@@ -126,13 +126,13 @@ struct OldWall {
 struct Wall {
   Size size = {};
   std::string_view owner = {};
-  uint64_t doors = 0;
-  static constexpr Rule kDoors = {.since = 1};
+  uint64_t windows = 0;
+  static constexpr Rule kWindows = {.since = 1};
   static void fields(auto& self, auto& io) {
     io("size", self.size);
     io("owner", self.owner);
     io("width", self.size.width, Size::kWidth);
-    io("doors", self.doors, kDoors);
+    io("windows", self.windows, kWindows);
   }
   bool operator==(const Wall&) const = default;
 };

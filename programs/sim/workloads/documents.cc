@@ -83,7 +83,7 @@ void Documents::begin(Client& client) {
     rest(client);
   } else if (client.number == 0) {
     if (watch_is_lost_) {
-      start_watch_anew(client, *via);
+      restart_watch(client, *via);
     } else {
       watch(client, *via);
     }
@@ -339,7 +339,7 @@ void Documents::check_for_lost(Revision from, Revision through) {
 }
 
 // Starts at the newest revision. The watch was told that the changes in between are lost.
-void Documents::start_watch_anew(Client& client, LockFrontend& via) {
+void Documents::restart_watch(Client& client, LockFrontend& via) {
   const uint64_t step = client.step;
   via.kv().stats_of(kHome, {.keyspace = kSpace}, {.timeout = kTimeout},
                     [this, &client, step](const Result<kv::Usage>& usage, const state::Origin&) {

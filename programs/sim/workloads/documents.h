@@ -67,7 +67,7 @@ class Documents final : public Workload {
   void watch(Client& client, LockFrontend& via);
   void on_changes(const state::ReadMode& mode, const Status& status, const kv::ChangeList& list);
   void check_for_lost(Revision from, Revision through);
-  void start_watch_anew(Client& client, LockFrontend& via);
+  void restart_watch(Client& client, LockFrontend& via);
   void note_written(Revision revision, const Document& document);
   void next(Client& client, uint64_t step);
   [[nodiscard]] state::ReadMode any_mode();
