@@ -43,8 +43,8 @@ struct Run {
   struct Watched {
     redis::Db db = 0;
     std::string_view key = {};
-    Revision modified = {};  // zero: it was absent
-    uint64_t ends = 0;       // zero if the key was absent
+    Revision modified = {};  // zero if the key was absent
+    uint64_t ends = 0;       // Item::ends()
     Revision since = {};     // revision of the group when an absent key was watched
     static void fields(auto& self, auto& io) {
       io("db", self.db, kDbNumber);
