@@ -122,6 +122,16 @@ class Keys {
   [[nodiscard]] const SecondaryIndexes& indexes() const { return indexes_; }
   // Checks all parts that Keys updates.
   void check_invariants() const;
+  [[nodiscard]] bool wants_compaction() const {
+    return table_.wants_compaction() || due_.wants_compaction();
+  }
+  void compact() {
+    if (table_.wants_compaction()) {
+      table_.compact();
+    } else {
+      due_.compact();
+    }
+  }
   [[nodiscard]] size_t memory_bytes() const { return due_.memory_bytes() + stored_.capacity(); }
 
  private:

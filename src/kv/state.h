@@ -121,6 +121,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void check_invariants() const;
   [[nodiscard]] uint64_t work() const { return table_.work() - paused_work_; }
   [[nodiscard]] size_t memory_bytes() const;
+  [[nodiscard]] bool wants_compaction() const { return keys_.wants_compaction(); }
+  void compact() { keys_.compact(); }
 
  private:
   [[nodiscard]] bool begin(const ApplyContext& context);

@@ -194,10 +194,13 @@ void Group::tick(Instant now) {
     turns_.mark_dirty(*this);
   }
   taker_.tick(now);
+  if (state_.is_between_entries() && wants_compaction()) {
+    state_.machine().compact();
+  }
 }
 
 Instant Group::next_tick(Instant now) const {
-  if (queries_.pending() != 0 || gate_->is_blocking()) {
+  if (queries_.pending() != 0 || gate_->is_blocking() || wants_compaction()) {
     return now;
   }
   const Instant next = std::min(raft().deadline(), now + kTickEvery);
@@ -207,7 +210,11 @@ Instant Group::next_tick(Instant now) const {
 // The WAL reports UINT64_MAX bytes for a group that must take a snapshot to free a segment.
 bool Group::wants_ticks() const {
   return !raft().quiet() || pending() != 0 || (leads() && expiry_.has_next()) ||
-         gate_->wants_ticks() || storage_.wal().bytes_of(id()) == UINT64_MAX;
+         gate_->wants_ticks() || storage_.wal().bytes_of(id()) == UINT64_MAX || wants_compaction();
+}
+
+bool Group::wants_compaction() const {
+  return state_.is_whole() && state_.machine().wants_compaction();
 }
 
 // ---- the turn -----------------------------------------------------------------------------------

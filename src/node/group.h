@@ -215,6 +215,7 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
  private:
   void step_from(NodeId from, raft::Message message, Instant now);
   void after_step();
+  [[nodiscard]] bool wants_compaction() const;
   void handle_readys(Instant now);
   void handle(raft::Ready& ready, Instant now);
   [[nodiscard]] bool apply(Instant now);

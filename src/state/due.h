@@ -31,6 +31,11 @@ class Due {
   // REQUIRES: contains(at, item).
   void remove(Stamp at, std::string_view item);
   void clear();
+  // See Slab.
+  [[nodiscard]] bool wants_compaction() const { return entries_.wants_compaction(); }
+  void compact() {
+    entries_.compact([this](Ref from, Ref to) { order_.replace(from, to); });
+  }
 
   // Returns the earliest deadline, or Stamp::never() if the queue is empty.
   [[nodiscard]] Stamp next() const;

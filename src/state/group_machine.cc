@@ -589,6 +589,20 @@ void GroupMachine::check_invariants() const {
   }
 }
 
+bool GroupMachine::wants_compaction() const {
+  return std::ranges::any_of(hosted(), [](const auto& machine) {
+    return machine != nullptr && machine->wants_compaction();
+  });
+}
+
+void GroupMachine::compact() {
+  for (const auto& machine : hosted()) {
+    if (machine != nullptr && !is_paused_ && in_speculation_ == 0 && machine->wants_compaction()) {
+      machine->compact();
+    }
+  }
+}
+
 size_t GroupMachine::memory_bytes() const {
   size_t bytes = sizeof(*this) + sessions_.memory_bytes();
   for (const auto& machine : machines_) {

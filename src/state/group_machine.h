@@ -127,6 +127,9 @@ class GroupMachine {
   [[nodiscard]] uint64_t digest() const;
   void check_invariants() const;
   [[nodiscard]] size_t memory_bytes() const;
+  // See Hosted. compact() does nothing while a command or a speculation is in progress.
+  [[nodiscard]] bool wants_compaction() const;
+  void compact();
   // The work of the costliest command that this replica has applied.
   [[nodiscard]] uint64_t work_max() const { return work_max_; }
 

@@ -190,6 +190,10 @@ class Hosted {
   [[nodiscard]] virtual uint64_t digest() const = 0;
   virtual void check_invariants() const = 0;
   [[nodiscard]] virtual size_t memory_bytes() const = 0;
+  // compact() frees unused memory for a few milliseconds, and does not change the state. It
+  // invalidates all views into the machine. REQUIRES: no command or speculation is in progress.
+  [[nodiscard]] virtual bool wants_compaction() const { return false; }
+  virtual void compact() {}
 };
 
 }  // namespace quorate::state

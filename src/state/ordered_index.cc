@@ -48,7 +48,7 @@ uint32_t OrderedIndex::head_of(std::string_view key, size_t prefix) {
 }
 
 bool OrderedIndex::is_open(const Fences& fences) {
-  return !fences.low.has_value() || !fences.high.has_value();
+  return fences.low == Slab::kNone || fences.high == Slab::kNone;
 }
 
 // The keys are sorted, so the common prefix of the first and the last is shared by all.
@@ -59,7 +59,8 @@ size_t OrderedIndex::common_prefix_of(const Node& node) const {
 }
 
 size_t OrderedIndex::prefix_of(const Node& node, const Fences& fences) const {
-  return is_open(fences) ? common_prefix_of(node) : common_prefix(*fences.low, *fences.high);
+  return is_open(fences) ? common_prefix_of(node)
+                         : common_prefix(entries_.key(fences.low), entries_.key(fences.high));
 }
 
 void OrderedIndex::fence(Node& node, const Fences& fences) {
@@ -125,30 +126,28 @@ size_t OrderedIndex::lower_bound(const Node& node, std::string_view key) const {
   return low;
 }
 
+bool OrderedIndex::has_key_at(const Node& node, size_t at, std::string_view key) const {
+  return at < node.count && node.heads[at] == head_of(key, node.prefix) &&
+         entries_.key(node.refs[at]) == key;
+}
+
 // A key equal to a separator belongs to its right.
 size_t OrderedIndex::child_of(const Inner& node, std::string_view key) const {
   const size_t at = lower_bound(node, key);
-  const bool equal = at < node.count && node.heads[at] == head_of(key, node.prefix) &&
-                     entries_.key(node.refs[at]) == key;
-  return equal ? at + 1 : at;
+  return has_key_at(node, at, key) ? at + 1 : at;
 }
 
 OrderedIndex::Fences OrderedIndex::fences_of(const Inner& node, size_t child,
-                                             const Fences& fences) const {
-  Fences inside = fences;
-  if (child > 0) {
-    inside.low = entries_.key(node.refs[child - 1]);
-  }
-  if (child < node.count) {
-    inside.high = entries_.key(node.refs[child]);
-  }
-  return inside;
+                                             const Fences& fences) {
+  return {child > 0 ? node.refs[child - 1] : fences.low,
+          child < node.count ? node.refs[child] : fences.high};
 }
 
 const OrderedIndex::Leaf* OrderedIndex::leaf_of(std::string_view key) const {
   const Node* node = root_;
   while (node != nullptr && !node->is_leaf) {
     node = inner(node)->children[child_of(*inner(node), key)];
+    fetch_whole(*node);  // otherwise each step of the binary search would wait for its cache line
   }
   return static_cast<const Leaf*>(node);
 }
@@ -231,7 +230,7 @@ OrderedIndex::Split OrderedIndex::insert_into(Node& node, Ref ref, const Fences&
   if (here.count < kSlots) {
     return {};
   }
-  return split_inner(here, child + 1 == here.count && !fences.high.has_value(), fences);
+  return split_inner(here, child + 1 == here.count && fences.high == Slab::kNone, fences);
 }
 
 void OrderedIndex::add_separator(Inner& node, size_t at, Ref separator) {
@@ -266,8 +265,8 @@ OrderedIndex::Split OrderedIndex::split_leaf(Leaf& left, bool at_end, const Fenc
   left.next = right;
   const Ref separator =
       make_separator(entries_.key(left.refs[middle - 1]), entries_.key(right->refs[0]));
-  fence(left, {fences.low, entries_.key(separator)});
-  fence(*right, {entries_.key(separator), fences.high});
+  fence(left, {fences.low, separator});
+  fence(*right, {separator, fences.high});
   return {separator, right};
 }
 
@@ -285,8 +284,8 @@ OrderedIndex::Split OrderedIndex::split_inner(Inner& left, bool at_end, const Fe
   right->prefix = left.prefix;
   left.count = static_cast<uint16_t>(middle);
   const Ref separator = left.refs[middle];
-  fence(left, {fences.low, entries_.key(separator)});
-  fence(*right, {entries_.key(separator), fences.high});
+  fence(left, {fences.low, separator});
+  fence(*right, {separator, fences.high});
   return {separator, right};
 }
 
@@ -375,13 +374,18 @@ void OrderedIndex::merge_inners(Inner& left, Inner& right, Ref separator) {
   --inner_count_;
 }
 
-void OrderedIndex::replace(Ref from, Ref to) {
+bool OrderedIndex::replace(Ref from, Ref to) {
   const std::string_view key = entries_.key(to);
-  auto* const here = const_cast<Leaf*>(leaf_of(key));
-  ASSERT(here != nullptr);
-  const size_t at = lower_bound(*here, key);
-  ASSERT(at < here->count && here->refs[at] == from, "replaced what is not there");
-  here->refs[at] = to;
+  ASSERT(root_ != nullptr);
+  for (Node* node = root_;;) {
+    const size_t at = lower_bound(*node, key);
+    if (at < node->count && node->refs[at] == from) {
+      node->refs[at] = to;
+      return node->is_leaf;
+    }
+    ASSERT(!node->is_leaf, "replaced what is not there");
+    node = inner(node)->children[has_key_at(*node, at, key) ? at + 1 : at];
+  }
 }
 
 void OrderedIndex::clear() {
@@ -432,6 +436,15 @@ void OrderedIndex::Cursor::previous() {
   if (leaf_ != nullptr) {
     --at_;
   }
+}
+
+Ref OrderedIndex::find(std::string_view key) const {
+  const Leaf* const here = leaf_of(key);
+  if (here == nullptr) {
+    return Slab::kNone;
+  }
+  const size_t at = lower_bound(*here, key);
+  return has_key_at(*here, at, key) ? here->refs[at] : Slab::kNone;
 }
 
 OrderedIndex::Cursor OrderedIndex::first() const {
@@ -523,8 +536,8 @@ size_t OrderedIndex::check_node(const Node& node, const Fences& fences, size_t d
     const std::string_view key = entries_.key(node.refs[at]);
     ASSERT(node.heads[at] == head_of(key, node.prefix));
     ASSERT(at == 0 || entries_.key(node.refs[at - 1]) < key);
-    ASSERT(!fences.low.has_value() || *fences.low <= key);
-    ASSERT(!fences.high.has_value() || key < *fences.high);
+    ASSERT(fences.low == Slab::kNone || entries_.key(fences.low) <= key);
+    ASSERT(fences.high == Slab::kNone || key < entries_.key(fences.high));
   }
   if (node.is_leaf) {
     return node.count;

@@ -23,7 +23,6 @@
 #pragma once
 
 #include <cstdint>
-#include <optional>
 #include <string_view>
 
 #include "state/slab.h"
@@ -84,11 +83,14 @@ class OrderedIndex {
       entries_.prefetch(root_->refs[0]);
     }
   }
-  // Points the index at a new block with the same key. REQUIRES: neither block has been freed.
-  void replace(Ref from, Ref to);
+  // Points the index at a new block with the same key. Returns false if `from` was one of its
+  // separators, and not an indexed entry. REQUIRES: neither block has been freed.
+  bool replace(Ref from, Ref to);
   // Frees the nodes and separators, but not the indexed entries.
   void clear();
 
+  // Returns the entry with this key, or Slab::kNone.
+  [[nodiscard]] Ref find(std::string_view key) const;
   [[nodiscard]] Cursor first() const;
   [[nodiscard]] Cursor last() const;
   // The first entry whose key is not less than `key`.
@@ -119,9 +121,10 @@ class OrderedIndex {
     Node* children[kSlots + 1];
     uint32_t sizes[kSlots + 1];
   };
+  // These are references, because only a split or a merge needs to read the separators.
   struct Fences {
-    std::optional<std::string_view> low;
-    std::optional<std::string_view> high;
+    Ref low = Slab::kNone;
+    Ref high = Slab::kNone;
   };
   struct Split {
     Ref separator = Slab::kNone;  // kNone: the node was not split
@@ -135,8 +138,9 @@ class OrderedIndex {
   static const Inner* inner(const Node* node) { return static_cast<const Inner*>(node); }
 
   [[nodiscard]] size_t lower_bound(const Node& node, std::string_view key) const;
+  [[nodiscard]] bool has_key_at(const Node& node, size_t at, std::string_view key) const;
   [[nodiscard]] size_t child_of(const Inner& node, std::string_view key) const;
-  [[nodiscard]] Fences fences_of(const Inner& node, size_t child, const Fences& fences) const;
+  [[nodiscard]] static Fences fences_of(const Inner& node, size_t child, const Fences& fences);
   [[nodiscard]] const Leaf* leaf_of(std::string_view key) const;
   [[nodiscard]] static uint32_t size_of(const Node& node);
 

@@ -57,6 +57,12 @@ concept Telling = requires(const M& seen) {
   { seen.wake_count() } -> std::same_as<uint64_t>;
 };
 
+// A machine that can free the memory between its records.
+template <class M>
+concept Compacting = requires(M& machine) {
+  machine.compact();
+};
+
 // A machine that reports how many waiting clients may continue.
 template <class M>
 concept Awaited = requires(const M& seen, std::string_view subject) {
@@ -256,6 +262,17 @@ class HostedMachine final : public Hosted {
   [[nodiscard]] uint64_t digest() const override { return machine_.digest(); }
   void check_invariants() const override { machine_.check_invariants(); }
   [[nodiscard]] size_t memory_bytes() const override { return machine_.memory_bytes(); }
+  [[nodiscard]] bool wants_compaction() const override {
+    if constexpr (Compacting<M>) {
+      return machine_.wants_compaction();
+    }
+    return false;
+  }
+  void compact() override {
+    if constexpr (Compacting<M>) {
+      machine_.compact();
+    }
+  }
 
   [[nodiscard]] const M& machine() const { return machine_; }
 

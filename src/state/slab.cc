@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "state/slab.h"
 
+#include <algorithm>
 #include <bit>
 #include <cstring>
 #include <new>
@@ -76,6 +77,7 @@ Slab::Ref Slab::allocate(size_t bytes) {
     chunk.fresh = static_cast<uint16_t>(chunk.fresh + bytes_of(size_class) / kUnit);
   }
   ++chunk.live;
+  live_bytes_ += bytes_of(size_class);
   if (is_full(chunk)) {
     unlink(number);
   }
@@ -103,6 +105,8 @@ void Slab::free(Ref ref, size_t bytes) {
   std::memcpy(slot, &chunk.free_head, sizeof(chunk.free_head));
   chunk.free_head = offset;
   --chunk.live;
+  live_bytes_ -= bytes_of(chunk.size_class);
+  freed_bytes_ += bytes_of(chunk.size_class);
   if (was_full) {
     link(number);
   }
@@ -171,18 +175,73 @@ void Slab::release(uint32_t number) {
   --chunk_count_;
 }
 
-// A slot holds a heap block unless it is on the chunk's free list.
-void Slab::free_large_blocks(const Chunk& chunk) {
+std::vector<uint16_t> Slab::live_offsets(const Chunk& chunk) {
   std::vector<bool> is_free(chunk.fresh, false);
   for (uint16_t offset = chunk.free_head; offset != kNoOffset;) {
     is_free[offset] = true;
     std::memcpy(&offset, chunk.base + offset * kUnit, sizeof(offset));
   }
-  for (uint16_t offset = 0; offset < chunk.fresh; ++offset) {
+  std::vector<uint16_t> offsets;
+  for (size_t offset = 0; offset < chunk.fresh; offset += bytes_of(chunk.size_class) / kUnit) {
     if (!is_free[offset]) {
-      ::operator delete(large_at(chunk.base + offset * kUnit));
+      offsets.push_back(static_cast<uint16_t>(offset));
     }
   }
+  return offsets;
+}
+
+void Slab::free_large_blocks(const Chunk& chunk) {
+  for (const uint16_t offset : live_offsets(chunk)) {
+    ::operator delete(large_at(chunk.base + offset * kUnit));
+  }
+}
+
+void Slab::compact(const OnMoved& on_moved) {
+  // Moving a block takes about two microseconds, and skipping a chunk much less.
+  constexpr size_t kMovesMax = 1'000;
+  constexpr size_t kChunksVisitedMax = 10'000;
+  if (next_to_compact_ == 0) {
+    freed_bytes_ = 0;
+  }
+  size_t moved = 0;
+  const size_t end = std::min(chunks_.size(), next_to_compact_ + kChunksVisitedMax);
+  for (; next_to_compact_ < end && moved < kMovesMax; ++next_to_compact_) {
+    const Chunk& chunk = chunks_[next_to_compact_];
+    if (chunk.base != nullptr && chunk.size_class != kLargeClass &&
+        chunk.live * bytes_of(chunk.size_class) <= kChunkBytes * 3 / 4) {
+      const size_t steps_each = 1 + bytes_of(chunk.size_class) / 1024;
+      moved += steps_each * evacuate(next_to_compact_, on_moved);
+    }
+  }
+  if (next_to_compact_ == chunks_.size()) {
+    next_to_compact_ = 0;
+  }
+}
+
+size_t Slab::evacuate(uint32_t number, const OnMoved& on_moved) {
+  const uint16_t size_class = chunks_[number].size_class;
+  const size_t bytes = bytes_of(size_class);
+  // While the chunk is not linked, allocate() cannot choose it.
+  unlink(number);
+  std::vector<Ref> moved;
+  for (const uint16_t offset : live_offsets(chunks_[number])) {
+    if (with_room_[size_class] == 0) {
+      break;
+    }
+    const Ref from = moved.emplace_back(number << kOffsetBits | offset);
+    const Ref to = allocate(bytes);
+    std::memcpy(at(to), at(from), bytes);
+    on_moved(from, to);
+  }
+  link(number);
+  for (const Ref ref : moved) {
+    free(ref, bytes);
+  }
+  freed_bytes_ -= moved.size() * bytes;  // these must not cause another pass
+  if (chunks_[number].base != nullptr && chunks_[number].live == 0) {
+    release(number);
+  }
+  return moved.size();
 }
 
 void Slab::clear() {
@@ -197,6 +256,9 @@ void Slab::clear() {
   with_room_ = {};
   large_bytes_ = 0;
   chunk_count_ = 0;
+  live_bytes_ = 0;
+  freed_bytes_ = 0;
+  next_to_compact_ = 0;
 }
 
 size_t Slab::memory_bytes() const {
@@ -206,12 +268,14 @@ size_t Slab::memory_bytes() const {
 
 void Slab::check_invariants() const {
   size_t count = 0;
+  size_t live_bytes = 0;
   for (uint32_t number = 0; number < chunks_.size(); ++number) {
     const Chunk& chunk = chunks_[number];
     if (chunk.base == nullptr) {
       continue;
     }
     ++count;
+    live_bytes += chunk.live * bytes_of(chunk.size_class);
     const size_t units = bytes_of(chunk.size_class) / kUnit;
     size_t freed = 0;
     for (uint16_t offset = chunk.free_head; offset != kNoOffset; ++freed) {
@@ -220,7 +284,7 @@ void Slab::check_invariants() const {
     }
     ASSERT(chunk.live + freed == chunk.fresh / units, "each used block is live or in the chain");
   }
-  ASSERT(count == chunk_count_);
+  ASSERT(count == chunk_count_ && live_bytes == live_bytes_);
 }
 
 }  // namespace quorate::state

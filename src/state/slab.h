@@ -8,12 +8,15 @@
 //
 //   reference = chunk number (19 bits) | offset in the chunk in units of 8 bytes (13 bits)
 //
-// A block never moves. The values of references are not part of any replicated state.
+// Scattered deletions leave chunks that are nearly empty, and whose room only blocks of the same
+// size can use. compact() moves the blocks out of such chunks. No other call moves a block. The
+// values of references are not part of any replicated state.
 #pragma once
 
 #include <cstddef>
 #include <cstdint>
 #include <cstring>
+#include <functional>
 #include <string_view>
 #include <vector>
 
@@ -68,6 +71,15 @@ class Slab {
   void free(Ref ref, size_t bytes);
   void clear();
 
+  // True if much memory is unused, and compact() has not yet tried to free it.
+  [[nodiscard]] bool wants_compaction() const {
+    return next_to_compact_ != 0 || (freed_bytes_ > kUnusedBytesMin && is_sparse());
+  }
+  // Receives a moved block, and must update all references to it. Both copies are readable.
+  using OnMoved = std::function<void(Ref from, Ref to)>;
+  // Does one step of a pass over all chunks, which takes a few milliseconds.
+  void compact(const OnMoved& on_moved);
+
   [[nodiscard]] char* at(Ref ref) {
     const Chunk& chunk = chunks_[ref >> kOffsetBits];
     char* const slot = chunk.base + size_t{ref & kOffsetMask} * kUnit;
@@ -112,6 +124,7 @@ class Slab {
   static constexpr uint16_t kNoOffset = 0xffff;
   static constexpr uint16_t kLargeClass = 0;
   static constexpr size_t kClasses = 1 + 128 + 3 * 16;
+  static constexpr size_t kUnusedBytesMin = 1024 * 1024;
 
   struct Chunk {
     char* base = nullptr;  // null: the number is free for reuse
@@ -132,6 +145,13 @@ class Slab {
   void unlink(uint32_t number);
   void release(uint32_t number);
   void free_large_blocks(const Chunk& chunk);
+  // Returns the offsets of the blocks in use.
+  [[nodiscard]] static std::vector<uint16_t> live_offsets(const Chunk& chunk);
+  // Moves the blocks of a chunk into other chunks while these have room. Returns their number.
+  size_t evacuate(uint32_t number, const OnMoved& on_moved);
+  [[nodiscard]] bool is_sparse() const {
+    return chunk_count_ * kChunkBytes > live_bytes_ + live_bytes_ / 4 + kUnusedBytesMin;
+  }
   [[nodiscard]] static bool is_full(const Chunk& chunk);
 
   std::vector<Chunk> chunks_;
@@ -141,6 +161,9 @@ class Slab {
   std::vector<uint32_t> with_room_;
   size_t large_bytes_ = 0;
   size_t chunk_count_ = 0;
+  size_t live_bytes_ = 0;         // of the blocks in chunks
+  size_t freed_bytes_ = 0;        // since the last pass of compact() began
+  uint32_t next_to_compact_ = 0;  // 0 between two passes
 };
 
 // Entries: stores a key and its record in one Slab block. The indexes of a Table point to these.
@@ -188,6 +211,8 @@ class Entries {
     slab_.free(ref, kHeaderBytes + sizes.key + sizes.record);
   }
   void clear() { slab_.clear(); }
+  [[nodiscard]] bool wants_compaction() const { return slab_.wants_compaction(); }
+  void compact(const Slab::OnMoved& on_moved) { slab_.compact(on_moved); }
 
   [[nodiscard]] std::string_view key(Ref ref) const {
     const char* const at = slab_.at(ref);

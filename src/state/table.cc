@@ -116,7 +116,8 @@ class Table::Source final : public SnapshotSource {
   bool ended_ = false;
 };
 
-Table::Table(uint64_t seed) : hash_(entries_, seed), order_(entries_) {}
+Table::Table(uint64_t seed, std::optional<char> unhashed)
+    : unhashed_(unhashed), hash_(entries_, seed), order_(entries_) {}
 
 Table::~Table() { ASSERT(freeze_ == nullptr, "a snapshot source outlives its table"); }
 
@@ -130,7 +131,7 @@ Table::Place Table::locate(std::string_view key) const {
   Place place;
   place.key_ = key;
   place.hash_ = hash_.hash(key);
-  place.ref_ = hash_.find(place.hash_, key);
+  place.ref_ = is_hashed(key) ? hash_.find(place.hash_, key) : order_.find(key);
   return place;
 }
 
@@ -171,7 +172,9 @@ void Table::put(const Place& place, const RecordParts& record) {
 
 void Table::insert(const Place& place, const RecordParts& record) {
   const Ref ref = entries_.make(place.key_, record);
-  hash_.insert(place.hash_, ref);
+  if (is_hashed(place.key_)) {
+    hash_.insert(place.hash_, ref);
+  }
   order_.insert(ref);
   digest_ += hash64(entries_.record(ref), hash_.unseeded(place.key_, place.hash_));
   bytes_ += place.key_.size() + record.size();
@@ -185,7 +188,9 @@ void Table::replace(const Place& place, const RecordParts& record) {
   Ref ref = place.ref_;
   if (!entries_.assign(ref, record)) {
     ref = entries_.make(place.key_, record);
-    hash_.replace(place.hash_, place.ref_, ref);
+    if (is_hashed(place.key_)) {
+      hash_.replace(place.hash_, place.ref_, ref);
+    }
     order_.replace(place.ref_, ref);
     entries_.free(place.ref_);
   }
@@ -204,7 +209,9 @@ void Table::erase(const Place& place) {
   }
   digest_ -= hash64(old, hash_.unseeded(place.key_, place.hash_));
   bytes_ -= place.key_.size() + old.size();
-  hash_.erase(place.hash_, place.ref_);
+  if (is_hashed(place.key_)) {
+    hash_.erase(place.hash_, place.ref_);
+  }
   order_.erase(place.key_);
   entries_.free(place.ref_);
 }
@@ -239,6 +246,15 @@ void Table::clear() {
   entries_.clear();
   bytes_ = 0;
   digest_ = 0;
+}
+
+void Table::compact() {
+  entries_.compact([this](Ref from, Ref to) {
+    const std::string_view key = entries_.key(to);
+    if (order_.replace(from, to) && is_hashed(key)) {
+      hash_.replace(hash_.hash(key), from, to);
+    }
+  });
 }
 
 size_t Table::memory_bytes() const {
@@ -371,15 +387,16 @@ void Table::check_invariants() const {
   hash_.check_invariants();
   order_.check_invariants();
   entries_.check_invariants();
-  ASSERT(hash_.size() == order_.size());
+  size_t hashed = 0;
   uint64_t digest = 0;
   uint64_t bytes = 0;
   for (Cursor cursor = first(); cursor.valid(); cursor.next()) {
     ASSERT(locate(cursor.key()).found());
+    hashed += is_hashed(cursor.key()) ? 1 : 0;
     digest += digest_of(cursor.key(), cursor.record());
     bytes += cursor.key().size() + cursor.record().size();
   }
-  ASSERT(digest == digest_ && bytes == bytes_);
+  ASSERT(hashed == hash_.size() && digest == digest_ && bytes == bytes_);
 }
 
 }  // namespace quorate::state

@@ -105,8 +105,9 @@ class Table {
   static constexpr size_t kKeyBytesMax = Entries::kKeyBytesMax;
 
   // `seed` protects the hash index against keys that were chosen to collide; any value gives the
-  // same state.
-  explicit Table(uint64_t seed = 0);
+  // same state. Keys that begin with the byte `unhashed` are only in the ordered index. That saves
+  // memory and makes insertions faster, but a lookup has to search the tree.
+  explicit Table(uint64_t seed = 0, std::optional<char> unhashed = std::nullopt);
   Table(const Table&) = delete;
   Table& operator=(const Table&) = delete;
   // REQUIRES: no snapshot source is alive.
@@ -161,10 +162,14 @@ class Table {
   bool erase(std::string_view key);
   // REQUIRES: there is no freeze.
   void clear();
+  // See Slab. Like a change, compact() invalidates all views, places and cursors.
+  [[nodiscard]] bool wants_compaction() const { return entries_.wants_compaction(); }
+  void compact();
 
   // Iterates in the order of keys; any change of the table invalidates it.
   class Cursor {
    public:
+    Cursor() = default;  // not valid
     [[nodiscard]] bool valid() const { return at_.valid(); }
     [[nodiscard]] std::string_view key() const { return table_->entries_.key(at_.ref()); }
     [[nodiscard]] std::string_view record() const { return table_->entries_.record(at_.ref()); }
@@ -180,7 +185,7 @@ class Table {
    private:
     friend class Table;
     Cursor(const Table& table, OrderedIndex::Cursor at) : table_(&table), at_(at) { ++table.work_; }
-    const Table* table_;
+    const Table* table_ = nullptr;
     OrderedIndex::Cursor at_;
   };
   [[nodiscard]] Cursor first() const { return {*this, order_.first()}; }
@@ -261,6 +266,9 @@ class Table {
   };
 
   static uint64_t digest_of(std::string_view key, std::string_view record);
+  [[nodiscard]] bool is_hashed(std::string_view key) const {
+    return key.empty() || key.front() != unhashed_;
+  }
   void keep_old(const Place& place);
   void insert(const Place& place, const RecordParts& record);
   void replace(const Place& place, const RecordParts& record);
@@ -269,6 +277,7 @@ class Table {
   [[nodiscard]] bool restore_one(Reader& reader, Status& failure);
   [[nodiscard]] Status restore_fail(std::string message);
 
+  const std::optional<char> unhashed_;
   Entries entries_;
   HashIndex hash_;
   OrderedIndex order_;

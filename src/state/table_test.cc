@@ -93,11 +93,42 @@ Status restore(Table& table, const std::string& image, Prng& prng) {
   return table.restore_end();
 }
 
+TEST(table, compaction_frees_the_memory_of_scattered_deletions) {
+  Prng prng(testing::seed(1));
+  Table table(1, 'u');
+  Model model;
+  for (int number = 0; number < 60'000; ++number) {
+    const std::string key = (number % 2 == 0 ? "u" : "h") + std::to_string(number);
+    const std::string record(100 * prng.below(4), 'r');
+    table.put(key, record);
+    model[key] = record;
+  }
+  EXPECT_FALSE(table.wants_compaction());
+  const size_t full_bytes = table.memory_bytes();
+  std::erase_if(
+      model, [&](const auto& entry) { return prng.bernoulli(9, 10) && table.erase(entry.first); });
+  EXPECT_GT(table.memory_bytes(), full_bytes * 8 / 10);
+  // A snapshot and other changes go on meanwhile.
+  const std::string image = image_of(*table.freeze(), 4'096);
+  const std::unique_ptr<SnapshotSource> source = table.freeze();
+  std::string later_image;
+  for (int step = 0; table.wants_compaction(); ++step) {
+    ASSERT_LT(step, 20);
+    table.compact();
+    table.check_invariants();
+    source->next(4'096, later_image);
+    change(prng, key_makers().front(), table, model);
+  }
+  EXPECT_TRUE(later_image + image_of(*source, 4'096) == image);
+  EXPECT_LT(table.memory_bytes(), full_bytes * 2 / 10);
+  expect_equal(table, model);
+}
+
 TEST(table, does_what_a_map_does) {
   for (uint64_t seed = 1; seed <= 10; ++seed) {
     for (const KeyMaker& make_key : key_makers()) {
       Prng prng(testing::seed(seed));
-      Table table(seed);
+      Table table(seed, "kp\0s"[seed % 5]);  // so that some or all keys are not hashed
       Model model;
       for (int step = 0; step < 4'000; ++step) {
         change(prng, make_key, table, model);
