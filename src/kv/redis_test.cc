@@ -33,8 +33,8 @@ class KvRedis : public ::testing::Test {
     }
     return count;
   }
-  void push(const std::string& key, size_t count) {
-    std::vector<std::string> words(2 + count, "element");
+  void push(const std::string& key, size_t count, const std::string& element = "element") {
+    std::vector<std::string> words(2 + count, element);
     words[0] = "rpush";
     words[1] = key;
     rig_.run(words);
@@ -55,7 +55,7 @@ class KvRedis : public ::testing::Test {
 };
 
 TEST_F(KvRedis, the_rows_of_a_removed_collection_go_in_steps_and_free_the_quota_at_once) {
-  push("l", 2'500);
+  push("l", 2'500, std::string(600, 'e'));  // each has a row of its own
   EXPECT_EQ(rig_("del l"), ":1");
   EXPECT_EQ(state().usage().bytes, 0u);
   EXPECT_EQ(restored_digest(), state().digest());
@@ -71,7 +71,7 @@ TEST_F(KvRedis, a_command_that_passes_a_quota_is_undone_with_its_history) {
   EXPECT_TRUE(rig_.last.replies.starts_with("-OOM"));
   EXPECT_EQ(state().history().end(), before);
   rig_.db = 3;
-  push("other", 100);
+  push("other", 200);
   EXPECT_TRUE(rig_.last.replies.starts_with("-OOM")) << "the databases share the quota";
   rig_.db = 0;
   EXPECT_EQ(rig_("lpop l"), "element");

@@ -13,13 +13,13 @@
 namespace quorate::kv {
 namespace {
 
-constexpr uint8_t kImageVersion = 3;
+constexpr uint8_t kImageVersion = 4;
 constexpr size_t kImageHeaderBytes = sizeof(uint8_t) + sizeof(uint64_t);
 
 }  // namespace
 
 State::State(const Options& options)
-    : table_(options.hash_seed),
+    : table_(options.hash_seed, redis::kRowMark),
       log_(options.history_bytes_max),
       redis_(std::make_unique<RedisPart>(
           keys_, log_, rows_, undo_, RedisPart::Options{options.make_interpreter, options.budget})),

@@ -21,7 +21,7 @@ struct Copy {
 // In the order in which they are written, so the first readable copy is the newest.
 constexpr Copy kCopies[] = {{"identity", "identity.new"}, {"identity.copy", "identity.copy.new"}};
 constexpr uint32_t kMagic = 0x51524944;  // "DIRQ"
-constexpr uint8_t kIdentityVersion = 10;
+constexpr uint8_t kIdentityVersion = 11;
 constexpr size_t kBytesMax = 256 + 5 * (size_t{limits::kGroupsMax} + 1);
 constexpr const char* kProgramName = "version";
 constexpr size_t kProgramBytesMax = 100;

@@ -6,6 +6,8 @@
 #include <utility>
 
 #include "base/limits.h"
+#include "redis/members.h"
+#include "redis/number/score.h"
 
 namespace quorate::redis {
 namespace {
@@ -76,6 +78,15 @@ std::string meta_rows_prefix(uint32_t keyspace) {
   return prefix;
 }
 
+bool has_all_rows(const state::Table& table, const Head& head) {
+  const std::string prefix = rows_prefix(head.id);
+  uint64_t bytes = 0;
+  for (auto at = table.at_or_after(prefix); at.valid() && at.key().starts_with(prefix); at.next()) {
+    bytes += at.key().size() - prefix.size() + at.record().size() + kRowOverheadBytes;
+  }
+  return bytes >= head.bytes;
+}
+
 // ---- collections --------------------------------------------------------------------------------
 
 Collection::Collection(Call& call, Address at, Type type, Open open)
@@ -90,23 +101,37 @@ Collection::Collection(Call& call, Address at, Type type, Open open)
     count = head.count;
     bytes_ = head.bytes;
     fields = head.fields;
+    // A command may hold many collections at once.
+    allocate(fields.size());
+    call.maybe_yield(fields.size() / 256);
     expires = key.expires;
   }
   prefix_ = rows_prefix(id_);
 }
+
+void Collection::allocate(uint64_t bytes) {
+  allocated_bytes_ += bytes;
+  call_.allocate(bytes);
+}
+
+size_t Collection::score_bytes() const { return type_ == Type::kSortedSet ? Score::kBytes : 0; }
 
 bool Collection::save() {
   const bool stays = count > 0 || type_ == Type::kStream;
   // A new collection that ended up empty may have had rows. Write its head first, so that the
   // removal below also frees them.
   if (stays || (!found_ && id_ != 0)) {
+    encode_fields();
     std::string value;
+    value.reserve(fields.size() + 3 * sizeof(uint64_t));
     append_head({id_, count, bytes_, fields}, value);
     call_.put(at_, {.type = type_, .value = value, .expires = expires});
   }
   if (!stays) {
     call_.remove(at_);
     id_ = bytes_ = 0;
+    fields.clear();
+    forget_decoded_rows();
     prefix_ = rows_prefix(id_);
     expires = Stamp::never();
   }
@@ -119,6 +144,23 @@ bool Collection::save() {
 Rows::Rows(Call& call, MetaRows meta_rows, std::string_view tag)
     : call_(&call), tag_(meta_rows_prefix(call.session.view.keyspace())) {
   tag_.append(1, static_cast<char>(meta_rows)).append(tag);
+}
+
+Rows::Decoded Rows::decoded() const {
+  if (owner_ == nullptr || owner_->fields.empty() || tag_.empty() ||
+      (owner_->type_ != Type::kSet && owner_->type_ != Type::kSortedSet)) {
+    return nullptr;
+  }
+  using Order = compact::DecodedRows::Order;
+  const Order order = tag_ == kMemberTag ? Order::kByMember : Order::kByScore;
+  Decoded& cached = owner_->decoded_[static_cast<size_t>(order)];
+  if (cached == nullptr) {
+    cached = std::make_shared<compact::DecodedRows>(owner_->fields, owner_->score_bytes(), order);
+    owner_->allocate(cached->bytes());
+    call_->maybe_yield(2 + cached->rows().size() * (order == Order::kByMember ? 4 : 1) / 2);
+  }
+  call_->maybe_yield();
+  return cached;
 }
 
 // An overlong name is truncated so that it keeps its sort position but equals no stored name.
@@ -135,7 +177,12 @@ std::string Rows::key_of(std::string_view name) const {
 }
 
 std::optional<std::string_view> Rows::find(std::string_view name) const {
-  call_->maybe_yield(kLookupSteps);
+  if (const Decoded small = decoded()) {
+    const size_t rank = small->rank(name);
+    const bool is_found = rank < small->rows().size() && small->rows()[rank].name == name;
+    return is_found ? std::optional(small->rows()[rank].value) : std::nullopt;
+  }
+  call_->maybe_yield(steps_to_seek(tag_.size() + name.size()));
   return table().find(key_of(name));
 }
 
@@ -176,32 +223,55 @@ bool Rows::erase(std::string_view name) const {
 }
 
 uint64_t Rows::rank(std::string_view name) const {
+  if (const Decoded small = decoded()) {
+    return small->rank(name);
+  }
   call_->maybe_yield(2 * steps_to_seek(tag_.size() + name.size()));
   return table().rank(key_of(name)) - table().rank(key_of({}));
 }
 
 uint64_t Rows::size() const {
+  if (const Decoded small = decoded()) {
+    return small->rows().size();
+  }
   call_->maybe_yield(2 * steps_to_seek(tag_.size()));
   return table().rank(behind(key_of({}))) - table().rank(key_of({}));
 }
 
 Rows::Cursor Rows::first() const {
+  if (const Decoded small = decoded()) {
+    return {*call_, small, 0};
+  }
   std::string prefix = key_of({});
   const state::Table::Cursor at = table().at_or_after(prefix);
   return {*call_, std::move(prefix), at};
 }
 
-Rows::Cursor Rows::last() const { return {*call_, key_of({}), table().before(behind(key_of({})))}; }
+Rows::Cursor Rows::last() const {
+  if (const Decoded small = decoded()) {
+    return {*call_, small, small->rows().size() - 1};
+  }
+  return {*call_, key_of({}), table().before(behind(key_of({})))};
+}
 
 Rows::Cursor Rows::at_or_after(std::string_view name) const {
+  if (const Decoded small = decoded()) {
+    return {*call_, small, small->rank(name)};
+  }
   return {*call_, key_of({}), table().at_or_after(key_of(name))};
 }
 
 Rows::Cursor Rows::before(std::string_view name) const {
+  if (const Decoded small = decoded()) {
+    return {*call_, small, small->rank(name) - 1};
+  }
   return {*call_, key_of({}), table().before(key_of(name))};
 }
 
 Rows::Cursor Rows::at_rank(uint64_t rank) const {
+  if (const Decoded small = decoded()) {
+    return {*call_, small, rank};
+  }
   const uint64_t place = table().rank(key_of({})) + std::min<uint64_t>(rank, table().size());
   return {*call_, key_of({}), table().at_rank(place)};
 }
@@ -210,6 +280,18 @@ Rows::Cursor::Cursor(Call& call, std::string prefix, state::Table::Cursor at)
     : call_(&call), at_(at), key_(std::move(prefix)), prefix_(key_.size()) {
   load_row();
   call.maybe_yield(steps_to_seek(key_.size()));
+}
+
+Rows::Cursor::Cursor(Call& call, Decoded decoded, uint64_t rank)
+    : call_(&call), decoded_(std::move(decoded)) {
+  move_to(rank);
+}
+
+// The rank before the first row wraps around, and so is beyond the last.
+void Rows::Cursor::move_to(uint64_t rank) {
+  rank_ = rank;
+  is_valid_ = rank < decoded_->rows().size();
+  call_->maybe_yield(is_valid_ ? 1 + name().size() / 256 : 0);
 }
 
 void Rows::Cursor::load_row() {
@@ -225,12 +307,18 @@ void Rows::Cursor::load_row() {
 }
 
 std::string_view Rows::Cursor::value() const {
+  if (decoded_ != nullptr) {
+    return decoded_->rows()[rank_].value;
+  }
   const View& view = call_->session.view;
   return revision_ == view.revision() ? at_.record() : view.table().find(key_).value();
 }
 
 void Rows::Cursor::next() {
   ASSERT(is_valid_);
+  if (decoded_ != nullptr) {
+    return move_to(rank_ + 1);
+  }
   const View& view = call_->session.view;
   if (revision_ == view.revision()) {
     at_.next();
@@ -245,6 +333,9 @@ void Rows::Cursor::next() {
 
 void Rows::Cursor::previous() {
   ASSERT(is_valid_);
+  if (decoded_ != nullptr) {
+    return move_to(rank_ - 1);
+  }
   const View& view = call_->session.view;
   if (revision_ == view.revision()) {
     at_.previous();

@@ -7,12 +7,15 @@
 // is opened with kReplace.
 #pragma once
 
+#include <array>
 #include <cstdint>
+#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
 
 #include "redis/call.h"
+#include "redis/compact.h"
 #include "state/table.h"
 
 namespace quorate::redis {
@@ -26,8 +29,13 @@ inline constexpr uint64_t kSeekSteps = 6;
 // may point into rows. put() fails if a name is longer than limits::kRedisMemberBytesMax, or a
 // value longer than limits::kValueBytesMax. Rows is a view that is cheap to copy; its collection
 // must outlive it.
+//
+// A compact set or sorted set has no stored rows. It can still be read through this class, which
+// then uses a decoded copy, but only Members can change it.
 class Rows {
  public:
+  using Decoded = std::shared_ptr<const compact::DecodedRows>;
+
   // The metadata rows of the keyspace, which belong to no collection.
   Rows(Call& call, MetaRows meta_rows, std::string_view tag = {});
 
@@ -41,12 +49,16 @@ class Rows {
   [[nodiscard]] uint64_t rank(std::string_view name) const;
   [[nodiscard]] uint64_t size() const;
 
-  // A cursor stays valid when rows change, even if its own row is erased.
+  // A cursor stays valid when rows change, even if its own row is erased. In a compact collection,
+  // it does not see those changes.
   class Cursor {
    public:
     [[nodiscard]] bool valid() const { return is_valid_; }
     // Valid until the cursor moves.
-    [[nodiscard]] std::string_view name() const { return std::string_view(key_).substr(prefix_); }
+    [[nodiscard]] std::string_view name() const {
+      return decoded_ == nullptr ? std::string_view(key_).substr(prefix_)
+                                 : decoded_->rows()[rank_].name;
+    }
     // Valid until the next change. REQUIRES: the row was not erased.
     [[nodiscard]] std::string_view value() const;
     void next();
@@ -55,13 +67,17 @@ class Rows {
    private:
     friend class Rows;
     Cursor(Call& call, std::string prefix, state::Table::Cursor at);
+    Cursor(Call& call, Decoded decoded, uint64_t rank);
     void load_row();
+    void move_to(uint64_t rank);
 
     Call* call_;
+    Decoded decoded_;    // null for stored rows
+    uint64_t rank_ = 0;  // in decoded_
     state::Table::Cursor at_;
     uint64_t revision_ = 0;  // at_ is only valid while the store has this revision
     std::string key_;
-    size_t prefix_;
+    size_t prefix_ = 0;
     size_t charged_bytes_ = 128;  // a longer key is charged as temporary memory
     bool is_valid_ = false;
   };
@@ -76,6 +92,8 @@ class Rows {
   friend class Collection;
   Rows(Call& call, Collection& owner, std::string_view tag)
       : call_(&call), owner_(&owner), tag_(tag) {}
+  // Returns null unless the collection is compact.
+  [[nodiscard]] Decoded decoded() const;
   [[nodiscard]] std::string key_of(std::string_view name) const;
   [[nodiscard]] const state::Table& table() const { return call_->session.view.table(); }
 
@@ -96,6 +114,7 @@ class Collection {
       : Collection(call, call.address(key), type, open) {}
   Collection(const Collection&) = delete;
   Collection& operator=(const Collection&) = delete;
+  virtual ~Collection() { call_.deallocate(allocated_bytes_); }
 
   [[nodiscard]] bool found() const { return found_; }
   [[nodiscard]] std::string_view key() const { return at_.key; }
@@ -111,8 +130,20 @@ class Collection {
   std::string fields;  // the type-specific part of the head
   Stamp expires = Stamp::never();
 
+ protected:
+  [[nodiscard]] Call& call() const { return call_; }
+  // True once the collection has had a row.
+  [[nodiscard]] bool has_rows() const { return id_ != 0; }
+  // The size of a member's score: 0 unless this is a sorted set.
+  [[nodiscard]] size_t score_bytes() const;
+  // Must follow each change of a compact set's fields.
+  void forget_decoded_rows() { decoded_ = {}; }
+
  private:
   friend class Rows;
+  // Called by save(), for a subclass that keeps its part of the head in other members.
+  virtual void encode_fields() {}
+  void allocate(uint64_t bytes);
 
   Call& call_;
   const Address at_;
@@ -120,8 +151,13 @@ class Collection {
   bool found_ = false;
   uint64_t id_ = 0;
   uint64_t bytes_ = 0;
+  uint64_t allocated_bytes_ = 0;  // charged for the copy of the head, and for decoded rows
   std::string prefix_;
+  std::array<Rows::Decoded, 2> decoded_;  // by DecodedRows::Order
 };
+
+// False if a collection lacks some of the rows that its head counts.
+[[nodiscard]] bool has_all_rows(const state::Table& table, const Head& head);
 
 // Big-endian numbers sort bytewise in numeric order.
 void append_big_endian(uint64_t number, std::string& out, size_t bytes = sizeof(uint64_t));

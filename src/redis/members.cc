@@ -21,9 +21,71 @@ constexpr uint64_t kRandomCountMax = limits::kRedisReplyBytesMax / 6;
 std::string member_row(std::string_view member) {
   std::string row;
   row.reserve(sizeof(uint32_t) + member.size());
-  append_big_endian(hash64(member), row, sizeof(uint32_t));
-  row.append(member);
+  append_member_row(member, row);
   return row;
+}
+
+void append_member_row(std::string_view member, std::string& out) {
+  append_big_endian(hash64(member), out, sizeof(uint32_t));
+  out.append(member);
+}
+
+compact::Iterator Members::scan() const {
+  call().maybe_yield(1 + count / 8);
+  return {fields, score_bytes()};
+}
+
+std::optional<std::string_view> Members::find(std::string_view member) const {
+  if (has_rows()) {
+    return members.find(member_row(member));
+  }
+  compact::Iterator at = scan();
+  return at.find(member) ? std::optional(at.score()) : std::nullopt;
+}
+
+void Members::put(std::string_view member, std::string_view score,
+                  std::optional<std::string_view> old) {
+  if (old.has_value() && has_rows()) {
+    order.erase(std::string(*old).append(member));
+    return put_rows(member, score);
+  }
+  if (old.has_value()) {
+    erase(member, *old);
+  }
+  ++count;
+  if (!has_rows()) {
+    forget_decoded_rows();
+    if (count <= compact::kCountMax &&
+        fields.size() + member.size() + score.size() < compact::kBytesMax) {
+      call().maybe_yield(2 + count / 8);
+      return compact::insert(fields, member, score);
+    }
+    const std::string encoded = std::exchange(fields, {});
+    for (compact::Iterator at(encoded, score_bytes()); at.next();) {
+      put_rows(at.member(), at.score());
+    }
+  }
+  put_rows(member, score);
+}
+
+void Members::put_rows(std::string_view member, std::string_view score) const {
+  members.put(member_row(member), score);
+  if (!score.empty()) {
+    order.put(std::string(score).append(member), {});
+  }
+}
+
+void Members::erase(std::string_view member, std::string_view score) {
+  if (has_rows()) {
+    members.erase(member_row(member));
+    if (!score.empty()) {
+      order.erase(std::string(score).append(member));
+    }
+  } else if (compact::Iterator at = scan(); at.find(member)) {
+    fields.erase(at.offset(), at.size());
+    forget_decoded_rows();
+  }
+  --count;
 }
 
 Pattern::Pattern(Call& call, std::string_view text) : call_(&call), bytes_(text.size()) {

@@ -18,12 +18,37 @@
 namespace quorate::redis {
 
 inline constexpr std::string_view kMemberTag = "m";
+// The rows of a sorted set by score: its score, then the member.
+inline constexpr std::string_view kOrderTag = "s";
 
 // Convert between a member and the name of its row.
 [[nodiscard]] std::string member_row(std::string_view member);
+void append_member_row(std::string_view member, std::string& out);
 [[nodiscard]] inline std::string_view member_of(std::string_view row) {
   return row.substr(sizeof(uint32_t));
 }
+
+// Members: a set or a sorted set. It is compact (compact.h) until it grows too large, and is never
+// converted back. Scores are in the form of Score::bytes(), and empty in a set.
+class Members : public Collection {
+ public:
+  using Collection::Collection;
+
+  // Returns the score, which is valid until the next change.
+  [[nodiscard]] std::optional<std::string_view> find(std::string_view member) const;
+  // `old` must be the member's current score, or nullopt if the member is new.
+  void put(std::string_view member, std::string_view score, std::optional<std::string_view> old);
+  // REQUIRES: the member has this score.
+  void erase(std::string_view member, std::string_view score);
+
+  const Rows members = rows(kMemberTag);
+  const Rows order = rows(kOrderTag);
+
+ private:
+  void put_rows(std::string_view member, std::string_view score) const;
+  // Returns an iterator over the compact encoding, and charges a scan of it.
+  [[nodiscard]] compact::Iterator scan() const;
+};
 
 // A client's glob pattern. Compiling and matching are charged to the command's budget.
 class Pattern {

@@ -44,6 +44,32 @@ LISTS = ({**NUMBERS, "element": ["a", "b", "c", "d", "", "1", "x" * 300], "keys"
     "! LPOS key element [ ( RANK ( count | -2 | 'x ) | COUNT count | MAXLEN count ) ... ]",
 ])
 
+
+def sized(chance):
+    """Returns one of few values, with a size around the limit of a block (512 bytes)."""
+    return "x" * chance.choice((0, 0, 0, 0, 60, 126, 250, 509, 510, 2000)) + str(chance.randrange(6))
+
+
+# These grow beyond their heads and shrink into them again. LINSERT and LREM split and empty blocks.
+LONG_LISTS = ({
+    **NUMBERS, "key": ["long1", "long2"], "element": sized, "side": ["LEFT", "RIGHT"],
+    "elements": lambda chance: [sized(chance) for _ in range(chance.randrange(1, 40))],
+    "numbers": lambda chance: [chance.randrange(6) for _ in range(chance.randrange(100, 300))],
+    "rank": lambda chance: chance.randint(-300, 300), "many": [1, 2, 30, 128, 129, 400],
+}, [
+    *["! ( LPUSH | RPUSH ) key ( elements | elements | numbers )"] * 2,
+    "! ( LPOP | RPOP ) key many",
+    "! LMOVE key key side side",
+    "! LINDEX key rank",
+    "! LRANGE key rank rank",
+    "! LSET key rank element",
+    "! LTRIM key ( rank rank | 3 -4 | 3 -4 )",
+    *["! LINSERT key ( BEFORE | AFTER ) element element"] * 2,
+    "! LREM key index element",
+    "! LPOS key element RANK ( 1 | 7 | -2 ) COUNT many MAXLEN many",
+    "! ( COPY key key REPLACE | SORT key ALPHA LIMIT 0 many STORE key )",
+])
+
 # ---- sorted sets --------------------------------------------------------------------------------
 
 ODD_SCORES = ["inf", "-inf", "+inf", "Infinity", "nan", "-0", "0x1p4", "1e308", "1e309", "5e-324",
@@ -126,6 +152,41 @@ LARGE_SORTED_SETS = ({
     "! ( ZREMRANGEBYRANK key rank rank | ZREMRANGEBYSCORE key member member )",
     "! ( ZUNIONSTORE | ZINTERSTORE ) key 2 key key AGGREGATE ( MIN | MAX )",
     ("! ZSCAN key 0 MATCH *7 COUNT 10000", same_scan),
+])
+
+
+
+def limit_member(chance):
+    """Integers have an encoding of their own up to 2^62, and only in their canonical form."""
+    number = chance.randrange(150)
+    return chance.choice((number, number, number, f"m{number}", -number, f"0{number}", "-0",
+                          chance.choice((1, -1)) * 2**62 + chance.randint(-1, 1)))
+
+
+def same_members(ours, theirs):
+    return sorted(ours[0]) == sorted(theirs[0])
+
+
+# These cross the limits of the compact encoding, 128 members and 2 KiB, in both directions.
+COMPACT_SETS = ({
+    **NUMBERS, "set": ["set1", "set2"], "key": ["sorted1", "sorted2"], "member": limit_member,
+    "long": lambda chance: "x" * chance.choice((500, 1000, 2030, 2040, 2048)),
+    "members": lambda chance: [limit_member(chance) for _ in range(chance.randrange(1, 90))],
+    "pairs": lambda chance: [word for _ in range(chance.randrange(1, 90))
+                             for word in (chance.randrange(5), limit_member(chance))],
+    "rank": lambda chance: chance.randint(-140, 140), "score": [0, 1, 2, 3, 4],
+}, [
+    *["! SADD set ( members | members | members | long )"] * 2,
+    *["! ZADD key ( pairs | pairs | pairs | score long )"] * 2,
+    "! ( SREM set members | ZREM key members | DEL ( set | key ) )",
+    "! ( SMISMEMBER set | ZMSCORE key ) members",
+    "! ( SMOVE set set member | ZINCRBY key 1 member | ZRANK key member )",
+    ("! ( SMEMBERS set | SDIFF set set | SINTER set set )", same_members),
+    "! ( SUNIONSTORE | SINTERSTORE | SDIFFSTORE ) set set set",
+    "! ( ZUNIONSTORE | ZINTERSTORE | ZDIFFSTORE ) key 2 key ( key | set )",
+    "! ZRANGE key ( rank rank | score score BYSCORE ) [ REV ] WITHSCORES",
+    "! ( ZRANGESTORE key key rank rank | ZREMRANGEBYRANK key rank rank | ZPOPMAX key count )",
+    "! SORT ( set | key ) ALPHA",
 ])
 
 # A range of names is only defined where all scores are equal, so these have their own keys.
@@ -246,8 +307,28 @@ STREAMS = ({
     ("XINFO ( GROUPS key | CONSUMERS key group )", same_info),
 ])
 
-FAMILIES = {"lists": LISTS, "sorted_sets": SORTED_SETS, "large_sorted_sets": LARGE_SORTED_SETS,
-            "names": RANGES_OF_NAMES, "places": PLACES, "streams": STREAMS}
+# These have many blocks, whose entries differ in their names and sizes.
+LONG_STREAMS = ({
+    **NUMBERS, "key": ["blocks"], "word": sized, "name": ["f", "f", "f", "g", ""],
+    "millis": lambda chance: f"{chance.randrange(1, 4)}-*", "length": [0, 5, 40, 100, 200],
+    "id": lambda chance: f"{chance.randrange(1, 4)}-{chance.randrange(120)}",
+    "ids": lambda chance: [f"3-{chance.randrange(120)}" for _ in range(20)],
+}, [
+    *["! XADD key millis name word ; XADD =key 3-* ( name word ) ... ; XADD =key 3-* 'f 1"] * 8,
+    "! XADD key ( MAXLEN length | MINID id ) 3-* name word",
+    "! XDEL key ids",
+    "! XRANGE key ( id | - ) ( id | + ) [ COUNT count ]",
+    "! XREVRANGE key ( id | + ) ( id | - ) [ COUNT count ]",
+    "! XGROUP CREATE key 'g 0",
+    "! XREADGROUP GROUP 'g 'c COUNT length STREAMS key ( > | id )",
+    "! XCLAIM key 'g 'd 0 ids [ FORCE ] [ JUSTID ]",
+    ("! XINFO STREAM key", same_info),
+])
+
+FAMILIES = {"lists": LISTS, "long_lists": LONG_LISTS, "compact_sets": COMPACT_SETS,
+            "sorted_sets": SORTED_SETS, "large_sorted_sets": LARGE_SORTED_SETS,
+            "names": RANGES_OF_NAMES, "places": PLACES, "streams": STREAMS,
+            "long_streams": LONG_STREAMS}
 CONTENTS = {
     "list": ["! LRANGE =key 0 -1"],
     "zset": ["! ZRANGE =key 0 -1 WITHSCORES"],

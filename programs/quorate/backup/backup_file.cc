@@ -134,7 +134,7 @@ Status BackupReader::check_format() {
   }
   const boost::json::value header = parse_json((*first)->body);
   const uint64_t format = header.is_object() ? get_number(header.get_object(), "format") : 0;
-  if (format <= kBackupFormat) {
+  if (format == kBackupFormat || format == 0) {  // a header without a format counts as damage
     return Status::success();
   }
   return Status(Code::kPreconditionFailed, path_ + " has format " + std::to_string(format) +

@@ -16,7 +16,7 @@
 namespace quorate::cli {
 
 // The `format` in the header of each file.
-inline constexpr uint64_t kBackupFormat = 1;
+inline constexpr uint64_t kBackupFormat = 2;
 
 enum class BlockKind : char {
   kHeader = 'H',

@@ -79,15 +79,9 @@ class Collections {
 
 namespace {
 
-// Each element has at least one row, unless it is in the head.
 bool has_all_rows(const state::Table& rows, std::string_view stored) {
   redis::Head head;
-  if (!redis::parse_head(stored, head)) {
-    return false;
-  }
-  const uint64_t found =
-      rows.rank(redis::rows_prefix(head.id + 1)) - rows.rank(redis::rows_prefix(head.id));
-  return head.id == 0 || found >= head.count;
+  return redis::parse_head(stored, head) && redis::has_all_rows(rows, head);
 }
 
 }  // namespace

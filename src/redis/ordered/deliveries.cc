@@ -172,14 +172,14 @@ void Reading::deliver_new(const Stream& stream, Group& group) const {
   const Pending pending{std::string(consumer_), call_.now().millis()};
   const Reply::Mark mark = call_.reply.mark();
   uint64_t count = 0;
-  for (Rows::Cursor at = stream.entries.at_or_after(group.last_id.next().row());
-       at.valid() && count < count_max_; at.next(), ++count) {
-    stream.write_entry(at.name(), at.value());
-    group.advance(EntryId::of_row(at.name()));
+  stream.for_each(group.last_id.next(), kGreatestId, End::kFirst, [&](const Entry& entry) {
+    stream.write_entry(entry);
+    group.advance(entry.id);
     if (needs_acknowledgements_) {
-      group.assign(group.last_id, pending);
+      group.assign(entry.id, pending);
     }
-  }
+    return ++count < count_max_;
+  });
   call_.reply.array_since(mark, count);
   group.save();
 }
@@ -193,8 +193,7 @@ void Reading::deliver_again(const Stream& stream, const Group& group, EntryId af
   uint64_t count = 0;
   for (; at.valid() && count < count_max_; at.next(), ++count) {
     const EntryId id = EntryId::of_row(at.name());
-    if (const std::optional<std::string_view> value = stream.entries.find(at.name())) {
-      stream.write_entry(at.name(), *value);
+    if (stream.write_entry(id)) {
       group.assign(id, {std::string(consumer_), call_.now().millis(),
                         group.find(id).value().deliveries + 1});
     } else {
@@ -279,7 +278,7 @@ size_t Claim::read_option(size_t at, EntryId& last_id) {
 }
 
 void Claim::claim_entry(EntryId id) {
-  if (!stream.entries.find(id.row()).has_value()) {
+  if (!stream.has(id)) {
     if (group.acknowledge(id)) {
       deleted.push_back(id);
     }
@@ -303,7 +302,7 @@ void Claim::write(const std::vector<EntryId>& ids, bool with_fields) const {
   for (const EntryId id : ids) {
     call.maybe_yield();
     if (with_fields) {
-      stream.write_entry(id.row(), stream.entries.find(id.row()).value());
+      stream.write_entry(id);
     } else {
       call.reply.bulk(id.text());
     }

@@ -1,74 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// Lists. The name of an element's row is its position; pushes leave gaps for later insertions.
+// The commands on lists.
 #include <algorithm>
 #include <string>
 #include <utility>
 #include <vector>
 
 #include "redis/families.h"
-#include "redis/ordered/sequence.h"
+#include "redis/ordered/list.h"
 
 namespace quorate::redis::ordered {
 namespace {
-
-class List : public Collection {
- public:
-  List(Call& call, std::string_view key) : Collection(call, key, Type::kList) {}
-
-  void push(End end, Arguments pushed) {
-    uint64_t position = count == 0 ? kFirstPosition : beyond(position_of(at_end(all, end)), end);
-    for (const std::string_view element : pushed) {
-      all.put(name_at(position), element);
-      position = beyond(position, end);
-    }
-    count += pushed.size();
-  }
-
-  // Removes up to `max` elements from one end, and passes each to `visit` first.
-  void pop(End end, uint64_t max, const auto& visit) {
-    walk(all, end, {0, max}, [&](const Rows::Cursor& at) {
-      visit(at.value());
-      erase(at);
-    });
-  }
-
-  void erase(const Rows::Cursor& at) {
-    all.erase(at.name());
-    --count;
-  }
-
-  // If there is no free position before `next`, the preceding elements shift towards the head, up
-  // to the first gap. So this visits no more rows than the search for `next` did.
-  void insert_before(Rows::Cursor next, std::string_view element) {
-    std::string carried(element);
-    uint64_t position = position_of(next);
-    for (next.previous(); next.valid() && position_of(next) + 1 == position; next.previous()) {
-      std::string displaced(next.value());
-      all.put(name_at(--position), carried);
-      carried = std::move(displaced);
-    }
-    all.put(name_at(position - (next.valid() ? (position - position_of(next)) / 2 : kGap)),
-            carried);
-    ++count;
-  }
-
-  const Rows all = rows("p");
-
- private:
-  // It takes 2^55 pushes at one end to run out of positions.
-  static constexpr uint64_t kFirstPosition = uint64_t{1} << 63;
-  static constexpr uint64_t kGap = 256;
-
-  static uint64_t position_of(const Rows::Cursor& at) { return read_big_endian(at.name()); }
-  static uint64_t beyond(uint64_t position, End end) {
-    return end == End::kFirst ? position - kGap : position + kGap;
-  }
-  static std::string name_at(uint64_t position) {
-    std::string name;
-    append_big_endian(position, name);
-    return name;
-  }
-};
 
 constexpr std::string_view push_name(End end) { return end == End::kFirst ? "lpush" : "rpush"; }
 constexpr std::string_view pop_name(End end) { return end == End::kFirst ? "lpop" : "rpop"; }
@@ -84,7 +25,9 @@ template <End kEnd, bool kCreates>
 void lpush(Call& call) {
   List list(call, call[1]);
   if (kCreates || list.found()) {
-    list.push(kEnd, call.arguments.subspan(2));
+    for (const std::string_view element : call.arguments.subspan(2)) {
+      list.push(kEnd, element);
+    }
     finish(call, list, Event::kList, push_name(kEnd));
   }
   write_count(call, list.count);
@@ -163,7 +106,7 @@ void move_element(Call& call, End from, End to) {
   List& target = call[2] == call[1] ? source : other.emplace(call, call[2]);
   std::string element;
   source.pop(from, 1, [&](std::string_view popped) { element = popped; });
-  target.push(to, std::array{std::string_view(element)});
+  target.push(to, element);
   finish(call, target, Event::kList, push_name(to));
   if (other.has_value()) {
     finish(call, source, Event::kList, pop_name(from));
@@ -181,13 +124,13 @@ void rpoplpush(Call& call) { move_element(call, End::kLast, End::kFirst); }
 void llen(Call& call) { write_count(call, List(call, call[1]).count); }
 
 void lindex(Call& call) {
-  const List list(call, call[1]);
+  List list(call, call[1]);
   const int64_t index = list.found() ? call.integer(2) : 0;
   const Span span = span_of(index, index, list.count);
   if (span.count == 0) {
     return call.reply.null();
   }
-  call.reply.bulk(list.all.at_rank(span.skip).value());
+  list.for_each(span, [&](std::string_view element) { call.reply.bulk(element); });
 }
 
 void lset(Call& call) {
@@ -195,7 +138,7 @@ void lset(Call& call) {
   Call::require(list.found(), kNoSuchKey);
   const Span span = span_of(call.integer(2), call.integer(2), list.count);
   Call::require(span.count > 0, "ERR index out of range");
-  list.all.put(list.all.at_rank(span.skip).name(), call[3]);
+  list.set(span.skip, call[3]);
   finish(call, list, Event::kList, "lset");
   call.reply.ok();
 }
@@ -203,10 +146,10 @@ void lset(Call& call) {
 void lrange(Call& call) {
   const int64_t start = call.integer(2);
   const int64_t stop = call.integer(3);
-  const List list(call, call[1]);
+  List list(call, call[1]);
   const Span span = span_of(start, stop, list.count);
   call.reply.array(span.count);
-  walk(list.all, End::kFirst, span, [&](const Rows::Cursor& at) { call.reply.bulk(at.value()); });
+  list.for_each(span, [&](std::string_view element) { call.reply.bulk(element); });
 }
 
 void ltrim(Call& call) {
@@ -231,38 +174,25 @@ void ltrim(Call& call) {
 void linsert(Call& call) {
   const End side = end_at(call, 2, "before", "after");
   List list(call, call[1]);
-  Rows::Cursor at = list.all.first();
-  while (at.valid() && at.value() != call[3]) {
-    at.next();
-  }
-  if (!at.valid()) {
+  uint64_t index = 0;
+  list.search(End::kFirst, [&](std::string_view element) {
+    const bool is_pivot = element == call[3];
+    index += is_pivot ? 0 : 1;
+    return is_pivot;
+  });
+  if (index == list.count) {
     return call.reply.integer(list.found() ? -1 : 0);
   }
-  if (side == End::kLast) {
-    at.next();
-  }
-  if (at.valid()) {
-    list.insert_before(at, call[4]);
-  } else {
-    list.push(End::kLast, call.arguments.subspan(4));
-  }
+  list.insert(side == End::kFirst ? index : index + 1, call[4]);
   finish(call, list, Event::kList, "linsert");
   write_count(call, list.count);
 }
 
 void lrem(Call& call) {
   const int64_t max = call.integer(2);
-  const End from = end_by_sign(max);
   List list(call, call[1]);
-  uint64_t removed = 0;
-  for (Rows::Cursor at = at_end(list.all, from); at.valid(); step(at, from)) {
-    if (at.value() == call[3]) {
-      list.erase(at);
-      if (++removed == magnitude(max)) {
-        break;
-      }
-    }
-  }
+  const uint64_t removed =
+      list.erase(end_by_sign(max), max == 0 ? UINT64_MAX : magnitude(max), call[3]);
   if (removed > 0) {
     finish(call, list, Event::kList, "lrem");
   }
@@ -286,23 +216,21 @@ void lpos(Call& call) {
       visits_max = at_least(call, at + 1, 0, "ERR MAXLEN can't be negative");
     }
   }
-  const List list(call, call[1]);
+  List list(call, call[1]);
   const End from = end_by_sign(rank);
   const Reply::Mark mark = call.reply.mark();
   uint64_t matches = 0;
   uint64_t written = 0;
   uint64_t visits = 0;
-  for (Rows::Cursor at = at_end(list.all, from); at.valid(); step(at, from)) {
-    if (at.value() == call[2] && ++matches >= magnitude(rank)) {
+  list.search(from, [&](std::string_view element) {
+    if (element == call[2] && ++matches >= magnitude(rank)) {
       write_count(call, from == End::kFirst ? visits : list.count - 1 - visits);
       if (++written == max.value_or(1)) {
-        break;
+        return true;
       }
     }
-    if (++visits == visits_max) {
-      break;
-    }
-  }
+    return ++visits == visits_max;
+  });
   if (max.has_value()) {
     call.reply.array_since(mark, written);
   } else if (written == 0) {

@@ -2,10 +2,13 @@
 // These tests show what a comparison with Redis cannot: blocking, holds, rights, time, and limits.
 #include <gtest/gtest.h>
 
+#include <algorithm>
 #include <string>
 #include <vector>
 
+#include "base/prng.h"
 #include "redis/rig_test.h"
+#include "testing/seed.h"
 
 namespace quorate::redis {
 namespace {
@@ -20,6 +23,15 @@ std::string keys_of(const std::vector<std::string_view>& words) {
     text.append(text.empty() ? "" : " ").append(use.key).append(":");
     text.append((use.rights & rights::kRead) != 0 ? "r" : "");
     text.append((use.rights & rights::kWrite) != 0 ? "w" : "");
+  }
+  return text;
+}
+
+// An array of strings, as Rig shows it.
+std::string shown(std::span<const std::string> elements) {
+  std::string text = "*" + std::to_string(elements.size());
+  for (const std::string& element : elements) {
+    text.append(" ").append(element);
   }
   return text;
 }
@@ -40,15 +52,106 @@ TEST(Ordered, commands_declare_their_keys_and_rights) {
   EXPECT_EQ(keys_of({"xgroup", "create", "a", "g", "$"}), "a:w");
 }
 
-TEST(Ordered, insertions_at_one_place_outlast_its_gap) {
-  Rig rig;
-  EXPECT_EQ(rig("rpush l first last"), ":2");
-  std::string middle;
-  for (int number = 0; number < 40; ++number) {
-    rig("linsert l before last " + std::to_string(number));
-    middle += " " + std::to_string(number);
+// Each change of a row takes a revision, so the revision counts the rows that were rewritten.
+TEST(Ordered, insertions_at_one_place_rewrite_few_rows) {
+  constexpr int kInsertions = 1'000;
+  for (const char* const side : {"before", "after"}) {
+    Rig rig;
+    rig.checks_invariants = false;
+    const std::string padding(200, 'x');
+    std::vector<std::string> expected(20, padding);
+    expected[10] = "pivot";
+    for (const std::string& element : expected) {
+      rig.run({"rpush", "l", element});
+    }
+    for (int number = 0; number < kInsertions; ++number) {
+      const std::string element = padding + std::to_string(number);
+      rig.run({"linsert", "l", side, "pivot", element});
+      expected.insert(std::ranges::find(expected, "pivot") + (side[0] == 'a' ? 1 : 0), element);
+    }
+    EXPECT_LT(rig.last.revision.value(), 30u * kInsertions);
+    EXPECT_EQ(rig("lrange l 0 -1"), shown(expected));
   }
-  EXPECT_EQ(rig("lrange l 0 -1"), "*42 first" + middle + " last");
+}
+
+// Changes the list `l` and the vector in the same way.
+void change_list(Prng& prng, Rig& rig, std::vector<std::string>& model, bool only_ends) {
+  constexpr size_t kSizes[] = {0, 0, 0, 0, 60, 60, 126, 250, 509, 510, 2'000};
+  const std::string element =
+      std::string(kSizes[prng.below(std::size(kSizes))], 'x') + std::to_string(prng.below(9));
+  const size_t index = prng.below(model.size() + 1);
+  const size_t few = std::min<size_t>(prng.below(20), model.size());
+  const size_t choice = prng.below(only_ends ? 4 : 8);
+  if (choice < 2 || index == model.size()) {
+    const size_t count = prng.bernoulli(1, 30) ? 200 : 1 + prng.below(12);
+    std::vector<std::string> words = {choice % 2 == 0 ? "lpush" : "rpush", "l"};
+    words.insert(words.end(), count, element);
+    rig.run(words);
+    model.insert(choice % 2 == 0 ? model.begin() : model.end(), count, element);
+  } else if (choice == 2) {
+    rig("lpop l " + std::to_string(few));
+    model.erase(model.begin(), model.begin() + static_cast<ptrdiff_t>(few));
+  } else if (choice == 3) {
+    rig("ltrim l 0 -" + std::to_string(few + 1));
+    model.resize(model.size() - few);
+  } else if (choice == 4) {
+    rig.run({"lset", "l", std::to_string(index), element});
+    model[index] = element;
+  } else if (choice < 7) {
+    rig.run({"linsert", "l", "after", model[index], element});
+    model.insert(std::ranges::find(model, model[index]) + 1, element);
+  } else {
+    const std::string removed = model[index];
+    rig.run({"lrem", "l", "-9", removed});
+    for (size_t at = model.size(), left = 9; at-- > 0 && left > 0;) {
+      if (model[at] == removed) {
+        model.erase(model.begin() + static_cast<ptrdiff_t>(at));
+        --left;
+      }
+    }
+  }
+}
+
+TEST(Ordered, a_list_of_blocks_does_what_a_vector_does) {
+  for (uint64_t round = 1; round <= 6; ++round) {
+    Prng prng(testing::seed(round));
+    Rig rig;
+    std::vector<std::string> model;
+    for (int step = 0; step < 300; ++step) {
+      rig.checks_invariants = step % 50 == 0;
+      change_list(prng, rig, model, round % 2 == 0);
+      const size_t first = prng.below(model.size() + 1);
+      const size_t count = std::min<size_t>(5, model.size() - first);
+      ASSERT_EQ(rig("lrange l " + std::to_string(first) + " " + std::to_string(first + 4)),
+                shown(std::span(model).subspan(first, count)));
+    }
+    EXPECT_EQ(rig("lrange l 0 -1"), shown(model));
+  }
+}
+
+// The memory of a key, as MEMORY USAGE reports it.
+int64_t bytes_of(Rig& rig, const std::string& key) {
+  return std::stoll(rig("memory usage " + key).substr(1));
+}
+
+TEST(Ordered, small_collections_and_long_sequences_need_few_bytes_for_each_element) {
+  Rig rig;
+  rig.checks_invariants = false;
+  rig("set empty 0");
+  const int64_t key_bytes = bytes_of(rig, "empty") + 16;
+  for (int number = 100'000; number < 101'000; ++number) {
+    const std::string text = std::to_string(number);
+    rig("rpush l " + text);
+    rig("xadd x * name " + text);
+    if (number < 100'010) {
+      rig("sadd s " + text);
+      rig("zadd z 1 m" + text);
+    }
+  }
+  EXPECT_LE(bytes_of(rig, "s"), key_bytes + 10 * 3);
+  EXPECT_LE(bytes_of(rig, "z"), key_bytes + 10 * 16);
+  EXPECT_LE(bytes_of(rig, "l"), key_bytes + 1'000 * 8);
+  EXPECT_LE(bytes_of(rig, "x"), key_bytes + 1'000 * 14);
 }
 
 TEST(Ordered, a_command_that_finds_nothing_changes_nothing) {

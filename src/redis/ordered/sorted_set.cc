@@ -5,22 +5,14 @@ namespace quorate::redis::ordered {
 
 void SortedSet::put(Scored scored, std::optional<Score> old) {
   if (old.has_value()) {
-    order.erase(Scored{scored.member, *old}.row());
+    Members::put(scored.member, scored.score.bytes(), old->bytes());
   } else {
-    ++count;
+    Members::put(scored.member, scored.score.bytes(), std::nullopt);
   }
-  members.put(member_row(scored.member), scored.score.bytes());
-  order.put(scored.row(), {});
-}
-
-void SortedSet::erase(Scored scored) {
-  members.erase(member_row(scored.member));
-  order.erase(scored.row());
-  --count;
 }
 
 std::optional<Score> SortedSet::score_of(std::string_view member) const {
-  const std::optional<std::string_view> bytes = members.find(member_row(member));
+  const std::optional<std::string_view> bytes = find(member);
   return bytes.has_value() ? std::optional(Score::from_bytes(*bytes)) : std::nullopt;
 }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// SortedSet: a collection with two rows for each member, one by its name and one by its score.
+// SortedSet: members with scores. A large one has two rows for each member, by name and by score.
 #pragma once
 
 #include <optional>
@@ -24,19 +24,16 @@ struct Scored {
   }
 };
 
-class SortedSet : public Collection {
+class SortedSet : public Members {
  public:
   SortedSet(Call& call, std::string_view key, Open open = kAsItIs)
-      : Collection(call, key, Type::kSortedSet, open) {}
+      : Members(call, key, Type::kSortedSet, open) {}
 
   // `old` must be the member's current score, or nullopt if the member is new.
   void put(Scored scored, std::optional<Score> old = {});
   // REQUIRES: the member has this score.
-  void erase(Scored scored);
+  void erase(Scored scored) { Members::erase(scored.member, scored.score.bytes()); }
   [[nodiscard]] std::optional<Score> score_of(std::string_view member) const;
-
-  const Rows members = rows(kMemberTag);
-  const Rows order = rows("s");
 };
 
 [[nodiscard]] Score score_at(const Call& call, size_t at, std::string_view error = kNotAFloat);

@@ -2,6 +2,7 @@
 #include "redis/ordered/stream.h"
 
 #include <algorithm>
+#include <array>
 #include <utility>
 
 #include "base/limits.h"
@@ -20,6 +21,27 @@ EntryId read_id(Reader& reader) { return {reader.varint(), reader.varint()}; }
 void write_id(EntryId id, Writer& writer) {
   writer.varint(id.millis);
   writer.varint(id.sequence);
+}
+
+// XADD rewrites the last block, and XTRIM the first, so they must be small.
+constexpr size_t kStreamBlockBytesMax = 512;
+
+// `first` is null for the first entry of a block.
+Entry read_entry(Reader& reader, const Entry* first) {
+  Entry entry{read_id(reader), reader.bytes(), reader.bytes()};
+  if (first != nullptr) {
+    entry.id.millis += first->id.millis;
+    entry.names = entry.names.empty() ? first->names : entry.names;
+  }
+  return entry;
+}
+
+void append_entry(const Entry& entry, const Entry* first, std::string& out) {
+  Writer writer(out);
+  write_id({entry.id.millis - (first == nullptr ? 0 : first->id.millis), entry.id.sequence},
+           writer);
+  writer.bytes(first != nullptr && first->names == entry.names ? std::string_view() : entry.names);
+  writer.bytes(entry.values);
 }
 
 // Truncates an overlong name so that it is still too long, and matches no group or consumer.
@@ -94,24 +116,104 @@ EntryId bound_of(std::string_view text, End side) {
 // ---- streams ------------------------------------------------------------------------------------
 
 Stream::Stream(Call& call, std::string_view key)
-    : Collection(call, key, Type::kStream),
-      call_(call),
-      saved_revision_(call.session.view.revision()) {
+    : Collection(call, key, Type::kStream), saved_revision_(call.session.view.revision()) {
   if (found()) {
     Reader reader(fields);
     last_id = read_id(reader);
     greatest_deleted_id = read_id(reader);
     added = reader.varint();
+    last_block_ = reader.rest();
   }
 }
 
 void Stream::add(EntryId id, Arguments words) {
-  std::string value;
-  append_command(words, value);
-  entries.put(id.row(), value);
+  std::array<std::string, 2> encoded;  // names and values
+  for (size_t at = 0; at < words.size(); ++at) {
+    call().maybe_yield_for(words[at].size());
+    Writer(encoded[at % 2]).bytes(words[at]);
+  }
+  const Entry entry{id, encoded[0], encoded[1]};
+  std::string bytes;
+  if (!last_block_.empty()) {
+    Reader reader(last_block_);
+    const Entry first = read_entry(reader, nullptr);
+    append_entry(entry, &first, bytes);
+    if (last_block_.size() + bytes.size() > kStreamBlockBytesMax) {
+      blocks_.put(decode(last_block_).back().id.row(), last_block_);
+      last_block_.clear();
+    }
+  }
+  if (last_block_.empty()) {
+    bytes.clear();
+    append_entry(entry, nullptr, bytes);
+  }
+  if (bytes.size() > kStreamBlockBytesMax) {
+    blocks_.put(id.row(), bytes);
+  } else {
+    last_block_.append(bytes);
+  }
   last_id = id;
   ++added;
   ++count;
+}
+
+std::vector<Entry> Stream::decode(std::string_view block) const {
+  std::vector<Entry> entries;
+  for (Reader reader(block); reader.left() > 0;) {
+    entries.push_back(read_entry(reader, entries.empty() ? nullptr : &entries.front()));
+  }
+  call().maybe_yield(2 + entries.size() / 2);
+  return entries;
+}
+
+void Stream::replace(const Rows::Cursor& row, std::span<const Entry> entries) {
+  std::string block;
+  for (const Entry& entry : entries) {
+    append_entry(entry, block.empty() ? nullptr : &entries.front(), block);
+  }
+  call().maybe_yield(entries.size() + block.size() / 256);
+  if (!row.valid()) {
+    last_block_ = std::move(block);
+    return;
+  }
+  const std::string name = entries.empty() ? "" : entries.back().id.row();
+  if (name != row.name()) {
+    blocks_.erase(row.name());
+  }
+  if (!name.empty()) {
+    blocks_.put(name, block);
+  }
+}
+
+bool Stream::erase(EntryId id) {
+  const Rows::Cursor row = blocks_.at_or_after(id.row());
+  std::vector<Entry> entries = decode(row.valid() ? row.value() : last_block_);
+  if (std::erase_if(entries, [id](const Entry& entry) { return entry.id == id; }) == 0) {
+    return false;
+  }
+  replace(row, entries);
+  --count;
+  return true;
+}
+
+uint64_t Stream::trim(uint64_t max, std::optional<EntryId> kept) {
+  uint64_t removed = 0;
+  for (bool was_emptied = true; was_emptied && removed < max && count > 0;) {
+    const Rows::Cursor row = blocks_.first();
+    const std::vector<Entry> entries = decode(row.valid() ? row.value() : last_block_);
+    size_t old = 0;
+    while (old < entries.size() && removed + old < max &&
+           (!kept.has_value() || entries[old].id < *kept)) {
+      ++old;
+    }
+    if (old > 0) {
+      replace(row, std::span(entries).subspan(old));
+    }
+    was_emptied = old > 0 && old == entries.size();
+    removed += old;
+    count -= old;
+  }
+  return removed;
 }
 
 void Stream::save_changes() {
@@ -120,16 +222,25 @@ void Stream::save_changes() {
   write_id(last_id, writer);
   write_id(greatest_deleted_id, writer);
   writer.varint(added);
-  if (now != fields || call_.session.view.revision() != saved_revision_) {
+  writer.raw(last_block_);
+  if (now != fields || call().session.view.revision() != saved_revision_) {
     fields = std::move(now);
     save();
-    saved_revision_ = call_.session.view.revision();
+    saved_revision_ = call().session.view.revision();
   }
 }
 
 EntryId Stream::id_at(End end) const {
-  const Rows::Cursor at = at_end(entries, end);
-  return at.valid() ? EntryId::of_row(at.name()) : kLeastId;
+  if (count == 0) {
+    return kLeastId;
+  }
+  if (end == End::kLast) {
+    return last_block_.empty() ? EntryId::of_row(blocks_.last().name())
+                               : decode(last_block_).back().id;
+  }
+  const Rows::Cursor row = blocks_.first();
+  Reader reader(row.valid() ? row.value() : last_block_);
+  return read_id(reader);
 }
 
 bool Stream::has_holes_from(EntryId id) const {
@@ -148,31 +259,80 @@ uint64_t Stream::added_until(EntryId id) const {
   return added - count + (id == first ? 1 : 0);
 }
 
-void Stream::write_entry(std::string_view name, std::string_view value) const {
-  call_.reply.array(2);
-  call_.reply.bulk(EntryId::of_row(name).text());
-  Reader reader(value);
-  const uint64_t words = reader.count(1);
-  call_.reply.array(words);
-  for (uint64_t word = 0; word < words; ++word) {
-    call_.reply.bulk(reader.bytes());
+void Stream::for_each(EntryId first, EntryId last, End from,
+                      const std::function<bool(const Entry&)>& visit) const {
+  const bool ascends = from == End::kFirst;
+  // Returns false if the range or `visit` ends in this block. It copies the block, because `visit`
+  // may change the table.
+  const auto visit_block = [&](const std::string& block) {
+    std::vector<Entry> entries = decode(block);
+    if (!ascends) {
+      std::ranges::reverse(entries);
+    }
+    return std::ranges::all_of(entries, [&](const Entry& entry) {
+      const bool is_wanted = first <= entry.id && entry.id <= last;
+      return (!is_wanted || visit(entry)) && (ascends ? entry.id < last : entry.id > first);
+    });
+  };
+  Rows::Cursor row = blocks_.at_or_after((ascends ? first : last).row());
+  if (!ascends && !row.valid()) {
+    if (!visit_block(last_block_)) {
+      return;
+    }
+    row = blocks_.last();
   }
-  call_.maybe_yield(words / 2 + value.size() / 256);
+  for (; row.valid(); step(row, from)) {
+    if (!visit_block(std::string(row.value()))) {
+      return;
+    }
+  }
+  if (ascends) {
+    visit_block(last_block_);
+  }
+}
+
+bool Stream::has(EntryId id) const {
+  const Rows::Cursor row = blocks_.at_or_after(id.row());
+  const std::vector<Entry> entries = decode(row.valid() ? row.value() : last_block_);
+  return std::ranges::find(entries, id, &Entry::id) != entries.end();
+}
+
+void Stream::write_entry(const Entry& entry) const {
+  Reply& reply = call().reply;
+  reply.array(2);
+  reply.bulk(entry.id.text());
+  uint64_t pairs = 0;
+  for (Reader names(entry.names); names.left() > 0; names.bytes()) {
+    ++pairs;
+  }
+  reply.array(2 * pairs);
+  for (Reader names(entry.names), values(entry.values); names.left() > 0;) {
+    const std::string_view name = names.bytes();
+    const std::string_view value = values.bytes();
+    reply.bulk(name);
+    reply.bulk(value);
+    call().maybe_yield_for(name.size() + value.size());
+  }
+  call().maybe_yield(2);
+}
+
+bool Stream::write_entry(EntryId id) const {
+  bool is_found = false;
+  for_each(id, id, End::kFirst, [&](const Entry& entry) {
+    write_entry(entry);
+    return is_found = true;
+  });
+  return is_found;
 }
 
 void Stream::write_entries(EntryId first, EntryId last, uint64_t max, End from) const {
-  const Reply::Mark mark = call_.reply.mark();
-  const std::string begin = first.row();
-  const std::string end = last.row() + '\0';
+  const Reply::Mark mark = call().reply.mark();
   uint64_t written = 0;
-  for (Rows::Cursor at = from == End::kFirst ? entries.at_or_after(begin) : entries.before(end);
-       at.valid() && at.name() >= begin && at.name() < end; step(at, from)) {
-    write_entry(at.name(), at.value());
-    if (++written == max) {
-      break;
-    }
-  }
-  call_.reply.array_since(mark, written);
+  for_each(first, last, from, [&](const Entry& entry) {
+    write_entry(entry);
+    return ++written != max;
+  });
+  call().reply.array_since(mark, written);
 }
 
 // ---- groups -------------------------------------------------------------------------------------
@@ -212,9 +372,9 @@ void Group::destroy() {
 void Group::see(std::string_view consumer) const {
   require_short(consumer);
   std::string value;
-  Writer(value).varint(static_cast<uint64_t>(stream_.call_.now().millis()));
+  Writer(value).varint(static_cast<uint64_t>(stream_.call().now().millis()));
   if (consumers.put(consumer, value)) {
-    stream_.call_.notify(Event::kStream, "xgroup-createconsumer", stream_.key());
+    stream_.call().notify(Event::kStream, "xgroup-createconsumer", stream_.key());
   }
 }
 

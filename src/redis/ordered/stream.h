@@ -2,8 +2,8 @@
 // Stream: entries in the order of their ids. Group: a consumer group, with its consumers and its
 // pending entries (delivered, but not yet acknowledged).
 //
-//   head's fields               last id, greatest deleted id, entries ever added varint
-//   `e` id                   -> number of words varint, each as bytes
+//   head's fields               last id, greatest deleted id, entries ever added varint, last block
+//   `e` id of its last entry -> block
 //   `g` group                -> last delivered id, entries read + 1 varint (0: unknown)
 //   `c` group', consumer     -> time when it was seen varint
 //   `p` group', id           -> consumer', time of the last delivery varint, deliveries varint
@@ -11,13 +11,23 @@
 //
 // An id takes 16 bytes in row names, and two varints in values. A prime (') marks a field that is
 // prefixed with its length.
+//
+// A block has a few consecutive entries. The newest block is in the head, so XADD rarely writes a
+// row. As in Redis, an entry refers to the first entry of its block:
+//
+//   entry = (milliseconds - those of the first entry) varint, sequence varint, names', values'
+//
+// Names and values are words, each as bytes. The names are empty if they are those of the first
+// entry. The first entry itself has its whole id.
 #pragma once
 
 #include <compare>
 #include <cstdint>
+#include <functional>
 #include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "redis/ordered/sequence.h"
 
@@ -47,6 +57,13 @@ inline constexpr EntryId kGreatestId = {UINT64_MAX, UINT64_MAX};
 // Parses the first or last id of a range. A "(" before the id makes the bound exclusive.
 [[nodiscard]] EntryId bound_of(std::string_view text, End side);
 
+// An entry of a stream, with the encoded words of its block.
+struct Entry {
+  EntryId id;
+  std::string_view names;
+  std::string_view values;
+};
+
 class Stream : public Collection {
  public:
   // An entry count that cannot be determined, because entries were deleted.
@@ -54,7 +71,13 @@ class Stream : public Collection {
 
   Stream(Call& call, std::string_view key);
 
+  // REQUIRES: the id is greater than all in the stream, and the words are pairs of name and value.
   void add(EntryId id, Arguments words);
+  // Returns false if there is no such entry.
+  bool erase(EntryId id);
+  // Removes the oldest entries while they are less than `kept`, at most `max`. Returns their
+  // number.
+  uint64_t trim(uint64_t max, std::optional<EntryId> kept);
   // Use this instead of save(). It does nothing if no field or row has changed.
   void save_changes();
 
@@ -65,12 +88,18 @@ class Stream : public Collection {
   // The number of entries that were ever added up to this id, or kUnknown.
   [[nodiscard]] uint64_t added_until(EntryId id) const;
 
-  // Writes an entry from its row.
-  void write_entry(std::string_view name, std::string_view value) const;
+  // Visits the entries of a range from one end, until `visit` returns false. It may change the rows
+  // of groups.
+  void for_each(EntryId first, EntryId last, End from,
+                const std::function<bool(const Entry&)>& visit) const;
+  [[nodiscard]] bool has(EntryId id) const;
+
+  void write_entry(const Entry& entry) const;
+  // Writes nothing, and returns false, if there is no such entry.
+  bool write_entry(EntryId id) const;
   // Writes the list of the entries in a range. REQUIRES: `max` is not 0, or the range is empty.
   void write_entries(EntryId first, EntryId last, uint64_t max, End from = End::kFirst) const;
 
-  const Rows entries = rows("e");
   const Rows groups = rows("g");
   EntryId last_id;
   EntryId greatest_deleted_id;
@@ -78,7 +107,12 @@ class Stream : public Collection {
 
  private:
   friend class Group;
-  Call& call_;
+  [[nodiscard]] std::vector<Entry> decode(std::string_view block) const;
+  // Replaces the entries of a row, or of the last block if `row` is not valid.
+  void replace(const Rows::Cursor& row, std::span<const Entry> entries);
+
+  const Rows blocks_ = rows("e");
+  std::string last_block_;
   uint64_t saved_revision_;
 };
 

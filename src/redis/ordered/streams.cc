@@ -16,8 +16,8 @@ void finish_stream(Call& call, Stream& stream, std::string_view event) {
 
 // ---- entries ------------------------------------------------------------------------------------
 
-// The options of XADD and XTRIM. With "~", Redis trims whole blocks of entries. We have no blocks,
-// so "~" only limits the number of entries that one command removes.
+// The options of XADD and XTRIM. With "~", Redis trims whole blocks of entries. Here it only limits
+// the number of entries that one command removes, so that the encoding stays invisible.
 class Trim {
  public:
   // Parses the option at `at` and advances past it. Returns false if there is none.
@@ -71,15 +71,12 @@ void Trim::check(bool is_required) const {
 }
 
 uint64_t Trim::run(Stream& stream) const {
-  uint64_t count = least_id_ != kLeastId ? stream.entries.rank(least_id_.row())
-                                         : stream.count - std::min(stream.count, count_max_);
+  const bool is_by_id = least_id_ != kLeastId;
+  uint64_t max = is_by_id ? stream.count : stream.count - std::min(stream.count, count_max_);
   if (is_rough_ && limit_ != 0) {
-    count = std::min(count, limit_.value_or(kRoughCountMax));
+    max = std::min(max, limit_.value_or(kRoughCountMax));
   }
-  walk(stream.entries, End::kFirst, {0, count},
-       [&](const Rows::Cursor& at) { stream.entries.erase(at.name()); });
-  stream.count -= count;
-  return count;
+  return stream.trim(max, is_by_id ? std::optional(least_id_) : std::nullopt);
 }
 
 void xadd(Call& call) {
@@ -143,9 +140,8 @@ void xdel(Call& call) {
   Stream stream(call, call[1]);
   const uint64_t count_before = stream.count;
   for (size_t at = 2; stream.found() && at < call.size(); ++at) {
-    if (const EntryId id = id_of(call[at]); stream.entries.erase(id.row())) {
+    if (const EntryId id = id_of(call[at]); stream.erase(id)) {
       stream.greatest_deleted_id = std::max(stream.greatest_deleted_id, id);
-      --stream.count;
     }
   }
   if (stream.count != count_before) {
@@ -380,10 +376,7 @@ void xinfo_stream(Call& call) {
   reply.field("groups", stream.groups.size());
   for (const End end : {End::kFirst, End::kLast}) {
     reply.bulk(end == End::kFirst ? "first-entry" : "last-entry");
-    const Rows::Cursor at = at_end(stream.entries, end);
-    if (at.valid()) {
-      stream.write_entry(at.name(), at.value());
-    } else {
+    if (!stream.write_entry(stream.id_at(end))) {
       reply.null();
     }
   }

@@ -12,21 +12,25 @@
 
 namespace quorate::redis::plain {
 
-bool Set::add(std::string_view row) {
-  const bool is_new = !has(row) && members().put(row, {});
-  count += is_new;
+bool Set::add(std::string_view member) {
+  const bool is_new = !has(member);
+  if (is_new) {
+    put(member, {}, std::nullopt);
+  }
   return is_new;
 }
 
-bool Set::erase(std::string_view row) {
-  const bool was_found = members().erase(row);
-  count -= was_found;
-  return was_found;
+bool Set::erase(std::string_view member) {
+  const bool is_found = has(member);
+  if (is_found) {
+    Members::erase(member, {});
+  }
+  return is_found;
 }
 
 std::vector<int64_t> Set::integers() {
   std::vector<int64_t> numbers;
-  for (Rows::Cursor at = members().first(); count <= kOrderedIntegersMax && at.valid(); at.next()) {
+  for (Rows::Cursor at = members.first(); count <= kOrderedIntegersMax && at.valid(); at.next()) {
     if (!state::parse_whole(member_of(at.name()), numbers.emplace_back())) {
       return {};
     }
@@ -60,7 +64,7 @@ class Merge {
   Merge(Call& call, Arguments keys) : call_(call) {
     open_sets(call, keys, sets_);
     for (Set& each : sets_) {
-      push({&each, each.members().first()});
+      push({&each, each.members.first()});
     }
   }
 
@@ -74,7 +78,7 @@ class Merge {
       heap_.pop_back();
       source.at.next();
       if (source.at.valid() && source.at.name() < wanted) {
-        source.at = source.set->members().at_or_after(wanted);
+        source.at = source.set->members.at_or_after(wanted);
       }
       push(std::move(source));
     }
@@ -108,7 +112,7 @@ void unite(Call& call, Arguments keys, const TakeRow& take) {
 void subtract(Call& call, Arguments keys, const TakeRow& take) {
   Set first(call, keys[0]);
   Merge others(call, keys.subspan(1));
-  for (Rows::Cursor at = first.members().first(); at.valid(); at.next()) {
+  for (Rows::Cursor at = first.members.first(); at.valid(); at.next()) {
     others.skip_to(at.name());
     if (!(others.valid() && others.row() == at.name()) && !take(at.name())) {
       return;
@@ -120,8 +124,10 @@ void intersect(Call& call, Arguments keys, const TakeRow& take) {
   Sets sets;
   open_sets(call, keys, sets);
   Set& smallest = *std::ranges::min_element(sets, {}, &Set::count);
-  for (Rows::Cursor at = smallest.members().first(); at.valid(); at.next()) {
-    const auto has_it = [&](Set& each) { return &each == &smallest || each.has(at.name()); };
+  for (Rows::Cursor at = smallest.members.first(); at.valid(); at.next()) {
+    const auto has_it = [&](Set& each) {
+      return &each == &smallest || each.members.find(at.name()).has_value();
+    };
     if (std::ranges::all_of(sets, has_it) && !take(at.name())) {
       return;
     }
@@ -161,7 +167,10 @@ void tell_combined(Call& call) {
 template <Combine kCombine>
 void store_combined(Call& call) {
   Set result(call, call[1], Set::kReplace);
-  kCombine(call, call.arguments.subspan(2), [&](std::string_view row) { return result.add(row); });
+  kCombine(call, call.arguments.subspan(2), [&](std::string_view row) {
+    result.put(member_of(row), {}, std::nullopt);
+    return true;
+  });
   save_result(call, result, Event::kSet, call.command.name);
 }
 
@@ -194,7 +203,7 @@ void change_members(Call& call) {
   Set members(call, call[1]);
   int64_t changed = 0;
   for (const std::string_view member : call.arguments.subspan(2)) {
-    changed += (members.*kChange)(member_row(member));
+    changed += (members.*kChange)(member);
   }
   if (changed > 0) {
     save_changed(call, members, Event::kSet, call.command.name);
@@ -208,11 +217,10 @@ void smove(Call& call) {
     return call.reply.integer(0);
   }
   Set target(call, call[2]);
-  const std::string row = member_row(call[3]);
-  call.reply.integer(source.has(row));
-  if (call[1] != call[2] && source.erase(row)) {
+  call.reply.integer(source.has(call[3]));
+  if (call[1] != call[2] && source.erase(call[3])) {
     save_changed(call, source, Event::kSet, "srem");
-    if (target.add(row)) {
+    if (target.add(call[3])) {
       save_changed(call, target, Event::kSet, "sadd");
     }
   }
@@ -234,9 +242,9 @@ void spop(Call& call) {
     call.reply.null();
   }
   for (uint64_t taken = 0; taken < count && source.count > 0; ++taken) {
-    const Rows::Cursor at = source.members().at_rank(call.random() % source.count);
+    const Rows::Cursor at = source.members.at_rank(call.random() % source.count);
     call.reply.bulk(member_of(at.name()));
-    source.erase(at.name());
+    source.erase(member_of(at.name()));
   }
   if (count > 0) {
     save_changed(call, source, Event::kSet, "spop");
@@ -255,7 +263,7 @@ void srandmember(Call& call) {
     call.reply.null();
   }
   for (const uint64_t rank : ranks) {
-    call.reply.bulk(member_of(source.members().at_rank(rank).name()));
+    call.reply.bulk(member_of(source.members.at_rank(rank).name()));
   }
 }
 
@@ -264,7 +272,7 @@ void scard(Call& call) { call.reply.integer(static_cast<int64_t>(Set(call, call[
 void sismember(Call& call) {
   Set source(call, call[1]);
   for (const std::string_view member : call.arguments.subspan(2)) {
-    call.reply.integer(source.has(member_row(member)));
+    call.reply.integer(source.has(member));
   }
 }
 

@@ -14,17 +14,16 @@ namespace quorate::redis::plain {
 // Redis keeps a set of up to this many integers sorted (an intset), and applications rely on that.
 inline constexpr uint64_t kOrderedIntegersMax = 512;
 
-class Set : public Collection {
+class Set : public Members {
  public:
   Set(Call& call, std::string_view name, Open open = kAsItIs)
-      : Collection(call, name, Type::kSet, open) {}
+      : Members(call, name, Type::kSet, open) {}
 
-  // Both take the name of a member's row, and return true if the set has changed.
-  bool add(std::string_view row);
-  bool erase(std::string_view row);
+  // Both return true if the set has changed.
+  bool add(std::string_view member);
+  bool erase(std::string_view member);
 
-  [[nodiscard]] Rows members() { return rows(kMemberTag); }
-  [[nodiscard]] bool has(std::string_view row) { return members().find(row).has_value(); }
+  [[nodiscard]] bool has(std::string_view member) const { return find(member).has_value(); }
   // Returns the members in ascending order if Redis would use an intset, otherwise an empty vector.
   [[nodiscard]] std::vector<int64_t> integers();
 };

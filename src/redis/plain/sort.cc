@@ -6,6 +6,7 @@
 
 #include "redis/families.h"
 #include "redis/number/score.h"
+#include "redis/ordered/list.h"
 #include "redis/plain/hash.h"
 #include "redis/plain/set.h"
 
@@ -14,9 +15,6 @@ namespace {
 
 // The memory for an item without its texts, including its share of the buffer for sorting.
 constexpr uint64_t kSortItemBytes = 128;
-// The positions of a new list (redis/README.md).
-constexpr uint64_t kFirstPosition = uint64_t{1} << 63;
-constexpr uint64_t kPositionStep = 256;
 
 bool has_star(std::string_view pattern) { return pattern.find('*') != std::string_view::npos; }
 
@@ -103,23 +101,26 @@ class Sort {
     const Type type = key.found ? key.type : Type::kList;
     Call::require(type == Type::kList || type == Type::kSet || type == Type::kSortedSet,
                   kWrongType);
+    call_.allocate(key.count * kSortItemBytes);
+    items_.reserve(key.count);
+    const auto add = [this](std::string_view element) {
+      call_.allocate(element.size());
+      items_.push_back({std::string(counted(element))});
+    };
+    if (type == Type::kList) {
+      ordered::List list(call_, call_[1]);
+      list.for_each({0, list.count}, add);
+      return type;
+    }
     if (type == Type::kSet) {
       for (const int64_t number : Set(call_, call_[1]).integers()) {
-        items_.push_back({std::to_string(number)});
+        add(std::to_string(number));
       }
     }
-    Collection source(call_, call_[1], type);
-    call_.allocate(source.count * kSortItemBytes);
-    items_.reserve(source.count);
-    const Rows rows = source.rows(type == Type::kList  ? "p"
-                                  : type == Type::kSet ? kMemberTag
-                                                       : "s");
-    for (Rows::Cursor at = rows.first(); at.valid() && items_.size() < source.count; at.next()) {
-      items_.push_back(
-          {std::string(counted(type == Type::kList  ? at.value()
-                               : type == Type::kSet ? member_of(at.name())
-                                                    : at.name().substr(Score::kBytes)))});
-      call_.allocate(items_.back().element.size());
+    const Members source(call_, call_[1], type);
+    for (Rows::Cursor at = (type == Type::kSet ? source.members : source.order).first();
+         at.valid() && items_.size() < source.count; at.next()) {
+      add(type == Type::kSet ? member_of(at.name()) : at.name().substr(Score::kBytes));
     }
     return type;
   }
@@ -187,12 +188,10 @@ class Sort {
   }
 
   void store(std::span<const Item> page) {
-    Collection list(call_, *target_, Type::kList, Collection::kReplace);
+    ordered::List list(call_, *target_, Collection::kReplace);
     for (const Item& item : page) {
       for (const std::string_view pattern : gets_) {
-        std::string position;
-        append_big_endian(kFirstPosition + kPositionStep * list.count++, position);
-        list.rows("p").put(position, fetch(pattern, item.element).value_or(""));
+        list.push(ordered::End::kLast, fetch(pattern, item.element).value_or(""));
       }
     }
     save_result(call_, list, Event::kList, "sortstore");

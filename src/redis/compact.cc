@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "redis/compact.h"
+
+#include <algorithm>
+#include <charconv>
+
+#include "redis/members.h"
+#include "state/decimal.h"
+
+namespace quorate::redis::compact {
+namespace {
+
+bool is_integer(uint64_t header) { return header % 2 == 1; }
+
+// Only the canonical form of an integer is encoded as one, so that decoding restores the bytes.
+uint64_t header_of(std::string_view member) {
+  constexpr int64_t kIntegerLimit = int64_t{1} << 62;
+  int64_t number = 0;
+  if (!state::parse_whole(member, number) || number < -kIntegerLimit || number >= kIntegerLimit) {
+    return member.size() * 2;
+  }
+  const auto zigzag = static_cast<uint64_t>(number < 0 ? -2 * number - 1 : 2 * number);
+  return zigzag * 2 + 1;
+}
+
+}  // namespace
+
+bool Iterator::next() {
+  offset_ = fields_.size() - reader_.left();
+  header_ = reader_.varint();
+  text_ = reader_.raw(is_integer(header_) ? 0 : header_ / 2);
+  score_ = reader_.raw(score_bytes_);
+  return reader_.ok();
+}
+
+bool Iterator::find(std::string_view member) {
+  const uint64_t header = header_of(member);
+  while (next()) {
+    if (header_ == header && (is_integer(header) || text_ == member)) {
+      return true;
+    }
+  }
+  return false;
+}
+
+std::string_view Iterator::member() {
+  if (!is_integer(header_)) {
+    return text_;
+  }
+  const auto half = static_cast<int64_t>(header_ / 4);
+  const int64_t number = (header_ / 2) % 2 == 0 ? half : -half - 1;
+  return {digits_, std::to_chars(digits_, std::end(digits_), number).ptr};
+}
+
+void insert(std::string& fields, std::string_view member, std::string_view score) {
+  size_t offset = fields.size();
+  for (Iterator at(fields, score.size()); !score.empty() && at.next();) {
+    const int order = at.score().compare(score);
+    if (order > 0 || (order == 0 && at.member() > member)) {
+      offset = at.offset();
+      break;
+    }
+  }
+  const uint64_t header = header_of(member);
+  std::string encoded;
+  Writer(encoded).varint(header);
+  encoded.append(is_integer(header) ? std::string_view() : member).append(score);
+  fields.insert(offset, encoded);
+}
+
+DecodedRows::DecodedRows(std::string_view fields, size_t score_bytes, Order order) {
+  const size_t value_bytes = order == Order::kByMember ? score_bytes : 0;
+  std::vector<size_t> ends;
+  ends.reserve(kCountMax);
+  bytes_.reserve(2 * fields.size());
+  for (Iterator at(fields, score_bytes); at.next(); ends.push_back(bytes_.size())) {
+    if (order == Order::kByMember) {
+      append_member_row(at.member(), bytes_);
+      bytes_.append(at.score());
+    } else {
+      bytes_.append(at.score()).append(at.member());
+    }
+  }
+  // The views are made last, because appending may have moved the bytes.
+  rows_.reserve(ends.size());
+  const std::string_view all = bytes_;
+  size_t begin = 0;
+  for (const size_t end : ends) {
+    rows_.push_back(
+        {all.substr(begin, end - begin - value_bytes), all.substr(end - value_bytes, value_bytes)});
+    begin = end;
+  }
+  if (order == Order::kByMember) {
+    std::ranges::sort(rows_, {}, &Row::name);
+  }
+}
+
+size_t DecodedRows::rank(std::string_view name) const {
+  return static_cast<size_t>(std::ranges::lower_bound(rows_, name, {}, &Row::name) - rows_.begin());
+}
+
+}  // namespace quorate::redis::compact

@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: Apache-2.0
+// The compact encoding of a small set or sorted set, which is stored in its head instead of rows.
+//
+//   fields = per member: the member, and in a sorted set its score (8 bytes, see Score::bytes())
+//   member = (length * 2) varint, bytes; or for an integer (its zigzag encoding * 2 + 1) varint
+//
+// A sorted set is ordered by score and member, and a set by the time of insertion.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/codec.h"
+
+namespace quorate::redis::compact {
+
+// Each change rewrites the whole head, so a collection gets rows when it exceeds one of these.
+inline constexpr uint64_t kCountMax = 128;
+inline constexpr size_t kBytesMax = 2 * 1024;
+
+// Iterates over encoded members. Its views are valid until the fields change, or the next next().
+class Iterator {
+ public:
+  // `score_bytes` is 0 for a set.
+  Iterator(std::string_view fields, size_t score_bytes)
+      : fields_(fields), reader_(fields), score_bytes_(score_bytes) {}
+
+  // Moves to the first or the next member. Returns false at the end.
+  [[nodiscard]] bool next();
+  // Moves to this member. Returns false if there is none.
+  [[nodiscard]] bool find(std::string_view member);
+
+  [[nodiscard]] std::string_view member();
+  [[nodiscard]] std::string_view score() const { return score_; }
+  // The position of the member and its score in the fields.
+  [[nodiscard]] size_t offset() const { return offset_; }
+  [[nodiscard]] size_t size() const { return fields_.size() - reader_.left() - offset_; }
+
+ private:
+  const std::string_view fields_;
+  Reader reader_;
+  const size_t score_bytes_;
+  size_t offset_ = 0;
+  uint64_t header_ = 0;
+  std::string_view text_;
+  std::string_view score_;
+  char digits_[20];
+};
+
+// Adds a member. `score` is empty for a set. REQUIRES: the member is not in the fields.
+void insert(std::string& fields, std::string_view member, std::string_view score);
+
+// A copy of the members as the rows that a large collection would have. Commands that iterate or
+// need ranks read it through redis::Rows, so they work with both encodings.
+class DecodedRows {
+ public:
+  enum class Order : uint8_t { kByMember, kByScore };
+  DecodedRows(std::string_view fields, size_t score_bytes, Order order);
+  DecodedRows(const DecodedRows&) = delete;
+  DecodedRows& operator=(const DecodedRows&) = delete;
+
+  struct Row {
+    std::string_view name;
+    std::string_view value;
+  };
+  [[nodiscard]] const std::vector<Row>& rows() const { return rows_; }
+  // The number of rows before this name.
+  [[nodiscard]] size_t rank(std::string_view name) const;
+  // The nominal memory, which is the same on all replicas.
+  [[nodiscard]] size_t bytes() const { return bytes_.size() + 32 * rows_.size(); }
+
+ private:
+  std::string bytes_;
+  std::vector<Row> rows_;
+};
+
+}  // namespace quorate::redis::compact

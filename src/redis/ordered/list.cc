@@ -1,0 +1,374 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "redis/ordered/list.h"
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+
+#include "base/limits.h"
+
+namespace quorate::redis::ordered {
+namespace {
+
+// Each push and pop rewrites the two blocks of the head, so they must be small.
+constexpr size_t kBlockBytesMax = 512;
+constexpr uint64_t kBlockCountMax = 128;
+// It takes 2^63 pushes at one end to run out of positions.
+constexpr List::Position kFirstPosition = List::Position{1} << 95;
+constexpr List::Position kGap = List::Position{1} << 32;
+
+// A bound of the encoded size of an element that fits into a block.
+size_t size_in_block(std::string_view element) {
+  return element.size() + (element.size() < 0x80 ? 1 : 2);
+}
+
+std::string name_at(List::Position position) {
+  std::string name;
+  append_big_endian(static_cast<uint64_t>(position / kGap), name);
+  append_big_endian(static_cast<uint32_t>(position), name, sizeof(uint32_t));
+  return name;
+}
+
+List::Position position_of(const Rows::Cursor& row) {
+  return read_big_endian(row.name()) * kGap +
+         read_big_endian(row.name().substr(sizeof(uint64_t)), sizeof(uint32_t));
+}
+
+uint64_t count_of(const Rows::Cursor& row) { return static_cast<uint8_t>(row.name().back()); }
+
+std::string encode_block(std::span<const std::string_view> elements) {
+  std::string bytes;
+  bytes.reserve(kBlockBytesMax);
+  for (const std::string_view element : elements) {
+    Writer(bytes).bytes(element);
+  }
+  return bytes;
+}
+
+std::vector<std::string_view> decode_block(std::string_view bytes, uint64_t count) {
+  std::vector<std::string_view> elements(std::min(count, kBlockCountMax));
+  Reader reader(bytes);
+  for (std::string_view& element : elements) {
+    element = reader.bytes();
+  }
+  return elements;
+}
+
+void require_element_size(std::string_view element) {
+  Call::require(element.size() <= limits::kValueBytesMax, "TOOLARGE an element has at most 8 MiB");
+}
+
+}  // namespace
+
+// A cursor over the blocks that are not empty: one of the head, then the rows, then the other.
+class List::Blocks {
+ public:
+  // Starts at the first block from one end.
+  Blocks(List& list, End from) : list_(list), from_(from), end_(from) {
+    if (count() == 0) {
+      next();
+    }
+  }
+  // Both start in the middle, and move towards the last element.
+  Blocks(List& list, Rows::Cursor row) : list_(list), row_(std::move(row)) {}
+  explicit Blocks(List& list) : list_(list), end_(End::kLast) {}
+
+  [[nodiscard]] bool valid() const { return end_.has_value() || row_.has_value(); }
+  // Exactly one of these is set while the cursor is valid.
+  [[nodiscard]] const std::optional<End>& end() const { return end_; }
+  [[nodiscard]] const std::optional<Rows::Cursor>& row() const { return row_; }
+
+  [[nodiscard]] uint64_t count() const {
+    return end_.has_value() ? list_.block_at(*end_).count : count_of(*row_);
+  }
+  // The views are valid until the next change.
+  [[nodiscard]] Elements elements() const {
+    ASSERT(valid(), "the count of a list is that of its blocks");
+    list_.call().maybe_yield(1 + count() / 2);
+    if (end_.has_value()) {
+      return decode_block(list_.block_at(*end_).bytes, count());
+    }
+    return count() == 1 ? Elements{row_->value()} : decode_block(row_->value(), count());
+  }
+
+  void next() {
+    const bool was_last = end_ == opposite(from_);
+    if (row_.has_value()) {
+      step(*row_, from_);
+    } else if (!was_last && list_.count_in_rows() > 0) {
+      row_ = at_end(list_.rows_, from_);
+    }
+    end_.reset();
+    if (!row_.has_value() || !row_->valid()) {
+      row_.reset();
+      if (!was_last && list_.block_at(opposite(from_)).count > 0) {
+        end_ = opposite(from_);
+      }
+    }
+  }
+
+ private:
+  static End opposite(End end) { return end == End::kFirst ? End::kLast : End::kFirst; }
+
+  List& list_;
+  End from_ = End::kFirst;
+  std::optional<End> end_;
+  std::optional<Rows::Cursor> row_;
+};
+
+List::List(Call& call, std::string_view key, Open open) : Collection(call, key, Type::kList, open) {
+  if (found()) {
+    Reader reader(fields);
+    const uint64_t first = reader.varint();
+    is_regular_ = first % 2 == 0;
+    ends_[0] = {first / 2, std::string(reader.bytes())};
+    ends_[1] = {reader.varint(), std::string(reader.rest())};
+  }
+}
+
+void List::encode_fields() {
+  is_regular_ = is_regular_ || count_in_rows() == 0;
+  fields.clear();
+  Writer writer(fields);
+  writer.varint(ends_[0].count * 2 + (is_regular_ ? 0 : 1));
+  writer.bytes(ends_[0].bytes);
+  writer.varint(ends_[1].count);
+  writer.raw(ends_[1].bytes);
+}
+
+// ---- the ends -----------------------------------------------------------------------------------
+
+void List::push(End end, std::string_view element) {
+  require_element_size(element);
+  append(end, element);
+  ++count;
+}
+
+void List::append(End end, std::string_view element) {
+  call().maybe_yield(2);
+  EndBlock& block = block_at(end);
+  const size_t size = size_in_block(element);
+  if (block.count == kBlockCountMax ||
+      (block.count > 0 && block.bytes.size() + size > kBlockBytesMax)) {
+    append_row(end, decode_block(block.bytes, block.count));
+    block.count = 0;
+    block.bytes.clear();
+  }
+  if (size > kBlockBytesMax) {
+    return append_row(end, {element});
+  }
+  const size_t old_size = block.bytes.size();
+  Writer(block.bytes).bytes(element);
+  if (end == End::kFirst) {
+    std::ranges::rotate(block.bytes, block.bytes.begin() + static_cast<ptrdiff_t>(old_size));
+  }
+  ++block.count;
+}
+
+void List::append_row(End end, const Elements& elements) {
+  const Rows::Cursor outer = at_end(rows_, end);
+  if (!outer.valid()) {
+    write_row(kFirstPosition, elements);
+  } else if (end == End::kFirst) {
+    write_row(position_of(outer) - kGap * elements.size(), elements);
+  } else {
+    write_row(position_of(outer) + kGap * count_of(outer), elements);
+  }
+}
+
+void List::write_row(Position position, const Elements& elements) {
+  const std::string name = name_at(position) + static_cast<char>(elements.size());
+  if (elements.size() == 1) {
+    rows_.put(name, elements.front());
+  } else {
+    rows_.put(name, encode_block(elements));
+  }
+}
+
+// The rest of a row moves into the head. So rows only leave as a whole, and the list stays regular.
+void List::pop(End end, uint64_t max, const Visit& visit) {
+  while (max > 0 && count > 0) {
+    const Blocks block(*this, end);
+    const Elements elements = block.elements();
+    const size_t popped = std::min<size_t>(max, elements.size());
+    for (size_t done = 0; done < popped; ++done) {
+      visit(elements[end == End::kFirst ? done : elements.size() - 1 - done]);
+    }
+    const auto rest =
+        std::span(elements).subspan(end == End::kFirst ? popped : 0, elements.size() - popped);
+    block_at(block.end().value_or(end)) = {rest.size(), encode_block(rest)};
+    if (block.row().has_value()) {
+      rows_.erase(block.row()->name());
+    }
+    count -= popped;
+    max -= popped;
+  }
+}
+
+// ---- reading ------------------------------------------------------------------------------------
+
+List::Blocks List::seek(uint64_t& index) {
+  if (index < ends_[0].count) {
+    return {*this, End::kFirst};
+  }
+  index -= ends_[0].count;
+  const uint64_t total = count_in_rows();
+  if (index >= total) {
+    index -= total;
+    return Blocks(*this);
+  }
+  if (is_regular_) {
+    const Position position = position_of(rows_.first()) + kGap * index;
+    Rows::Cursor row = rows_.before(name_at(position + 1));
+    index = static_cast<uint64_t>((position - position_of(row)) / kGap);
+    return {*this, std::move(row)};
+  }
+  const End from = index < total / 2 ? End::kFirst : End::kLast;
+  uint64_t distance = from == End::kFirst ? index : total - 1 - index;
+  Rows::Cursor row = at_end(rows_, from);
+  for (; distance >= count_of(row); step(row, from)) {
+    distance -= count_of(row);
+  }
+  index = from == End::kFirst ? distance : count_of(row) - 1 - distance;
+  return {*this, std::move(row)};
+}
+
+void List::for_each(Span span, const Visit& visit) {
+  if (span.count == 0) {
+    return;
+  }
+  for (Blocks block = seek(span.skip);; block.next()) {
+    const Elements elements = block.elements();
+    for (size_t at = std::exchange(span.skip, 0); at < elements.size(); ++at) {
+      visit(elements[at]);
+      if (--span.count == 0) {
+        return;
+      }
+    }
+  }
+}
+
+void List::search(End from, const std::function<bool(std::string_view)>& is_last) {
+  for (Blocks block(*this, from); block.valid(); block.next()) {
+    const Elements elements = block.elements();
+    if (from == End::kFirst ? std::any_of(elements.begin(), elements.end(), std::cref(is_last))
+                            : std::any_of(elements.rbegin(), elements.rend(), std::cref(is_last))) {
+      return;
+    }
+  }
+}
+
+// ---- changes in the middle ----------------------------------------------------------------------
+
+void List::set(uint64_t index, std::string_view element) {
+  require_element_size(element);
+  const Blocks block = seek(index);
+  Elements elements = block.elements();
+  elements[index] = element;
+  replace(block, elements);
+}
+
+void List::insert(uint64_t index, std::string_view element) {
+  if (index == count) {
+    return push(End::kLast, element);
+  }
+  require_element_size(element);
+  const Blocks block = seek(index);
+  Elements elements = block.elements();
+  elements.insert(elements.begin() + static_cast<ptrdiff_t>(index), element);
+  replace(block, elements);
+  ++count;
+}
+
+uint64_t List::erase(End from, uint64_t max, std::string_view element) {
+  uint64_t erased = 0;
+  for (Blocks block(*this, from); block.valid() && erased < max; block.next()) {
+    Elements elements = block.elements();
+    const size_t size = elements.size();
+    if (from == End::kLast) {
+      std::ranges::reverse(elements);
+    }
+    Elements kept;
+    for (const std::string_view each : elements) {
+      if (erased < max && each == element) {
+        ++erased;
+      } else {
+        kept.push_back(each);
+      }
+    }
+    if (kept.size() < size) {
+      if (from == End::kLast) {
+        std::ranges::reverse(kept);
+      }
+      replace(block, kept);
+      count -= size - kept.size();
+    }
+  }
+  return erased;
+}
+
+// Replaces the elements of a block. If they no longer fit, the block is split.
+void List::replace(const Blocks& block, const Elements& elements) {
+  // The views may point into the block, or into the table.
+  const std::vector<std::string> copies(elements.begin(), elements.end());
+  if (const std::optional<End> end = block.end()) {
+    block_at(*end) = {};
+    for (size_t done = 0; done < copies.size(); ++done) {
+      append(*end, copies[end == End::kLast ? done : copies.size() - 1 - done]);
+    }
+    return;
+  }
+  size_t bytes = 0;
+  for (const std::string& element : copies) {
+    bytes += size_in_block(element);
+  }
+  call().maybe_yield(copies.size() + bytes / 256);
+  const bool fits =
+      copies.size() <= 1 || (bytes <= kBlockBytesMax && copies.size() <= kBlockCountMax);
+  is_regular_ = is_regular_ && fits && copies.size() == block.count();
+  Position position = position_of(*block.row());
+  rows_.erase(block.row()->name());
+  // A split leaves both parts half full, so that further insertions do not split them again.
+  const size_t part_bytes_max = fits ? SIZE_MAX : std::min(bytes * 2 / 3, kBlockBytesMax);
+  Elements part;
+  size_t part_bytes = 0;
+  for (const std::string& element : copies) {
+    part_bytes += size_in_block(element);
+    if (!part.empty() && (part_bytes > part_bytes_max || part.size() == kBlockCountMax)) {
+      write_row(position, std::exchange(part, {}));
+      position = free_position_after(position);
+      part_bytes = size_in_block(element);
+    }
+    part.push_back(element);
+  }
+  if (!part.empty()) {
+    write_row(position, part);
+  }
+}
+
+// Returns a position between this one and the next row's. If there is none, it spreads the
+// following rows evenly: the fewest that leave a gap of about their number. That keeps the
+// amortized cost low (Dietz and Sleator, "Two algorithms for maintaining order in a list").
+List::Position List::free_position_after(Position position) {
+  std::vector<std::pair<std::string, std::string>> moved;
+  Position gap = kGap;  // if all rows up to the last one move
+  for (Rows::Cursor row = rows_.at_or_after(name_at(position + 1)); row.valid(); row.next()) {
+    const Position even_gap = (position_of(row) - position) / (moved.size() + 2);
+    if (even_gap > moved.size()) {
+      gap = even_gap;
+      break;
+    }
+    call().allocate(row.value().size() + 64);
+    moved.emplace_back(row.name(), row.value());
+  }
+  for (const auto& [name, value] : moved) {
+    rows_.erase(name);
+  }
+  Position next = position + gap;
+  for (const auto& [name, value] : moved) {
+    rows_.put(name_at(next += gap) + name.back(), value);
+  }
+  return position + gap;
+}
+
+}  // namespace quorate::redis::ordered

@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+// List: a sequence of blocks, each with a few elements. The first and the last block are in the
+// head, so a push or pop rarely touches a row, and a short list has no rows at all.
+//
+//   head's fields                 (elements of the first block * 2 + 1 if irregular) varint,
+//                                 its elements as bytes, elements of the last block varint,
+//                                 its elements
+//   `p` position u96, count u8 -> its elements
+//
+// Each element is stored as bytes, except that a row with one element holds only that element.
+//
+//   1. A block with several elements has at most kBlockCountMax of them, and kBlockBytesMax bytes.
+//      An element that is larger is alone in a row.
+//   2. In a regular list, the positions of two neighbouring rows differ by kGap for each element of
+//      the first. An index is then found with one seek. Inserting into or removing from a row makes
+//      the list irregular until it has no rows left, and an index is found by adding up the counts.
+#pragma once
+
+#include <array>
+#include <cstdint>
+#include <functional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "redis/ordered/sequence.h"
+
+namespace quorate::redis::ordered {
+
+class List final : public Collection {
+ public:
+  // Receives an element, and must not change the store.
+  using Visit = std::function<void(std::string_view element)>;
+  using Position = unsigned __int128;  // of a row
+
+  List(Call& call, std::string_view key, Open open = kAsItIs);
+
+  void push(End end, std::string_view element);
+  // Removes up to `max` elements from one end, and passes each to `visit` first.
+  void pop(End end, uint64_t max, const Visit& visit);
+  // REQUIRES: index < count.
+  void set(uint64_t index, std::string_view element);
+  // The new element gets this index. REQUIRES: index <= count.
+  void insert(uint64_t index, std::string_view element);
+  // Removes up to `max` equal elements, beginning at one end. Returns their number.
+  uint64_t erase(End from, uint64_t max, std::string_view element);
+
+  // REQUIRES: the span is within the list.
+  void for_each(Span span, const Visit& visit);
+  // Visits the elements from one end until `is_last` returns true. It must not change the store.
+  void search(End from, const std::function<bool(std::string_view element)>& is_last);
+
+ private:
+  class Blocks;
+  using Elements = std::vector<std::string_view>;
+  struct EndBlock {
+    uint64_t count = 0;
+    std::string bytes;
+  };
+
+  void encode_fields() override;
+  [[nodiscard]] EndBlock& block_at(End end) { return ends_[static_cast<size_t>(end)]; }
+  [[nodiscard]] uint64_t count_in_rows() const { return count - ends_[0].count - ends_[1].count; }
+  // Returns the block with this index, and reduces `index` to the position within that block.
+  [[nodiscard]] Blocks seek(uint64_t& index);
+
+  // These keep `count` unchanged.
+  void append(End end, std::string_view element);
+  void append_row(End end, const Elements& elements);
+  void write_row(Position position, const Elements& elements);
+  void replace(const Blocks& block, const Elements& elements);
+  [[nodiscard]] Position free_position_after(Position position);
+
+  const Rows rows_ = rows("p");
+  std::array<EndBlock, 2> ends_;
+  bool is_regular_ = true;
+};
+
+}  // namespace quorate::redis::ordered
