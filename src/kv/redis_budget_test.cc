@@ -109,7 +109,7 @@ TEST_F(KvBudget, a_command_with_too_many_steps_is_undone) {
   expect_refusal("work", "lcs text text len");
   expect_refusal("work", "bitop xor d" + times(1'000, " text"));
   expect_refusal("work", "pfmerge merged" + times(1'000, " sketch"));
-  expect_refusal("work", "rpush l" + times(10'000, " x"));
+  expect_refusal("work", "rpush l" + times(30'000, " x"));
   expect_refusal("work", "keys *" + times(4'000, "?") + times(3, ";keys *" + times(4'000, "?")),
                  {.kind = kAtomic});
 }
@@ -149,6 +149,16 @@ TEST_F(KvBudget, temporary_memory_counts_until_its_command_ends) {
   EXPECT_EQ(run(times(5, "sort few by * alpha limit 0 0;"), {.kind = kAtomic}), times(5, "*0\r\n"));
   expect_refusal("memory", "sort many by * alpha limit 0 0");
   expect_refusal("memory", "zunion 100" + times(100, " z"));
+}
+
+// The same notifications are sent for expired keys, where the machine cannot yield.
+TEST_F(KvBudget, the_cost_of_a_notification_does_not_grow_with_the_patterns) {
+  start(kSteps);
+  run("_set notify-keyspace-events KEA");
+  for (int listener = 1; listener <= 100; ++listener) {
+    run("_subscribe " + std::to_string(listener) + " p *" + times(4'000, "?") + " 1");
+  }
+  EXPECT_EQ(run("set a 1"), "+OK\r\n");
 }
 
 TEST_F(KvBudget, a_bit_of_a_large_value_is_cheap) {

@@ -38,17 +38,33 @@ uint64_t count_subscribers(const View& view, Subscription kind, std::string_view
   return sum;
 }
 
-// Counts channel and pattern subscribers. Reports the steps of each comparison to `work`.
-template <class Work>
-uint64_t count_receivers(const View& view, std::string_view channel, Work&& work) {
-  work(2 * kSeekSteps + channel.size() / 32);
+// A notification may be sent where the machine cannot yield, for each of many expired keys. So this
+// takes a bounded time, and says yes in doubt. The nodes match each message again in any case.
+bool may_have_receivers(const View& view, std::string_view channel) {
+  constexpr size_t kPatternsMax = 32;
+  const std::string prefix = subscriptions_prefix(view, Subscription::kPattern);
+  size_t count = 0;
+  for (auto at = view.table().at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
+       at.next()) {
+    const std::string_view pattern = Reader(at.key().substr(prefix.size())).bytes();
+    if (++count > kPatternsMax || channel.starts_with(literal_prefix(pattern))) {
+      return true;
+    }
+  }
+  return count_subscribers(view, Subscription::kChannel, channel) > 0;
+}
+
+// Counts channel and pattern subscribers.
+uint64_t count_receivers(Call& call, std::string_view channel) {
+  const View& view = call.session.view;
+  call.maybe_yield(2 * kSeekSteps + channel.size() / 32);
   uint64_t sum = count_subscribers(view, Subscription::kChannel, channel);
   each_subscription(view, Subscription::kPattern, nullptr,
                     [&](std::string_view pattern, uint64_t count) {
-                      work(2 + pattern.size() / 32);
+                      call.maybe_yield(2 + pattern.size() / 32);
                       if (channel.starts_with(literal_prefix(pattern))) {
-                        work(Pattern::steps_to_compile(pattern.size()) +
-                             Pattern::steps_to_match(pattern.size(), channel.size()));
+                        call.maybe_yield(Pattern::steps_to_compile(pattern.size()) +
+                                         Pattern::steps_to_match(pattern.size(), channel.size()));
                         const std::optional<Glob> glob = Glob::compile(pattern);
                         sum += glob.has_value() && glob->matches(channel) ? count : 0;
                       }
@@ -66,9 +82,8 @@ void publish(Call& call) {
   const View& view = call.session.view;
   check_channel(call[1]);
   Call::require(call[2].size() <= limits::kValueBytesMax, "TOOLARGE a message has at most 8 MiB");
-  const uint64_t receivers =
-      kIsSharded ? count_subscribers(view, Subscription::kShard, call[1])
-                 : count_receivers(view, call[1], [&](uint64_t steps) { call.maybe_yield(steps); });
+  const uint64_t receivers = kIsSharded ? count_subscribers(view, Subscription::kShard, call[1])
+                                        : count_receivers(call, call[1]);
   if (receivers > 0) {
     call.store().emit(call[1], call[2], kIsSharded);
   }
@@ -215,7 +230,8 @@ void notify(Store& store, Event event, std::string_view name, Address at,
   const std::string key(at.key);
   const auto send = [&](std::string channel, std::string_view subject, std::string_view message) {
     channel.append(std::to_string(at.db)).append("__:").append(subject);
-    if (count_receivers(store, channel, charge) > 0) {
+    charge(4 * kSeekSteps + channel.size() / 32);
+    if (may_have_receivers(store, channel)) {
       store.emit(channel, message, false);
     }
   };
