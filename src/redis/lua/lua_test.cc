@@ -47,6 +47,17 @@ TEST(lua, values_become_replies) {
          {"return redis.error_reply('word')", "-ERR word"}});
 }
 
+// Lua hashes a number by adding its two halves.
+TEST(lua, a_table_with_thousands_of_colliding_keys_is_refused) {
+  const auto filled = [](const std::string& count, const std::string& low_half) {
+    return "local t = {} for i = 1, " + count + " do t[struct.unpack('<d', struct.pack('<I4I4', " +
+           low_half + ", 2^30 + i))] = 1 end return 1";
+  };
+  check({{filled("9000", "2^30 - i"), "-have the same hash"},
+         {filled("4000", "2^30 - i"), ":1"},
+         {filled("40000", "2^30"), ":1"}});
+}
+
 TEST(lua, resp3_has_more_types) {
   Rig rig;
   rig.is_resp3 = true;

@@ -2,8 +2,10 @@
 #include "redis/lua/sandbox.h"
 
 #include <algorithm>
+#include <bit>
 #include <charconv>
 #include <cstdlib>
+#include <cstring>
 #include <utility>
 
 #include "redis/lua/job.h"
@@ -16,15 +18,31 @@ constexpr char kHeapIsFull[] =
     "OOM the script needs more than 64 MiB of memory; it has changed nothing";
 constexpr int kHookMask = LUA_MASKCOUNT | LUA_MASKCALL;
 constexpr size_t kInstructionsPerHookMax = 1000;
-// The allocator cannot adjust a coroutine's hook, so that hook always runs frequently.
-constexpr int kInstructionsPerCoroutineHook = 4;
+// The allocator cannot adjust a coroutine's hook, so that hook runs after each instruction.
+constexpr int kInstructionsPerCoroutineHook = 1;
 // One instruction may read a whole string or table. So each instruction costs one extra tick per
 // this many bytes of the largest block.
-constexpr size_t kBytesPerInstructionTick = 8192;
+constexpr size_t kBytesPerInstructionTick = 2048;
 // A state that has had a larger block is not kept, because its hook would slow later scripts.
 constexpr size_t kKeptBlockBytesMax = 1024 * 1024;
 // Limits FUNCTION LOAD to several tenths of a second.
 constexpr uint64_t kLoadingYieldPointsMax = 10'000;
+
+constexpr char kKeysCollide[] =
+    "ERR thousands of keys in a table of the script have the same hash; it has changed nothing";
+// The hash part of a table in Lua 5.1 is an array of 2^n nodes. Each has a value, a key, and a
+// pointer to the next node of its collision chain.
+constexpr size_t kNodeBytes = 40;
+constexpr size_t kNextNodeOffset = 32;
+// A smaller table is rehashed quickly, even if all its keys collide.
+constexpr size_t kLargeHashNodes = 4096;
+// Each step along a chain takes a few nanoseconds.
+constexpr size_t kRehashStepsMax = 10'000'000;
+
+bool is_large_hash_part(size_t bytes) {
+  return bytes >= kLargeHashNodes * kNodeBytes && bytes % kNodeBytes == 0 &&
+         std::has_single_bit(bytes / kNodeBytes);
+}
 
 }  // namespace
 
@@ -83,6 +101,26 @@ void Sandbox::maybe_yield() {
   }
 }
 
+// Lua rehashes a table without calling the hook, in a time that is quadratic in the length of its
+// collision chains, and a script can choose colliding keys. A rehash begins with an allocation, but
+// the allocator is not told for which table. So this measures the chains of all large ones. A block
+// that is no hash part has no pointers to itself, and counts as one without chains.
+void Sandbox::check_hash_collisions() {
+  for (const std::string_view nodes : hash_parts_) {
+    const auto begin = reinterpret_cast<uintptr_t>(nodes.data());
+    size_t steps = 0;
+    for (size_t first = 0; first < nodes.size(); first += kNodeBytes) {
+      for (uintptr_t node = first; node <= nodes.size() - kNodeBytes; node -= begin) {
+        std::memcpy(&node, nodes.data() + node + kNextNodeOffset, sizeof(node));
+        work();
+        if (++steps > kRehashStepsMax) {
+          abandon(Outcome::kDone, kKeysCollide);
+        }
+      }
+    }
+  }
+}
+
 // Frees the blocks directly. lua_close() is unsafe, because a longjmp may have left the state
 // inconsistent.
 void Sandbox::clear(state::Yielder* yielder) {
@@ -95,6 +133,7 @@ void Sandbox::clear(state::Yielder* yielder) {
   blocks_.previous = &blocks_;
   state_ = nullptr;
   bytes_ = largest_ = 0;
+  hash_parts_.clear();
 }
 
 void* Sandbox::allocate(void* sandbox, void* old, size_t old_size, size_t size) {
@@ -103,6 +142,12 @@ void* Sandbox::allocate(void* sandbox, void* old, size_t old_size, size_t size) 
     self.abandon(Outcome::kDone, kHeapIsFull);
   }
   self.work_for(size);
+  const bool is_hash_part = old == nullptr && is_large_hash_part(size);
+  if (is_hash_part) {
+    self.check_hash_collisions();
+  } else if (is_large_hash_part(old_size)) {
+    std::erase_if(self.hash_parts_, [old](std::string_view nodes) { return nodes.data() == old; });
+  }
   self.bytes_ += size - old_size;
   if (self.state_ != nullptr && (size > self.largest_ || self.bytes_ > self.collect_at_)) {
     self.largest_ = std::max(self.largest_, size);
@@ -122,6 +167,9 @@ void* Sandbox::allocate(void* sandbox, void* old, size_t old_size, size_t size) 
   ASSERT(block != nullptr, "the process is out of memory");
   *block = {&self.blocks_, self.blocks_.next};
   block->previous->next = block->next->previous = block;
+  if (is_hash_part) {
+    self.hash_parts_.emplace_back(reinterpret_cast<const char*>(block + 1), size);
+  }
   return block + 1;
 }
 

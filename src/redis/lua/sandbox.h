@@ -11,6 +11,7 @@
 #include <lua5.1/lua.hpp>
 #include <span>
 #include <string_view>
+#include <vector>
 
 #include "redis/call.h"
 
@@ -68,6 +69,7 @@ class Sandbox {
   // Returns false after abandon().
   bool attempt(lua_CFunction body, int& status);
   void maybe_yield();
+  void check_hash_collisions();
   void clear(state::Yielder* yielder);
 
   lua_State* state_ = nullptr;
@@ -75,6 +77,8 @@ class Sandbox {
   size_t bytes_ = 0;
   size_t largest_ = 0;  // the largest block that the state has ever allocated
   size_t collect_at_ = 0;
+  // The blocks whose size is that of the hash part of a large table.
+  std::vector<std::string_view> hash_parts_;
 
   Job* job_ = nullptr;
   size_t ticks_ = 0;
