@@ -28,8 +28,8 @@ PR_SET_CHILD_SUBREAPER = 36
 Part = collections.namedtuple("Part", "about command failure repeat", defaults=(None, None))
 UNIT_TEST = r"^(?:FAILED +|(?:FAIL|CRASH|TIMEOUT) | *\d+/\d+ Test +#\d+: (?=.*\*\*\*[FET]))(\S+)"
 BENCHES = "core kv redis jobs lock queue cache tasks embedded redundancy python"
-FUZZED = ("coherence|http|kv|listener|meta|node|programs_quorate_backup|programs_runner_plan|raft|"
-          "resp|rpc|service|state|verb|wal")
+FUZZED = ("coherence|http|kv|listener|meta|node|os|programs_quorate_backup|programs_runner_plan|"
+          "programs_worker|raft|redis|resp|rpc|server|service|state|test_fuzz|verb|wal")
 PARTS = {
     "sim": Part("every plan of the simulator, with fresh seeds",
                 "./dev sim --gate --first {seed}",

@@ -110,6 +110,7 @@ struct Target {
   std::string_view name;
   void (*run)(Input& input);
 };
+[[nodiscard]] std::span<const Target> command_targets();
 [[nodiscard]] std::span<const Target> machine_targets();
 [[nodiscard]] std::span<const Target> protocol_targets();
 [[nodiscard]] std::span<const Target> script_targets();

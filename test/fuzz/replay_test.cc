@@ -20,8 +20,8 @@ namespace {
 
 std::vector<Target> all_targets() {
   std::vector<Target> all;
-  for (const auto some :
-       {machine_targets(), protocol_targets(), script_targets(), storage_targets()}) {
+  for (const auto some : {command_targets(), machine_targets(), protocol_targets(),
+                          script_targets(), storage_targets()}) {
     all.insert(all.end(), some.begin(), some.end());
   }
   return all;

@@ -1,0 +1,188 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Generated attacks on every command that a node lists, including those of the other services.
+
+The words of an example are repeated up to the limits of a request, or replaced by the largest ones.
+This finds work that the connection does without yielding. test/fuzz/attacks_test.cc attacks the
+state machine in the same way, with large keys. All times are the processor time of the node's
+event loop, so other programs on the machine hardly affect them."""
+import contextlib
+import dataclasses
+import pathlib
+import random
+import socket
+import threading
+import time
+
+import pytest
+
+from cluster import STEADY, Cluster
+from redis_random import Connection, encoded
+from test_bombs import most_resident, resident
+
+SECONDS_MAX = 10
+BLOCKED_SECONDS_MAX = 0.2
+EXTRA_BYTES_MAX = 1 << 30
+REQUEST_BYTES_MAX = 15 << 20
+# The limits of the arguments of data commands, of the other commands, and of Lua's unpack().
+WORDS_MAX = {"alone": 1_000_000, "handler": 32_000, "multi": 100, "script": 7_000}
+MULTI_COMMANDS_MAX = 10_000
+LARGEST = [b"%d" % (2**63 - 1), b"*a" * 2048, b"1" * (8 << 20)]
+EXAMPLES = pathlib.Path(__file__).parents[1] / "fuzz/testdata/commands.txt"
+END = b"the end of the attack"
+
+
+def expand(example, count):
+    """Repeats the groups of an example; commands.txt explains the notation."""
+    words, group = [], None
+    for word in example:
+        if word == b"[":
+            group = []
+        elif word == b"]":
+            words += [each.replace(b"%", b"%d" % number) if len(each) < 20 else each
+                      for number in range(1, count + 1) for each in group]
+            group = None
+        else:
+            word = b"%d" % count if word == b"#" else word.replace(b"~", b" ")
+            (words if group is None else group).append(word)
+    return words
+
+
+@dataclasses.dataclass
+class Attack:
+    example: list
+    mode: str
+
+    def request(self):
+        once, twice = expand(self.example, 1), expand(self.example, 2)
+        count, added = 1, len(twice) - len(once)
+        if added:
+            room = REQUEST_BYTES_MAX // (100 if self.mode == "multi" else 1) - len(encoded([once]))
+            bytes_each = len(encoded([twice])) - len(encoded([once])) + 2 * added
+            count = max(1, min((WORDS_MAX[self.mode] - len(once)) // added, room // bytes_each))
+        words = expand(self.example, count)
+        if self.mode == "script":
+            words = [b"eval", b"return redis.call(unpack(ARGV))", b"0", *words]
+        request = encoded([words])
+        if self.mode != "multi":
+            return request
+        copies = max(1, min(MULTI_COMMANDS_MAX, REQUEST_BYTES_MAX // len(request)))
+        return encoded([[b"multi"]]) + request * copies + encoded([[b"exec"]])
+
+    def __str__(self):
+        words = (word.decode() if len(word) < 50 else f"({len(word)} bytes)"
+                 for word in self.example)
+        return f"{' '.join(words)} ({self.mode})"
+
+
+def attacks_on(name, arity, examples):
+    """`name` has one word, or two for a subcommand."""
+    generic = name + [b"1"] * (abs(arity) - len(name))
+    generic += [b"[", b"1", b"]"] if arity < 0 else []
+    for example in [each for each in examples if each[:len(name)] == name] or [generic]:
+        plain = [word for word in example if word not in (b"[", b"]")]
+        yield from (Attack(plain, mode) for mode in ("multi", "script"))
+        if plain != example:
+            yield from (Attack(example, mode) for mode in WORDS_MAX)
+        for at in range(len(name), len(plain)):
+            before, after = plain[:at], plain[at + 1:]
+            if arity < 0:
+                repeated = [*before, b"[", plain[at], b"]", *after]
+                yield Attack(repeated, random.choice(list(WORDS_MAX)))
+            for word in LARGEST:
+                yield Attack([*before, word, *after], random.choice(("alone", "multi", "script")))
+
+
+def all_attacks(probe):
+    lines = EXAMPLES.read_bytes().splitlines()
+    examples = [line.split() for line in lines if line and not line.startswith(b"#")]
+    rows = [row for command in probe.ask("COMMAND") for row in command[9] or [command]]
+    return [attack for row in rows for attack in attacks_on(row[0].split(b"|"), row[1], examples)]
+
+
+def loop_seconds(node):
+    with open(f"/proc/{node.process.pid}/schedstat", encoding="ascii") as file:
+        return int(file.read().split()[0]) / 1e9
+
+
+def converse(link, request):
+    """Returns when the request has been answered, or the connection is closed."""
+    def send():
+        with contextlib.suppress(OSError):
+            link.sendall(request + encoded([[b"ping", END]]))
+    sender = threading.Thread(target=send)
+    sender.start()
+    with contextlib.suppress(OSError):
+        while (received := link.recv(1 << 20)) and END not in received[-100:]:
+            pass
+    sender.join()
+
+
+def longest_block(node, probe, is_done, quiet_probes):
+    """Sends PINGs until `is_done` or the node is idle. Returns the most time between two."""
+    longest, quiet, last = 0, 0, loop_seconds(node)
+    while quiet < quiet_probes and not is_done():
+        time.sleep(0.002)
+        assert probe.ask("PING") == "+PONG"
+        before, last = last, loop_seconds(node)
+        longest = max(longest, last - before)
+        quiet = quiet + 1 if last - before < 0.001 else 0
+    return longest
+
+
+def measure(node, probe, attack):
+    """Returns the processor time, the longest block of the loop, and the additional memory."""
+    request = attack.request()
+    pathlib.Path(f"/proc/{node.process.pid}/clear_refs").write_text("5")  # resets the peak
+    seconds_before, bytes_before = loop_seconds(node), resident(node)
+    with socket.create_connection(("127.0.0.1", node.resp)) as link:
+        client = threading.Thread(target=converse, args=(link, request))
+        client.start()
+        # A command that waits for data never ends, but the node becomes idle.
+        blocked = longest_block(node, probe, lambda: not client.is_alive(), 100)
+        with contextlib.suppress(OSError):
+            link.shutdown(socket.SHUT_RDWR)
+        client.join()
+    # Closing the connection may cause work too.
+    blocked = max(blocked, longest_block(node, probe, lambda: False, 3))
+    return loop_seconds(node) - seconds_before, blocked, most_resident(node) - bytes_before
+
+
+def run_attacks(cluster, share, timed):
+    node = cluster.start().running()[0]
+    probe = Connection(node.resp)
+    with probe.socket:
+        attacks = all_attacks(probe)
+        results = []
+        for attack in random.sample(attacks, int(len(attacks) * share)):
+            # Only a time that is too long in each of three attempts is the attack's fault.
+            for _ in range(3 if timed else 1):
+                seconds, blocked, extra = measure(node, probe, attack)
+                assert extra < EXTRA_BYTES_MAX, str(attack)
+                if blocked < BLOCKED_SECONDS_MAX:
+                    break
+                assert probe.ask("FLUSHALL") == "+OK"
+            results.append((seconds, blocked, extra >> 20, str(attack)))
+            if timed and (seconds > SECONDS_MAX or blocked > BLOCKED_SECONDS_MAX):
+                print(f"too slow: {attack}: {seconds:.2f} s, blocked for {blocked:.2f} s")
+            if probe.ask("DBSIZE") > 100_000:
+                assert probe.ask("FLUSHALL") == "+OK"
+        assert probe.ask("SET after 1") == "+OK"
+    worst = [max(results, key=lambda result: result[at]) for at in range(3)]
+    print(f"\n{len(results)} attacks. The most seconds, blocked seconds and MiB:", *worst, sep="\n")
+    assert not timed or (worst[0][0] < SECONDS_MAX and worst[1][1] < BLOCKED_SECONDS_MAX)
+
+
+@pytest.fixture
+def single(directory, keep):
+    with Cluster(directory, count=1, settings={**STEADY, "cluster.partitions": 1}) as made:
+        yield made
+        keep(made)
+
+
+def test_a_node_survives_a_sample_of_the_attacks(single):
+    run_attacks(single, 0.005, timed=False)
+
+
+@pytest.mark.soak
+def test_no_attack_takes_too_much_time_or_memory(single):
+    run_attacks(single, 1, timed=True)
