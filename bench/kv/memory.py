@@ -1,0 +1,155 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""./dev bench memory: the resident memory of one node beside one Redis, for each type of value.
+
+Each row starts both servers, loads the same data, and waits until the resident size has settled.
+It includes all buffers of a server that has done work, less the size of the empty server.
+"""
+import argparse
+import contextlib
+import pathlib
+import random
+import socket
+import sys
+import tempfile
+import threading
+import time
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+sys.path += [str(ROOT / folder) for folder in ("test/support", "test/redis")]
+
+from cluster import Cluster  # noqa: E402
+from redis_servers import RedisProcess, connect  # noqa: E402
+
+WORDS = [b"red", b"green", b"yellow", b"purple", b"orange", b"silver", b"black", b"white"]
+SETTLED_SECONDS = 3
+
+
+def command(*words):
+    words = [word if isinstance(word, bytes) else str(word).encode() for word in words]
+    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in words)
+
+
+def numbers(count):
+    return random.sample(range(100_000), count)
+
+
+def pairs(members):
+    return [word for member in members for word in (random.randrange(10**6), f"member:{member}")]
+
+
+# Each row has the function that returns command number n, the number of commands, the keys or
+# elements that a command adds, and the highest acceptable ratio.
+ROWS = {
+    "string of 200 B": (lambda n: ("SET", f"string:{n}", bytes(200), "EX", 86400), 10**6, 1, 1.2),
+    "set of 5 words": (lambda n: ("SADD", f"words:{n}", *random.sample(WORDS, 5)), 10**6, 1, 1.2),
+    "set of 10 integers": (lambda n: ("SADD", f"ids:{n}", *numbers(10)), 10**6, 1, 1.2),
+    "list of 10 numbers": (lambda n: ("RPUSH", f"list:{n}", *numbers(10)), 10**6, 1, 1.2),
+    "sorted set of 10": (lambda n: ("ZADD", f"top:{n}", *pairs(numbers(10))), 500_000, 1, 1.2),
+    "element of a huge list, 60 B":
+        (lambda n: ("RPUSH", "list", *[b"element %052d" % n] * 20), 200_000, 20, 1.3),
+    "entry of a huge stream, 3 fields":
+        (lambda n: ("XADD", "stream", "*", "user", f"user:{n % 9973}", "action", "checkout",
+                    "amount", f"{n % 997}.99"), 3 * 10**6, 1, 1.3),
+    "member of a huge sorted set":
+        (lambda n: ("ZADD", "board", *pairs(range(20 * n, 20 * n + 20))), 100_000, 20, 1.6),
+}
+
+
+def send_all(port, request):
+    """Sends the commands in one pipeline, and fails if one of them gets an error."""
+    with socket.create_connection(("127.0.0.1", port)) as link:
+        sender = threading.Thread(target=link.sendall, args=(request + command("ECHO", "done"),))
+        sender.start()
+        tail = b"\n"
+        while not tail.endswith(b"done\r\n"):
+            received = link.recv(1 << 20)
+            if not received or b"\n-" in tail + received:
+                raise SystemExit(f"bench: a command failed: {received[received.find(b'-'):][:200]}")
+            tail = (tail + received)[-8:]
+        sender.join()
+
+
+def settled_bytes(server):
+    """Returns the resident size, once it has not fallen for a few seconds."""
+    lowest, since = None, time.monotonic()
+    while time.monotonic() < since + SETTLED_SECONDS:
+        size = int(pathlib.Path(f"/proc/{server.process.pid}/statm").read_text().split()[1]) * 4096
+        if lowest is None or size < lowest * 0.995:
+            lowest, since = size, time.monotonic()
+        time.sleep(0.1)
+    return size
+
+
+@contextlib.contextmanager
+def both_servers():
+    with tempfile.TemporaryDirectory() as directory, \
+            Cluster(pathlib.Path(directory) / "cluster", count=1) as cluster:
+        peer = RedisProcess(directory, ['save ""'])
+        try:
+            yield cluster.start().running()[0], peer
+        finally:
+            peer.kill()
+
+
+def compare(make, count, each):
+    """Returns the bytes for each key or element, of Quorate and of Redis."""
+    request = b"".join(command(*make(number)) for number in range(count))
+    with both_servers() as servers:
+        sizes = []
+        for server in servers:
+            empty = settled_bytes(server)
+            send_all(server.resp, request)
+            sizes.append((settled_bytes(server) - empty) / (count * each))
+        assert len({connect(server.resp).dbsize() for server in servers}) == 1
+    return sizes
+
+
+def fragment(count):
+    """Returns the resident bytes for each byte of live data, of Quorate and of Redis.
+
+    Each round writes values of another size, and deletes nine in ten of them at random."""
+    requests, live_bytes, live_keys = [], 0, 0
+    for size in (200, 400, 600, 800):
+        keys = [b"key:%d:%d" % (size, number) for number in range(count * 200 // size)]
+        requests += [command("SET", key, random.randbytes(size)) for key in keys]
+        random.shuffle(keys)
+        kept = len(keys) // 10
+        requests += [command("DEL", key) for key in keys[kept:]]
+        live_bytes += sum(len(key) + size for key in keys[:kept])
+        live_keys += kept
+    with both_servers() as servers:
+        ratios = []
+        for server in servers:
+            empty = settled_bytes(server)
+            send_all(server.resp, b"".join(requests))
+            assert connect(server.resp).dbsize() == live_keys
+            ratios.append((settled_bytes(server) - empty) / live_bytes)
+    return ratios
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--quick", action="store_true",
+                        help="a tenth of the data; buffers then distort the ratios")
+    parser.add_argument("--only", default="", metavar="TEXT", help="the rows that contain this")
+    options = parser.parse_args()
+    divisor = 10 if options.quick else 1
+    with both_servers() as (_, peer):
+        print(f"{'resident bytes':34}{'Quorate':>9}"
+              f"{'Redis ' + connect(peer.resp).info()['redis_version']:>14}{'ratio':>7}{'limit':>7}")
+    misses = 0
+    for name, (make, count, each, limit) in ROWS.items():
+        if options.only in name:
+            ours, theirs = compare(make, count // divisor, each)
+            misses += ours / theirs > limit
+            print(f"{name:34}{ours:9.0f}{theirs:14.0f}{ours / theirs:7.2f}{limit:7}", flush=True)
+    if options.only in (name := "live byte, after deletions"):
+        ours, theirs = fragment(500_000 // divisor)
+        misses += ours > 3
+        print(f"{name:34}{ours:9.1f}{theirs:14.1f}{'':7}{3:7}")
+    return 1 if misses and not options.quick else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
