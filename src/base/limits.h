@@ -117,8 +117,8 @@ inline constexpr size_t kRedisMemberBytesMax = 1024 * 1024;
 inline constexpr size_t kRedisReplyBytesMax = 15 * 1024 * 1024;
 // A pattern of MATCH or PSUBSCRIBE: each byte of a name is compared with all its positions.
 inline constexpr size_t kRedisPatternBytesMax = 4 * 1024;
-// The steps that a read may take in one iteration of the event loop, about 3 ms. A longer read is
-// executed speculatively instead, so that it can yield.
+// The steps that a read may take in one iteration of the event loop: 8 ms at 100 ns for each. A
+// longer read is executed speculatively instead, so that it can yield.
 inline constexpr uint64_t kRedisReadStepsMax = 80'000;
 // The time limit of one speculative command. Its group serves no other request meanwhile.
 inline constexpr int64_t kSpeculationMillisMax = 5'000;

@@ -121,6 +121,19 @@ TEST_F(KvWork, the_commands_of_one_entry_share_what_a_step_may_cost) {
   EXPECT_EQ(request(Append{.key = "a", .value = "x"}), Code::kOk) << "the next entry";
 }
 
+TEST_F(KvWork, a_put_is_rejected_once_the_puts_of_its_entry_have_written_too_much) {
+  const std::string value(8 * kMebibyte, 'v');
+  ++index_;
+  int done = 0;
+  while (code_of(apply_with_the_last(Put{.key = "big", .value = value})) == Code::kOk) {
+    ASSERT_LE(++done, 16);
+  }
+  EXPECT_GE(done, 8);
+  EXPECT_EQ(code_of(apply_with_the_last(Put{.key = "a", .value = "x"})), Code::kResourceExhausted);
+  EXPECT_EQ(bytes_of("a"), 0u);
+  EXPECT_EQ(code_of(apply(Put{.key = "a", .value = "x"})), Code::kOk) << "the next entry";
+}
+
 TEST_F(KvWork, a_replica_that_is_restored_forgets_the_work_of_its_last_entry) {
   put("big", 8 * kMebibyte - 100);
   std::string image;

@@ -80,7 +80,7 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
   void release(size_t count, bool from_back = false) {
     for (; count > 0 && !held_.empty(); --count) {
       Held held = std::move(from_back ? held_.back() : held_.front());
-      from_back ? held_.pop_back() : held_.pop_front();
+      held_.erase(from_back ? held_.end() - 1 : held_.begin());
       serve(held);
     }
   }

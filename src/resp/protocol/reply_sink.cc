@@ -90,7 +90,11 @@ void ReplySink::duration(const Field& field, Duration value) {
 
 void ReplySink::stamp(const Field& field, Stamp value) {
   enter(field, "_ms");
-  value == Stamp::never() ? reply_.null() : reply_.integer(value.millis());
+  if (value == Stamp::never()) {
+    reply_.null();
+  } else {
+    reply_.integer(value.millis());
+  }
 }
 
 void ReplySink::begin_list(const Field& field, size_t size) {
