@@ -167,10 +167,12 @@ class Decoder {
     if (distance == 0 || distance > out_.size() - base_ || length > left()) {
       return false;
     }
-    // A match may overlap the bytes that it writes, and then repeats them.
+    // A match may overlap the bytes that it writes, and then repeats them. Each copy doubles the
+    // source, so that a long run of one byte needs only a few.
+    const size_t source = out_.size() - distance;
     for (size_t done = 0; done < length;) {
-      const size_t part = std::min(length - done, distance);
-      out_.append(out_, out_.size() - distance, part);
+      const size_t part = std::min(length - done, distance + done);
+      out_.append(out_, source, part);
       done += part;
     }
     return true;

@@ -32,8 +32,9 @@ constexpr uint64_t kPipelineWorkBytes = limits::kValueBytesMax;
 // of the log entry are rejected.
 constexpr uint64_t kPipelineStepsDivisor = 64;
 constexpr uint64_t kEntryStepsDivisor = 16;
-// The cost of one change of the table, including its undo.
-constexpr uint64_t kStepsPerChange = 10;
+// The cost of one change of the table, including its undo. In a large table, both miss the cache at
+// several levels of the tree.
+constexpr uint64_t kStepsPerChange = 14;
 // Nominal memory overhead of a record. The real overhead differs between replicas.
 constexpr uint64_t kRecordOverheadBytes = 32;
 

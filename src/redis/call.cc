@@ -21,6 +21,9 @@ struct Ending {
   std::string error;
 };
 
+// Unwinding the stack takes about ten microseconds.
+constexpr uint64_t kExceptionSteps = 100;
+
 constexpr char kReplyTooLarge[] = "TOOLARGE the response would have more than 15 MiB; ask for less";
 constexpr char kWasStopped[] =
     "ERR the command was stopped, or ran for more than 5 seconds; it has changed nothing";
@@ -104,6 +107,7 @@ Outcome execute(Session& session, const Command& command, Arguments arguments, R
   } catch (Ending& thrown) {
     ending = std::move(thrown);  // undo() may yield, which is not allowed in a handler
   }
+  session.steps += kExceptionSteps;
   if (may_change) {
     session.store->undo();
   }
@@ -324,7 +328,8 @@ Key Call::find(Address at, bool with_value) {
   constexpr size_t kCountedBytesMax = 1024 * 1024;
   const bool counts_value = key.was_decompressed || (with_value && session.store == nullptr);
   const size_t bytes = counts_value ? std::min(key.value.size(), kCountedBytesMax) : 0;
-  maybe_yield(kLookupSteps + (at.key.size() + bytes) / 128);
+  const size_t bytes_per_step = key.was_decompressed ? 32 : 128;
+  maybe_yield(kLookupSteps + at.key.size() / 128 + bytes / bytes_per_step);
   return key;
 }
 

@@ -22,6 +22,7 @@
 //   4. An inner node knows the number of entries below each child, so that ranks cost a search.
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
 #include <string_view>
 
@@ -54,6 +55,10 @@ class OrderedIndex {
     Cursor() = default;
     [[nodiscard]] bool valid() const { return leaf_ != nullptr; }
     [[nodiscard]] Ref ref() const { return leaf_->refs[at_]; }
+    // The entry that next() reaches after a few calls, or an earlier one at the end of a leaf.
+    [[nodiscard]] Ref ref_ahead() const {
+      return leaf_->refs[std::min<size_t>(at_ + 3, leaf_->count - 1u)];
+    }
     void next();
     void previous();
 

@@ -175,6 +175,7 @@ class Table {
     [[nodiscard]] std::string_view record() const { return table_->entries_.record(at_.ref()); }
     void next() {
       ++table_->work_;
+      table_->entries_.prefetch(at_.ref_ahead());
       at_.next();
     }
     void previous() {

@@ -197,6 +197,18 @@ def test_a_command_on_a_million_elements_fits(single, words, reply):
 
 
 @pytest.mark.soak
+def test_a_transaction_can_flush_two_million_keys_and_trim_a_million_elements(single):
+    node = single.running()[0]
+    client = client_of(node)
+    fill(client, ["RPUSH", "l"], lambda n: (f"{n:070}",), MILLION)
+    with measured(node, "LTRIM"):
+        assert client.ltrim("l", -1, -1)
+    fill(client, ["MSET"], lambda n: (n, 1), 2 * MILLION)
+    with measured(node, "FLUSHALL in MULTI"):
+        assert transaction(client, [("FLUSHALL",), ("DBSIZE",)]) == [True, 0]
+
+
+@pytest.mark.soak
 def test_ten_million_elements_or_keys_can_be_deleted(single):
     node = single.running()[0]
     client = client_of(node)
