@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of clients against a node with scripted answers, and against real nodes that are stopped
-// and started.
+// Tests of the client against a fake node with scripted responses, and against real nodes that are
+// stopped and restarted.
 #include "quorate/client.h"
 
 #include <gtest/gtest.h>
@@ -24,8 +24,8 @@ namespace {
 namespace asio = boost::asio;
 using asio::ip::tcp;
 
-// A node that reads commands one by one and answers each by a function. If the answer is empty, it
-// closes the connection instead.
+// A fake node that reads commands one by one and calls a function to get each response. If the
+// response is empty, the node closes the connection instead.
 class FakeNode {
  public:
   using Answer = std::function<std::string(const std::vector<std::string>& words)>;
@@ -48,7 +48,7 @@ class FakeNode {
   [[nodiscard]] std::string address() const {
     return "127.0.0.1:" + std::to_string(acceptor_.local_endpoint().port());
   }
-  // All commands that it received, except those for its map of slots.
+  // Returns all commands received so far, except requests for the slot map.
   [[nodiscard]] std::vector<std::vector<std::string>> heard() {
     const std::lock_guard lock(mutex_);
     return heard_;
@@ -112,7 +112,7 @@ std::unique_ptr<Client> client_of(const FakeNode& node, ClientOptions options = 
   return Client::connect(options).value();
 }
 
-// Returns the answers in order, and repeats the last one for ever.
+// Returns the given responses in order, then repeats the last one forever.
 FakeNode::Answer in_order(std::vector<std::string> answers) {
   return [answers = std::move(answers), at = size_t{0}](const auto&) mutable {
     return answers[std::min(at++, answers.size() - 1)];

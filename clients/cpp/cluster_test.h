@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// For tests: three real nodes in this process, which come and go.
+// Test fixture: three real nodes in this process, which tests can stop and restart.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -17,8 +17,8 @@
 
 namespace quorate {
 
-// Below those that the kernel gives to outgoing connections, so that a node which is opened again
-// finds its own free.
+// Returns free ports below the kernel's ephemeral range, so that no outgoing connection takes a
+// node's port while the node restarts.
 inline std::vector<uint16_t> free_ports(size_t count) {
   constexpr uint16_t kFirst = 20'000;
   constexpr uint16_t kSpan = 11'000;

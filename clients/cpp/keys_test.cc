@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of versions, batches, pages, indexes, buckets and watches in a cluster of other processes.
+// Tests of versions, batches, pages, indexes, buckets and watches through a remote client.
 #include <gtest/gtest.h>
 
 #include <boost/asio/read.hpp>
@@ -20,7 +20,7 @@ class WireKeysTest : public ClusterTest {
         .nodes = nodes_, .timeout = Duration::seconds(30), .keyspace = keyspace};
     return Client::connect(options).value();
   }
-  // Creates it over HTTP, as users do.
+  // Creates the keyspace over HTTP, as users do.
   void create_keyspace(const std::string& name) {
     const std::string body = R"({"name":")" + name + R"("})";
     const std::string request = "POST /v1/keyspaces HTTP/1.1\r\nHost: x\r\nConnection: close\r\n" +
@@ -64,7 +64,7 @@ TEST_F(WireKeysTest, a_read_that_need_not_be_the_newest_says_how_old_it_may_be) 
   EXPECT_EQ(client_->entry("{t}k").wait()->staleness, Duration());
   const GetOptions recent = {.level = ReadLevel::kBounded, .bound = Duration::seconds(30)};
   const GetOptions follower = {.level = ReadLevel::kFollower};
-  // Each read goes to the next node, so all of them are asked.
+  // Reads rotate over the nodes, so three reads reach all of them.
   for (int node = 0; node < 3; ++node) {
     EXPECT_EQ(client_->get("{t}k", follower).wait()->value(), "v") << "as new as the leader's";
     const Result<Entry> entry = client_->entry("{t}k", recent).wait();
@@ -74,7 +74,7 @@ TEST_F(WireKeysTest, a_read_that_need_not_be_the_newest_says_how_old_it_may_be) 
   }
   const GetOptions any = {.level = ReadLevel::kEventual};
   for (int node = 0; node < 3; ++node) {
-    while (client_->get("{t}k", any).wait().value() != "v") {  // a copy may still lag behind
+    while (client_->get("{t}k", any).wait().value() != "v") {  // a replica may still lag behind
     }
     EXPECT_EQ(client_->get_many({"{t}k", "{t}none"}, follower).wait()->front()->value, "v");
     const Result<Page> page = client_->scan({.prefix = "{t}"}, recent).wait();
@@ -120,7 +120,7 @@ TEST_F(WireKeysTest, batches_take_keys_of_all_groups) {
 }
 
 TEST_F(WireKeysTest, a_transaction_does_one_list_or_the_other) {
-  const Txn take = {.compares = {{.key = "{u}seat"}},  // version 0: it is not there
+  const Txn take = {.compares = {{.key = "{u}seat"}},  // version 0: the key does not exist
                     .then = {{"SET", "{u}seat", "12A"}, {"INCR", "{u}sold"}},
                     .otherwise = {{"GET", "{u}seat"}, {"INCR", "{u}seat"}}};
   const Result<TxnDone> first = client_->txn(take).wait();
@@ -178,7 +178,7 @@ TEST_F(WireKeysTest, a_client_means_the_keys_of_its_keyspace) {
   EXPECT_FALSE(*users->create_index("mails", "mail", true).wait());
   EXPECT_EQ(users->set("bob", R"({"mail":"a@x"})").wait().status().code(), Code::kAlreadyExists);
   Result<Page> found = users->find("mails", {.equals = R"("a@x")"}).wait();
-  for (int tries = 0; tries < 100 && !found.ok(); ++tries) {  // it is being built
+  for (int tries = 0; tries < 100 && !found.ok(); ++tries) {  // the index is still being built
     std::this_thread::sleep_for(std::chrono::milliseconds(50));
     found = users->find("mails", {.equals = R"("a@x")"}).wait();
   }
@@ -232,7 +232,7 @@ TEST_F(WireKeysTest, a_watch_hears_of_each_change_once_while_nodes_come_and_go) 
     cursor = number == 290 ? change->cursor : cursor;
   }
   writer.join();
-  // Another watch continues after a cursor, and its waiting call ends with the client.
+  // A second watch resumes after a cursor. Its pending call ends when the client is destroyed.
   const auto later = client_->watch("{w}", cursor).wait();
   ASSERT_TRUE(later.ok()) << later.status().to_string();
   EXPECT_EQ((*later)->next().wait()->value, "291");

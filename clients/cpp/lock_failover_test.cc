@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of the recipes built on locks while the node that leads the locks is killed: three nodes, a
-// process each.
+// Tests of the recipes built on locks while the leader of the locks' group is killed. Each of the
+// three nodes has its own process.
 #include <gtest/gtest.h>
 #include <sys/prctl.h>
 #include <sys/wait.h>
@@ -31,7 +31,7 @@ std::string at(uint16_t port) { return "127.0.0.1:" + std::to_string(port); }
 
 class LeaderIsKilled : public ::testing::Test {
  protected:
-  // `here` is the node in this process, if any.
+  // `here` is the node that runs in this process, or 0 for none.
   explicit LeaderIsKilled(uint32_t here = 0) {
     directory_ = ::testing::TempDir() + "/failover_" +
                  ::testing::UnitTest::GetInstance()->current_test_info()->name();
@@ -54,7 +54,7 @@ class LeaderIsKilled : public ::testing::Test {
                                       {"http.listen", http_[node - 1]},
                                       {"resp.listen", cluster_.nodes[node - 1]}},
                          .http = true});
-      // The processes are started before this one has threads, which a fork would not copy.
+      // Fork the nodes before this process starts any threads, because fork() does not copy them.
       processes_[node - 1] = node == here ? 0 : start(options.back());
       spares_[node - 1] = here == 0 || node == here ? 0 : start(options.back(), gate_[0]);
     }
@@ -103,14 +103,14 @@ class LeaderIsKilled : public ::testing::Test {
       end(node);
     }
   }
-  // REQUIRES: all processes have ended.
+  // REQUIRES: all node processes have exited.
   void start_again() {
     for (const pid_t spare : spares_) {
       EXPECT_TRUE(spare == 0 || write(gate_[1], "!", 1) == 1);
     }
     processes_ = std::exchange(spares_, {});
   }
-  // The leader of the group that answers this read.
+  // Returns the leader of the group that serves a GET of `target`.
   [[nodiscard]] uint32_t leader_of(const std::string& target) const {
     client::HttpClient http({.nodes = http_, .timeout = cluster_.timeout});
     const Result<client::Answer> answer = http.call({.target = target, .idempotent = true});
@@ -132,7 +132,7 @@ class LeaderIsKilled : public ::testing::Test {
   std::vector<std::string> http_;
   ClientOptions cluster_ = {.nodes = {}};
   std::array<pid_t, kNodes> processes_ = {};
-  std::array<pid_t, kNodes> spares_ = {};  // each begins when it can read from the gate
+  std::array<pid_t, kNodes> spares_ = {};  // each starts when it reads a byte from gate_
   std::array<int, 2> gate_ = {};
   std::unique_ptr<Database> database_;
 };
@@ -145,7 +145,7 @@ class LeaderOfOthersIsKilled : public LeaderIsKilled {
   static std::string stats_of(uint32_t domain) {
     return "/v1/locks:stats?domain=" + std::to_string(domain);
   }
-  // A domain whose locks are led by another process.
+  // Returns a lock domain whose leader runs in another process.
   [[nodiscard]] uint32_t domain_led_elsewhere() const {
     uint32_t domain = 0;
     while (leader_of(stats_of(domain)) == kNodes && domain < 100) {
@@ -155,10 +155,11 @@ class LeaderOfOthersIsKilled : public LeaderIsKilled {
   }
 };
 
-// Readers must see complete results of the writers, while the leader of the group that answers
-// `stats` is killed.
+// Checks that readers never see a partial write while the leader of the group that serves `stats`
+// is killed.
 void LeaderIsKilled::exclude_each_other(const Open& open, const std::string& stats) {
-  std::atomic<int> left = 0;  // read and written apart: only the cluster's lock keeps them equal
+  // Updated separately, so only the cluster's lock keeps `left` and `right` equal.
+  std::atomic<int> left = 0;
   std::atomic<int> right = 0;
   std::atomic<int> turns = 0;
   std::atomic<int> torn = 0;
@@ -206,7 +207,7 @@ TEST_F(LeaderIsKilled, readers_and_writers_exclude_each_other_still) {
   exclude_each_other([this] { return LockSession::connect(cluster_, {}); }, "/v1/locks:stats");
 }
 
-// A session asks for the addresses of the other nodes, though not in its first second.
+// A session discovers the addresses of the other nodes, but only after its first second.
 TEST_F(LeaderIsKilled, a_session_goes_on_at_a_node_that_it_was_not_given) {
   ClientOptions given = cluster_;
   given.nodes.resize(1);

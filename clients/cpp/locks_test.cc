@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of the locks of a cluster that is reached over its Redis port, and of the recipes that use
-// them.
+// Tests of locks, and of the recipes built on them, through the Redis port of a cluster.
 #include <arpa/inet.h>
 #include <gtest/gtest.h>
 #include <sys/socket.h>
@@ -19,11 +18,11 @@
 #include "quorate/locks.h"
 
 namespace {
-// For how many seconds this machine has slept, as the test has it.
+// The number of seconds that this machine appears to have been suspended. Tests set it.
 std::atomic<time_t> slept = 0;
 }  // namespace
 
-// In place of the C library's, for all of this process.
+// Replaces the C library's function for the whole process.
 extern "C" int clock_gettime(clockid_t clock, timespec* time) noexcept {
   const int result = static_cast<int>(syscall(SYS_clock_gettime, clock, time));
   time->tv_sec += clock == CLOCK_BOOTTIME ? slept.load() : 0;
@@ -39,7 +38,7 @@ class RemoteLocks : public ::testing::Test {
     directory_ = ::testing::TempDir() + "/remote_locks_" +
                  ::testing::UnitTest::GetInstance()->current_test_info()->name();
     std::filesystem::remove_all(directory_);
-    // Some tests open it again, and nobody else must have taken its port.
+    // Some tests restart the node, so use a port that no outgoing connection can take meanwhile.
     start("127.0.0.1:" + std::to_string(free_ports(1).front()));
     cluster_.nodes = {"127.0.0.1:" + std::to_string(database_->resp_port())};
   }
@@ -174,8 +173,8 @@ TEST_F(RemoteLocks, who_lost_a_lock_to_a_break_is_told_and_keeps_the_rest) {
   EXPECT_EQ(wait_until_told(1), 1);
   EXPECT_TRUE(one->lost());
   EXPECT_FALSE(two->lost() || a->lost());
-  // The lock is acquired again before the session learns of the break, but the earlier hold is lost
-  // nevertheless.
+  // The lock is acquired again before the session learns that it was broken. The earlier hold must
+  // still be reported as lost.
   breaks("two");
   const Result<Held> again = a->acquire("two");
   ASSERT_TRUE(again.ok());
@@ -268,7 +267,7 @@ TEST_F(RemoteLocks, a_barrier_lets_nobody_go_on_before_all_have_come) {
   }
   EXPECT_FALSE(too_early);
   Barrier alone(*client, "alone", 2);
-  for (int time = 1; time <= 3; ++time) {  // it stays one party, however often it asks
+  for (int time = 1; time <= 3; ++time) {  // repeated waits still count as one party
     EXPECT_EQ(alone.wait(Duration::millis(30)).status().code(), Code::kTimeout);
   }
   EXPECT_EQ(Barrier(*client, "alone", 2).wait(Duration::seconds(30)).value(), 1u);
@@ -320,7 +319,7 @@ TEST_F(RemoteLocks, a_name_that_somebody_goes_by_is_not_taken_twice_but_on_purpo
     ASSERT_TRUE(entered.ok()) << entered.status().to_string();
     EXPECT_EQ(entered->token(), held->token());
   }
-  std::this_thread::sleep_for(std::chrono::seconds(2));  // longer than the lease of who joined
+  std::this_thread::sleep_for(std::chrono::seconds(2));  // longer than the lease of session b
   EXPECT_EQ(a->holder("x")->first, "worker");
   EXPECT_FALSE(held->lost());
 }
@@ -361,7 +360,7 @@ TEST_F(RemoteLocks, who_waits_does_not_wait_for_a_machine_that_takes_no_connecti
   ASSERT_EQ(bind(full, reinterpret_cast<sockaddr*>(&address), size), 0);
   ASSERT_EQ(listen(full, 0), 0);
   ASSERT_EQ(getsockname(full, reinterpret_cast<sockaddr*>(&address), &size), 0);
-  const int first = socket(AF_INET, SOCK_STREAM, 0);  // nobody accepts it, so there is no room
+  const int first = socket(AF_INET, SOCK_STREAM, 0);  // never accepted, so it fills the backlog
   ASSERT_EQ(connect(first, reinterpret_cast<sockaddr*>(&address), size), 0);
   cluster_.nodes.insert(cluster_.nodes.begin(),
                         "127.0.0.1:" + std::to_string(ntohs(address.sin_port)));
@@ -384,11 +383,12 @@ TEST_F(RemoteLocks, a_session_is_not_served_by_another_cluster_at_its_address) {
   EXPECT_EQ(b->holder("x").status().code(), Code::kNotFound);
 }
 
-// The connection of a wait is silent. If the client gave it up, the second waiter would come first.
+// A waiting connection carries no traffic. If the client dropped it as dead, the second waiter
+// would get the lock first.
 TEST_F(RemoteLocks, a_long_wait_keeps_its_place_while_its_node_lives) {
   const auto a = session();
   const auto c = session();
-  cluster_.silence_max = Duration::seconds(1);  // the wait may be silent for 7 s more
+  cluster_.silence_max = Duration::seconds(1);  // a wait may be silent for another 7 s
   const auto b = session();
   Result<Held> held = a->acquire("x");
   ASSERT_TRUE(held.ok());

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Queues of a client, against real nodes that come and go.
+// Tests of the queue client against real nodes that are stopped and restarted.
 #include "quorate/queue.h"
 
 #include <chrono>
@@ -55,14 +55,13 @@ TEST_F(ClusterTest, queue_client_waits_for_a_message_and_holds_no_other_call_up)
   EXPECT_GE(Clock::now() - begun, std::chrono::milliseconds(50));
 
   Pending<Queue::Messages> waiting = jobs.receive({.wait = Duration::seconds(30)});
-  const uint64_t id = jobs.send("now").wait().value();  // on the connection of other calls
+  const uint64_t id = jobs.send("now").wait().value();  // not blocked by the pending receive
   const Queue::Messages taken = waiting.wait().value();
   ASSERT_EQ(taken.size(), 1u);
   EXPECT_EQ(taken[0].id, id);
   EXPECT_LT(Clock::now() - begun, std::chrono::seconds(20));
 }
 
-// Once a client has used a fence with a larger token, requests of earlier holders are refused.
 TEST_F(ClusterTest, queue_client_splits_a_queue_and_sees_its_partitions) {
   const auto client = Client::connect({.nodes = nodes_}).value();
   Queue jobs(*client, "split");
@@ -91,6 +90,7 @@ TEST_F(ClusterTest, queue_client_splits_a_queue_and_sees_its_partitions) {
   EXPECT_EQ(jobs.configure({.partitions = 3}).wait().status().code(), Code::kPreconditionFailed);
 }
 
+// Once a client has used a fence with a larger token, requests of earlier holders are rejected.
 TEST_F(ClusterTest, queue_client_is_fenced_off) {
   const auto client = Client::connect({.nodes = nodes_}).value();
   Queue jobs(*client, "jobs");

@@ -31,7 +31,7 @@ TEST(reply, an_error_ends_with_its_reason) {
   }
 }
 
-// All replies in `bytes`, of which `piece` come at a time.
+// Parses all replies in `bytes`, feeding the parser `piece` bytes at a time.
 std::string parse(std::string_view bytes, size_t piece) {
   ReplyParser parser;
   std::string held;

@@ -56,14 +56,14 @@ TEST(wire_router, what_is_tried_again_or_has_no_key_goes_to_one_after_the_other)
 TEST(wire_router, one_that_stays_tries_all_seeds_before_each_other_node) {
   Router router(kSeeds, true);
   Reply line = range(0, 16383, "c", 3);
-  line.items.push_back(array({text("d"), integer(4)}));  // it leads nothing
+  line.items.push_back(array({text("d"), integer(4)}));  // a node that leads no slots
   ASSERT_TRUE(router.learn(array({line})));
   std::vector<size_t> visited;
   for (int failures = 0; failures < 7; ++failures) {
     visited.push_back(router.pick(5, 0));
     EXPECT_EQ(router.pick(-1, 3), visited.back());
     router.leave(visited.back());
-    router.leave(visited.back());  // another call has failed there, too
+    router.leave(visited.back());  // a second call failed on the same node
   }
   EXPECT_EQ(visited, (std::vector<size_t>{0, 1, 2, 0, 1, 3, 0}));
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Caches of nodes inside this process: hits on the calling thread, never stale.
+// Tests of embedded caches: hits are served on the calling thread and are never stale.
 #include "quorate/cache.h"
 
 #include <gtest/gtest.h>
@@ -92,7 +92,8 @@ TEST_F(EmbeddedCache, knows_every_verb) {
   EXPECT_GT(messages, 0u);
 }
 
-// A key is counted up at one node; threads at all nodes must never see less than was acknowledged.
+// One node increments a key. Threads on all nodes must never read less than the last acknowledged
+// value.
 TEST_F(EmbeddedCache, hits_on_other_threads_are_never_stale) {
   open(3);
   std::atomic<int> acknowledged{0};

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Nodes inside this process: alone, restarted, three together, with HTTP.
+// Tests of embedded nodes: a single node, restarts, a cluster of three, and HTTP.
 #include "quorate/database.h"
 
 #include <gtest/gtest.h>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of a Database's calls on keys, which have the same names as those of a Client.
+// Tests of the key operations of Database, which have the same names as those of Client.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -31,7 +31,7 @@ class EmbeddedKeys : public ::testing::Test {
     std::filesystem::remove_all(directory_);
   }
 
-  // The code of a put under these conditions; the key stays as it was.
+  // Returns the status code of a put with these conditions. The value and TTL stay the same.
   Code code_of(PutOptions options) {
     options.keep_ttl = true;
     return database_->put("k", database_->get("k")->value, options).status().code();

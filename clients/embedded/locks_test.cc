@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Locks of nodes inside this process.
+// Tests of locks on embedded nodes.
 #include "quorate/locks.h"
 
 #include <gtest/gtest.h>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Watches of the node in this process: each change once, from a cursor on, until it stops.
+// Tests of watches on an embedded node: exactly-once delivery, resuming at a cursor, and stopping.
 #include <gtest/gtest.h>
 
 #include <filesystem>
@@ -40,12 +40,12 @@ TEST_F(EmbeddedWatches, each_change_is_heard_of_once_also_from_a_cursor_on) {
   EXPECT_EQ(put.key, "{u}1");
   EXPECT_EQ(put.value, "a");
   EXPECT_EQ(put.previous, std::nullopt);
-  const std::string cursor = watch->cursor();  // may be behind changes of other keys too
+  const std::string cursor = watch->cursor();  // may also be past changes of other keys
   EXPECT_EQ(watch->next().wait()->previous, "a");
   EXPECT_EQ(watch->next().wait()->kind, Change::Kind::kDelete);
   EXPECT_FALSE(watch->next().ready());
 
-  // One group: its revision will do.
+  // The prefix is in a single group, so a plain revision works as a cursor too.
   for (const std::string& after : {put.cursor, cursor, std::to_string(put.revision)}) {
     const std::unique_ptr<Watch> behind = database_->watch("{u}", after).value();
     EXPECT_EQ(behind->next().wait()->value, "c") << after;
@@ -55,7 +55,7 @@ TEST_F(EmbeddedWatches, each_change_is_heard_of_once_also_from_a_cursor_on) {
 
 TEST_F(EmbeddedWatches, a_slow_reader_is_waited_for) {
   const std::unique_ptr<Watch> watch = database_->watch("k").value();
-  constexpr int kChanges = 3'000;  // more than may wait
+  constexpr int kChanges = 3'000;  // more than the watch buffers
   Database::Pairs pairs;
   for (int i = 0; i < kChanges; ++i) {
     pairs.emplace_back("k" + std::to_string(10'000 + i), std::to_string(i));

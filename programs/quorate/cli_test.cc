@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The command line without a cluster: its flags, its help, its exit codes.
+// Tests of the command line that need no cluster: flags, help and exit codes.
 #include <gtest/gtest.h>
 
 #include <fstream>
@@ -161,7 +161,8 @@ TEST(commands, wrong_usage_says_so_and_where_to_look) {
   }
 }
 
-// The condition holds for one request, so a second one could be refused after the first was stored.
+// The condition is checked per request, so a second request could be rejected after the first was
+// stored.
 TEST(commands, items_under_one_condition_must_fit_into_one_request) {
   const std::string path = ::testing::TempDir() + "items_under_one_condition";
   std::ofstream file(path);

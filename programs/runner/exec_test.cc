@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The parts of exec that work on text, and a machine with real processes.
+// Tests of the text processing of exec, and of Machine with real processes.
 #include <gtest/gtest.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -149,7 +149,7 @@ TEST(machine, notices_a_process_that_ends_while_signals_are_taken) {
   Machine machine(options, [&](const Event& event) { ended |= event.type == Event::Type::kEnded; });
   const std::string end = ::testing::TempDir() + "may-end-" + std::to_string(getpid());
   machine.start(shell("exec >&- 2>&-; until [ -e " + end + " ]; do sleep 0.01; done"));
-  machine.turn(Instant::never());  // it closes its output, and runs on
+  machine.turn(Instant::never());  // the process closes its output but keeps running
   ASSERT_FALSE(ended);
   std::ofstream(end).close();
   siginfo_t info = {};
@@ -167,7 +167,7 @@ TEST(machine, ends_the_whole_group_at_the_time_limit) {
   const Report report = run_shell(script, Duration::millis(2'500));
   EXPECT_EQ(report.outcome, Outcome::kTimedOut);
   EXPECT_EQ(report.message, "it did not end within 2.5 s");
-  // A zombie at most: the process does not run any more.
+  // The process must be gone or a zombie.
   const std::string status = "/proc/" + std::to_string(std::stol(report.output)) + "/status";
   EXPECT_EQ(run_shell("grep -s 'State:.[RSD]' " + status).outcome, Outcome::kFailed);
 }
@@ -187,7 +187,7 @@ TEST(machine, ends_processes_in_sessions_of_their_own_at_the_time_limit) {
   EXPECT_EQ(processes, 2u) << report.output;
 }
 
-// A pytest process that gives up its test at the time limit, and ends without any file.
+// A fake pytest process that aborts its test at the time limit and exits without finishing a file.
 constexpr std::string_view kLatePytest = R"(
 channel=${QUORATE_PYTEST#*'"write":'}
 say() { echo "{\"type\":\"$1\",\"name\":\"a\",\"outcome\":\"failed\"}" >/dev/fd/${channel%%,*}; }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Clocks that are wrong when a node starts, and disks that were taken back to an older copy.
+// Tests of clocks that are wrong when a node starts, and of disks restored from an older copy.
 #include <gtest/gtest.h>
 
 #include <string>
@@ -136,8 +136,9 @@ class old_copy : public ::testing::Test {
   Registers registers{all};
 };
 
-// Two nodes have acknowledged what came since the copy; one of them goes back to it, and the other
-// is away. The last leader decides whether the terms of the new entries are new.
+// Two nodes acknowledge entries after a disk copy is taken. One is then restored from the copy
+// while the other is down. The parameter is the last leader, which determines whether the new
+// entries get a new term.
 class lost_by_an_old_copy : public old_copy, public ::testing::WithParamInterface<uint32_t> {};
 
 TEST_P(lost_by_an_old_copy, is_told_by_the_node_that_has_it_and_all_are_equal_again) {
@@ -168,9 +169,9 @@ class quiet_old_copy : public old_copy, public ::testing::WithParamInterface<int
   quiet_old_copy() : old_copy("quiet_after 100ms\nsnapshot_log_bytes 100000000\n") {}
 };
 
-// The new entries have the indexes and terms of the lost ones, so the leader takes the logs for
-// equal and becomes quiet. Then the replica is replaced by an empty one, which knows no peers that
-// it could ask.
+// The new entries have the same indexes and terms as the lost ones, so the leader considers the
+// logs equal and goes quiet. The diverged replica is then replaced by an empty one, which knows no
+// peers to contact.
 TEST_P(quiet_old_copy, wakes_its_leader_to_be_replaced) {
   run(Duration::seconds(1));
   const DiskImage::Copy copy = copy_of(1);

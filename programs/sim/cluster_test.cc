@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Whole nodes in situations that a plan would have to wait long for.
+// Tests of whole nodes in situations that a randomized plan would rarely reach.
 #include "programs/sim/world/cluster.h"
 
 #include <gtest/gtest.h>
@@ -43,7 +43,7 @@ class cluster : public ::testing::Test {
 TEST_F(cluster, a_snapshot_that_cannot_be_read_while_it_is_installed_stops_the_node_in_good_order) {
   run(Duration::seconds(2));
   all.end(late, Cluster::End::kKill);
-  run(Duration::seconds(4));  // long enough for the others' logs to be cut
+  run(Duration::seconds(4));  // long enough for the other nodes to compact their logs
   ASSERT_TRUE(all.start(late));
   DiskModel failing = plan.disk;
   failing.read_fails_ppm = 300'000;
@@ -60,7 +60,7 @@ TEST_F(cluster, a_snapshot_that_cannot_be_read_while_it_is_installed_stops_the_n
 
   all.disk(late).set_model(plan.disk);
   all.end(late, Cluster::End::kKill);
-  run(Duration::seconds(4));  // what it has received whole is old by then
+  run(Duration::seconds(4));  // the snapshot that it received is outdated by then
   ASSERT_TRUE(all.start(late));
   run(Duration::seconds(3));
   registers.stop();
@@ -87,7 +87,7 @@ TEST_F(cluster, a_node_that_loses_power_while_it_recovers_starts_again) {
   }
 }
 
-// A run heals its cluster after that, and expects it to be equal soon.
+// After stopping the nemesis, a run heals the cluster and expects the replicas to converge soon.
 TEST(nemesis, loses_no_disk_after_it_was_stopped) {
   const Plan plan = parse_plan("test",
                                "nodes 3\nplacement 1\ngroups 1\n"
@@ -114,7 +114,7 @@ TEST(nemesis, loses_no_disk_after_it_was_stopped) {
   }
 }
 
-// The process may have other tasks than to be a node, so it continues to run.
+// The process keeps running after the disk failure, because it may do more than host the node.
 TEST(idleness, what_a_node_led_whose_disk_has_failed_others_lead_also_if_it_was_quiet) {
   const Plan quiet = parse_plan("test", "nodes 3\ngroups 2\nquiet_after 100ms\n").value();
   World still{3};
@@ -137,7 +137,7 @@ TEST(idleness, what_a_node_led_whose_disk_has_failed_others_lead_also_if_it_was_
   EXPECT_NE(idle.leader_of(GroupId(1)), failed);
 }
 
-// The broken link tells the followers, so that they need not miss the node's heartbeats first.
+// The followers see the link break, so they do not have to wait for missed node heartbeats.
 TEST(idleness, a_killed_leader_of_a_quiet_group_is_replaced_within_one_election_timeout) {
   const Plan quiet = parse_plan("test", "nodes 3\ngroups 1\nquiet_after 100ms\n").value();
   for (uint64_t seed = 1; seed <= 8; ++seed) {
@@ -155,7 +155,7 @@ TEST(idleness, a_killed_leader_of_a_quiet_group_is_replaced_within_one_election_
   }
 }
 
-// A process that never had a link to the dead node does not hear that it is down.
+// A process that never had a link to the dead node gets no link-down event for it.
 TEST(idleness, groups_go_quiet_beside_a_dead_node_also_after_a_restart_of_another) {
   const Plan quiet = parse_plan("test", "nodes 3\ngroups 4\nquiet_after 100ms\n").value();
   World still{5};
@@ -220,8 +220,9 @@ TEST_F(cluster, who_leads_no_more_keeps_no_snapshot_for_those_whom_it_was_sendin
   EXPECT_EQ(whole, 1);
 }
 
-// Another leader's entries displace those that a leader proposed while it was cut off. No client
-// should notice: the commands, and those that came to the node meanwhile, follow in their order.
+// A new leader's entries overwrite those that the old leader proposed while it was partitioned.
+// Clients must not notice: these commands, and those that reached the node meanwhile, are proposed
+// again in order.
 class displacement : public ::testing::Test {
  protected:
   displacement() {
@@ -259,12 +260,12 @@ class displacement : public ::testing::Test {
   std::map<std::string, std::string> heard;
 };
 
-// A client that gets an answer may send the next request at once, in the middle of a turn. If the
-// process was suspended in between, the lease that was valid at the beginning of the turn may have
+// A client may send its next request from a response callback, in the middle of a turn. If the
+// process was suspended in between, the lease that was valid at the start of the turn may have
 // expired.
 TEST_F(displacement, a_read_asked_late_in_a_turn_does_not_count_on_the_lease_of_its_beginning) {
-  // This node treats few groups as many, so that a turn also handles the requests that it has
-  // caused.
+  // This node is configured to behave as if it had many groups, so a turn also handles the requests
+  // that arise during that turn.
   const NodeId crowded(1);
   (void)all.node(old_leader)->group(kGroup)->transfer(crowded);
   run(Duration::millis(300));
@@ -303,7 +304,7 @@ TEST_F(displacement, commands_of_displaced_entries_are_proposed_again_in_their_o
   put(old_leader, "a");
   run(Duration::millis(5));
   put(old_leader, "b");
-  run(Duration::millis(450));  // it has given up the lead, and the others have a leader
+  run(Duration::millis(450));  // the old leader has stepped down, and a new one is elected
   ASSERT_FALSE(all.node(old_leader)->group(kGroup)->leads());
   put(old_leader, "c");
   const NodeId leader = all.leader_of(kGroup);
@@ -323,7 +324,7 @@ TEST_F(displacement, commands_that_were_overtaken_are_not_proposed_again) {
   put(old_leader, "a");
   run(Duration::millis(450));
   put(old_leader, "b");
-  run(Duration::seconds(3));  // b has waited long enough, and leaves the node
+  run(Duration::seconds(3));  // b stops waiting for a and is forwarded
   all.network().heal_all();
   run(Duration::seconds(3));
   EXPECT_EQ(heard["a"], "unavailable");
@@ -331,8 +332,8 @@ TEST_F(displacement, commands_that_were_overtaken_are_not_proposed_again) {
   EXPECT_EQ(displaced(), 0u);
 }
 
-// Seed 720101 of the plan lock_clocks: a newly elected leader, whose clock is an hour ahead, finds
-// an expired wait, and in its log a grant that it has not applied yet.
+// Regression test for seed 720101 of the plan lock_clocks. A new leader whose clock is an hour
+// ahead sees an expired wait, while its log holds a grant that it has not applied yet.
 class succession : public ::testing::Test {
  protected:
   succession() {
@@ -378,7 +379,7 @@ class succession : public ::testing::Test {
   std::string granted;
 };
 
-// No other node can take over in a cluster of one, or if the whole machine was suspended.
+// No other node can take over in a single-node cluster, or if the whole machine was suspended.
 TEST(solitude, who_stood_still_for_longer_than_a_lease_gives_its_owner_time_to_speak) {
   constexpr service::lock::DomainId kDomain{0};
   const Plan plan = parse_plan("test", "nodes 1\ngroups 1\nlock_clients 1\n").value();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Nodes that are far apart make progress, with the settings of nodes that are near.
+// Tests that distant nodes make progress with settings meant for a local network.
 #include <gtest/gtest.h>
 
 #include "programs/sim/workloads/registers.h"
@@ -38,8 +38,8 @@ TEST(regions, late_packets_cause_no_election_and_reads_are_answered) {
   EXPECT_LE(far.registers.operations() - far.registers.answered(), 2 * far.plan.clients);
 }
 
-// The link is fast enough for the writers, but a snapshot takes longer than they need to cause the
-// next one.
+// The link is fast enough for the writes, but sending a snapshot takes longer than the writers need
+// to trigger the next one.
 TEST(regions, a_snapshot_arrives_while_the_log_grows) {
   FarApart far(
       "distances 2ms 150ms 150ms\nkeys 400\nvalue_bytes 1000\nthink 100ms\n"

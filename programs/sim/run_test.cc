@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The plans themselves: each holds, decides every register, and is the same run every time.
+// Tests that every plan passes, gets a verdict for every register, and is deterministic.
 #include "programs/sim/run.h"
 
 #include <gtest/gtest.h>
@@ -12,7 +12,7 @@
 namespace quorate::sim {
 namespace {
 
-// Each is a test of its own, so that several run at once: under a sanitizer one takes ten seconds.
+// Each plan is a separate test so that plans run in parallel: one takes 10 s under a sanitizer.
 std::vector<std::string> names_of_plans() {
   std::vector<std::string> names;
   for (const EmbeddedPlan& plan : embedded_plans()) {

@@ -15,7 +15,7 @@ RunnerOptions quiet_options() {
   return options;
 }
 
-// Short ones, of which only the first two can reach what they must.
+// Returns three short plans. Only the first two can reach their required code path.
 std::vector<Plan> short_plans() {
   std::vector<Plan> plans;
   for (const std::string& name : std::vector<std::string>{"one", "two", "three"}) {

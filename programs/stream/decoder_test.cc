@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of reading JSON. Most lines use a fast path (json.h), the others the JSON functions of
-// SQL, and both must have the same results.
+// Tests of JSON decoding. Most lines take a fast path (json.h), and the rest go through the SQL
+// JSON functions. Both paths must give the same results.
 #include "programs/stream/connectors/decoder.h"
 
 #include <gtest/gtest.h>
@@ -15,7 +15,7 @@ namespace {
 constexpr std::string_view kTable =
     "CREATE TABLE t (flag BOOLEAN, small INTEGER, big BIGINT, real DOUBLE, text VARCHAR, "
     "seen TIMESTAMP) WITH (connector = 'stdin', on_error = 'skip'); SELECT * FROM t;";
-// Valid, but not plain: whatever is in a batch with it goes the long way.
+// Valid JSON that the fast path cannot handle, so its whole batch takes the slow path.
 constexpr std::string_view kRare = R"({"text":"\ud83d\ude00"})";
 
 class Rows {
@@ -186,7 +186,7 @@ TEST(Decoder, a_lack_of_memory_is_no_reason_to_skip_a_line) {
   ASSERT_TRUE(decoder.ok()) << decoder.status().message();
   const auto limited = (*engine)->read("limit.sql", "SET memory_limit = '4MB'");
   ASSERT_TRUE(limited.ok()) << limited.status().message();
-  // A pair of surrogates makes it go the long way, which needs memory of the engine.
+  // The surrogate pair forces the slow path, which uses the engine's memory.
   const std::string line = R"({"text":"\ud83d\ude00)" + std::string(8 << 20, 'x') + "\"}";
   const std::vector<std::string_view> lines = {line};
   const Status status =

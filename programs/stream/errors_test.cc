@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Errors of jobs name the table or the query that failed.
+// Tests that a job's error names the table or the query that failed.
 #include "programs/stream/jobs_test.h"
 
 namespace quorate::stream {
@@ -7,7 +7,7 @@ namespace {
 
 class JobErrors : public Jobs {
  protected:
-  // The error of a job that reads these lines.
+  // Runs the script on two fixed rows and returns the job's error.
   [[nodiscard]] std::string error(const std::string& script, size_t threads = 1) {
     write("visits", {R"({"n":1,"name":"one","seen":"2026-01-01 00:00:01"})",
                      R"({"n":2,"name":"two","seen":"2026-01-01 00:00:21"})"});

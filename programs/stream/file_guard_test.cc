@@ -23,7 +23,7 @@ class Files : public testing::Test {
     std::filesystem::remove(path_ + ".owner");
   }
 
-  // An attempt that has the job unless a later one was made.
+  // Returns a new attempt, which owns the job until a later attempt is created.
   Attempt attempt() {
     const int number = ++newest_;
     return {.name = "job " + std::to_string(number), .check = [this, number] {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Jobs and the tables that their queries use.
+// Tests of the tables that a job's queries use.
 #include "programs/stream/jobs_test.h"
 
 namespace quorate::stream {

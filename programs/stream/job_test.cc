@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Whole jobs from files to files, as `quorate stream run` runs them.
+// End-to-end tests of jobs that read and write files, run as `quorate stream run` runs them.
 #include "programs/stream/job.h"
 
 #include <gtest/gtest.h>
@@ -200,7 +200,7 @@ TEST_F(Jobs, event_time_can_be_a_number) {
       << status.message();
 }
 
-// A join compares it with the watermark to forget old rows.
+// A join compares the event time with the watermark to drop old rows.
 TEST_F(Jobs, the_event_time_must_be_a_timestamp) {
   write("visits", {R"({"ms":1767225600000})"});
   const Status status = run(
@@ -222,7 +222,7 @@ TEST_F(Jobs, a_file_that_lost_rows_is_not_filled_up) {
   EXPECT_EQ(read("copy"), std::vector<std::string>());
 }
 
-// A directory of checkpoints whose job dies after some of them.
+// A checkpoint store that kills its job after a given number of checkpoints.
 class Dying final : public Checkpoints {
  public:
   Dying(std::unique_ptr<Checkpoints> store, int left, int& joined)
@@ -312,7 +312,8 @@ TEST_F(Jobs, large_windows_are_complete_whoever_closes_them) {
   }
   ASSERT_TRUE(status.ok()) << status.message();
   EXPECT_EQ(read("windows"), expected);
-  // A window that was closing on one thread closes in a job that has more.
+  // A window that was closing in a single-threaded job must close after a restart with more
+  // threads.
   for (int checkpoints = 3; checkpoints < 8; ++checkpoints) {
     fs::remove(path("windows"));
     fs::remove_all(path("state"));
@@ -323,7 +324,7 @@ TEST_F(Jobs, large_windows_are_complete_whoever_closes_them) {
   }
 }
 
-// A pipe can be read once.
+// A pipe can be read only once.
 TEST_F(Jobs, an_ordinary_table_can_have_the_rows_of_a_pipe) {
   for (const std::string begin :
        {"CREATE TABLE names AS ",
@@ -384,7 +385,7 @@ TEST_F(Jobs, a_missing_file_of_a_checkpoint_is_named) {
   EXPECT_NE(status.message().find("or remove "), std::string::npos) << status.message();
 }
 
-// Ends a job that would run for ever, when it has read so many rows or after ten seconds.
+// Stops an unbounded job after it has read the given number of rows, or after ten seconds.
 class Enough final : public Checkpoints {
  public:
   explicit Enough(uint64_t rows) : rows_(rows) {}
@@ -458,7 +459,7 @@ class Kept final : public Checkpoints {
   Checkpoint& newest_;
 };
 
-// A cluster whose only table ends once somebody has released a position, or after ten seconds.
+// A fake cluster whose only table ends once a position is released, or after ten seconds.
 class Releasing final : public Cluster {
  public:
   Result<kernel::Outside::Values> look_up(const std::string&,
@@ -497,7 +498,7 @@ class Releasing final : public Cluster {
   std::atomic<bool> released_ = false;
 };
 
-// A queue would keep all messages otherwise, and the job would stop reading it.
+// Otherwise a queue would keep all messages, and the job would stop reading from it.
 TEST_F(Jobs, parts_release_what_they_have_read_if_there_are_no_checkpoints) {
   Releasing cluster;
   const auto job = Job::make(

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Jobs that read and write files of a folder of their own.
+// Test fixture for jobs that read and write files in a temporary directory.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -26,7 +26,7 @@ class Jobs : public testing::Test {
   ~Jobs() override { std::filesystem::remove_all(folder_); }
 
   [[nodiscard]] std::string path(const std::string& name) const { return folder_ + "/" + name; }
-  // A table whose rows are the lines of a file.
+  // Returns the CREATE TABLE statement for a table whose rows are the lines of a file.
   [[nodiscard]] std::string table(const std::string& name, const std::string& columns,
                                   const std::string& options = "") const {
     return "CREATE TABLE " + name + " (" + columns + ") WITH (connector = 'file', path = '" +
@@ -64,7 +64,7 @@ class Jobs : public testing::Test {
     return status;
   }
 
-  std::vector<std::string> notes_;  // of the last job
+  std::vector<std::string> notes_;  // the notes of the last job
 
  private:
   std::string folder_;

@@ -35,7 +35,7 @@ TEST(Partitions, snapshots_of_random_edits_give_the_same_records_in_the_same_ord
   RecordLists lists;
   std::vector<std::string> pieces;
   for (kernel::Time time = 0; time < 2000; ++time) {
-    const uint64_t hash = random() % 4 * 1024 + random() % 3 - 1;  // they want the same slots
+    const uint64_t hash = random() % 4 * 1024 + random() % 3 - 1;  // the hashes collide
     const std::string record(random() % 4, 'x');
     std::vector<std::string>& list = lists[hash];
     const auto found = std::find(list.begin(), list.end(), record);

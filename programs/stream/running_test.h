@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// A query over a few lines of JSON, as a job runs it, but batch by batch.
+// Test support: runs a query over lines of JSON as a job does, but one batch at a time.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -29,10 +29,10 @@ inline std::string bid(int auction, int price, int second) {
          "\"}";
 }
 
-// One copy of a running query; copies of the same one can exchange their state.
+// One instance of a running query. Instances of the same query can exchange their state.
 class Running {
  public:
-  // `is_live`: the query does not wait for the end of its input, so its rows may update.
+  // If `is_live`, the query does not wait for the end of its input, so it may update its rows.
   explicit Running(std::string_view query, bool is_live = false) {
     auto engine = kernel::Engine::open();
     EXPECT_TRUE(engine.ok());
@@ -68,7 +68,7 @@ class Running {
   }
   void advance(Time time) { EXPECT_TRUE(graph_->source("bid")->advance(0, time).ok()); }
 
-  // The lines since the last call, sorted.
+  // Returns the output lines since the last call, sorted.
   std::vector<std::string> output() {
     EXPECT_TRUE(sink_->flush().ok());
     std::stringstream text(std::exchange(text_, ""));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Scripts that the engine reads or refuses, and the places of their errors.
+// Tests of which scripts the engine accepts or rejects, and of the positions in its errors.
 #include <gtest/gtest.h>
 
 #include "programs/stream/running_test.h"
@@ -7,7 +7,7 @@
 namespace quorate::stream {
 namespace {
 
-// They run while the script is read, and would find no rows in it.
+// These statements run while the script is loaded, when the stream has no rows yet.
 TEST(Scripts, only_queries_may_read_a_stream) {
   for (const std::string statement :
        {"CREATE TABLE copy AS SELECT * FROM bid", "CREATE TABLE copy AS FROM prices",

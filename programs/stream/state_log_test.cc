@@ -13,10 +13,10 @@ using kernel::Scope;
 
 constexpr size_t kLarge = 1 << 20;
 
-// The checkpoints of a job that saves texts as its state.
+// The checkpoints of a fake job whose state is a list of strings.
 class Log {
  public:
-  // Takes a checkpoint with so many bytes of changes; returns how many were written.
+  // Takes a checkpoint with `changed` bytes of changes. Returns the number of bytes written.
   size_t save(size_t changed) {
     const Scope scope = log_.next();
     if (scope == Scope::kAll) {
@@ -29,7 +29,7 @@ class Log {
     files_[name_.text()] = bytes_;
     return bytes_.size();
   }
-  // Joins all files into one with so many bytes.
+  // Merges all files into one of the given size.
   void join(size_t bytes) {
     ASSERT_TRUE(log_.is_long());
     CheckpointName whole = log_.files().back();
@@ -38,7 +38,7 @@ class Log {
     files_[whole.text()] = StateLog::whole(state_.front());
     log_.replace(whole, bytes);
   }
-  // Deletes what the newest checkpoint does not need.
+  // Deletes the files that the newest checkpoint does not need.
   void clean() {
     std::vector<std::string> names;
     for (const auto& [name, bytes] : files_) {
@@ -48,7 +48,7 @@ class Log {
       files_.erase(name);
     }
   }
-  // Continues in another process.
+  // Simulates a restart from the newest checkpoint.
   void restart() {
     const auto states = log_.restore(bytes_, name_, [this](const std::string& name) {
       return files_.contains(name) ? Result<std::string>(files_.at(name))
@@ -62,7 +62,7 @@ class Log {
 
  private:
   StateLog log_;
-  std::vector<std::string> state_;  // what a restart must find
+  std::vector<std::string> state_;  // the state that a restart must restore
   std::map<std::string, std::string> files_;
   CheckpointName name_;
   std::string bytes_;

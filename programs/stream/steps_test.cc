@@ -32,7 +32,7 @@ class StepsTest : public testing::Test {
     steps_.add(plan, "copy");
   }
 
-  // One thread: bids are read and copied, and some of them are grouped.
+  // Returns the work of one thread, which reads and copies bids and groups some of them.
   [[nodiscard]] std::vector<Work> work() const {
     std::vector<Work> work = steps_.begin_work();
     steps_.add_reading("bid", 100ms, work);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Windows, sessions and their state, batch by batch.
+// Tests of windows, sessions and their state, one batch at a time.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -57,7 +57,7 @@ TEST(Windows, a_late_row_counts_in_each_window_that_is_open) {
             std::vector<std::string>{"{\"ended\":\"20\",\"prices\":[10,11,15,20,30,31,32,33,34]}"});
 }
 
-// So many groups that a window of them closes in steps.
+// Enough groups that a window closes in several steps.
 constexpr int kManyGroups = 70'000;
 
 std::vector<std::string> many_bids(int price, int second) {
@@ -78,7 +78,7 @@ std::string prices(const std::string& ended, const std::string& list, int kinds)
          "],\"kinds\":" + std::to_string(kinds) + "}";
 }
 
-// The lines of one auction among those of all.
+// Checks the total number of lines, and returns those of auction 7.
 std::vector<std::string> lines_of_seven(const std::vector<std::string>& lines, size_t windows) {
   EXPECT_EQ(lines.size(), windows * kManyGroups);
   std::vector<std::string> found;
@@ -94,7 +94,7 @@ TEST(Windows, a_window_with_many_groups_closes_between_two_batches) {
   query.advance(second(8));
   EXPECT_TRUE(query.graph().is_behind());
   EXPECT_TRUE(query.graph().delays_barrier());        // another thread sorts the groups
-  EXPECT_EQ(query.output().size(), 2 * kManyGroups);  // the two windows before
+  EXPECT_EQ(query.output().size(), 2 * kManyGroups);  // the two earlier windows
   query.push({bid(7, 3, 8)});
   while (query.graph().is_behind()) {
     EXPECT_EQ(query.output().size(), 0u);
@@ -109,7 +109,7 @@ TEST(Windows, a_large_tumbling_window_closes_between_two_batches) {
       "count(DISTINCT price) AS kinds "
       "FROM tumble(bid, date_time, INTERVAL 10 SECOND) GROUP BY auction, window_end");
   query.push(many_bids(1, 3));
-  const auto saved = query.graph().save(Scope::kChanges);  // some of the groups are elsewhere then
+  const auto saved = query.graph().save(Scope::kChanges);  // moves some of the groups
   ASSERT_TRUE(saved.ok());
   query.push(many_bids(2, 7));
   query.push({bid(7, 3, 11)});
@@ -125,7 +125,7 @@ TEST(Windows, a_large_tumbling_window_closes_between_two_batches) {
   EXPECT_EQ(query.finish(), std::vector<std::string>{prices("30", "3,3", 1)});
 }
 
-// A checkpoint has either the groups of a window or its rows.
+// A checkpoint holds either the groups of a window or its output rows, never both.
 TEST(Windows, a_window_that_another_thread_merges_is_in_one_checkpoint) {
   const std::string count =
       "SELECT auction, strftime(window_end, '%S') AS ended, list(price) AS prices, "
@@ -145,7 +145,7 @@ TEST(Windows, a_window_that_another_thread_merges_is_in_one_checkpoint) {
   EXPECT_EQ(other.finish(), std::vector<std::string>());
 }
 
-// Its time has come, but the next windows must have the row.
+// The row is too late for the closing window, but the following windows must include it.
 TEST(Windows, a_row_is_late_for_a_window_that_is_closing) {
   Running query(kListPrices);
   query.push(many_bids(1, 3));
@@ -165,7 +165,7 @@ TEST(Windows, a_row_is_late_for_a_window_that_is_closing) {
   EXPECT_EQ(query.graph().late_rows(), 0u);
 }
 
-// A backlog makes one window after another due, and each is still closing when the next one is.
+// With a backlog, each window is still closing when the next one becomes due.
 TEST(Windows, a_query_behind_a_window_need_not_wait_for_the_next_one) {
   Running query(
       "SELECT strftime(window_end, '%S') AS ended, auction FROM (SELECT auction, window_end, "
@@ -182,7 +182,7 @@ TEST(Windows, a_query_behind_a_window_need_not_wait_for_the_next_one) {
   EXPECT_EQ(query.output(), std::vector<std::string>{"{\"ended\":\"18\",\"auction\":0}"});
 }
 
-// To merge a few groups at a time would cost more than to merge them.
+// Merging so few groups in steps would cost more than merging them at once.
 TEST(Windows, a_window_of_many_small_panes_closes_at_once) {
   Running query(
       "SELECT auction, count(*) AS n FROM hop(bid, date_time, INTERVAL 1 SECOND, "
@@ -226,7 +226,7 @@ TEST(Windows, only_the_greatest_counts_leave_a_window_if_a_join_drops_the_others
   EXPECT_GT(expected.size(), 12u);
   EXPECT_EQ(run(join("", "counts.n >= top.most"), true), expected);
   EXPECT_EQ(run(join("", "top.most = counts.n"), true), expected);
-  // All rows are needed.
+  // These queries need all rows, so none may be dropped early.
   EXPECT_GT(run(join("", "counts.n <= top.most"), false).size(), expected.size());
   EXPECT_GT(run(join(" WHERE n < 4", "counts.n >= top.most"), false).size(), expected.size());
   EXPECT_GT(
@@ -258,8 +258,8 @@ TEST(Sessions, a_row_that_comes_exactly_one_gap_later_belongs_to_the_session) {
   EXPECT_EQ(query.finish(), std::vector<std::string>{"{\"auction\":1,\"n\":2}"});
 }
 
-// A query goes from barrier to barrier, and each time its changes are saved. Another process begins
-// at any of them and gives the rest.
+// The query saves its changes at each barrier. A second instance that is restored at any barrier
+// must produce the rest of the output.
 TEST(State, a_query_continues_from_any_barrier) {
   const char* const kQueries[] = {
       "SELECT auction, window_end, sum(price) FROM tumble(bid, date_time, INTERVAL 4 SECOND) "
@@ -280,8 +280,8 @@ TEST(State, a_query_continues_from_any_barrier) {
   }
   for (const char* text : kQueries) {
     Running whole(text);
-    std::vector<std::string> before;  // what came out until the barrier
-    std::vector<std::string> saved;   // at each barrier
+    std::vector<std::string> before;  // the output up to the current barrier
+    std::vector<std::string> saved;   // the state saved at each barrier
     std::vector<std::vector<std::string>> given;
     for (int i = 0; i < kBarriers; ++i) {
       whole.push(lines[static_cast<size_t>(i)]);
@@ -392,7 +392,7 @@ void apply_changes(const std::vector<std::string>& changes, std::vector<std::str
   std::sort(rows.begin(), rows.end());
 }
 
-// The query updates its result, and goes on in another process while some rows wait.
+// Runs a query that updates its result, and moves it to a new instance while rows are pending.
 std::vector<std::string> updated_rows(const std::string& text,
                                       const std::vector<std::string>& lines) {
   Running before(text, true);
@@ -411,7 +411,7 @@ std::vector<std::string> updated_rows(const std::string& text,
   return rows;
 }
 
-// Half of the rows go to one copy of the query and half to another; a third gets the state of both.
+// Sends half of the rows to each of two instances of the query, then merges both states in a third.
 void expect_survives(const std::string& aggregates, bool in_groups) {
   std::vector<std::string> lines;
   for (int i = 0; i < 3000; ++i) {
@@ -442,8 +442,8 @@ void expect_survives(const std::string& aggregates, bool in_groups) {
       merged.graph().restore({std::string_view(*first).substr(0, first->size() / 2)}).ok());
 }
 
-// The gate of an upgrade of DuckDB: whatever a query may use must survive that its state leaves the
-// process and is merged with that of another.
+// This test guards DuckDB upgrades: the state of every supported aggregate must survive being
+// serialized and merged with the state of another process.
 TEST(State, aggregates_survive_a_barrier_and_a_merge) {
   expect_survives(
       "count(*), count(price) FILTER (WHERE price > 50), sum(price), avg(price), min(channel), "

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// How tests become tasks of a cluster, and how the audit judges a run.
+// Tests of how tests become cluster tasks, and of how the audit judges a run.
 #include <gtest/gtest.h>
 
 #include "programs/worker/audit.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests the conversations of a worker with a node whose responses the test dictates.
+// Tests of a worker's requests to a fake node with scripted responses.
 #include "programs/worker/link.h"
 
 #include <gtest/gtest.h>
@@ -16,11 +16,11 @@
 namespace quorate::worker {
 namespace {
 
-// Only a test that fails waits for so long.
+// Only a failing test waits this long.
 constexpr std::chrono::seconds kLongest(30);
 
-// Knows a verb by the last part of its path. A verb gets the responses that were planned for it,
-// and then an empty one; `next` waits for a planned one.
+// A fake node that identifies a verb by the last segment of the request path. Each verb gets its
+// planned responses and then empty ones, except that `next` blocks until a response is planned.
 class ToyNode {
  public:
   ToyNode() {
@@ -46,7 +46,7 @@ class ToyNode {
     }
   }
 
-  static constexpr std::string_view kLost = "lost";  // the connection ends without a response
+  static constexpr std::string_view kLost = "lost";  // close the connection without a response
   void plan(const std::string& verb, std::string_view body) {
     const std::lock_guard lock(mutex_);
     planned_[verb].emplace_back(body);
@@ -55,7 +55,7 @@ class ToyNode {
   void refuse(const std::string& verb, const std::string& code) {
     plan(verb, R"({"error":{"code":")" + code + R"(","message":"no"}})");
   }
-  // Waits for the request of the verb with this number, from 1 on, and returns its body.
+  // Waits for the verb's `number`-th request, counting from 1, and returns its body.
   std::string heard(const std::string& verb, size_t number = 1) {
     std::unique_lock lock(mutex_);
     const bool came =
@@ -68,7 +68,7 @@ class ToyNode {
   void talk(int connection) {
     std::string request;
     size_t body = std::string::npos;
-    // Each request of these tests that has a body ends with its only unmatched brace.
+    // In these tests, a request body ends at its only unmatched brace.
     const auto is_whole = [&request, &body] {
       body = request.find("\r\n\r\n");
       return body != std::string::npos &&
@@ -116,7 +116,7 @@ class ToyNode {
   std::map<std::string, std::deque<std::string>> planned_;
   std::map<std::string, std::vector<std::string>> heard_;
   bool ends_ = false;
-  std::vector<std::thread> talks_;  // only the acceptor adds to them
+  std::vector<std::thread> talks_;  // only the acceptor thread adds to this
   std::thread acceptor_;
 };
 
@@ -135,7 +135,7 @@ class Links : public ::testing::Test {
                   std::move(*journal), wake_, [](const std::string&) {});
     return link_->start();
   }
-  // Asks again whenever the link wakes the thread of the tasks.
+  // Waits for the condition, checking it whenever the link wakes the task thread.
   bool comes(const std::function<bool()>& is_true) const {
     pollfd wake = {.fd = wake_, .events = POLLIN, .revents = 0};
     for (eventfd_t count = 0; !is_true(); (void)eventfd_read(wake_, &count)) {
@@ -145,7 +145,7 @@ class Links : public ::testing::Test {
     }
     return true;
   }
-  // Lets the cluster lease these attempts, and returns those that the link passes on.
+  // Makes the fake node lease these attempts, and returns those that the link passes on.
   std::vector<std::string> lease(const std::vector<std::string>& attempts) {
     std::string tasks;
     for (const std::string& attempt : attempts) {

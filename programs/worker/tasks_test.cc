@@ -242,7 +242,7 @@ TEST(frames, separate_the_streams_however_the_bytes_arrive) {
 }
 
 TEST(rest_of_output, continues_where_the_client_has_stopped) {
-  std::string lines = "\n[... 7 bytes left out ...]\n";  // the command may write such a line
+  std::string lines = "\n[... 7 bytes left out ...]\n";  // the command itself may print this
   for (int line = 0; line < 30'000; ++line) {
     lines += std::to_string(line) + "\n";
   }
@@ -268,7 +268,7 @@ TEST(rest_of_output, continues_where_the_client_has_stopped) {
   }
 }
 
-// Editors and builds replace files while the project is listed.
+// Editors and builds may replace files while the project is being listed.
 TEST(project_files, a_file_that_has_gone_takes_no_room) {
   const BundleFile gone = describe("/no/such/file");
   EXPECT_EQ(gone.size, 0u);
@@ -318,7 +318,7 @@ TEST(file_sender, a_suspended_worker_delays_neither_the_others_nor_the_end) {
 }
 
 TEST(file_sender, a_suspended_worker_delays_the_end_of_a_run_by_seconds) {
-  const runner::Signals signals;  // they block SIGPIPE, as in `quorate test`
+  const runner::Signals signals;  // blocks SIGPIPE, as in `quorate test`
   const testing::Listener suspended;
   FileSender sender("key", [] { return Result<Bundle>(Bundle()); });
   sender.serve(suspended.address, "3-1-50");
@@ -327,7 +327,7 @@ TEST(file_sender, a_suspended_worker_delays_the_end_of_a_run_by_seconds) {
   EXPECT_LT(std::chrono::steady_clock::now() - began, std::chrono::seconds(20));
 }
 
-// A server that runs beside the tests may write its log into the project.
+// A server that runs alongside the tests may write its log into the project.
 TEST(file_sender, sends_a_file_that_grows_as_it_was_listed) {
   const KeyedServer server([](const std::string&) { return "key"; });
   const testing::Listener worker;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of the processes that a worker makes of a lease, and of the files that it keeps.
+// Tests of the processes that a worker starts for a lease, and of the files that it keeps.
 #include <gtest/gtest.h>
 #include <sys/resource.h>
 #include <unistd.h>
@@ -89,10 +89,10 @@ TEST(job, a_payload_that_makes_no_sense_fails_its_task_alone) {
   EXPECT_EQ(results[1].output_size, 7U);
 }
 
-// One way in which the process of a command ends.
+// One way in which a command's process can end.
 struct End {
-  std::optional<Outcome> result;    // nothing: the process reports none
-  Outcome said = Outcome::kPassed;  // with its end
+  std::optional<Outcome> result;    // empty if the process reports no result
+  Outcome said = Outcome::kPassed;  // the outcome in the kEnded event
   runner::Ending ending = {};
 };
 
@@ -254,7 +254,7 @@ TEST(journal, a_killed_worker_reports_what_it_had_finished_and_what_it_lost) {
     journal->keep({{.attempt = "3-1-50"}, {.attempt = "3-2-50", .outcome = Outcome::kFailed}});
     journal->finish({"3-1-50"});
   }
-  std::ofstream(path, std::ios::app) << "done 3-2-5";  // it died while it wrote this line
+  std::ofstream(path, std::ios::app) << "done 3-2-5";  // a torn line, as after a crash
   for (int restarts = 0; restarts < 2; ++restarts) {
     const Result<Journal> journal = Journal::open(path);
     ASSERT_TRUE(journal.ok());
@@ -286,7 +286,7 @@ TEST(outputs, an_output_that_is_too_long_ends_and_has_no_gap) {
   const Folder folder;
   Outputs outputs(folder / "output", 1'000);
   outputs.open("3-50", "k", false);
-  for (const size_t size : {200U, 100U, 10U}) {  // the second one is more than its share
+  for (const size_t size : {200U, 100U, 10U}) {  // the second write exceeds the output's share
     outputs.write("3-50", runner::Stream::kOutput, std::string(size, 'x'));
   }
   EXPECT_EQ(outputs.read("3-50", "k", 0)->bytes.size(), 200U);
@@ -301,7 +301,7 @@ TEST(outputs, an_output_ends_where_the_disk_was_full) {
   rlimit before = {};
   std::signal(SIGXFSZ, SIG_IGN);
   ASSERT_EQ(getrlimit(RLIMIT_FSIZE, &before), 0);
-  const rlimit full = {1'500, before.rlim_max};  // acts as a full disk does
+  const rlimit full = {1'500, before.rlim_max};  // simulates a full disk
   ASSERT_EQ(setrlimit(RLIMIT_FSIZE, &full), 0);
   outputs.write("3-50", runner::Stream::kOutput, std::string(1'000, 'b'));
   ASSERT_EQ(setrlimit(RLIMIT_FSIZE, &before), 0);
@@ -316,7 +316,7 @@ TEST(outputs, the_oldest_go_when_the_room_is_used_up) {
     const std::string name = "3-" + std::to_string(batch);
     outputs.open(name, "k", false);
     outputs.write(name, runner::Stream::kOutput, std::string(200, 'x'));
-    outputs.write(name, runner::Stream::kOutput, std::string(200, 'x'));  // more than its share
+    outputs.write(name, runner::Stream::kOutput, std::string(200, 'x'));  // exceeds its share
     outputs.close(name);
   }
   uint64_t total = 0;
@@ -379,7 +379,7 @@ class Client {
     }
     std::filesystem::remove(path);
   }
-  // Returns how many contents are missing.
+  // Sends the file list, and returns the number of files whose content the worker lacks.
   [[nodiscard]] size_t list() const {
     return inputs_.take_list(run_, tasks::to_json(bundle_)).value().size();
   }
@@ -420,7 +420,7 @@ TEST(inputs, files_that_another_run_waits_for_are_not_removed) {
   EXPECT_EQ(slow.list(), 1U);
   const Client quick(inputs, "3", {"more bytes"});
   EXPECT_EQ(quick.list(), 1U);
-  EXPECT_TRUE(quick.send(0).ok());  // more than may be kept
+  EXPECT_TRUE(quick.send(0).ok());  // exceeds the size limit of the stored files
   EXPECT_TRUE(slow.send(1).ok());
   EXPECT_TRUE(std::filesystem::exists(folder + "/runs/2/0/ten bytes."));
   std::filesystem::remove_all(folder);

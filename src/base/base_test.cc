@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The arithmetic that everything stands on: codec, checksum, hashes, status table, functions.
+// Tests of the basics: codec, checksums, hashes, the status table and function wrappers.
 #include <gtest/gtest.h>
 
 #include <bit>
@@ -192,7 +192,7 @@ TEST(hash, every_byte_and_the_length_count) {
   }
 }
 
-// Digests of replicas of different versions are compared.
+// Replicas that run different releases compare their digests, so the hash must never change.
 TEST(hash, its_values_are_fixed) {
   std::string bytes;
   uint64_t all = 0;
@@ -263,7 +263,7 @@ TEST(text, what_needs_a_look_is_found_at_every_place) {
       EXPECT_EQ(is_plain_text(text), is_text) << at << " " << odd;
     }
   }
-  // Bytes that JSON writes with six would take more than as base64.
+  // JSON escapes a control byte as six bytes, so text with many of them is shorter as base64.
   EXPECT_TRUE(is_plain_text(std::string(12, '\x01') + std::string(40, 'x')));
   EXPECT_FALSE(is_plain_text(std::string(200, '\x01') + std::string(200, 'x')));
   EXPECT_TRUE(is_plain_text(std::string(100, '"')));

@@ -49,7 +49,7 @@ TEST(glob, a_pattern_matches_the_whole_text) {
   }
 }
 
-// Tries each part that a star may take.
+// Reference implementation: tries every substring that a star could match.
 bool matches_slowly(std::string_view pattern, std::string_view text) {
   if (pattern.empty()) {
     return text.empty();

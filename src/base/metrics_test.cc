@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The latency histogram against a sorted list, and the Prometheus text against its grammar.
+// Checks the latency histogram against a sorted list, and the Prometheus text against its grammar.
 #include "base/metrics.h"
 
 #include <gtest/gtest.h>

@@ -19,7 +19,7 @@ class Files : public ::testing::Test {
     ASSERT_TRUE(file.ok());
     ASSERT_TRUE(write_file(file->get(), bytes, path_).ok());
   }
-  // Each with a bar behind it.
+  // Returns the lines of the file, each followed by "|".
   [[nodiscard]] std::string lines() const {
     Result<Lines> lines = Lines::open(path_);
     std::string all;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The transition table of a holder's lines, cell by cell, and what the table cannot say.
+// Tests of every cell in the transition table of a holder's cache lines, and of the rules beyond
+// it.
 #include "coherence/holder.h"
 
 #include <gtest/gtest.h>
@@ -18,7 +19,7 @@ constexpr uint64_t kSession = 4;
 
 Instant at(int64_t millis) { return Instant() + Duration::millis(millis); }
 
-// One line in one of the states I, W, X, S, with a lease that has just been granted.
+// One cache line in state I, W, X or S, under a lease that has just been granted.
 class OneLine {
  public:
   explicit OneLine(char state) {
@@ -53,7 +54,7 @@ class OneLine {
     return "serve " + std::to_string(filled.served.size()) +
            (filled.again.empty() ? "" : ", again " + std::to_string(filled.again.size()));
   }
-  // Spoils the line.
+  // Returns the state of the line. Probing it may change the state.
   char state() {
     const bool joins = request_.has_value() && !holder.miss(kAsked, ++readers_, now).is_new;
     if (request_.has_value()) {
@@ -248,7 +249,7 @@ TEST(holder, tells_two_queries_with_one_line_apart) {
   const Holder::Miss first = line.holder.miss(OneLine::kAsked, 10, line.now);
   const Holder::Miss second = line.holder.miss(other, 11, line.now);
   EXPECT_TRUE(second.is_new);
-  // An invalidation finds the newest request only: the other one must not be kept any more.
+  // An invalidation reaches only the newest request, so the older one's value must not be cached.
   line.invalidate();
   (void)line.holder.filled(first.request, kHome, {.keep = true, .session = kSession}, "a",
                            line.now);

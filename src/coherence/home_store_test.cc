@@ -45,7 +45,7 @@ class HomeStoreTest : public ::testing::Test {
   HomeStore store;
   RegionOptions room;
   Stamp now = Stamp::from_millis(1'000'000);
-  uint64_t number = 0;  // of the last change
+  uint64_t number = 0;  // the number of the last change
 };
 
 TEST_F(HomeStoreTest, a_value_is_there_until_it_is_removed_or_ends) {
@@ -203,7 +203,7 @@ TEST_F(HomeStoreTest, a_sweep_forgets_what_begins_with_a_prefix) {
   EXPECT_EQ(get("usher"), "value 1");
 }
 
-// Counts agree with a walk over all keys, whatever is done.
+// After any sequence of operations, the counters must match a scan of all keys.
 TEST_F(HomeStoreTest, arbitrary_changes_keep_the_counts) {
   Prng prng(testing::seed(5));
   room.entries_max = 20;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The transition table of a home's lines, row by row, and the rules that span lines and groups.
+// Tests of every row in the transition table of a home's cache lines, and of the rules that span
+// lines and groups.
 #include "coherence/home.h"
 
 #include <gtest/gtest.h>
@@ -26,12 +27,12 @@ class HomeTest : public ::testing::Test, protected Leadership {
   }
   bool is_certain(GroupId group) override { return group != uncertain; }
 
-  // The node receives the line and a lease.
+  // Gives the node the line and a lease. Returns true if it may cache the line.
   bool read(NodeId node, GroupId group = kLed) {
     const bool is_kept = home.keep(group, kHeld, node, now).has_value();
     return renew(node) != 0 && is_kept;
   }
-  // The session of the lease; 0 if there is none.
+  // Renews the node's lease. Returns its session, or 0 if no lease is granted.
   uint64_t renew(NodeId node) {
     const std::optional<Grant> grant = home.renew(node, {now}, now, *this);
     return grant.has_value() ? grant->session : 0;
@@ -44,7 +45,7 @@ class HomeTest : public ::testing::Test, protected Leadership {
     home.proposed(kLed, ticket, Index(++index_));
     home.applied(kLed, Index(index_));
   }
-  // The receivers of invalidations.
+  // Returns the nodes that invalidations were sent to.
   std::vector<NodeId> told() {
     std::vector<NodeId> nodes;
     for (const Home::Sending& sending : home.take_sendings()) {
@@ -196,8 +197,8 @@ TEST_F(HomeTest, a_write_that_may_change_everything_waits_for_all_holders_of_the
   EXPECT_TRUE(read(kFirst));
 }
 
-// Its acknowledgement of the first write was lost, and it is not reminded of a group of which it
-// holds nothing.
+// The holder's acknowledgement of the first write is lost, and the home does not resend
+// invalidations for a group of which the holder caches nothing.
 TEST_F(HomeTest, a_holder_that_has_dropped_the_group_owes_nothing_for_earlier_writes) {
   ASSERT_TRUE(read(kFirst));
   const Home::Ticket ticket = write();
@@ -214,7 +215,7 @@ TEST_F(HomeTest, no_write_waits_for_longer_than_a_lease_and_a_heartbeat) {
   const Home::Ticket ticket = write();
   for (int beat = 0; beat < 100 && !may_propose(ticket); ++beat) {
     now = now + Duration::millis(7);
-    (void)renew(kFirst);  // its acknowledgements are lost, and its heartbeats are not
+    (void)renew(kFirst);  // its heartbeats arrive, but its acknowledgements are lost
   }
   EXPECT_TRUE(may_propose(ticket));
   EXPECT_GT(home.stats().longest_wait, kGranted);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Measures the eviction of a region on a trace: keys drawn by Zipf's law, with scans in between,
+// Measures a region's eviction policy on a trace of Zipf-distributed keys, interleaved with scans
 // like those of a report or a backup.
 #include "coherence/region.h"
 
@@ -67,7 +67,7 @@ class Zipf {
   std::vector<double> sums_;
 };
 
-// Share of the reads of Zipf's keys that hit, in per mille.
+// Returns the hit rate of the Zipf-distributed reads, in per mille.
 int hits_of(Eviction eviction, size_t scan_every) {
   constexpr size_t kKeys = 10'000;
   constexpr int kReads = 400'000;

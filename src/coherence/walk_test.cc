@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// A home and three holders, joined by hand: the walk of one key through its states, and how many
-// messages it takes. Caches in which a node owns what it writes are usually explained by this walk.
-// Where the log has the value, a line is Shared or Invalid; without a log, the home owns the value.
+// Walks one key through its states on a home and three holders, and counts the messages. This is
+// the textbook example for cache coherence protocols. If the value is in the log, a line is Shared
+// or Invalid. Without a log, the home owns the value.
 #include <gtest/gtest.h>
 
 #include <array>
@@ -83,13 +83,13 @@ TEST(walk, of_a_key_through_three_nodes) {
   EXPECT_EQ(nodes.states(), "S S I 2");
   EXPECT_EQ(nodes.read(1), "a");
   EXPECT_EQ(nodes.states(), "S S I 0") << "a hit takes no message";
-  nodes.write("b");  // as node 3 asks for it
+  nodes.write("b");  // on behalf of node 3
   EXPECT_EQ(nodes.states(), "I I I 4");
   EXPECT_EQ(nodes.read(1), "b");
   EXPECT_EQ(nodes.states(), "S I I 2");
 }
 
-// Node 2 is the home of a key that no log has; writes are saved later.
+// Node 2 is the home of a key that is not in any log. Writes are saved later (write-behind).
 class Owned : private Leadership {
  public:
   Owned() {
@@ -165,7 +165,7 @@ TEST(walk, of_a_key_that_no_log_has) {
   EXPECT_EQ(nodes.states(), "I E I");
   EXPECT_EQ(nodes.read(1), "a");
   EXPECT_EQ(nodes.states(), "S S I");
-  nodes.write("b");  // as node 3 asks for it
+  nodes.write("b");  // on behalf of node 3
   EXPECT_EQ(nodes.states(), "I M I");
   EXPECT_EQ(nodes.read(1), "b");
   EXPECT_EQ(nodes.states(), "S M I");

@@ -27,7 +27,7 @@ const Duration kHour = Duration::seconds(3600);
 
 void ask(const SteadyClock& clock) { static_cast<void>(clock.wall()); }
 
-// Asks as often as a node does.
+// Lets `time` pass, reading the clock as often as a node does. Returns how far the clock advanced.
 Duration passed_in(Machine& machine, const SteadyClock& clock, Duration time) {
   const Stamp begin = clock.wall();
   for (Duration gone; gone < time; gone = gone + Duration::seconds(1)) {
@@ -91,7 +91,7 @@ TEST(steady_clock, follows_what_a_time_service_corrects) {
   const SteadyClock clock(machine);
   for (int i = 0; i < 1000; ++i) {
     machine.pass(Duration::millis(10));
-    machine.set_forward(Duration::micros(5));  // 500 parts in a million
+    machine.set_forward(Duration::micros(5));  // 500 ppm
     ASSERT_LE(machine.wall() - clock.wall(), Duration::micros(1));
   }
 }
@@ -104,7 +104,7 @@ TEST(steady_clock, counts_a_pause_as_time) {
   EXPECT_EQ(clock.wall() - before, kHour);
 }
 
-// Many askings within a microsecond lose nothing by rounding.
+// Many reads within one microsecond must not accumulate rounding errors.
 TEST(steady_clock, loses_nothing_however_often_it_is_asked) {
   Machine machine;
   const SteadyClock clock(machine);

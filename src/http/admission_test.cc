@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of the limits for request bodies before the sender is known, and while others send as well.
+// Tests of the limits on request bodies, before authentication and with concurrent senders.
 #include "http/server_fixture_test.h"
 
 namespace quorate::http {
 namespace {
 
-// Knows one administrator, by a token and by the password "late", which is looked at for a while.
+// Authenticates one administrator, by a token or by the password "late", which is slow to verify.
 class TestGate final : public listener::Gate {
  public:
   explicit TestGate(boost::asio::io_context& loop) : loop_(loop) {}
@@ -65,7 +65,7 @@ TEST_F(HttpAdmission, a_large_body_of_a_stranger_is_refused_before_it_comes) {
 TEST_F(HttpAdmission, who_is_known_sends_large_bodies) {
   options_.gate = &gate_;
   const uint16_t port = start();
-  // "Basic" of ann:late.
+  // The Basic credentials are ann:late.
   for (const std::string who : {"Bearer right", "Basic YW5uOmxhdGU="}) {
     Client waiting_client(port);
     waiting_client.send(head(90'000, "Authorization: " + who + "\r\nExpect: 100-continue\r\n"));
@@ -109,7 +109,7 @@ TEST_F(HttpAdmission, unfinished_requests_have_a_budget_together) {
   first.send("POST /echo HTTP/1.1\r\nHost: a\r\nContent-Length: 90000\r\n\r\n" + half);
   Client second(port);
   std::string answer;
-  // Waits until the server has read enough of the first request.
+  // Retry until the server has read enough of the first request.
   const Instant end = clock_.now() + Duration::seconds(kWaitTimeout.count());
   while (!answer.starts_with("HTTP/1.1 503 ") && clock_.now() < end) {
     Client asking(port);

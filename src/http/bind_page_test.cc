@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The page's files over HTTP: what is compiled in, its codings, and what a browser may keep.
+// Tests of serving the web page: the embedded files, their content encodings and cache headers.
 #include "http/bind_page.h"
 
 #include <gtest/gtest.h>

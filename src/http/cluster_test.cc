@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The cluster's pages against a made-up Admin, argument parsing, and the generated documentation.
+// Tests of the cluster routes against a fake Admin, of argument parsing, and of the generated docs.
 #include <gtest/gtest.h>
 
 #include <boost/json.hpp>
@@ -204,7 +204,7 @@ TEST(docs, the_generated_documents_name_every_route) {
 
 struct DurationRow {
   const char* text;
-  int64_t millis;  // -1: refused
+  int64_t millis;  // -1 if the text is rejected
 };
 
 TEST(arguments, durations_have_units_and_bounds) {
@@ -248,7 +248,7 @@ TEST(arguments, json_of_millions_of_small_values_is_refused_before_it_is_parsed)
 
 struct TwiceRow {
   const char* body;
-  const char* error;  // nothing: it is right
+  const char* error;  // the expected error, if the body is invalid
 };
 
 TEST(arguments, a_field_that_is_named_twice_is_refused) {

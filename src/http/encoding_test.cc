@@ -121,7 +121,7 @@ TEST(content_coding, a_body_of_very_many_empty_parts_is_refused) {
 }
 
 TEST(content_coding, a_window_beyond_the_bound_is_refused) {
-  // A frame without a size whose head asks for 2 GiB of window; then one empty last block.
+  // A frame with no content size, whose header asks for a 2 GiB window, and an empty last block.
   const std::string head("\x28\xb5\x2f\xfd\x00\xa8\x01\x00\x00", 9);
   EXPECT_EQ(unpack(Coding::kZstd, head, 1'000).status().code(), Code::kInvalidArgument);
   const std::string modest("\x28\xb5\x2f\xfd\x00\x68\x01\x00\x00", 9);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The pure parts of the HTTP edge: routing, percent-encoding, JSON text, base64, error bodies.
+// Tests of the pure parts of the HTTP frontend: routing, percent-encoding, JSON, base64 and errors.
 #include "http/router.h"
 
 #include <gtest/gtest.h>
@@ -17,8 +17,8 @@ namespace {
 struct RouteRow {
   Method method;
   const char* target;
-  const char* pattern;    // of the row that must be found; "" for none
-  const char* parameter;  // the value of the first one
+  const char* pattern;    // the pattern of the expected route; "" for none
+  const char* parameter;  // the value of the first path parameter
 };
 
 TEST(router, finds_the_row_that_fits_best) {

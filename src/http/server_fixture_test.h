@@ -33,7 +33,7 @@ class RealClock final : public env::Clock {
 // Long enough for any response on any machine. Only tests of timeouts use a shorter one.
 inline constexpr std::chrono::seconds kWaitTimeout(30);
 
-// A blocking client that waits so long for any response.
+// A blocking client that waits up to kWaitTimeout for a response.
 class Client {
  public:
   explicit Client(uint16_t port) : fd_(socket(AF_INET, SOCK_STREAM, 0)) {
@@ -58,7 +58,7 @@ class Client {
     }
   }
   void end() { shutdown(fd_, SHUT_WR); }
-  // Reads until `text` has come, or to the end.
+  // Reads until `text` has arrived or the connection is closed.
   std::string read_until(std::string_view text) {
     while (got_.find(text) == std::string::npos && more()) {
     }
@@ -74,7 +74,7 @@ class Client {
     return std::exchange(got_, {});
   }
   [[nodiscard]] bool ended() const { return ended_; }
-  // True if there is input at this moment.
+  // Returns true if input is available now.
   [[nodiscard]] bool has_heard() const {
     pollfd asked{fd_, POLLIN, 0};
     return !got_.empty() || poll(&asked, 1, 0) > 0;

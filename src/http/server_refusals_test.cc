@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of refused requests and closed connections, with their error texts.
+// Tests of rejected requests and closed connections, including their error messages.
 #include "http/server_fixture_test.h"
 
 namespace quorate::http {
@@ -86,7 +86,7 @@ TEST_F(HttpServer, a_page_that_gives_this_machine_its_own_name_gets_nothing) {
   router_.add({.method = Method::kGet, .pattern = "/alive", .access = Access::kAnyone},
               [](const Request&, Responder responder) { responder.send({}); });
   const uint16_t port = start();
-  // The browser considers both to be the page's own site.
+  // Host and Origin match, so a browser treats the request as same-origin (DNS rebinding).
   const auto ask = [port](const std::string& line, const std::string& host) {
     Client client(port);
     client.send(line + " HTTP/1.1\r\nHost: " + host + "\r\nConnection: close\r\nOrigin: http://" +
@@ -146,7 +146,7 @@ TEST_F(HttpServer, a_reader_that_never_reads_is_cut_off) {
   options_.write_timeout = Duration::millis(400);
   Client greedy(start());
   greedy.send("GET /hello/a HTTP/1.1\r\nHost: a\r\n\r\n");
-  greedy.read_until("hello a");  // it was accepted
+  greedy.read_until("hello a");  // the connection has been accepted
   for (int i = 0; i < 20; ++i) {
     greedy.send("GET /large HTTP/1.1\r\nHost: a\r\n\r\n");
   }

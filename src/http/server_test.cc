@@ -115,7 +115,7 @@ TEST_F(HttpServer, a_long_pipeline_lets_others_have_their_turn) {
     client->send("GET /hello/a HTTP/1.1\r\nHost: a\r\n\r\n");
     client->read_until("hello a");
   }
-  run([&] {  // while the loop is busy
+  run([&] {  // keeps the loop busy meanwhile
     std::string requests;
     for (int i = 0; i < 90; ++i) {
       requests += "GET /n/busy HTTP/1.1\r\nHost: a\r\n\r\n";
@@ -175,7 +175,7 @@ TEST_F(HttpServer, a_server_that_ends_in_the_midst_of_a_turn_leaves_nothing_behi
     server_.reset();
   });
   for (int i = 0; i < 1'000 && !left.expired(); ++i) {
-    run([] {});  // what was under way ends in the turns that follow
+    run([] {});  // pending operations complete in the following turns
   }
   EXPECT_TRUE(left.expired());
 }
@@ -251,7 +251,7 @@ TEST_F(HttpServer, a_reader_that_is_at_one_great_event_is_not_cut_off_by_a_ping)
   client.read_until("data: one\n\n");
   run([this] { EXPECT_TRUE(stream_->write(std::string(50'000'000, 'z'))); });
   for (int sweeps = 0; sweeps < 2; ++sweeps) {
-    (void)Client(port).read_all();  // ends when the server looks at its time-outs
+    (void)Client(port).read_all();  // returns when the server next checks its timeouts
   }
   run([this] { EXPECT_TRUE(stream_->open()); });
 }
@@ -286,7 +286,7 @@ TEST_F(HttpServer, a_handler_hears_that_its_client_has_left) {
   EXPECT_EQ(gone_.get_future().wait_for(kWaitTimeout), std::future_status::ready);
 }
 
-// While it waits the client may send more; that is read, but not taken before the answer.
+// A waiting client may send more requests. They are read, but not handled before the response.
 TEST_F(HttpServer, a_client_that_stays_gets_its_answers_in_order) {
   Client client(start());
   client.send("GET /wait HTTP/1.1\r\nHost: a\r\n\r\n");

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// HTTP under TLS, with a certificate made on the spot.
+// Tests of HTTP over TLS, with a certificate that the test generates.
 #include <gtest/gtest.h>
 #include <openssl/evp.h>
 #include <openssl/pem.h>
@@ -31,7 +31,7 @@ class SteadyClock final : public env::Clock {
   [[nodiscard]] Stamp wall() const override { return Stamp::from_millis(1'700'000'000'000); }
 };
 
-// A key and a certificate that it signed itself, good for an hour.
+// Writes a key and a self-signed certificate that is valid for an hour.
 void write_certificate(const std::string& certificate_file, const std::string& key_file) {
   EVP_PKEY* key = EVP_EC_gen("P-256");
   X509* certificate = X509_new();
@@ -57,7 +57,7 @@ void write_certificate(const std::string& certificate_file, const std::string& k
 
 class HttpsServer : public ::testing::Test {
  protected:
-  // Tests run beside each other: each has a directory of its own.
+  // Tests run in parallel, so each has its own directory.
   HttpsServer() : directory_(::testing::TempDir() + "/quorate-https-XXXXXX") {
     EXPECT_NE(mkdtemp(directory_.data()), nullptr);
     certificate_ = directory_ + "/certificate.pem";
@@ -87,7 +87,7 @@ class HttpsServer : public ::testing::Test {
     return *port;
   }
 
-  // The whole answer to one request, or the error's text.
+  // Sends one request. Returns the whole response, or the error message.
   std::string fetch(uint16_t port, bool show_certificate) {
     asio::io_context io;
     asio::ssl::context context(asio::ssl::context::tls_client);
@@ -133,7 +133,7 @@ TEST_F(HttpsServer, lets_in_only_clients_of_its_authority_if_it_has_one) {
   EXPECT_FALSE(fetch(port, false).starts_with("HTTP/1.1"));
 }
 
-// The client must not be left waiting for a handshake that it does not know of.
+// A plaintext client must get an error instead of hanging while the server waits for a handshake.
 TEST_F(HttpsServer, a_client_that_speaks_no_tls_hears_so_in_the_clear_and_nothing_else) {
   const uint16_t port = start();
   for (const char* asked : {"GET /secret HTTP/1.1\r\nHost: a\r\n\r\n", "*1\r\n$4\r\nPING\r\n"}) {

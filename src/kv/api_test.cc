@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The api over a cluster of four groups.
+// Tests of kv::Api on a cluster of four groups.
 #include "kv/api.h"
 
 #include <gtest/gtest.h>
@@ -47,7 +47,7 @@ class ApiTest : public ::testing::Test {
     });
     return said;
   }
-  // All pages of a scan, joined.
+  // Returns the keys from all pages of a scan.
   std::vector<std::string> scan(Scan query) {
     std::vector<std::string> keys;
     std::string resume;
@@ -241,7 +241,7 @@ struct ManyGroups final : Proposer {
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override {
     return GroupId(slot % 100 + 1);
   }
-  std::string many;  // how a GetMany begins
+  std::string many;  // the first bytes of an encoded GetMany
   size_t bytes_max = 0;
 };
 

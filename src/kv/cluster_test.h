@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// For tests: a cluster of four groups that live in one process and answer at once, or not at all.
+// Test support: a cluster of four groups in one process, which respond immediately or not at all.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -22,7 +22,7 @@ inline constexpr uint32_t kGroups = 4;
 
 class Cluster final : public NotifyingProposer, public AnswerSink {
  public:
-  // `registry` has further services.
+  // `registry` may contain additional services.
   explicit Cluster(const State::Options& options = {}, Registry registry = Registry()) {
     registry.add(ServiceId::kKv, [options] { return host<State>(options); });
     registry.add(ServiceId::kMeta, [] { return host<meta::State>(); });

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of the bytes of commands and answers: decoding returns the encoded values, arbitrary bytes
-// do no harm, and the bytes of version 0 never change.
+// Tests of the encoding of commands and answers: values round-trip, arbitrary bytes do no harm, and
+// the encoding of version 0 never changes.
 #include "kv/commands.h"
 
 #include <gtest/gtest.h>
@@ -192,8 +192,8 @@ TEST(kv_codec, records_of_all_releases_are_read) {
       "00016a0009a7558af93b1de9fd");
 }
 
-// Besides the state itself there are two hosted ones: the answers of one are used, those of the
-// other are not.
+// The same bytes go to a plain State and to two hosted machines, one that produces answers and one
+// that does not.
 TEST(kv_codec, any_bytes_do_no_harm_and_are_the_same_to_every_replica) {
   Prng prng(testing::seed(1));
   State state;

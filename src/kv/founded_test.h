@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Test support: the commands that a cluster of one node and two groups needs at its start and
-// later.
+// Test support: the commands that bootstrap and maintain a cluster of one node and two groups.
 #pragma once
 
 #include <string>
@@ -19,7 +18,7 @@ inline constexpr uint32_t kTestGroups = 2;
   return GroupId(slot < kSlots / 2 ? 1 : 2);
 }
 
-// The first command of all, which creates the catalogue.
+// Returns the bootstrap command, which creates the catalogue.
 [[nodiscard]] inline std::string founding_command(uint32_t groups) {
   meta::Bootstrap first;
   first.settings.cluster_id = 1;

@@ -58,7 +58,7 @@ TEST(kv_history, gives_back_every_field_of_a_change) {
   }
 }
 
-// Blocks have a fixed size, which is no limit for a change.
+// Blocks have a fixed size, but that must not limit the size of a change.
 TEST(kv_history, keeps_a_change_that_is_longer_than_a_block) {
   const std::string value(1'000'000, 'v');
   const std::string previous(300'000, 'p');
@@ -79,8 +79,7 @@ TEST(kv_history, keeps_a_change_that_is_longer_than_a_block) {
   EXPECT_EQ(history.begin(), Revision());
 }
 
-// Appends changes like the machine does for one command: keys with one value each, which replaces
-// another one.
+// Appends `count` changes as one command, as the machine does. Each overwrites a previous value.
 void append(History& history, size_t count, std::string_view value, std::string_view previous) {
   history.begin_entry();
   history.begin_command();
@@ -103,7 +102,7 @@ void append_commands(History& history, size_t count) {
 
 TEST(kv_history, the_greatest_command_is_there_for_who_has_read_all_before) {
   const std::string great(limits::kValueBytesMax, 'v');
-  // A single put, and a batch as long as a request.
+  // Test a single put, and a batch of the maximum request size.
   for (const size_t count : {size_t{1}, size_t{2}}) {
     History history;
     append_commands(history, 10'000);

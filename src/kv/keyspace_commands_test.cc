@@ -34,7 +34,7 @@ TEST_F(KvKeyspaceCommands, a_dropped_keyspace_goes_in_steps_and_leaves_its_recor
   set("a", R"({"n":1})", second(200));
   EXPECT_EQ(steps_of(DropKeyspace{kShop}), 1u);
   EXPECT_EQ(refusal_of(commands.run(SetKeyspace{kShop, 1}, next())), Code::kNotFound);
-  // The steps are the key, the definition, the entry, and the record of the keyspace.
+  // The steps remove the key, the index definition, the index entry and the keyspace's record.
   for (int step = 0; step < 4; ++step) {
     EXPECT_TRUE(commands.has_work());
     EXPECT_EQ(steps_of(Cleanup{1}), 1u);

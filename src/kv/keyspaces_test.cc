@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Keyspaces over a cluster of four groups and a catalogue.
+// Tests of keyspaces on a cluster with four groups and a catalogue.
 #include "kv/keyspaces.h"
 
 #include <gtest/gtest.h>

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Random histories: replicas that reach the same index in different ways are equal, images show the
-// moment of their freeze, and rate limits never allow too much.
+// Randomized tests: replicas that reach the same index in different ways are equal, a snapshot has
+// the state at the time of freeze(), and rate limits are never exceeded.
 #include <gtest/gtest.h>
 
 #include <cstdlib>
@@ -22,7 +22,7 @@
 namespace quorate::kv {
 namespace {
 
-// The mutation table runs this binary once per deliberate bug.
+// Mutation testing runs this binary once for each mutant.
 [[maybe_unused]] const bool kMutantIsSet = [] {
   const char* const name = std::getenv("QUORATE_MUTANT");
   set_mutant(name == nullptr ? "" : name);
@@ -31,7 +31,7 @@ namespace {
 
 constexpr Stamp kBegin = Stamp::from_millis(1'000'000);
 
-// Generates commands on few keys, so that they affect each other.
+// Generates commands on a small set of keys, so that they interact.
 class Story {
  public:
   explicit Story(uint64_t seed) : prng_(seed) {}
@@ -219,14 +219,14 @@ TEST(kv_model, a_damaged_image_is_refused_and_leaves_nothing) {
     std::string bad = image;
     bad[at / 8] ^= static_cast<char>(1 << at % 8);
     const Status status = restore(*other, bad);
-    // The revision comes before the table, and only the digest of the group covers it.
+    // The revision precedes the table in the image, and only the group's digest covers it.
     ASSERT_TRUE(!status.ok() || other->digest() != machine->digest()) << at;
   }
   EXPECT_TRUE(restore(*other, image).ok());
   EXPECT_EQ(other->digest(), machine->digest());
 }
 
-// Reading the changes since any revision and applying them must give the present keys.
+// Reading the changes since any revision and applying them must give the current keys.
 TEST(kv_model, a_watcher_that_follows_the_changes_ends_with_the_same_keys) {
   for (uint64_t seed = 1; seed <= 10; ++seed) {
     Story story(seed);
@@ -261,7 +261,7 @@ TEST(kv_model, a_watcher_that_follows_the_changes_ends_with_the_same_keys) {
         mirror[std::string(change.key)] = change.value;
       }
     }
-    // Expired keys that were not removed yet are still in the mirror, so the query uses a time in
+    // Expired keys that have not been removed yet are still in the mirror, so query at a time in
     // the past.
     const Answer page = state.query(Query(Scan{}), kBegin);
     EXPECT_EQ(std::get<Page>(page).items.size(), mirror.size());
@@ -271,7 +271,7 @@ TEST(kv_model, a_watcher_that_follows_the_changes_ends_with_the_same_keys) {
   }
 }
 
-// In any period, a bucket must not grant more tokens than it held and gained.
+// In any period, a bucket must not grant more than its initial tokens plus the refill.
 TEST(kv_model, a_bucket_never_grants_one_too_many_and_loses_none) {
   for (uint64_t seed = 1; seed <= 50; ++seed) {
     Prng prng(testing::seed(seed));
@@ -305,12 +305,12 @@ TEST(kv_model, a_bucket_never_grants_one_too_many_and_loses_none) {
   }
 }
 
-// Shows a value and its expiry time.
+// Formats a value and its expiry time.
 std::string text_of(const Item& item) {
   return std::string(item.value) + " until " + std::to_string(item.expires.micros());
 }
 
-// Copies all keys like a backup does: page after page while the machine changes.
+// Copies all keys as a backup does: page by page, while the machine keeps changing.
 class Dumper {
  public:
   // Returns true once the copy is complete.
@@ -326,7 +326,7 @@ class Dumper {
     machine.query(body, now, bytes);
     const Answer answer = decode_answer(bytes);
     const auto* dumped = std::get_if<Dumped>(&answer);
-    if (dumped == nullptr) {  // compacted: anew
+    if (dumped == nullptr) {  // the history was compacted: start over
       *this = {};
       return false;
     }
@@ -381,7 +381,7 @@ TEST(kv_model, a_dump_under_change_is_the_state_at_its_end) {
       }
       ++complete;
       for (uint32_t space = 0; space < 3; ++space) {
-        // An expired key only causes a change when it is removed, so it may still be in the copy.
+        // An expired key causes a change only when it is removed, so it may still be in the copy.
         for (const auto& [key, value] : keys_of(*machine, KeyspaceId(space), story.now())) {
           ASSERT_EQ(dumper.copy[KeyspaceId(space)][key], value) << "seed " << seed;
         }
@@ -392,7 +392,7 @@ TEST(kv_model, a_dump_under_change_is_the_state_at_its_end) {
   EXPECT_GT(complete, 100u);
 }
 
-// Reads the changes of all keyspaces like an archive does, page after page and each once.
+// Reads the changes of all keyspaces as the archiver does: page by page, each change once.
 class Archivist {
  public:
   void read(const Hosted& machine, Stamp now) {

@@ -21,7 +21,7 @@ std::string repeated(std::string_view part, size_t times) {
   return whole;
 }
 
-// Words, as of a text or a document: some repeat near, some far, some not at all.
+// Generates document-like text, with words that repeat nearby, far apart or not at all.
 std::string random_text(Prng& prng, size_t size) {
   static const std::vector<std::string> kWords = {"\"name\":", "\"sum\":", "quorum", "17", "{",
                                                   "},",        "lorem",    "a",      "  ", "\n"};
@@ -79,7 +79,7 @@ TEST(packed, only_what_shrinks_by_an_eighth_is_packed) {
   EXPECT_LT(packed.size(), 4'000u);
 }
 
-// These stand in snapshots and count in digests: another encoder is another function.
+// Compressed bytes are stored in snapshots and count in digests, so the encoder must not change.
 TEST(packed, the_bytes_stay) {
   std::string packed;
   EXPECT_TRUE(pack(std::string(40, 'a'), packed));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// KvParts: Keys with the parts below it, for the tests of the parts of the key-value machine.
+// KvParts: a fixture with Keys and its dependencies, for testing parts of the key-value machine.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -19,7 +19,7 @@ class KvParts : public ::testing::Test {
   void TearDown() override { keys.check_invariants(); }
 
   static Stamp second(int64_t number) { return Stamp() + Duration::seconds(number); }
-  // Begins a command in an entry of its own.
+  // Begins a command in a new log entry.
   const ApplyContext& next() {
     ++context.index;
     EXPECT_TRUE(keys.begin(context));

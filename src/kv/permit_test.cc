@@ -17,7 +17,7 @@ using Write = std::variant<Put, PutMany, DeleteRange, RateLimit, ExpireDue, Crea
 
 Caller with(uint8_t bits) { return {"ada", {{kKv, false, 0, "a/", bits}}}; }
 
-// The rights that each command needs over the keys under "a/".
+// The table lists the rights that each command needs on the keys under "a/".
 TEST(permit, each_command_needs_its_rights) {
   const std::string_view in = "a/1";
   const Condition is_value = {Condition::Kind::kValue, 0, "x"};

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The budget of the commands of Redis, with small numbers.
+// Tests of the budget of Redis commands, with small limits.
 #include <gtest/gtest.h>
 
 #include <string>
@@ -23,7 +23,8 @@ class KvBudget : public ::testing::Test {
     uint64_t count = 0;
   };
 
-  // The replicas differ in all that must not matter: the seed of the table, pauses, and answers.
+  // The replicas differ in everything that must not affect the state: the hash seed, yielding, and
+  // whether they produce answers.
   void start(redis::Budget budget) {
     leader.emplace(State::Options{.make_interpreter = redis::make_lua, .budget = budget});
     follower.emplace(State::Options{.hash_seed = 77, .budget = budget});
@@ -44,7 +45,7 @@ class KvBudget : public ::testing::Test {
     return all;
   }
 
-  // Blanks separate the words, and semicolons the commands. Returns the replies, or the status.
+  // Spaces separate arguments, and semicolons separate commands. Returns the replies or the error.
   std::string run(std::string_view text, kv::Run run = {}) {
     std::string commands;
     std::vector<std::string_view> words;

@@ -25,7 +25,7 @@ class KvRedis : public ::testing::Test {
     redis::append_command(words, commands);
     return commands;
   }
-  // Returns the number of the leader's commands.
+  // Applies the due cleanup commands as the leader would, and returns their number.
   size_t tidy() {
     size_t count = 0;
     for (; state().next_due() <= rig_.now && count < 1'000; ++count) {

@@ -38,7 +38,7 @@ TEST_F(KvRows, a_small_collection_goes_at_once_and_a_large_one_in_steps) {
   EXPECT_TRUE(rows.has_garbage());
   rows.check_invariants();
   EXPECT_EQ(rows.sweep(10), 10u);
-  EXPECT_EQ(rows.sweep(10), 5u);  // four rows, and the record of the garbage
+  EXPECT_EQ(rows.sweep(10), 5u);  // four rows and the garbage record itself
   EXPECT_FALSE(rows.has_garbage());
   EXPECT_EQ(table.size(), 0u);
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// For tests: the machine's answers as a transcript shows them.
+// Test support: formats the machine's answers for transcripts.
 #pragma once
 
 #include <string>
@@ -15,7 +15,7 @@ namespace quorate::kv {
 
 class ShownAnswers {
  public:
-  // Ends are shown as the time from here on.
+  // Expiry times are shown relative to `now`.
   explicit ShownAnswers(Stamp now) : now_(now) {}
 
   // Takes an Answer or a RequestAnswer.

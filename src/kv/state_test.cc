@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Runs the transcripts of the key-value machine. Each verb is encoded and decoded, like on a real
+// Runs the transcripts of the key-value machine. Each verb is encoded and decoded, as on a real
 // node.
 #include "kv/state.h"
 
@@ -66,7 +66,7 @@ class KvScript final : public testing::Script {
     return decode_answer(answer_);
   }
 
-  // Sends the request as a Run, like the Api.
+  // Sends the request as a Run, as the Api does.
   std::string apply(const Line& line, const Request& request) {
     if (const Status status = check(request); !status.ok()) {
       return status.to_string();
@@ -78,7 +78,7 @@ class KvScript final : public testing::Script {
                           : ShownAnswers(now_).text_of(operations.decoder().decode(*ran));
   }
 
-  // Runs due commands like the leader, while there are any.
+  // Applies due commands as the leader does, until none is left.
   std::string run_due() {
     uint64_t count = 0;
     uint64_t steps = 0;
@@ -348,7 +348,7 @@ class KvScript final : public testing::Script {
     if (line.verb == "find") {
       return make_find(line);
     }
-    if (line.verb == "dump") {  // the next page of the one dump that goes on
+    if (line.verb == "dump") {  // reads the next page of the current dump
       const bool again = has_word(line, "anew");
       return Dump{again ? std::string_view() : dump_after_, !again, !again && dump_done_,
                   Revision(again ? 0 : dump_since_), line.option_number("bytes", 0)};
@@ -356,7 +356,8 @@ class KvScript final : public testing::Script {
     return std::nullopt;
   }
 
-  // find INDEX equals=V | from=V above=V to=V below=V; next: continues after the previous page
+  // find INDEX [equals=V | from=V above=V to=V below=V] [next]
+  // With "next", the query continues after the previous page.
   Query make_find(const Line& line) {
     find_after_ = has_word(line, "next") ? find_resume_ : "";
     begin_.clear();
@@ -388,7 +389,7 @@ class KvScript final : public testing::Script {
                 0};
   }
 
-  // The end of a page is kept, because the next line may continue there.
+  // Remembers where a page ends, because the next line may continue from there.
   std::string shown(const Answer& answer) {
     if (const auto* const hits = std::get_if<Hits>(&answer)) {
       find_resume_ = hits->resume;

@@ -61,7 +61,7 @@ class Notes final : public Watches::Sink {
 
 using Lines = std::vector<std::string>;
 
-// Lets the time pass, and polls only when a timer would. Returns the number of polls.
+// Advances time, polling only when a timer would. Returns the number of polls.
 size_t run(Watches& watches, Instant& now, Duration time) {
   const Instant end = now + time;
   size_t polls = 0;
@@ -92,7 +92,7 @@ class WatchesTest : public ::testing::TestWithParam<bool> {
     last = watches.start({.prefix = std::move(prefix), .after = std::move(after)}, notes);
     return notes;
   }
-  // No time passes for a replica on this node, so only a wake-up brings changes from there.
+  // With a local replica, time does not advance, so changes can arrive only through a wake-up.
   void poll() {
     cluster.notify();
     run(watches, now, GetParam() ? Duration() : Duration::millis(500));
@@ -299,7 +299,7 @@ TEST_P(WatchesTest, a_watch_follows_its_replica_away_and_back) {
   }
 }
 
-// The replica cannot be read meanwhile, and nothing announces that.
+// The local replica is unreadable meanwhile, and the watch is not notified of that.
 TEST_P(WatchesTest, the_leader_is_asked_while_a_snapshot_replaces_the_replica) {
   const auto notes = watch("{a}");
   poll();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of the limits on a command's work: few bytes in a request may cause many copies on every
+// Tests of the limits on a command's work. A small request can cause a lot of copying on every
 // replica.
 #include <gtest/gtest.h>
 
@@ -19,12 +19,12 @@ constexpr size_t kMebibyte = 1024 * 1024;
 
 class KvWork : public ::testing::Test {
  protected:
-  // Applies the command as an entry of its own.
+  // Applies the command in a new log entry.
   Answer apply(const Command& command) { return state_.apply(command, {kNow, ++index_}); }
   Answer apply_with_the_last(const Command& command) {
     return state_.apply(command, {kNow, index_});
   }
-  // These send a request as a Run, like the Api.
+  // These two send a request as a Run, as the Api does.
   Code request(const Request& request) {
     ++index_;
     return request_with_the_last(request);
@@ -137,8 +137,8 @@ TEST_F(KvWork, a_replica_that_is_restored_forgets_the_work_of_its_last_entry) {
   EXPECT_EQ(request_with_the_last(Append{.key = "big", .value = "x"}), Code::kOk);
 }
 
-// The limit of a command's work depends on whether there are indexes. A replica that restarts
-// between two steps of the removal knows only what the table says.
+// A command's work limit depends on whether there are indexes. A replica that restarts between two
+// steps of a drop knows only what is in the table.
 TEST_F(KvWork, a_replica_that_restarts_during_a_drop_refuses_what_the_others_refuse) {
   const KeyspaceId dropped(7);
   (void)apply(CreateIndex{.keyspace = dropped, .index = "ages", .path = "age"});
@@ -146,7 +146,7 @@ TEST_F(KvWork, a_replica_that_restarts_during_a_drop_refuses_what_the_others_ref
     (void)apply(Put{.keyspace = dropped, .key = key, .value = R"({"age":7})"});
   }
   (void)apply(DropKeyspace{dropped});
-  (void)apply(Cleanup{3 + 1});  // the keys and the definition, and no entry
+  (void)apply(Cleanup{3 + 1});  // removes the keys and the index definition, but no index entry
   State restarted;
   restarted.restore_begin();
   std::string image;

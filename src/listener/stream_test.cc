@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of plain streams over real sockets: each callback comes at the right time, and exactly
-// once.
+// Tests of plain streams over real sockets: each callback runs at the right time, and exactly once.
 #include "listener/stream.h"
 
 #include <gtest/gtest.h>
@@ -49,7 +48,7 @@ class PlainStreams : public ::testing::Test {
       got_ = bytes_.substr(0, size);
     });
   }
-  // The bytes of one write, of which the peer reads nothing yet.
+  // Starts one write. The peer does not read yet.
   void write(const std::string& bytes) {
     stream_->write({asio::buffer(bytes)}, [this](const IoError& error, size_t size) {
       ++writes_;
@@ -106,7 +105,7 @@ TEST_F(PlainStreams, what_did_not_fit_into_a_read_is_there_for_the_next) {
   }
 }
 
-// The kernel tells of the end only once, and it may have come together with the last bytes.
+// The kernel reports EOF only once, possibly in the same event as the last bytes.
 TEST_F(PlainStreams, an_end_that_came_with_the_last_bytes_is_not_missed) {
   say("last");
   peer_.shutdown(tcp::socket::shutdown_send);
@@ -157,7 +156,7 @@ TEST_F(PlainStreams, close_ends_what_is_under_way_later_and_with_an_error) {
   EXPECT_TRUE(write_error_);
 }
 
-// The kernel has told of both in one call when the first one ends the second.
+// One poll reports both streams as ready, and the first one's callback destroys the second.
 TEST_F(PlainStreams, a_stream_that_is_gone_is_not_told_of_what_came_for_it) {
   tcp::acceptor acceptor(loop_, tcp::endpoint(asio::ip::make_address("127.0.0.1"), 0));
   tcp::socket second_peer(loop_);
@@ -177,7 +176,7 @@ TEST_F(PlainStreams, a_stream_that_is_gone_is_not_told_of_what_came_for_it) {
   EXPECT_EQ(second_error, asio::error::operation_aborted);
 }
 
-// Each may have sent hundreds of commands: the loop looks at its clock between a few of them.
+// Each client may have sent hundreds of commands, so the loop checks its clock after a few clients.
 TEST_F(PlainStreams, clients_that_are_ready_together_are_served_a_few_at_a_time) {
   constexpr size_t kClients = 100;
   tcp::acceptor acceptor(loop_, tcp::endpoint(asio::ip::make_address("127.0.0.1"), 0));
@@ -208,7 +207,7 @@ TEST_F(PlainStreams, clients_that_are_ready_together_are_served_a_few_at_a_time)
     asio::write(peer, asio::buffer("more than fits", 14));
   }
   expect_few_at_a_time();
-  read_all();  // what is left is told without a word of the kernel
+  read_all();  // the remaining bytes are delivered without a new kernel event
   expect_few_at_a_time();
 }
 

@@ -50,7 +50,7 @@ TEST(Sweep, who_stays_is_seen_though_others_come_and_go) {
   std::set<uint64_t> seen;
   for (const uint64_t number : numbers_in(sweep.next(all))) {
     seen.insert(number);
-    all.erase(number);  // the one that the sweep remembers among them
+    all.erase(number);  // including the one at the sweep's cursor
   }
   all.emplace(3 * kFew + 1, std::make_shared<uint64_t>(3 * kFew + 1));
   for (int pass = 0; pass < 3; ++pass) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of the codecs: decoding returns the encoded values, and refuses everything else.
+// Tests of the codecs: values round-trip, and all other bytes are rejected.
 #include <gtest/gtest.h>
 
 #include <string>

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// The meta machine and the planner together, in a model of a cluster: nodes come, go, die and are
-// replaced at random while every group's leader takes one step at a time from what it sees. However
-// it goes, no group loses its majority by a step of ours, no replica is destroyed that the group
-// still counts on, and when the faults end all becomes as wanted.
+// Tests the meta machine and the planner together on a model of a cluster. Nodes join, leave, die
+// and are replaced at random, while each group's leader takes one step at a time based on its own
+// view. No step may cost a group its majority or destroy a replica that the group still needs, and
+// the cluster must converge to the desired placement once the faults stop.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -74,7 +74,7 @@ class Cluster {
     }
   }
 
-  // Takes a node down unless some group would lose its majority by it.
+  // Takes a node down, unless that would cost some group its majority.
   void crash(NodeId node) {
     std::set<NodeId> left = up_;
     left.erase(node);
@@ -92,7 +92,7 @@ class Cluster {
   void restart(NodeId node) { up_.insert(node); }
   [[nodiscard]] bool is_up(NodeId node) const { return up_.contains(node); }
 
-  // One round: liveness is noticed, logs are copied, leaders take a step and report.
+  // Runs one round: liveness is updated, logs are replicated, and leaders take a step and report.
   void round() {
     for (const Node& node : std::vector<Node>(map().nodes)) {
       if (node.state == NodeState::kRemoved) {
@@ -320,7 +320,7 @@ void disturb(Cluster& cluster) {
   }
 }
 
-// Rounds until all is as wanted; -1 if it does not come to that.
+// Returns the number of rounds until the cluster has converged, or -1 if it does not.
 int converge(Cluster& cluster) {
   for (int round = 0; round < 600; ++round) {
     if (cluster.unfinished().empty()) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Placement in zones and on hosts, and the eviction of dead nodes.
+// Tests of placement across zones and hosts, and of the eviction of dead nodes.
 #include "meta/placement.h"
 
 #include <gtest/gtest.h>
@@ -15,7 +15,7 @@
 namespace quorate::meta {
 namespace {
 
-// "a/1 a/2 b /7": the zone and host of each node.
+// Parses the zone and host of each node, for example "a/1 a/2 b /7".
 Topology sited(const std::string& sites) {
   std::vector<Site> all;
   std::istringstream words(sites);
@@ -50,7 +50,7 @@ size_t stopped_by_worst(const Map& map, std::string Site::*domain) {
   return std::ranges::max(stopped | std::views::values);
 }
 
-// The data groups that each node holds, or leads.
+// Returns how many data groups each node holds or, with `of_leaders`, leads.
 std::string loads_in(const Map& map, bool of_leaders) {
   std::string text;
   for (const Node& node : map.nodes) {

@@ -98,7 +98,7 @@ TEST(meta, replicas_of_any_history_agree_and_keep_the_invariants) {
       }
       (void)second.apply(command, {Stamp(), Index(index)});
       ASSERT_EQ(first.digest(), second.digest()) << seed << " " << index;
-      if (index % 50 == 0) {  // from here on the second replica is one that got a snapshot
+      if (index % 50 == 0) {  // restore the second replica from a snapshot
         ASSERT_TRUE(copy_by_image(first, second, index).ok());
         ASSERT_EQ(first.digest(), second.digest());
       }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Placement in figures: how many replicas and leaders move, and how even the result is.
+// Tests of how many replicas and leaders placement moves, and how balanced the result is.
 #include "meta/placement.h"
 
 #include <gtest/gtest.h>
@@ -68,7 +68,7 @@ int spread(const std::map<uint32_t, int>& count) {
   return max - min;
 }
 
-// Replicas that are somewhere where they were not before.
+// Counts the replicas that are on a different node than before.
 int moved(const Placement& before, const Placement& after) {
   int count = 0;
   for (size_t group = 0; group < after.size(); ++group) {
@@ -101,8 +101,8 @@ struct ChangeRow {
   uint32_t groups;
   std::vector<uint32_t> before;
   std::vector<uint32_t> after;
-  int replicas_moved;  // the least that can be: the share of who came, or of who left
-  int spread;          // most replicas on a node less the fewest
+  int replicas_moved;  // the minimum: the share of the nodes that joined or left
+  int spread;          // the highest replica count of a node minus the lowest
   int leaders_spread;
 };
 
@@ -136,8 +136,9 @@ TEST(placement, a_change_of_nodes_moves_only_their_share_and_leaves_an_even_spre
   }
 }
 
-// Any seed, any size: within one of even, and exactly the share moves (a few more may have to make
-// room when groups are few: the test states how many at most, over all seeds).
+// For any seed and size, the load is balanced to within one replica, and only the necessary share
+// moves. With few groups, some extra replicas may have to move; the test bounds their total over
+// all seeds.
 TEST(placement, many_random_histories_stay_even_and_move_little) {
   int extra_total = 0;
   int moves_total = 0;
@@ -150,7 +151,7 @@ TEST(placement, many_random_histories_stay_even_and_move_little) {
     std::vector<NodeId> leaders(groups);
     for (int step = 0; step < 25; ++step) {
       const auto held = loads(rules_for({nodes.begin(), nodes.end()}), placement);
-      int share = 0;  // of who leaves
+      int share = 0;  // replicas on the node that leaves
       if (nodes.size() > 3 && prng.bernoulli(1, 2)) {
         const auto gone = std::next(nodes.begin(), static_cast<int>(prng.below(nodes.size())));
         share = held.at(*gone);
@@ -185,7 +186,8 @@ TEST(placement, weights_are_followed_to_within_one) {
   rules.nodes[0].weight = 200;
   rules.nodes[4].weight = 50;
   const Placement placement = place(rules, Placement(110));
-  // 330 replicas over a weight of 550: 120 (cut to 110, one per group), then 220 over 350.
+  // 330 replicas over a total weight of 550. Node 1 would get 120, but is capped at 110, one per
+  // group. The other 220 are spread over a weight of 350.
   EXPECT_EQ(loads(rules, placement),
             (std::map<uint32_t, int>{{1, 110}, {2, 63}, {3, 63}, {4, 63}, {5, 31}}));
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The planner by table, and by every combination of small groups against the rules of plan.h.
+// Table tests of the planner, and an exhaustive check of small groups against the rules in plan.h.
 #include "meta/plan.h"
 
 #include <gtest/gtest.h>
@@ -36,7 +36,7 @@ struct PlanRow {
   std::string voters;
   std::string learners;
   int leader;
-  std::string live;  // besides the leader
+  std::string live;  // live nodes other than the leader
   std::string caught;
   std::string expected;
 };
@@ -169,7 +169,7 @@ TEST(plan, a_wanted_learner_that_does_not_answer_yet_is_waited_for) {
 // ---- every combination --------------------------------------------------------------------------
 
 constexpr int kNodes = 4;
-constexpr int kPerNode = 18;  // 3 in the configuration x 2 wanted x 3 of health
+constexpr int kPerNode = 18;  // 3 roles x wanted or not x 3 health states
 
 struct Combination {
   Group group;
@@ -256,7 +256,7 @@ TEST(plan, every_combination_of_four_nodes_keeps_the_rules) {
         FAIL() << number << " " << leader;
       }
       changes += step.kind == StepKind::kNone ? 0 : 1;
-      // With everybody well there is always a next step until all is as wanted.
+      // If all peers have caught up, there must be a next step until the group has converged.
       const bool well = std::all_of(made.view.peers.begin(), made.view.peers.end(),
                                     [](const PeerState& peer) { return peer.caught_up; });
       stuck += well && step.kind == StepKind::kNone && step.reason != Reason::kAsWanted ? 1 : 0;
@@ -327,7 +327,7 @@ TEST(plan, a_replica_is_created_where_it_is_wanted_and_destroyed_where_the_group
   };
   EXPECT_EQ(work(4, {}).create, groups({1, 2, 4}));
   EXPECT_EQ(work(6, {}).create, groups({3, 4})) << "named by the last configuration, or by birth";
-  // Node 3: group 1 still names it; group 2 does not; of group 4 nothing is known.
+  // On node 3: group 1 still lists the node, group 2 does not, and group 4 is unknown.
   const auto local = [](uint32_t index) {
     return std::vector<LocalReplica>{{GroupId(0), Index(1)},
                                      {GroupId(1), Index(1)},

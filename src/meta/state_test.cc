@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The machine as a story (testdata/*.txt).
+// Runs the transcripts of the meta machine (testdata/*.txt).
 #include "meta/state.h"
 
 #include <gtest/gtest.h>
@@ -126,7 +126,7 @@ class MetaScript final : public Script {
     if (const std::optional<Query> query = query_of(line)) {
       return said(state_->query(*decode_query(encode_query(*query)), Stamp()));
     }
-    // Through the bytes of the log, as in production.
+    // The command is encoded and decoded, as in production.
     const uint64_t generation = map().generation;
     const uint64_t digest = state_->digest();
     const Answer answer = apply(command_of(line));
@@ -312,7 +312,7 @@ class MetaScript final : public Script {
            text_of(members.learners);
   }
 
-  // Per node that is not removed: replicas and leaders that it shall have.
+  // Lists the desired number of replicas and leaders for each node that is not removed.
   std::string loads() {
     std::string out;
     for (const Node& node : map().nodes) {
@@ -328,7 +328,7 @@ class MetaScript final : public Script {
     return out;
   }
 
-  // Every group's leader reports that all is as wanted.
+  // Makes every group's leader report that it has the desired configuration.
   std::string report_converged() {
     ReportGroups command;
     for (const Group& group : map().groups) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of what Caching does with time and messages; its two machines have tests of their own.
+// Tests of how Caching handles time and messages. Its two state machines have their own tests.
 #include "node/caching.h"
 
 #include <gtest/gtest.h>
@@ -99,7 +99,7 @@ TEST_F(CachingTest, a_write_that_waited_for_a_holder_is_announced_to_be_saved) {
   EXPECT_EQ(announced, 1);
 }
 
-// The second reader may have asked after a write that the first one's answer does not include.
+// The second read may have started after a write that the first read's result does not include.
 TEST_F(CachingTest, a_reader_without_time_left_gets_no_answer_to_an_earlier_question) {
   ports.is_leader = false;
   read(Duration::seconds(1));

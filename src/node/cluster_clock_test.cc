@@ -15,7 +15,7 @@ namespace {
 constexpr Duration kHour = Duration::seconds(3'600);
 constexpr Stamp kTruth = Stamp::from_millis(1'790'000'000'000);
 
-// A machine whose wall clock is wrong by `off`; the monotonic clock of each begins elsewhere.
+// A machine whose wall clock is off by `off`. Each machine's monotonic clock has its own origin.
 class SkewedMachine final : public env::Clock {
  public:
   explicit SkewedMachine(Duration off)
@@ -39,7 +39,7 @@ struct Member {
     peer.clock.write_reading(reading);
     clock.on_reading(from, reading, machine.now());
   }
-  // The error of the time with which it stamps entries.
+  // Returns the error of the time that this member stamps on entries.
   [[nodiscard]] Duration wrong() const { return clock.wall() - (kTruth + SkewedMachine::passed); }
 
   SkewedMachine machine;
@@ -104,7 +104,7 @@ TEST(cluster_clock, a_time_that_others_rely_on_never_leaps) {
   EXPECT_TRUE(about(leader.wrong(), Duration()));
   other.hear(NodeId(1), leader);
   EXPECT_TRUE(about(other.wrong(), kHour));
-  // The lower one of two clocks counts, and the other node approaches it by an eighth.
+  // With two clocks, the earlier one wins. The other node slews toward it by 1 s every 8 s.
   for (int second = 0; second < 80; ++second) {
     SkewedMachine::passed = SkewedMachine::passed + Duration::seconds(1);
     (void)leader.clock.wall();
@@ -167,7 +167,7 @@ TEST(group_time, goes_on_from_the_newest_stamp_until_the_clock_has_caught_up) {
   EXPECT_EQ(after(kHour * 9), kHour * 9);
 }
 
-// Each entry returns to its leader a little later than it was stamped.
+// The leader sees each of its own entries again a little after it stamped it.
 TEST(group_time, loses_nothing_by_what_it_has_stamped_itself) {
   Instant now = Instant::from_nanos(5'000'000'000);
   GroupTime time;

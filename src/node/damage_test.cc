@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of a node whose disk has lost, changed or refused what was on it, when nobody else has it.
+// Tests of a node whose disk loses, corrupts or fails to read data that no other node has.
 #include "node/node.h"
 
 #include <gtest/gtest.h>
@@ -13,7 +13,7 @@
 namespace quorate::node {
 namespace {
 
-// Its own hard state is corrected with the next vote, and says nothing of the loss after that.
+// The next vote overwrites the hard state, which then no longer shows the loss.
 TEST_F(OneNode, a_log_that_ends_before_what_was_committed_is_suspect_over_restarts) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
@@ -47,7 +47,7 @@ TEST_F(OneNode, an_applied_entry_that_is_lost_is_replaced_by_a_snapshot_if_nobod
     ASSERT_TRUE(put("key" + std::to_string(i), "another").ok());
   }
   ASSERT_TRUE(damage("a value to look for", 0, 8));
-  // A question for the entry makes the replica read it back.
+  // A repair request for the entry makes the replica read it from disk.
   group.step({NodeId(2), NodeId(1), Term(), raft::RepairRequest{lost, lost}}, clock_->now());
   ASSERT_TRUE(run_until(Duration::millis(500), [&] { return group.raft().has_holes(); }));
   EXPECT_FALSE(group.leads());
@@ -62,9 +62,9 @@ TEST_F(OneNode, an_applied_entry_that_is_lost_is_replaced_by_a_snapshot_if_nobod
   EXPECT_EQ(get("key7"), "another");
 }
 
-// One that was still being read when the newer one came is still there. The leader's may be older
-// than it, and has to be taken all the same. A node without others keeps all files instead, because
-// nobody could send it the state.
+// An old snapshot stays on disk if it was being read when the newer one was written. The leader's
+// snapshot may be older still, and must be accepted anyway. A node without peers keeps all files
+// instead, because no one could send it the state.
 TEST_F(OneNode, a_snapshot_older_than_its_log_is_given_up_with_the_log_if_there_are_others) {
   options_.snapshot_log_bytes = 8 * 1024;
   options_.snapshot_machine_percent = 1;
@@ -136,7 +136,7 @@ TEST_F(OneNode, an_entry_that_the_disk_refuses_for_a_while_is_there_afterwards) 
   ASSERT_TRUE(
       run_until(Duration::seconds(2), [this] { return leads(kGroup) && leads(GroupId(2)); }));
   ASSERT_TRUE(put("key", "value").ok());
-  // Another node that only begins to copy the groups does not have the entry.
+  // A new learner that has not copied the groups yet does not have the entry.
   const raft::ConfigChange other{.changes = {{raft::ChangeKind::kAddLearner, NodeId(2)}}};
   for (const GroupId id : {GroupId(0), kGroup, GroupId(2)}) {
     ASSERT_TRUE(node_->group(id)->propose_config(other).ok());
@@ -158,8 +158,8 @@ TEST_F(OneNode, an_entry_that_the_disk_refuses_for_a_while_is_there_afterwards) 
   EXPECT_EQ(get("key"), "value");
 }
 
-// The old entry cannot be moved into a newer part of the log. Without a snapshot of its group, the
-// log would grow for ever.
+// The old entry cannot be rewritten into a newer segment. Without a snapshot of its group, the log
+// would grow forever.
 TEST_F(OneNode, a_quiet_group_whose_entry_the_disk_refuses_takes_a_snapshot) {
   options_.raft.quiet_after = Duration::millis(500);
   options_.snapshot_log_bytes = 512 * 1024;
@@ -205,7 +205,7 @@ TEST_F(OneNode, a_log_that_lost_groups_it_cannot_name_founds_nothing_alone) {
   EXPECT_EQ(status.code(), Code::kCorrupted) << status.to_string();
 }
 
-// Nobody else has what the disk has changed: one byte of a value, or whole batches.
+// Corrupts one byte of a value, or whole batches. No other node has a copy.
 TEST_F(OneNode, goes_on_without_what_is_damaged_if_its_owner_accepts_the_loss) {
   for (const auto& [before, after] : {std::pair<size_t, size_t>{0, 1}, {300, 600}}) {
     ASSERT_TRUE(start().ok());

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of a leader that waits until no node can serve answers that earlier leaders let it cache.
+// Tests that a new leader waits until the cache leases granted by earlier leaders have expired.
 #include <gtest/gtest.h>
 
 #include <optional>
@@ -33,7 +33,7 @@ class EarlierLeases : public OneNode {
     ASSERT_TRUE(start().ok());
     ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
   }
-  // Writes to the log that nodes may cache answers for this long.
+  // Records in the log that nodes may cache values for this long.
   void grant(Duration lease) {
     const std::string body = coherence::State::encode_command({lease});
     state::Command command;
@@ -80,7 +80,7 @@ TEST_F(EarlierLeases, an_owner_whose_expiry_waits_for_them_is_not_told_that_it_i
   start_leading();
   run_for(Duration::seconds(2));
   Code code = Code::kUnavailable;
-  while (code == Code::kUnavailable) {  // a heartbeat does not wait for long
+  while (code == Code::kUnavailable) {  // a heartbeat times out quickly, so retry
     code = call(service::lock::Renew{.who = kWho}).status().code();
   }
   EXPECT_EQ(code, Code::kLeaseLost);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Requests that another node must answer: the codec, and every way in which a hop can end.
+// Tests of request forwarding: the codec, and every way in which a hop can end.
 #include "node/forward.h"
 
 #include <gtest/gtest.h>
@@ -97,7 +97,7 @@ TEST(forward_codec, damaged_bytes_are_refused) {
   }
 }
 
-// A cluster of scripted nodes: calls are recorded, and answered by the test.
+// A cluster of fake nodes. Calls are recorded, and the test responds to them.
 class ForwarderTest : public ::testing::Test, protected ForwardRoutes {
  protected:
   struct Call {
@@ -146,7 +146,7 @@ class ForwarderTest : public ::testing::Test, protected ForwardRoutes {
     forwarder.start(std::move(request));
   }
   void command(const std::string& name) { forwarder.start(make(ForwardKind::kCommand, name)); }
-  // The commands that are on their way, in the order in which they were sent.
+  // Returns the commands in flight, in the order in which they were sent.
   std::string sent() {
     std::string names;
     for (const Call& each : calls) {
@@ -263,7 +263,8 @@ TEST_F(ForwarderTest, a_repeat_under_a_key_says_that_it_is_one) {
   EXPECT_EQ(calls[0].key, state::repeated(key, Duration::millis(400)));
 }
 
-// A key promises that a repeat is harmless; it does not make a command one that was sent.
+// An idempotency key makes a retry safe. It must not turn a definite failure into an unknown
+// outcome.
 TEST_F(ForwarderTest, a_command_that_nobody_took_was_not_done_even_with_a_key) {
   leader = NodeId();
   start(ForwardKind::kCommand, state::CommandKey::of("once"));
@@ -422,8 +423,8 @@ TEST_F(ForwarderTest, a_leader_that_says_nothing_holds_up_no_line_for_long) {
   EXPECT_FALSE(forwarder.has_line(GroupId(1)));
 }
 
-// A frame was lost while there was no leader, and then this node was elected (seed 402554 of the
-// plan lock_deadlocks).
+// Regression test for seed 402554 of the plan lock_deadlocks: a frame was lost while there was no
+// leader, and then this node was elected.
 TEST_F(ForwarderTest, a_wrong_guess_that_says_nothing_holds_up_no_line) {
   leader = NodeId();
   deadline_after = Duration::seconds(10);
@@ -469,7 +470,7 @@ TEST_F(ForwarderTest, what_nobody_took_is_not_done_behind_what_has_passed_it) {
   }
 }
 
-// It could be repeated under its key, but it would take effect behind the other one.
+// The idempotency key would allow a retry of "a", but it would then take effect after "b".
 TEST_F(ForwarderTest, what_has_been_passed_is_not_repeated_if_its_outcome_is_unknown) {
   leader = NodeId();
   auto request = make(ForwardKind::kCommand, "a");
@@ -498,7 +499,7 @@ TEST_F(ForwarderTest, what_is_taken_back_goes_to_the_leader_before_what_comes_la
   EXPECT_EQ(heard, "a=yes b=yes c=yes ");
 }
 
-// This node led the group, proposed "a" and "b" and does not know what became of them.
+// This node led the group and proposed "a" and "b", but does not know their outcome.
 TEST_F(ForwarderTest, what_was_displaced_goes_before_what_came_while_its_outcome_was_open) {
   in_flight = true;
   command("d");

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The first start of a cluster whose nodes are slow, restarted or late. Tests of directories that
-// were lost later are in placement_test.cc.
+// Tests of the first start of a cluster whose nodes are slow, late or restarted. Data directories
+// that are lost later are tested in placement_test.cc.
 #include "node/founding.h"
 
 #include <gtest/gtest.h>
@@ -16,7 +16,7 @@ namespace {
 const NodeId kFirst{1};
 const NodeId kLast{3};
 
-// Starts all nodes again, with new directories.
+// Restarts all nodes with empty data directories.
 void start_empty(TestCluster& cluster, uint32_t replication) {
   for (uint32_t id = 1; id <= cluster.founders_; ++id) {
     cluster.stop(NodeId(id));
@@ -40,7 +40,7 @@ size_t led_groups(const TestCluster& cluster) {
   return led;
 }
 
-// Runs until node 1 has heard all founders, and ends the process of the last one at once.
+// Runs until node 1 has heard from all founders, then stops the last founder immediately.
 void lose_the_last_founder(TestCluster& cluster) {
   while (cluster.machines_.at(kFirst)->node->founding().is_pending()) {
     run_for(cluster, Duration::micros(100));
@@ -48,7 +48,7 @@ void lose_the_last_founder(TestCluster& cluster) {
   cluster.stop(kLast);
 }
 
-// The other nodes know all founders, and so do these two, but for each other.
+// Nodes 4 and 5 can reach every founder except each other.
 TEST(founding, two_founders_that_hear_each_other_late_keep_their_votes) {
   TestCluster cluster(17, 5);
   cluster.network_.cut(NodeId(4), NodeId(5));
@@ -64,7 +64,7 @@ TEST(founding, a_founder_that_goes_before_the_end_is_named_and_may_come_much_lat
   cluster.run_until(Duration::seconds(60), [] { return false; });
   EXPECT_EQ(led_groups(cluster), 0u);
   EXPECT_EQ(cluster.machines_.at(kFirst)->node->founding().awaited(), std::vector<NodeId>{kLast});
-  cluster.stop(kFirst);  // what it has founded must not lead after a restart either
+  cluster.stop(kFirst);  // its new groups must not get a leader after a restart either
   cluster.start(kFirst);
   cluster.run_until(Duration::seconds(5), [] { return false; });
   EXPECT_EQ(led_groups(cluster), 0u);
@@ -74,7 +74,7 @@ TEST(founding, a_founder_that_goes_before_the_end_is_named_and_may_come_much_lat
   EXPECT_EQ(cluster.machines_.at(kFirst)->node->founding().awaited(), std::vector<NodeId>());
 }
 
-// The others have founded their groups already, and cannot take other numbers any more.
+// The other founders have already created their groups, so they cannot change the number of groups.
 TEST(founding, a_founder_that_starts_anew_takes_the_number_of_groups_that_the_others_have) {
   TestCluster cluster;
   const uint32_t groups = cluster.groups_;
@@ -88,7 +88,7 @@ TEST(founding, a_founder_that_starts_anew_takes_the_number_of_groups_that_the_ot
   }
 }
 
-// Cuts connections in one direction and the power of nodes at random, from the first moment on.
+// Injects random one-way partitions and power failures from the very start.
 void disturb_founders(TestCluster& cluster) {
   Prng& random = cluster.world_.prng();
   const auto any = [&] {
@@ -150,7 +150,7 @@ TEST_F(FoundingAlone, replicas_take_part_when_all_founders_have_them_on_disk) {
 }
 
 TEST_F(FoundingAlone, a_new_directory_in_a_cluster_that_has_lived_founds_nothing) {
-  founding_.on_stage(NodeId(9), "\x01\x05\x05");  // has lived, with five partitions and groups
+  founding_.on_stage(NodeId(9), "\x01\x05\x05");  // stage "lived", 5 partitions, 5 groups
   EXPECT_EQ(done_, "resized join ");
   EXPECT_EQ(storage_.identity().groups, 5u);
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of a group that is handed over, with cached values that are not saved yet.
+// Tests of a leadership transfer while the leader has cached values that are not saved yet.
 #include "node/node_cache.h"
 
 #include <gtest/gtest.h>

@@ -23,7 +23,7 @@ class Heavy : public ::testing::Test {
                      last_ = number;
                    }});
   }
-  // The names of the commands that went since the last call.
+  // Advances time, and returns the names of the commands admitted since the last call.
   std::string after(Duration span) {
     now_ = now_ + span;
     commands_.advance(now_);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Requests to values in a leader's memory, beside the lines that other nodes hold of them.
+// Tests of requests for values that live in a leader's memory, while other nodes cache them.
 #include "node/home_calls.h"
 
 #include <gtest/gtest.h>
@@ -37,7 +37,7 @@ class Ports final : public CachingPorts {
 
   bool certain = true;
   Instant clock = Instant() + Duration::seconds(10);
-  mutable size_t clock_reads = 0;  // at the time: each look at a request needs it once
+  mutable size_t clock_reads = 0;  // counts how often requests are examined
 };
 
 class HomeCallsTest : public ::testing::Test {
@@ -47,7 +47,7 @@ class HomeCallsTest : public ::testing::Test {
     home.begin(kLed, Instant());
   }
 
-  // Its result, once it is there, is appended to `said`.
+  // Submits the request. Its result is appended to `said` when it arrives.
   void say(const HomeRequest& request, Duration timeout = Duration::seconds(1)) {
     HomeCall call{.group = kLed,
                   .body = {},

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The identity file: its bytes, and what becomes of it when they rot.
+// Tests of the identity file: its encoding, and how corruption is handled.
 #include "node/storage.h"
 
 #include <gtest/gtest.h>
@@ -79,7 +79,7 @@ TEST(identity, a_bad_sector_under_either_copy_is_mended_from_the_other) {
   }
 }
 
-// Another start may succeed, and the exit code of damage would say that it cannot.
+// A later start may succeed, but the exit code for corruption would say that it cannot.
 TEST(identity, a_bad_sector_and_a_damaged_copy_are_reported_as_a_failure_of_the_disk) {
   wal::ManualLoop loop;
   for (const auto& [bad, damaged] :

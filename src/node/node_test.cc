@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of one whole node on a virtual machine: restarts, releases and the founding of a cluster.
-// founding.
+// Tests of one whole node on a simulated machine: restarts, upgrades and founding a cluster.
 #include "node/node.h"
 
 #include <gtest/gtest.h>
@@ -69,8 +68,8 @@ TEST_F(OneNode, replicas_that_come_and_go_together_are_marked_by_one_write) {
   EXPECT_EQ(node_->identity().suspects, Suspects{});
 }
 
-// The window between the removal's sync and the mark's is small; a directory that was left in it is
-// made by keeping the identity of before.
+// The window between syncing the removal and clearing the suspect mark is small. The test simulates
+// a crash in it by writing the mark back into the identity file.
 TEST_F(OneNode, a_mark_that_outlived_its_replica_in_a_crash_goes_with_the_next_start) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
@@ -115,7 +114,7 @@ TEST_F(OneNode, a_replica_halts_at_an_entry_of_a_newer_release_and_goes_on_with_
   EXPECT_EQ(get("key"), "by the newer release");
 }
 
-// A version that has other records.
+// A release of the machine that does not know the records in the snapshot.
 class OtherRecords : public kv::State {
  public:
   static Status restore_piece(std::string_view) {
@@ -164,7 +163,7 @@ TEST_F(OneNode, a_command_that_the_release_of_a_member_does_not_know_is_refused_
   EXPECT_TRUE(put("key", "value").ok());
 }
 
-// While it has one key, something is due that only the newer release can do.
+// While this machine has exactly one key, a command is due that only the newer release supports.
 class Alarm : public kv::State {
  public:
   [[nodiscard]] Stamp next_due() const {
@@ -198,11 +197,11 @@ TEST_F(OneNode, what_is_due_by_a_new_command_waits_until_every_member_knows_it) 
   EXPECT_EQ(get("alarm"), "rang");
 }
 
-// A log that was long keeps its files; a disk that is full has better use for them.
+// The log keeps the files of freed segments as spares, but a full disk needs that space.
 TEST_F(OneNode, a_full_disk_takes_a_snapshot_in_the_place_of_spare_log_files) {
   options_.snapshot_log_bytes = 2 * 1024 * 1024;
   Prng prng(testing::seed(1));
-  std::string noise(20'000, ' ');  // it cannot be packed
+  std::string noise(20'000, ' ');  // incompressible
   std::generate(noise.begin(), noise.end(), [&] { return static_cast<char>(prng.below(256)); });
   const auto put_until_snapshot = [&] {
     const uint64_t before = node_->counters().snapshots_taken;
@@ -263,7 +262,7 @@ TEST_F(OneNode, entries_that_stay_in_memory_are_bounded_for_all_groups_together)
   }
   const size_t cached = node_->group(id)->raft().cached_bytes();
   EXPECT_GT(cached, 1'000u);
-  // There is no follower that lacks any of them.
+  // No follower needs any of the entries.
   EXPECT_LE(cached, limits::kEntryCacheBytesMax / 64 / 16);
 }
 
@@ -290,7 +289,7 @@ TEST_F(OneNode, leads_at_once_after_a_restart) {
   EXPECT_EQ(get("key"), "value");
 }
 
-// The power went when the log had the founding entries, and the identity did not say so yet.
+// Power failed after the founding entries reached the log, but before the identity recorded that.
 TEST_F(OneNode, a_founder_that_was_cut_short_takes_no_part_before_it_has_asked) {
   ASSERT_TRUE(start().ok());
   stop();
@@ -305,7 +304,7 @@ TEST_F(OneNode, a_founder_that_was_cut_short_takes_no_part_before_it_has_asked) 
   EXPECT_EQ(node_->group(kGroup), nullptr) << "it would lead alone, and pass for a living cluster";
 }
 
-// The key may be in another group than the one that this node would ask the others for.
+// Until the number of groups is known, the node could forward a key to the wrong group.
 TEST_F(OneNode, requests_wait_until_the_number_of_groups_is_known_and_are_then_refused) {
   options_.initial.push_back({NodeId(2), sim::Network::address_of(NodeId(2)), "", ""});
   ASSERT_TRUE(start().ok());
@@ -328,7 +327,7 @@ TEST_F(OneNode, requests_wait_until_the_number_of_groups_is_known_and_are_then_r
   node_->listeners().forget_size(this);
 }
 
-// Nodes that joined its former cluster still know its address.
+// Nodes that joined this node's former cluster still know its address.
 TEST_F(OneNode, a_lone_founder_listens_before_it_founds_a_cluster_anew) {
   options_.lone_founder_listens = Duration::seconds(2);
   ASSERT_TRUE(start().ok());
@@ -349,7 +348,7 @@ TEST_F(OneNode, a_lone_founder_that_hears_of_its_cluster_founds_nothing) {
   EXPECT_EQ(node_->group(kGroup), nullptr);
 }
 
-// Its configuration says 2 groups. Were it to believe that, it would look for a queue in another
+// The node is configured with 2 groups. If it used that number, it would map a queue to a different
 // group than its peers do.
 TEST_F(OneNode, takes_the_number_of_groups_from_the_cluster_that_it_finds) {
   options_.initial.push_back({NodeId(2), sim::Network::address_of(NodeId(2)), "", ""});

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// OneNode: a fixture for tests of one whole node on a virtual machine.
+// OneNode: a fixture for tests of one whole node on a simulated machine.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -42,11 +42,11 @@ class OneNode : public ::testing::Test {
     options_.groups = 2;
     options_.initial.push_back({NodeId(1), sim::Network::address_of(NodeId(1)), "", ""});
     options_.wal.segment_bytes = 256 * 1024;
-    options_.raft.cached_bytes_max = 0;  // what is applied is read back from the log
+    options_.raft.cached_bytes_max = 0;  // entries are read back from the log to be applied
   }
   ~OneNode() override { stop(); }
 
-  // The node has this format level from its next start on.
+  // Makes the node use this format level from its next start.
   void use_release(uint8_t level) {
     registry_ = state::Registry(level);
     registry_.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
@@ -84,7 +84,7 @@ class OneNode : public ::testing::Test {
     image_.crash();
   }
 
-  // Delivers what node 2 says of its cluster to a node that founds one or looks for it.
+  // Delivers node 2's founding message to a node that is founding a cluster or looking for one.
   void hear_of_cluster(bool lived, uint64_t partitions, uint64_t groups) {
     std::string frame;
     rpc::begin_frame(frame);
@@ -120,7 +120,7 @@ class OneNode : public ::testing::Test {
     run_until(Duration::seconds(2), [&] { return answer.has_value(); });
     return answer.value_or(Status(Code::kTimeout, "no answer"));
   }
-  // Does the same as put(), by a command that needs this format level.
+  // Like put(), but with a command that requires this format level.
   Status put_at_level(uint8_t level, std::string_view key, std::string_view value) {
     kv::Put put;
     put.key = key;
@@ -137,7 +137,7 @@ class OneNode : public ::testing::Test {
     run_until(Duration::seconds(2), [&] { return answer.has_value(); });
     return answer.value_or(Status(Code::kTimeout, "no answer"));
   }
-  // The value, or what went wrong.
+  // Returns the value, or the error message.
   std::string get(std::string_view key) {
     std::optional<std::string> answer;
     kv_->get({.key = key}, {}, [&](const auto& found, const auto&) {
@@ -147,8 +147,8 @@ class OneNode : public ::testing::Test {
     return answer.value_or("no answer");
   }
 
-  // Writes zeros over `before` bytes in front of the place of `text` in the log, and over `after`
-  // bytes from there on. False if the log does not contain `text`.
+  // Finds `text` in the log, and zeroes `before` bytes before that position and `after` bytes from
+  // it on. Returns false if the log does not contain `text`.
   bool damage(const std::string& text, size_t before, size_t after) {
     sim::Disk disk(image_, life_);
     const std::vector<std::string> names = disk.list("wal").value();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of how a leader takes large commands that come from several nodes at once.
+// Tests of how a leader admits large commands that arrive from several nodes at once.
 #include <gtest/gtest.h>
 
 #include <string>
@@ -24,7 +24,7 @@ class PacerTest : public OneNode {
     ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
     run_for(Duration::millis(100));
   }
-  // A client of this node sets the key.
+  // Sets the key as a client of this node.
   void set(const std::string& key, const std::string& value) {
     kv::Put put;
     put.key = key;
@@ -33,7 +33,7 @@ class PacerTest : public OneNode {
       EXPECT_TRUE(result.ok()) << result.status().to_string();
     });
   }
-  // A client of another node does, and that node forwards the command.
+  // Sets the key as a client of another node, which forwards the command.
   void set_from(NodeId node, const std::string& key, const std::string& value,
                 Duration left = Duration::seconds(10)) {
     kv::Put put;
@@ -52,7 +52,7 @@ class PacerTest : public OneNode {
     rpc::end_item(frame, place);
     node_->on_frame(node, frame);
   }
-  // The first letters of the values of these keys; "." where there is none.
+  // Returns the first letter of each key's value, or "." if the key does not exist.
   std::string values(const std::string& keys) {
     const state::LocalRead here =
         node_->read_here(kGroup, state::ServiceId::kKv, {state::Consistency::kEventual, {}});

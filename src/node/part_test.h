@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Fixtures for the tests of single parts: OnePart has no node, and OneLeader one that leads kGroup.
+// Fixtures for testing parts of a node. OnePart has no node; OneLeader has one that leads kGroup.
 #pragma once
 
 #include <memory>
@@ -10,7 +10,7 @@
 
 namespace quorate::node {
 
-// The bytes of a command that sets the key.
+// Returns an encoded command that sets the key.
 inline std::string put_of(std::string_view key, kv::Lifetime lifetime = {}) {
   std::string body;
   kv::encode(kv::Put{.key = key, .value = "v", .lifetime = lifetime}, body);

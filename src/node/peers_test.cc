@@ -27,7 +27,7 @@ class PeersTest : public OnePart {
     rpc::Liveness({}, incarnation, 1).write_beat(beat);
     return peers_.on_heartbeat(from, beat, true);
   }
-  // The number of peers that get a heartbeat.
+  // Sends heartbeats, and returns the number of peers that got one.
   size_t beat() {
     peers_.send_heartbeats("", true);
     outboxes_.flush();

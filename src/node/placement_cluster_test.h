@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// A cluster of whole nodes with their placement, on virtual machines, with a client that writes.
+// Test support: a simulated cluster of whole nodes with placement, and a client that writes to it.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -74,7 +74,7 @@ class TestCluster {
     options.raft = raft_;
     options.raft.quiet_after = quiet_after_;
     options.wal.segment_bytes = 256 * 1024;
-    options.snapshot_log_bytes = 16 * 1024;  // so that who comes late needs a snapshot
+    options.snapshot_log_bytes = 16 * 1024;  // so that a late replica needs a snapshot
     if (id.value() <= founders_) {
       for (uint32_t n = 1; n <= founders_; ++n) {
         options.initial.push_back({NodeId(n), sim::Network::address_of(NodeId(n)), "", ""});
@@ -133,7 +133,7 @@ class TestCluster {
     return false;
   }
 
-  // One more key, through whichever node; counted when it is answered.
+  // Writes a new key through any running node, and records the key once it is acknowledged.
   void write() {
     std::vector<NodeId> running;
     for (const auto& [id, machine] : machines_) {
@@ -156,7 +156,7 @@ class TestCluster {
     });
   }
 
-  // Everything that was answered is there, asked of `at`.
+  // Reads all acknowledged keys through node `at`, and describes those that are missing.
   [[nodiscard]] std::string lost(NodeId at) {
     writing_ = false;
     size_t asked = 0;
@@ -183,8 +183,8 @@ class TestCluster {
 
   [[nodiscard]] const meta::Map* map(NodeId id) const { return machines_.at(id)->placement->map(); }
 
-  // Every running node that belongs to the cluster sees the same, all of it as wanted, and holds
-  // what it should.
+  // Returns an empty string if all running members agree on the map, the placement has converged,
+  // and each node holds the replicas that it should. Otherwise describes what is left.
   [[nodiscard]] std::string unfinished() const {
     const meta::Map* first = nullptr;
     for (const auto& [id, machine] : machines_) {
@@ -226,13 +226,13 @@ class TestCluster {
 
   const uint32_t founders_;
   const Duration quiet_after_;
-  uint32_t groups_;  // of the nodes that are started from now on
+  uint32_t groups_;  // for nodes started from now on
   sim::World world_;
   sim::Network network_{world_};
   state::Registry registry_;
   std::map<NodeId, std::unique_ptr<Machine>> machines_;
   std::set<NodeId> removed_;
-  raft::Options raft_;        // of nodes that start from now on
+  raft::Options raft_;        // for nodes started from now on
   uint32_t replication_ = 3;  // likewise
   bool writing_ = true;
   uint64_t written_ = 0;

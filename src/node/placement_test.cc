@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of whole nodes on virtual machines, which are founded, joined, drained and replaced, with
-// leaders spread, while a client writes. All acknowledged writes must be there in the end.
+// Tests of simulated clusters in which nodes join, are drained and are replaced, and leaders are
+// balanced, while a client writes. No acknowledged write may be lost.
 #include "node/placement.h"
 
 #include <gtest/gtest.h>
@@ -14,7 +14,7 @@
 namespace quorate::node {
 namespace {
 
-// The most groups led elsewhere that a node applied in one turn.
+// Records the maximum number of groups that a node applied as a follower in one turn.
 class Followed final : public state::AppliedListener {
  public:
   explicit Followed(Node& node) : node_(node) { node_.add_listener(*this); }
@@ -50,7 +50,7 @@ meta::AddNode joining(uint32_t id, uint32_t replaces = 0) {
 
 class PlacementTest : public ::testing::Test, protected TestCluster {
  protected:
-  // A cluster at rest accepts node 4; no replica has moved yet.
+  // Adds node 4 to a stable cluster, and returns before any replica has moved.
   void begin_to_join() {
     ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
     start(NodeId(4));
@@ -70,8 +70,8 @@ TEST_F(PlacementTest, a_new_cluster_founds_its_map_and_spreads_its_leaders) {
   EXPECT_EQ(leaders, (std::map<NodeId, int>{{NodeId(1), 2}, {NodeId(2), 2}, {NodeId(3), 2}}));
 }
 
-// Hundreds of groups are led by whom the map prefers after one election each, and again soon after
-// one of the nodes was away.
+// Hundreds of groups get their preferred leaders after one election each, and again soon after a
+// node has been down.
 TEST(placement_of_a_crowd, its_leaders_are_spread_from_the_first_moment_and_soon_again) {
   TestCluster cluster(17, 3, Duration::seconds(5), 600);
   ASSERT_TRUE(cluster.settles(Duration::seconds(4))) << cluster.unfinished();
@@ -86,7 +86,7 @@ TEST(placement_of_a_crowd, its_leaders_are_spread_from_the_first_moment_and_soon
   EXPECT_TRUE(cluster.settles(Duration::seconds(15))) << cluster.unfinished();
 }
 
-// The leaders of these groups wait for a follower's disk, but not for its state.
+// The leaders of these groups wait for a follower to persist entries, but not to apply them.
 TEST_F(PlacementTest, a_node_applies_what_it_follows_a_little_in_each_turn) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   Followed followed(*machines_.at(NodeId(2))->node);
@@ -99,8 +99,7 @@ TEST_F(PlacementTest, a_node_applies_what_it_follows_a_little_in_each_turn) {
   EXPECT_GE(followed.in_all, 4U);
 }
 
-// With io_uring a sync that does not return does not stop the process, so the node still sends
-// heartbeats.
+// With io_uring, a hanging sync does not block the process, so the node keeps sending heartbeats.
 TEST_F(PlacementTest, a_node_whose_disk_hangs_delays_no_write_and_soon_leads_nothing) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   Machine& hung = *machines_.at(NodeId(2));
@@ -116,11 +115,11 @@ TEST_F(PlacementTest, a_node_whose_disk_hangs_delays_no_write_and_soon_leads_not
   hung.image.set_model(sim::DiskModel());
 }
 
-// Each read may have to wait for a disk, and with it all groups of the node.
+// Each read may block on the disk, and would stall all groups of the node.
 TEST_F(PlacementTest, a_leader_reads_its_log_for_who_lags_a_little_in_each_turn) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   raft_.cached_bytes_max = 0;
-  raft_.append_bytes_max = 1;  // an entry at a time
+  raft_.append_bytes_max = 1;  // one entry per append
   for (const uint32_t id : {1, 2, 3}) {
     stop(NodeId(id));
   }
@@ -144,7 +143,8 @@ TEST_F(PlacementTest, a_leader_reads_its_log_for_who_lags_a_little_in_each_turn)
   EXPECT_LE(max, kGroups + 1) << "one for each group";
 }
 
-// An odd number of them vote in group 0; the last one learns it, and everything else from it.
+// Group 0 has an odd number of voters. The fourth node follows it as a learner, and finds its other
+// groups there.
 TEST(placement_of_four, a_cluster_is_founded_by_an_even_number_of_nodes) {
   TestCluster cluster(17, 4);
   ASSERT_TRUE(cluster.settles(Duration::seconds(15))) << cluster.unfinished();
@@ -173,8 +173,8 @@ TEST(placement_of_quiet_groups, a_live_node_that_is_removed_by_force_is_let_go) 
   EXPECT_TRUE(cluster.settles(Duration::seconds(10))) << cluster.unfinished();
 }
 
-// The followers rely on a notice that the leader's node is lost, which never comes once the node is
-// removed.
+// The followers of a quiet group rely on a notification that the leader's node is down, which never
+// comes once the node has been removed.
 TEST(placement_of_quiet_groups, a_leader_that_died_and_was_removed_at_once_is_missed) {
   TestCluster cluster(17, 3, Duration::seconds(1));
   ASSERT_NO_FATAL_FAILURE(take_in_a_fourth_and_rest(cluster));
@@ -284,13 +284,13 @@ TEST_F(PlacementTest, a_removed_node_is_told_and_dismissed_even_if_it_was_away) 
   EXPECT_FALSE(machines_.at(NodeId(1))->placement->removed());
 }
 
-// A majority of {1 2 3} is needed to let 3 go, and 2 is away: until it is back 3 has to stay.
+// Removing node 3 needs a majority of {1 2 3}. Node 2 is down, so 3 must stay until 2 is back.
 TEST_F(PlacementTest, a_node_that_was_removed_by_force_stays_for_as_long_as_it_is_needed) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   stop(NodeId(2));
   removed_ = {NodeId(3)};
   while (!command(NodeId(1), meta::RemoveNode{NodeId(3), true}).ok()) {
-  }  // 2 may have led group 0
+  }  // node 2 may have led group 0
   const Placement& placement = *machines_.at(NodeId(3))->placement;
   ASSERT_TRUE(run_until(Duration::seconds(3), [&] { return placement.removed(); }));
   EXPECT_FALSE(run_until(Duration::seconds(20), [&] { return placement.dismissed(); }));
@@ -330,7 +330,7 @@ TEST_F(PlacementTest, a_node_that_was_away_is_dead_and_alive_again_with_its_lead
 TEST_F(PlacementTest, a_node_whose_directory_was_lost_votes_only_when_it_has_been_rebuilt) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   stop(NodeId(2));
-  run_until(Duration::seconds(3), [] { return false; });  // nodes 1 and 3 alone have these
+  run_until(Duration::seconds(3), [] { return false; });  // only nodes 1 and 3 get these writes
   stop(NodeId(1));
   stop(NodeId(3));
   machines_.erase(NodeId(3));
@@ -368,7 +368,7 @@ TEST_F(PlacementTest, a_lost_directory_is_rebuilt_though_all_its_fellow_founders
   EXPECT_EQ(lost(NodeId(3)), "");
 }
 
-// A replica must not exist before the disk says that it is a suspect.
+// A replica must not be created before its suspect mark is on disk.
 TEST_F(PlacementTest, replicas_that_a_full_disk_prevented_are_made_when_it_has_space) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   ASSERT_TRUE(command(NodeId(1), meta::SetReplication{1}).ok());
@@ -410,7 +410,7 @@ TEST_F(PlacementTest, at_rest_nothing_is_said) {
   EXPECT_EQ(map(NodeId(1))->generation, generation);
 }
 
-// Nodes join, leave, crash and come back in any order while a client writes.
+// Makes nodes join, leave, crash and restart in any order while a client writes.
 void disturb(TestCluster& cluster, std::set<NodeId>& down, uint32_t& next) {
   Prng& prng = cluster.world_.prng();
   const meta::Map* map = cluster.map(NodeId(1));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of the way of a command from its proposal to its answer.
+// Tests of a command's path from its proposal to its answer.
 #include "node/proposals.h"
 
 #include <gtest/gtest.h>
@@ -27,7 +27,7 @@ class ProposalsTest : public ::testing::Test {
     (void)proposals.take_batch();
     proposals.proposed(Index(index), Term(term));
   }
-  // Displaced commands in the order in which they are given back: the last first.
+  // Returns the displaced commands in the order in which they are handed back, newest first.
   std::string take_back() {
     std::string back;
     proposals.give_back_displaced([&](const state::BatchCommand& command, state::Done done,
@@ -53,7 +53,7 @@ class ProposalsTest : public ::testing::Test {
   std::string heard;
 };
 
-// Otherwise a line of large commands that waited for a leader would be refused as a whole.
+// Otherwise a backlog of large commands that waited for a leader would be rejected as a whole.
 TEST_F(ProposalsTest, what_is_too_much_for_one_entry_goes_in_several_in_order) {
   const std::string great(limits::kRequestBytesMax / 3, 'x');
   for (const char* const name : {"a", "b", "c", "d", "e"}) {
@@ -193,7 +193,7 @@ TEST_F(ProposalsTest, what_another_leader_cut_off_is_unknown_when_its_place_is_p
   add("c");
   propose(9, 2);
   add("d");
-  propose(8, 4);  // its log ended at 7 when it came back into office
+  propose(8, 4);  // its log ended at 7 when it was re-elected
   EXPECT_EQ(heard, "c=unknown_outcome b=unknown_outcome ");
   EXPECT_EQ(proposals.pending(), 2u);
   EXPECT_TRUE(apply(7, 2, 1)) << "an entry below the cut may still be committed";

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// When a read may be answered.
+// Tests of when a read may be served.
 #include "node/reads.h"
 
 #include <gtest/gtest.h>

@@ -15,10 +15,10 @@
 namespace quorate::node {
 namespace {
 
-// An empty replica on this node, and snapshots of one state as node 2 would send them.
+// An empty replica on this node, and snapshots of a fixed state as node 2 would send them.
 class Receiver : public OneNode {
  protected:
-  // The machine has so many sessions of group 1 that its image is some hundred kilobytes long.
+  // Enough sessions in group 1 to make its image a few hundred kilobytes long.
   static constexpr uint64_t kEntries = 5'000;
 
   Receiver() : machine_(registry_, kGroup) {
@@ -30,7 +30,7 @@ class Receiver : public OneNode {
     }
   }
 
-  // The pieces depend on the pace at which an image was written.
+  // The piece boundaries of an image depend on the pace at which it was written.
   std::string image(state::GroupMachine& machine, size_t piece) {
     std::string bytes;
     Writer(bytes).stamp(Stamp::from_micros(1));
@@ -198,7 +198,7 @@ TEST_F(Receiver, a_snapshot_of_a_newer_release_halts_the_replica_until_that_rele
   EXPECT_EQ(node_->group(kGroup)->machine().digest(), newer.digest());
 }
 
-// A request that needs a user while only half of them are loaded would be rejected as unknown.
+// While only half of the users are loaded, a valid user could be rejected as unknown.
 TEST_F(Receiver, placement_shows_no_half_of_the_cluster_state) {
   constexpr GroupId kMeta(0);
   options_.snapshot_step_bytes = 100;

@@ -10,7 +10,7 @@ namespace {
 
 TEST_F(OneLeader, a_new_replica_of_a_group_has_another_birth_and_is_a_suspect) {
   Replicas& replicas = node_->replicas();
-  const uint64_t birth = 2;  // after that of group 0
+  const uint64_t birth = 2;  // the replica of group 0 was created first
   ASSERT_EQ(replicas.find(kGroup, birth), &group());
   replicas.destroy(kGroup);
   replicas.create(kGroup);

@@ -8,7 +8,7 @@ namespace {
 
 constexpr Instant at_micros(int64_t micros) { return Instant::from_nanos(micros * 1000); }
 
-// A round of one member that begins at `begin` and ends at `end`.
+// Runs a round with one member from `begin` to `end`, in microseconds.
 void run_round(Rounds& rounds, int64_t begin, int64_t end) {
   rounds.begin_turn(at_micros(begin));
   const uint64_t round = rounds.join();
@@ -54,7 +54,7 @@ TEST(Rounds, a_member_without_a_quorum_holds_nobody_for_long) {
   EXPECT_FALSE(rounds.holds());
   const uint64_t next = rounds.join();
   EXPECT_NE(next, stuck);
-  rounds.leave(stuck);  // at last, and too late to end the next one
+  rounds.leave(stuck);  // this late departure must not end the next round
   rounds.begin_turn(at_micros(1100));
   EXPECT_TRUE(rounds.holds());
   rounds.leave(next);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Pauses, trials and repeats, on three whole nodes with a machine that is one number.
+// Tests of yielding, speculative execution and retries, on three whole nodes whose state machine is
+// a single number.
 #include "node/speculation.h"
 
 #include <gtest/gtest.h>
@@ -19,17 +20,18 @@ constexpr GroupId kTallyGroup(1);
 
 // Shared by all replicas, and set by the tests.
 struct TallyControl {
-  bool is_held = false;  // long commands breathe until this is false
+  bool is_held = false;  // long commands keep yielding while this is true
   int stops = 0;         // commands for which maybe_yield() returned false
   int tries = 0;
 } tally_control;
 
-//   add       adds one
-//   long      adds 1000, breathes, and takes 999 away
-//   double    is tried, and does as long does, but doubles; "huge" has a replacement of 9 MiB
-//   peek      is tried, breathes, and changes nothing
-//   =A,B,T    a replacement: makes B of A, at the stamp T
-// Each answers the number afterwards.
+// A state machine that holds one number. Each command returns the new value:
+//   add       adds 1
+//   long      adds 1000, yields, and subtracts 999
+//   double    speculative; yields like "long", and doubles the number
+//   huge      like "double", but its replacement command is 9 MiB long
+//   peek      speculative; yields and changes nothing
+//   =A,B,T    a replacement command: changes A to B at stamp T
 class Tally final : public state::Hosted {
  public:
   bool apply(std::string_view command, const state::ApplyContext& context,
@@ -132,7 +134,7 @@ constexpr sim::SimulatedService kTallyService[] = {
 
 class Tallies : public ::testing::Test {
  protected:
-  // The answer, the name of a refusal, or empty while there is none.
+  // The answer or the name of the error. Empty while the request is pending.
   using Heard = const std::string&;
 
   explicit Tallies(const std::string& settings = "")
@@ -189,7 +191,7 @@ class Tallies : public ::testing::Test {
     run_until([&] { return !heard.empty(); });
     return heard;
   }
-  // Returns when the command has paused at the leader.
+  // Proposes the command, and returns once it has yielded on the leader.
   Heard hold(NodeId at, std::string_view body) {
     tally_control.is_held = true;
     Heard heard = propose(at, body);
@@ -213,7 +215,7 @@ class TalliesWithShortLogs : public Tallies {
   TalliesWithShortLogs() : Tallies("snapshot_log_bytes 1024\n") {}
 };
 
-// ---- pauses -------------------------------------------------------------------------------------
+// ---- yielding -----------------------------------------------------------------------------------
 
 TEST_F(Tallies, nobody_reads_during_a_long_command_and_its_leader_stays) {
   const NodeId first = leader();
@@ -259,7 +261,7 @@ TEST_F(TalliesWithShortLogs, a_snapshot_ends_the_long_command_of_the_replica_tha
   EXPECT_EQ(await(query(late, "?", state::Consistency::kEventual)), "302");
 }
 
-// ---- trials -------------------------------------------------------------------------------------
+// ---- speculative execution ----------------------------------------------------------------------
 
 TEST_F(Tallies, a_tried_command_sees_those_before_it_and_runs_only_at_the_leader) {
   const Index before = last_index();
@@ -363,7 +365,7 @@ TEST_F(Tallies, a_displaced_replacement_is_tried_again_as_the_original) {
   EXPECT_EQ(node(old).counters().displaced, 1u);
 }
 
-// ---- repeats ------------------------------------------------------------------------------------
+// ---- retries ------------------------------------------------------------------------------------
 
 TEST_F(Tallies, a_command_that_a_dead_leader_has_committed_counts_once) {
   Heard slow = hold(follower(), "long");

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A spill on a simulated disk: files come and go, a restart begins without them, and damage ends
-// the process.
+// Tests of spill files on a simulated disk: files are created and deleted, a restart discards them,
+// and corruption stops the process.
 #include "node/spill_files.h"
 
 #include <gtest/gtest.h>

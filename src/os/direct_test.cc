@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of writes past the page cache, among writes of all other kinds.
+// Tests of direct writes, which bypass the page cache, mixed with all other kinds of writes.
 #include <fcntl.h>
 #include <gtest/gtest.h>
 #include <unistd.h>
@@ -66,7 +66,7 @@ class PastCacheTest : public ::testing::TestWithParam<EngineKind> {
     return bytes;
   }
 
-  // Makes a synced write through the cache, after which no write waits for a sync.
+  // Makes a synced write through the page cache, which leaves no unsynced data.
   void prefill(size_t size) { write(0, std::string(size, '.'), Sync::kData); }
 
   Loop loop_;
@@ -83,7 +83,7 @@ TEST_P(PastCacheTest, writes_that_end_with_a_block_agree_with_all_others) {
   prefill(kSize);
   size_t end = 0;
   for (int i = 0; i < 400; ++i) {
-    // Most writes continue where the last one ended, as those of a log do.
+    // Most writes continue where the last one ended, as in a log.
     const size_t begin = prng.below(4) == 0 ? prng.below(kSize - kBlock) : end;
     end = begin + 1 + prng.below(3 * kBlock);
     if (end + kBlock > kSize) {
@@ -134,14 +134,14 @@ TEST_P(PastCacheTest, what_is_under_way_when_the_disk_is_closed_is_written_whole
     loop_.turn();
     file_.reset();
     disk_.reset();
-    const std::string others(1024 * 1024, '!');  // the memory may be anybody's now
+    const std::string others(1024 * 1024, '!');  // may reuse the freed write buffer
     open();
     EXPECT_EQ(content().substr(0, 7 + bytes.size()), std::string(7, '.') + bytes);
     prefill(40 * kBlock);
   }
 }
 
-// A write that only syncs itself does not cover earlier writes without a sync.
+// A write that syncs only its own data would not cover earlier unsynced writes.
 TEST_P(PastCacheTest, nothing_goes_past_the_cache_while_something_waits_there_for_a_sync) {
   prefill(4 * kBlock);
   const std::string block(kBlock, 'b');
@@ -166,7 +166,7 @@ INSTANTIATE_TEST_SUITE_P(Engines, PastCacheTest,
                                            EngineKind::kUringAll),
                          direct_engine_name);
 
-// Tests of results of the kernel that a healthy disk does not cause.
+// Tests of system call results that a healthy disk never produces.
 class LaidTest : public ::testing::Test {
  protected:
   void SetUp() override {

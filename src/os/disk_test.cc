@@ -48,7 +48,7 @@ class DiskTest : public ::testing::TestWithParam<EngineKind> {
     return std::move(file).value();
   }
 
-  // Turns the loop until `done`, but for at most some seconds.
+  // Runs the loop until `done` returns true, for at most 20 seconds.
   template <class Done>
   void turn_until(Done done) {
     const Instant limit = loop_.clock().now() + Duration::seconds(20);
@@ -149,7 +149,7 @@ TEST_P(DiskTest, a_closed_file_never_calls_back) {
   const std::unique_ptr<env::File> other = open_file("other");
   file->write(0, {"queued"}, Sync::kData, [](Status) { FAIL() << "the file is gone"; });
   if (GetParam() != EngineKind::kPlain) {
-    loop_.turn();  // the sync is with the kernel when the file is closed
+    loop_.turn();  // the sync is in flight when the file is closed
   }
   bool done = false;
   other->write(0, {"x"}, Sync::kData, [&](Status) { done = true; });
@@ -218,7 +218,7 @@ TEST_P(DiskTest, a_full_file_system_is_resource_exhausted) {
   EXPECT_EQ(::umount(mount.c_str()), 0);
 }
 
-// Counts the descriptors of this process whose files have no name any more.
+// Counts this process's open descriptors of unlinked files.
 int nameless() {
   int count = 0;
   std::error_code error;
@@ -266,7 +266,7 @@ TEST_P(DiskTest, a_large_file_gives_its_room_back_in_pieces) {
     const uint64_t now = size_of(held);
     EXPECT_LE(before - now, 1024u * 1024) << "all at once is what the disk stands still for";
     before = now;
-    return nameless() == 1;  // our own
+    return nameless() == 1;  // only the test's own descriptor is left
   });
   EXPECT_LE(before, 512u * 1024);
   ::close(held);
@@ -448,7 +448,7 @@ TEST_P(DiskTest, discarded_blocks_give_their_room_back) {
   ASSERT_TRUE(file->write_now(0, std::string(64 * kPage, 'x')).ok());
   ASSERT_TRUE(file->sync_now().ok());
   file->discard(16 * kPage, 32 * kPage);
-  bool done = false;  // of a job behind it
+  bool done = false;  // set by a job queued after the discard
   file->write_aside(64 * kPage, "", Sync::kData, [&done](const Status&) { done = true; });
   turn_until([&] { return done; });
   struct stat status {};
@@ -520,13 +520,13 @@ TEST_P(DiskTest, every_sync_and_nothing_else_tells_how_long_it_took) {
   EXPECT_LT(disk_->counters().syncs_took.max(), 60'000'000'000u);
 }
 
-// Receivers may have to work for the same answer, so their frames must not wait for the disk.
+// The response may depend on the receivers' work too, so their frames must not wait for the disk.
 TEST_P(DiskTest, the_disk_works_while_a_turn_sends) {
   if (GetParam() == EngineKind::kPlain) {
     GTEST_SKIP() << "it has nothing beside the loop";
   }
   const std::unique_ptr<env::File> file = open_file("log");
-  // This goes on until the disk is trusted, if it ever is.
+  // Sync until the disk has proven fast enough to be synced in the loop, if it ever does.
   for (int i = 0; i < 300 && disk_->counters().syncs_in_loop < 5; ++i) {
     bool done = false;
     file->write(0, {"x"}, Sync::kData, [&](Status) { done = true; });

@@ -13,14 +13,14 @@ namespace {
 
 using env::Sync;
 
-// A network block device may serve the same read a moment later, so it must be repeated. Recovery
-// would otherwise drop data that only this node may have.
+// A network block device may serve the same read shortly afterwards, so the error must be
+// retryable. Otherwise recovery would drop data that only this node may have.
 TEST(FileState, a_failed_read_may_be_repeated) {
   EXPECT_EQ(failure_of("read", EIO).code(), Code::kUnavailable);
   EXPECT_EQ(failure_of("read", ETIMEDOUT).code(), Code::kUnavailable);
 }
 
-// A sync that fails cannot be made to happen on a healthy disk; the state that must follow can.
+// A healthy disk cannot be made to fail a sync, so the test injects the failure into FileState.
 TEST(FileState, after_a_failed_sync_no_later_write_succeeds) {
   char pattern[] = "/tmp/quorate-file-XXXXXX";
   FileState file(::mkstemp(pattern), "log");

@@ -23,7 +23,7 @@ namespace {
 
 using Phase = Loop::Phase;
 
-// Ends a loop that waits for something that never comes, so that a defect fails and does not hang.
+// Stops the loop after `limit`, so that a bug makes the test fail instead of hang.
 void stop_after(Loop& loop, Duration limit) {
   loop.start(loop.clock().now() + limit, [&loop] { loop.stop(); });
 }
@@ -71,8 +71,8 @@ TEST(Loop, much_input_does_not_keep_the_rest_of_the_turn_waiting) {
   EXPECT_EQ(handled, 50u);
 }
 
-// Returns how many of 200 handlers one turn runs at most, if its other parts do `others`. On a busy
-// machine some turns run few.
+// Posts 200 handlers and returns the most that one turn ran, while the rest of each turn runs
+// `others`. The maximum is used because some turns run few handlers on a busy machine.
 size_t handled_per_turn_max(Loop& loop, const std::function<void()>& handler,
                             const std::function<void()>& others) {
   size_t handled = 0;

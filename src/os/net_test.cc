@@ -78,7 +78,8 @@ TEST(Net, two_nodes_that_dial_each_other_keep_one_link) {
     const std::string address_b = b.address();
     std::thread other([&] { a.set_peer(NodeId(2), address_b); });
     if (round % 2 == 0) {
-      std::this_thread::sleep_for(std::chrono::milliseconds(29));  // when the higher one would dial
+      // about when the higher id would dial
+      std::this_thread::sleep_for(std::chrono::milliseconds(29));
     }
     b.set_peer(NodeId(1), address_a);
     other.join();
@@ -111,8 +112,8 @@ TEST(Net, a_link_comes_back_after_the_peer_has_restarted) {
   EXPECT_EQ(a.ups(NodeId(2)), 2);
 }
 
-// All nodes of a cluster have moved: each knows the others rightly from its configuration, and then
-// reads where they were in a map that is as old as its log.
+// All nodes of a cluster have moved. Each has the new addresses in its configuration, but then
+// reads the old ones from the cluster map in its log.
 TEST(Net, a_peer_is_found_under_either_of_two_addresses) {
   for (const bool right_one_first : {true, false}) {
     Station a(options_of(1));

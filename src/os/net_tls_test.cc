@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Links between nodes that show certificates.
+// Tests of links between nodes that authenticate with TLS certificates.
 #include <cstdlib>
 #include <filesystem>
 
@@ -94,7 +94,7 @@ TEST_F(NetTls, a_node_without_tls_is_refused) {
   EXPECT_EQ(b.counters().links_up, 0u);
 }
 
-// Nodes that start together do so, because they need only one of the connections between them.
+// Nodes that start together dial each other, and then hang up the redundant connection.
 TEST_F(NetTls, a_caller_that_hangs_up_is_not_one_without_a_certificate) {
   Station a(secured(1, "one"));
   for (int i = 0; i < 3; ++i) {

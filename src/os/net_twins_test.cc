@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Two processes that go by the number of one node.
+// Tests of two processes that claim the same node id.
 #include "os/station_test.h"
 
 namespace quorate::os {
@@ -39,7 +39,7 @@ TEST(Net, another_process_of_a_node_is_refused_until_the_first_is_gone) {
 }
 
 TEST(Net, a_second_process_hears_of_the_first_and_gets_in_after_it) {
-  for (const uint32_t number : {2, 4}) {  // below and above that of the peer
+  for (const uint32_t number : {2, 4}) {  // below and above the peer's id
     Station peer(options_of(3));
     Station second(options_of(number));
     expect_that_the_second_waits(peer, std::make_unique<Station>(options_of(number)), second);
@@ -50,7 +50,7 @@ TEST(Net, a_second_process_is_refused_where_it_is_called_too) {
   Station first(options_of(2));
   Station second(options_of(2));
   Station peer(options_of(1));
-  peer.meet(second);  // about to dial, when the first one calls
+  peer.meet(second);  // the peer is about to dial when `first` connects
   first.meet(peer);
   ASSERT_TRUE(wait_until([&] { return peer.linked(NodeId(2)); }));
   second.meet(peer);
@@ -71,7 +71,8 @@ TEST(Net, a_second_process_uses_no_peer_while_another_one_refuses_it) {
   ASSERT_TRUE(linked_both_ways(second, has_just_started));
   second.meet(knows);
   EXPECT_TRUE(wait_until([&] { return second.downs(NodeId(3)) == 1; }));
-  EXPECT_TRUE(wait_until([&] { return has_just_started.ups(NodeId(2)) >= 3; }));  // it asks again
+  // `second` retries
+  EXPECT_TRUE(wait_until([&] { return has_just_started.ups(NodeId(2)) >= 3; }));
   EXPECT_EQ(second.ups(NodeId(3)), 1);
   EXPECT_EQ(second.ups(NodeId(1)), 0);
   EXPECT_TRUE(linked_both_ways(first, knows));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// For tests of Net: nodes that are threads of this process, and strangers who say what they like.
+// Test support for Net: nodes that run as threads, and raw sockets that can send arbitrary bytes.
 #pragma once
 
 #include <arpa/inet.h>
@@ -82,7 +82,7 @@ class Station final : public env::NetHandler {
     }
   }
 
-  // Runs on the loop and waits for it.
+  // Runs `work` on the loop and waits for its result.
   template <class Work>
   auto on_loop(Work work) {
     std::promise<decltype(work(*net_))> promise;
@@ -128,14 +128,14 @@ class Station final : public env::NetHandler {
 
   const NodeId id;
   bool echo = false;
-  std::atomic<int> busy_ms = 0;          // with each frame
-  std::atomic<size_t> come_at_once = 0;  // frames, before the loop did anything else
+  std::atomic<int> busy_ms = 0;          // time spent on each frame
+  std::atomic<size_t> come_at_once = 0;  // frames handled before the loop did other work
 
  private:
   Loop loop_;
   std::unique_ptr<Net> net_;
   std::thread thread_;
-  size_t come_ = 0;  // on the loop
+  size_t come_ = 0;  // frames received; used only on the loop
   std::mutex mutex_;
   std::map<NodeId, std::vector<std::string>> frames_;
   std::map<NodeId, int> ups_;
@@ -146,7 +146,7 @@ inline bool linked_both_ways(Station& a, Station& b) {
   return wait_until([&] { return a.linked(b.id) && b.linked(a.id); });
 }
 
-// A peer made of a bare socket, which may say anything.
+// A fake peer on a raw socket, which can send arbitrary bytes.
 class Stranger {
  public:
   explicit Stranger(uint16_t port) : socket_(::socket(AF_INET, SOCK_STREAM, 0)) {
@@ -163,7 +163,7 @@ class Stranger {
               static_cast<ssize_t>(bytes.size()));
   }
   void greet(Hello hello) { say(encode(hello)); }
-  // True if the other side has closed; reads what it said before.
+  // Drains pending input, and returns true if the other side has closed the connection.
   bool closed() {
     char bytes[4096];
     while (true) {
@@ -183,7 +183,7 @@ inline std::string framed(std::string_view bytes) {
   return std::string(header.data(), header.size()) + std::string(bytes);
 }
 
-// Two processes with one number, and a peer of theirs.
+// `first` and `second` have the same node id. Checks that `peer` links with only one at a time.
 inline void expect_that_the_second_waits(Station& peer, std::unique_ptr<Station> first,
                                          Station& second) {
   first->meet(peer);

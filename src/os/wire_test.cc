@@ -30,7 +30,7 @@ std::string framed(std::string_view bytes) {
   return std::string(header.data(), header.size()) + std::string(bytes);
 }
 
-// Copies as much as there is room for; how much that was.
+// Copies as many bytes as fit into the buffer, and returns their number.
 size_t feed(FrameBuffer& buffer, std::string_view bytes) {
   const std::span<char> space = buffer.space();
   const size_t size = std::min(space.size(), bytes.size());
@@ -93,7 +93,7 @@ TEST(Wire, frames_come_out_whole_and_in_order_however_the_stream_is_cut) {
       sent.push_back(random_bytes(prng, 1 + prng.below(size_max)));
       stream += framed(sent.back());
       if (prng.bernoulli(1, 3)) {
-        stream += framed("");  // a sign of life is not a frame
+        stream += framed("");  // a keepalive is not delivered as a frame
       }
     }
     FrameBuffer buffer;

@@ -16,7 +16,7 @@
 namespace quorate::os {
 namespace {
 
-// Container runtimes forbid it in this way.
+// Blocks io_uring with a seccomp filter, as container runtimes do.
 bool forbid_io_uring() {
   sock_filter filter[] = {
       BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(seccomp_data, nr)),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tables for the arithmetic: quorums, progress, configurations, reads.
+// Table tests of quorums, progress, configurations and reads.
 #include <gtest/gtest.h>
 
 #include "raft/config_change.h"
@@ -85,8 +85,8 @@ TEST(quorum, votes_are_won_by_more_than_half_and_lost_when_that_is_out_of_reach)
 }
 
 TEST(quorum, any_two_quorums_of_neighbouring_configurations_meet) {
-  // Every pair of majorities of {1..n} and of {1..n+1} shares a node: the ground of one-by-one
-  // changes. Counted over all subsets.
+  // Every majority of {1..n} intersects every majority of {1..n+1}, which makes single-node
+  // membership changes safe. Check all subsets.
   for (uint32_t n = 1; n <= 6; ++n) {
     for (uint32_t a = 0; a < (1u << n); ++a) {
       for (uint32_t b = 0; b < (1u << (n + 1)); ++b) {
@@ -107,7 +107,7 @@ TEST(progress, a_refusal_moves_next_to_where_the_logs_may_agree) {
     Flow flow;
     uint64_t match;
     uint64_t next;
-    uint64_t previous;  // refused
+    uint64_t previous;  // the previous index of the rejected append
     uint64_t hint;
     bool acted;
     uint64_t match_after;

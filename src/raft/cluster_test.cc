@@ -80,7 +80,7 @@ void Machine::restore(const std::string& image) {
   words = bar == std::string::npos ? "" : image.substr(bar + 1);
 }
 
-// ---- life of a replica -------------------------------------------------------------------------
+// ---- replica lifecycle -------------------------------------------------------------------------
 
 Replica& Cluster::add(const Options& options, const Config& config) {
   Replica& replica = replicas[options.id.value()];
@@ -216,7 +216,7 @@ void Cluster::apply(uint32_t id) {
     const Index index = machine.applied.next();
     const Entry* cached = replica.node->entry_at(index);
     if (cached == nullptr && replica.written.lost.contains(index.value())) {
-      break;  // raft knows, and has it found again
+      break;  // raft knows of the hole and will repair it
     }
     ASSERT(cached != nullptr || replica.written.log.contains(index.value()),
            "what is to be applied can be read");
@@ -248,7 +248,7 @@ void Cluster::release_reads(uint32_t id) {
   });
 }
 
-// ---- the owner's files -------------------------------------------------------------------------
+// ---- snapshot I/O ------------------------------------------------------------------------------
 
 bool Cluster::io_one(uint32_t id) {
   Replica& replica = at(id);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Cluster: replicas of one group in memory, with their disks and the messages between them, for
-// transcripts and for the randomized test. It does what an owner must do with a Ready, and no
-// more. Each replica's disk is two copies: what was written, and what survives a crash.
+// Cluster: the replicas of one group in memory, with their disks and the messages between them, for
+// transcripts and the randomized test. It does exactly what an owner must do with a Ready. Each
+// replica's disk has two copies: what was written, and what would survive a crash.
 #pragma once
 
 #include <deque>
@@ -21,10 +21,10 @@ struct Disk {
   HardState state;
   SnapshotMeta snapshot;
   std::string image;              // the snapshot's bytes
-  std::map<uint64_t, Entry> log;  // lost entries too: their terms are known
+  std::map<uint64_t, Entry> log;  // includes lost entries, whose terms are known
   std::set<uint64_t> lost;
   bool suspect = false;
-  SnapshotMeta incoming;  // a snapshot on its way in
+  SnapshotMeta incoming;  // the snapshot being received
   std::string incoming_bytes;
 
   void write(const Entries& entries);
@@ -40,7 +40,7 @@ struct Unsynced {
   PersistPoint point;
 };
 
-// The replicated machine: a list of words, which a snapshot copies.
+// The replicated state machine: a list of words.
 struct Machine {
   Index applied;
   Stamp at;
@@ -53,15 +53,15 @@ struct Machine {
 struct Replica {
   Options options;
   Config initial;
-  std::unique_ptr<Node> node;  // null: crashed
+  std::unique_ptr<Node> node;  // null while crashed
   Disk written;
   Disk durable;
   std::deque<Unsynced> unsynced;
   std::deque<std::function<void()>> io;  // snapshot work that the owner has not yet done
   Machine machine;
-  Index told;  // the machine is to apply through here
+  Index told;  // the machine may apply up to this index
   std::set<uint64_t> waiting_reads;
-  std::vector<ReadReady> reads;  // waiting for the machine to get there
+  std::vector<ReadReady> reads;  // waiting for the machine to reach their index
   Role role = Role::kFollower;
   Term term;
   uint64_t restarts = 0;
@@ -72,12 +72,12 @@ class Cluster {
   Instant now = Instant::from_nanos(1'000'000'000);
   bool auto_persist = true;
   bool auto_io = true;
-  std::set<uint32_t> slow;  // their disks wait to be told, whatever auto_persist says
-  std::set<uint32_t> lazy;  // their machines apply nothing
+  std::set<uint32_t> slow;  // replicas that ignore auto_persist
+  std::set<uint32_t> lazy;  // replicas whose machines apply nothing
   bool trace = false;
   bool check = true;
-  bool singly = false;   // what can be done without a Ready is done so
-  uint64_t singles = 0;  // appends of which that was true
+  bool singly = false;   // use the single-append fast path where possible
+  uint64_t singles = 0;  // appends that took the fast path
   std::map<uint32_t, Replica> replicas;
   std::deque<Message> network;
   std::set<std::pair<uint32_t, uint32_t>> cuts;  // from, to
@@ -94,22 +94,22 @@ class Cluster {
   // Applies entries up to the index from the last Ready, as far as they can be read.
   void apply(uint32_t id);
   void propose(uint32_t id, Buffer payload);
-  // Works through every Ready of the replica.
+  // Processes the replica's Readys until it has none left.
   void drain(uint32_t id);
   bool persist_one(uint32_t id);
   void persist(uint32_t id);
   bool io_one(uint32_t id);
-  // Hands a message to its receiver, through the codec.
+  // Delivers a message to its receiver, encoding and decoding it on the way.
   void deliver(Message message);
   // Delivers all messages and those that they cause, until there are none.
   void run_until_idle();
   void tick(uint32_t id);
-  // Time passes; due replicas tick; with `talking` messages are delivered at once.
+  // Advances time and ticks the replicas that are due. If `talking`, delivers messages at once.
   void advance(Duration span, bool talking);
-  // Takes a snapshot of the machine's present state. The log is compacted through `index` only.
+  // Takes a snapshot of the machine's current state, but compacts the log only through `index`.
   void take_snapshot(uint32_t id, Index index);
   void say(const std::string& event) { events.push_back(event); }
-  [[nodiscard]] uint32_t leader() const;  // the one of the greatest term, or zero
+  [[nodiscard]] uint32_t leader() const;  // the leader with the highest term, or 0
 
  private:
   [[nodiscard]] bool propose_single(uint32_t id, const Buffer& payload);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The known traps of disks that have lost entries, or were replaced by an older copy. They are
-// tested like those in traps_test.cc.
+// Tests of known pitfalls with disks that have lost entries or were restored from an older copy.
+// They work like the tests in traps_test.cc.
 #include "raft/traps_test.h"
 
 namespace quorate::raft::testing {
@@ -8,8 +8,8 @@ namespace {
 
 class disk_traps : public traps {
  protected:
-  // Nodes 1 and 2 have committed entries. Then node 1 gets an older copy of its disk back, and
-  // leads or follows node 3, while node 2 is down.
+  // Nodes 1 and 2 commit entries. Then node 1's disk is restored from an older copy, and node 1
+  // leads or follows node 3 while node 2 is down.
   void lose_history(bool is_compacted) {
     const Disk copy = cluster_->at(1).durable;
     isolate(3);
@@ -41,9 +41,9 @@ class disk_traps : public traps {
   }
 };
 
-// Somebody puts an older copy of its disk back to one of the two that have an entry, and the third
-// elects it: the entry is lost. The follower that still has it hears so by the first append, or
-// only after it has agreed with an earlier one.
+// Two nodes have an entry. One of them is restored from an older disk copy and the third node
+// elects it, so the entry is lost. The follower that still has the entry finds out either from the
+// first append, or only after it has accepted an earlier one.
 TEST_F(disk_traps, a_follower_notices_that_its_leader_lacks_what_is_committed) {
   constexpr size_t kOneEntry = 1;
   constexpr size_t kAllEntries = 1 << 20;
@@ -113,9 +113,9 @@ TEST_F(disk_traps, two_replicas_do_not_give_up_what_they_committed_for_the_log_o
   EXPECT_NE(cluster_->leader(), 2u);
 }
 
-// A suspect may have lost the term in which it acknowledged something to another leader. If it
-// counted before that was known, the old leader and it would be a quorum that forgets what was
-// committed.
+// A suspect replica may have lost the term in which it acknowledged entries to another leader. If
+// it counted before that is ruled out, it could form a quorum with the old leader and lose
+// committed entries.
 TEST_F(disk_traps, a_suspect_makes_no_quorum_with_a_leader_that_was_replaced_and_stood_still) {
   build(3);
   ASSERT_EQ(cluster_->leader(), 1u);
@@ -124,8 +124,7 @@ TEST_F(disk_traps, a_suspect_makes_no_quorum_with_a_leader_that_was_replaced_and
     cluster_->cuts.insert({1, other});
     cluster_->cuts.insert({other, 1});
   }
-  cluster_->now =
-      cluster_->now + Duration::millis(400);  // 1 stands still: nobody tells it the time
+  cluster_->now = cluster_->now + Duration::millis(400);  // node 1 is suspended and gets no ticks
   node(2).campaign(cluster_->now);
   cluster_->drain(2);
   cluster_->run_until_idle();
@@ -135,11 +134,11 @@ TEST_F(disk_traps, a_suspect_makes_no_quorum_with_a_leader_that_was_replaced_and
   ASSERT_EQ(node(3).term(), node(2).term());
   cluster_->crash(3);
   cluster_->crash(2);
-  cluster_->at(3).durable = before;  // what was synced since cannot be read
+  cluster_->at(3).durable = before;  // everything synced since then is unreadable
   cluster_->at(3).durable.suspect = true;
   cluster_->cuts.clear();
   cluster_->start(3);
-  // Node 1 resumes, and learns that its link is up before it looks at the clock.
+  // Node 1 resumes, and learns that its link is up before its next tick.
   node(1).on_link(NodeId(3), false, cluster_->now);
   node(1).on_link(NodeId(3), true, cluster_->now);
   cluster_->drain(1);
@@ -156,8 +155,8 @@ TEST_F(disk_traps, a_suspect_makes_no_quorum_with_a_leader_that_was_replaced_and
   }
 }
 
-// Otherwise a change of members could make it a voter that does not vote after a power cut, and the
-// group might need that vote to elect the leader that would bring it up to date.
+// Otherwise a membership change could make the replica a voter that is suspect again after a power
+// failure. The group might need its vote to elect the leader that would bring it up to date.
 TEST_F(disk_traps, a_replica_that_recovered_is_doubted_until_its_owner_has_written_that_down) {
   build(3);
   const auto doubted = [&] {
@@ -177,7 +176,7 @@ TEST_F(disk_traps, a_replica_that_recovered_is_doubted_until_its_owner_has_writt
   EXPECT_EQ(doubted(), std::pair(false, false));
 }
 
-// Entry 2 is lost on replica 2, and the only peer that is up has it in its snapshot alone.
+// Replica 2 has lost entry 2, and the only live peer has that entry only in its snapshot.
 TEST_F(disk_traps, a_replica_whose_last_entry_is_lost_neither_votes_nor_stands) {
   propose(1, "a");
   run(60);
@@ -215,8 +214,8 @@ TEST_F(disk_traps, a_replica_with_a_hole_does_not_vote_for_a_log_that_ends_befor
   EXPECT_NE(node(3).role(), Role::kLeader) << "b was acknowledged, and only 2 has it";
 }
 
-// The owner reads by bytes, and tiny entries have few. A receiver drops a message with too many
-// entries without an answer, so the leader would send it again and again.
+// The owner limits log reads by bytes, so one read can return very many tiny entries. A receiver
+// silently drops a message with too many entries, and the leader would resend it forever.
 TEST_F(disk_traps, a_read_of_many_tiny_entries_makes_no_message_that_is_refused) {
   const uint64_t kept = limits::kAppendEntriesMax + 1'000;
   build(3, 4 << 20);

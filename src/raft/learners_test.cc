@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The meta group lets every node of the cluster learn, so learners have a bound of their own.
+// Tests of the separate limit on learners: every node of a cluster may be a meta group learner.
 #include <gtest/gtest.h>
 
 #include "base/codec.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tables and stories for the log: terms, truncation, durability, holes, recovery.
+// Tests of the Raft log: terms, truncation, durability, holes and recovery.
 #include "raft/log.h"
 
 #include <gtest/gtest.h>
@@ -16,7 +16,7 @@ Entry entry(uint64_t index, uint64_t term, std::string_view payload = "x") {
 
 Log empty() { return Log(Restored()); }
 
-// One entry per term given, from index 1 on.
+// Returns a log with one entry for each given term, starting at index 1.
 Log with_terms(const std::vector<uint64_t>& terms) {
   Log log = empty();
   for (const uint64_t term : terms) {
@@ -31,7 +31,7 @@ Entries hand_over(Log& log, uint64_t number) {
   return entries;
 }
 
-// Hands over and makes durable all that waits.
+// Hands over all pending entries and reports them as durable.
 void persist(Log& log, uint64_t number) {
   (void)hand_over(log, number);
   log.on_persisted(number);

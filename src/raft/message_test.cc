@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The codec of messages: round trips, sizes, and whatever bytes a stranger sends.
+// Tests of the message codec: round trips, sizes and arbitrary bytes.
 #include "raft/message.h"
 
 #include <gtest/gtest.h>
@@ -109,7 +109,7 @@ TEST(message_codec, what_is_encoded_is_decoded) {
   }
 }
 
-// Nodes of different releases talk to each other, so these bytes do not change.
+// Nodes of different releases talk to each other, so these bytes must not change.
 TEST(message_codec, every_kind_has_the_bytes_that_other_releases_know) {
   const Entry entry{Index(8), Term(3), EntryKind::kCommand, Stamp::from_micros(5),
                     Buffer::copy("set")};
@@ -145,7 +145,7 @@ TEST(message_codec, every_kind_has_the_bytes_that_other_releases_know) {
   }
 }
 
-// Earlier builds sent some numbers for nothing.
+// Earlier builds sent some fields that the message's kind does not use.
 TEST(message_codec, a_number_that_its_kind_does_not_use_is_skipped) {
   const std::string_view refusal("\x02\x83\x02\x04\x07", 5);  // a pre-vote-answer with an index
   const Result<Message> decoded = decode_message(Buffer::copy(refusal));
@@ -153,8 +153,8 @@ TEST(message_codec, a_number_that_its_kind_does_not_use_is_skipped) {
   EXPECT_EQ(*decoded, (Message{NodeId(), NodeId(), Term(4), PreVoteAnswer{true}}));
 }
 
-// The two usual messages have a faster codec. It must produce the same bytes and accept nothing
-// else.
+// The two most common messages have a faster codec. It must produce the same bytes as the general
+// codec and accept no others.
 TEST(message_codec, the_usual_messages_have_the_bytes_of_any_other) {
   Prng random(quorate::testing::seed(4));
   for (int i = 0; i < 5'000; ++i) {
@@ -261,7 +261,7 @@ TEST(message_codec, any_bytes_neither_crash_nor_allocate_more_than_they_are_wort
         EXPECT_LE(carrying->entries.size(), size / 3);
         EXPECT_LE(carrying->entries.size(), limits::kAppendEntriesMax);
       }
-      // Decoded bytes are a valid message: it survives a round trip.
+      // If the bytes decode, the message must survive a round trip.
       std::string again;
       encode(*decoded, again);
       const Result<Message> twice = decode_message(Buffer::adopt(again));
@@ -308,7 +308,7 @@ TEST(config_codec, changes_and_results_survive_and_garbage_does_not) {
 
 // ---- the list of entries ------------------------------------------------------------------------
 
-// Counts how many of it live.
+// Counts its live instances.
 struct Counted {
   explicit Counted(int value_in) : value(value_in) { ++living; }
   Counted(const Counted& other) : value(other.value) { ++living; }
@@ -399,7 +399,7 @@ TEST(few, is_copied_and_moved_whole_whatever_its_size) {
       EXPECT_FALSE(target == copied);
       target = std::move(source);
       EXPECT_EQ(values_of(target), expected);
-      EXPECT_TRUE(source.empty());  // and may be used again
+      EXPECT_TRUE(source.empty());  // and can be reused
       source.emplace_back(5);
       const Few<Counted, 2> moved = std::move(target);
       EXPECT_EQ(values_of(moved), expected);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Messages as text, for the traces of a Cluster.
+// Formats messages as text for the traces of a Cluster.
 #include <string>
 #include <variant>
 
@@ -8,7 +8,7 @@
 namespace quorate::raft::testing {
 namespace {
 
-// A field that is zero is not shown, nor is anything that depends on the clock.
+// Fields that are zero or depend on the clock are omitted.
 std::string field(const char* name, uint64_t value) {
   return value == 0 ? "" : std::string(" ") + name + " " + std::to_string(value);
 }

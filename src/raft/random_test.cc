@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// Random histories: loss, delay, reorder, duplication, partitions, crashes that lose what was not
-// durable, restarts, changes of membership, snapshots, hand-overs, unreadable entries. After each
-// step every replica's own invariants hold, and between replicas:
-//   election safety      at most one leader a term
-//   log matching         the same index and term: the same entry, and the same before it
-//   leader completeness  what was committed is in the log of every later leader
-//   machine order        every machine applies the same entry at the same index
-//   linearizable reads   a read's index is not before what was acknowledged when it was asked
-// A seed makes a history; a failing one is replayed by its seed alone.
+// Randomized tests with message loss, delay, reordering and duplication, partitions, crashes that
+// lose unsynced data, restarts, membership changes, snapshots, leadership transfers and unreadable
+// entries. After each step, the test checks each replica's invariants and these properties:
+//   election safety       there is at most one leader per term
+//   log matching          logs with the same term at an index are identical up to that index
+//   leader completeness   a committed entry is in the log of every later leader
+//   state machine safety  every machine applies the same entry at the same index
+//   linearizable reads    a read's index covers every write acknowledged before the read began
+// The seed determines the whole history, so it is enough to reproduce a failure.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -20,7 +20,7 @@
 namespace quorate::raft::testing {
 namespace {
 
-// The first thing that went wrong; empty while nothing has.
+// One random history. It records the first violation that it finds.
 class History {
  public:
   explicit History(uint64_t seed, bool singly = false) : random_(seed) {
@@ -51,7 +51,7 @@ class History {
  private:
   struct Asked {
     uint32_t replica;
-    Index floor;  // what had been applied anywhere when it was asked
+    Index floor;  // the highest index applied anywhere when the read began
   };
 
   void build();
@@ -90,9 +90,9 @@ class History {
   std::string failure_;
   std::map<uint64_t, uint32_t> leaders_;  // term -> replica
   std::map<uint64_t, Entry> committed_;   // index -> entry, as first applied
-  std::map<uint64_t, Asked> asked_;       // read context ->
-  std::set<uint32_t> examined_;           // leaders found complete in their term
-  std::map<uint32_t, std::pair<uint64_t, std::string>> seen_;  // changes() and describe(), last
+  std::map<uint64_t, Asked> asked_;       // read context -> pending read
+  std::set<uint32_t> examined_;           // leaders whose log was checked in their term
+  std::map<uint32_t, std::pair<uint64_t, std::string>> seen_;  // the last changes() and describe()
   Index newest_applied_;
   uint64_t digest_ = 0;
   uint64_t next_word_ = 0;
@@ -160,7 +160,7 @@ void History::step() {
   act();
 }
 
-// Messages are reordered, doubled and lost, each now and then; mostly they arrive in order.
+// Messages mostly arrive in order, but are sometimes reordered, duplicated or lost.
 void History::deliver_some() {
   auto& network = cluster_.network;
   uint64_t count = random_.below(network.size() + 1);
@@ -185,7 +185,7 @@ void History::act() {
     return crash_or_start();
   }
   Node& node = cluster_.node(id);
-  // A storm: crashes, partitions and elections, hardly any work.
+  // During a storm, most steps are crashes, partitions and elections.
   const uint64_t dice = stormy_ ? 480 + random_.below(170) : random_.below(1000);
   if (dice < 400) {
     const uint32_t target =
@@ -219,7 +219,7 @@ void History::ask_read(uint32_t id) {
   Node& node = cluster_.node(id);
   const uint64_t context = random_.bernoulli(1, 4) && next_read_ > 0 ? next_read_ : ++next_read_;
   const ReadKind kind = random_.bernoulli(1, 2) ? ReadKind::kQuorum : ReadKind::kLeaseOrQuorum;
-  // A context may be reused: from then on an answer must be as new as the newest question.
+  // A context may be reused. Its result must then be fresh enough for the latest request.
   const auto known = asked_.find(context);
   if (known != asked_.end() && known->second.replica != id) {
     return;
@@ -356,8 +356,7 @@ void History::examine() {
   }
 }
 
-// A caller may skip a replica whose number of changes has not grown, so every change must be
-// counted.
+// A caller may skip a replica whose changes() has not increased, so every change must be counted.
 void History::examine_changes(uint32_t id) {
   const Node& node = cluster_.node(id);
   const auto [known, fresh] = seen_.try_emplace(id, node.changes(), node.describe());
@@ -395,7 +394,7 @@ void History::examine_leader(uint32_t id) {
   }
 }
 
-// Without faults the group must come back by itself: a leader, one log, equal machines.
+// Once the faults stop, the group must recover by itself: one leader, equal logs, equal machines.
 void History::heal() {
   cluster_.cuts.clear();
   cluster_.auto_persist = cluster_.auto_io = true;
@@ -411,7 +410,7 @@ void History::heal() {
   }
   cluster_.run_until_idle();
   cluster_.advance(Duration::seconds(6), true);
-  // The chunks of a snapshot that were lost are repeated after pauses that grow to a minute.
+  // Lost snapshot chunks are resent with a backoff of up to a minute.
   const auto sends_snapshot = [this] {
     const std::vector<PeerView> peers =
         cluster_.leader() == 0 ? std::vector<PeerView>() : cluster_.node(cluster_.leader()).peers();
@@ -468,8 +467,8 @@ TEST(random_histories, keep_every_promise) {
               static_cast<unsigned long long>(reads), static_cast<unsigned long long>(excused));
 }
 
-// Single appends replace Readys where none is needed. The replicas must have the same states and
-// send the same messages either way.
+// The single-append fast path bypasses Ready. The replicas must reach the same states and send the
+// same messages with and without it.
 TEST(random_histories, are_the_same_with_single_appends) {
   const uint64_t first = number_from_environment("RAFT_SEED", 1);
   const uint64_t seeds = number_from_environment("RAFT_SEEDS", 100);

@@ -8,12 +8,12 @@
 //   deliver [FROM->TO] [count=] | drop [FROM->TO] [count=] | double FROM->TO | messages
 //   cut A B [oneway] | isolate N | heal              | link N PEER up|down
 //   persist auto|manual|N [count=] | disk N slow|fast | machine N slow|fast | io auto|manual|N
-//   advance TIME (nothing is delivered) | run TIME (everything is, at once)
+//   advance TIME (delivers no messages) | run TIME (delivers all messages at once)
 //   crash N | restart N [lost=A-B] [suspect] [cut=INDEX] | hole N A B
 //   state [N] | log N | words N | trace on|off
 //
-// A step prints what happened: changes of role, answered reads, installed snapshots; with trace
-// also every message. Invariants are checked after each step of each replica.
+// A step prints role changes, served reads and installed snapshots, and with "trace on" also every
+// message. Invariants are checked after each step of each replica.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -224,7 +224,7 @@ class RaftScript : public quorate::testing::Script {
     return "log begins at " + std::to_string(node(line).first_index().value());
   }
 
-  // "1->2", or nothing for all links.
+  // The argument selects a link, such as "1->2". Without it, all links match.
   static bool matches(const Line& line, const Message& message) {
     if (!line.has_arg(0)) {
       return true;
@@ -255,7 +255,7 @@ class RaftScript : public quorate::testing::Script {
     return taken;
   }
 
-  // All links: until silence. One link: what is on it now.
+  // Without arguments, delivers until the network is idle. Otherwise, only what is in flight now.
   std::string deliver(const Line& line) {
     if (!line.has_arg(0) && !line.has("count")) {
       cluster_.run_until_idle();

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The known traps of the protocol, one short test each, named by the property that must hold. The
-// transcripts in testdata show them at length. If QUORATE_MUTANT is set in a build with mutants,
-// the test of the trap that the mutant falls into must fail.
+// One short test for each known pitfall of the protocol, named after the property that must hold.
+// The transcripts in testdata show them in detail. If QUORATE_MUTANT is set in a build with
+// mutants, the test for that mutant's pitfall must fail.
 #include "raft/traps_test.h"
 
 namespace quorate::raft::testing {
@@ -35,8 +35,8 @@ TEST_F(traps, a_leader_keeps_in_memory_what_a_follower_lacks_and_little_else) {
   EXPECT_LE(node(1).cached_bytes(), max / 16);
 }
 
-// Whole states and the entries after them go to a node that lost its disk. Heartbeats overtake
-// them, so their answers do not show that the entries were lost.
+// A node that lost its disk is sent snapshots and the entries after them. Heartbeats overtake that
+// bulk data, so a heartbeat response does not prove that the entries were lost.
 TEST_F(traps, entries_that_wait_on_a_slow_link_are_not_sent_again_with_each_heartbeat) {
   fall_behind(2);
   std::vector<Message> queue = hold_appends(2, 10);
@@ -63,7 +63,7 @@ TEST_F(traps, a_retried_read_index_never_answers_with_a_stale_one) {
   propose(1, "newer");
   ASSERT_TRUE(node(1).read(9, ReadKind::kQuorum, cluster_->now).ok());
   cluster_->drain(1);
-  deliver(1, 2, 1);  // the append of before the read; the read's own round is lost
+  deliver(1, 2, 1);  // the append sent before the read; the read's own round is lost
   cluster_->network.erase(
       std::remove_if(cluster_->network.begin(), cluster_->network.end(),
                      [](const Message& message) { return message.from == NodeId(1); }),
@@ -146,7 +146,7 @@ TEST_F(traps, a_new_leader_changes_nothing_before_it_committed_something_of_its_
 TEST_F(traps, a_lease_does_not_outlive_the_pause_of_its_leader) {
   ASSERT_TRUE(node(1).lease_read(cluster_->now).has_value());
   isolate(1);
-  cluster_->now = cluster_->now + Duration::millis(200);  // it does not even tick
+  cluster_->now = cluster_->now + Duration::millis(200);  // node 1 does not even tick
   campaign(2);
   cluster_->run_until_idle();
   ASSERT_EQ(node(2).role(), Role::kLeader);
@@ -154,8 +154,7 @@ TEST_F(traps, a_lease_does_not_outlive_the_pause_of_its_leader) {
   EXPECT_FALSE(node(1).lease_read(cluster_->now).has_value());
 }
 
-// Timeouts differ like this while the nodes of a cluster change one by one from one preset to
-// another.
+// Timeouts differ like this during a rolling change from one timing preset to another.
 TEST_F(traps, a_lease_does_not_outlive_the_loyalty_of_those_with_shorter_timeouts) {
   Options& options = cluster_->at(1).options;
   options.election_timeout_min = Duration::millis(300);
@@ -209,7 +208,7 @@ TEST_F(traps, a_snapshot_does_not_race_an_append) {
   ASSERT_TRUE(cluster_->io_one(1));
   cluster_->drain(1);
   deliver(1, 3);
-  // The last piece is with the owner; a new leader, which has all entries, appends meanwhile.
+  // The owner is still storing the last chunk when a new leader, which has all entries, appends.
   ASSERT_TRUE(node(1).transfer_leadership(NodeId(2), cluster_->now).ok());
   cluster_->drain(1);
   cluster_->run_until_idle();
@@ -243,9 +242,9 @@ TEST_F(traps, an_entry_of_an_older_term_is_not_committed_by_counting) {
     }
   }
   ASSERT_EQ(node(2).role(), Role::kLeader);
-  deliver(2, 1);  // replica 1 has the old entry and takes the new one
+  deliver(2, 1);  // replica 1 has the old entry and accepts the new one
   deliver(1, 2);
-  // Replica 3 is asked where the logs part, then gets the old entry, and only that.
+  // The leader probes replica 3 for where the logs diverge, then sends it only the old entry.
   deliver(2, 3);
   deliver(3, 2);
   deliver(2, 3, 1);
@@ -276,7 +275,7 @@ TEST_F(traps, an_acknowledgement_of_a_replaced_entry_is_not_one_of_its_successor
   EXPECT_TRUE(on_the_way<AppendAnswer>());
 }
 
-// No leader sends this, but such a message must not end the process either.
+// No leader sends such a message, but it must not crash the process.
 TEST_F(traps, a_snapshot_of_an_entry_of_no_term_is_ignored) {
   isolate(3);
   SnapshotPiece piece;
@@ -289,8 +288,8 @@ TEST_F(traps, a_snapshot_of_an_entry_of_no_term_is_ignored) {
   EXPECT_EQ(node(3).first_index(), Index(1));
 }
 
-// Each message takes longer than a follower waits for one. So each election ends the one before it,
-// unless the replicas learn to wait longer.
+// Each message takes longer than the election timeout, so each election aborts the previous one
+// unless the replicas back off.
 TEST_F(traps, elections_that_take_longer_than_their_time_out_come_to_an_end) {
   constexpr Duration kStep = Duration::millis(10);
   constexpr size_t kStepsOnTheWay = 35;
@@ -325,9 +324,9 @@ TEST_F(traps, elections_that_take_longer_than_their_time_out_come_to_an_end) {
   EXPECT_EQ(node(leader).term(), term);
 }
 
-// The link to node 3 takes longer for a chunk than a follower waits for its leader. Heartbeats wait
-// behind the chunk, and are answered while the follower still stores it. If the leader repeated
-// each chunk then, most of what it sends would be repetitions.
+// Sending a chunk to node 3 takes longer than the election timeout. Heartbeats queue behind the
+// chunk, and the follower responds to them while it is still storing it. If the leader resent the
+// chunk on each such response, most of its traffic would be duplicates.
 TEST_F(traps, a_slow_link_carries_the_chunks_of_a_snapshot_about_once) {
   build(3, 1 << 20, 10);
   isolate(3);
@@ -342,7 +341,7 @@ TEST_F(traps, a_slow_link_carries_the_chunks_of_a_snapshot_about_once) {
   cluster_->auto_io = false;
   constexpr Duration kChunkTakes = Duration::millis(500);
   const Instant end = cluster_->now + Duration::seconds(60);
-  std::deque<std::pair<Instant, Message>> link;  // each with the time of its arrival
+  std::deque<std::pair<Instant, Message>> link;  // messages with their arrival times
   Instant free_at = cluster_->now;
   size_t chunks = 0;
   while (cluster_->now < end && node(3).first_index() == Index(1)) {
@@ -372,7 +371,7 @@ TEST_F(traps, a_slow_link_carries_the_chunks_of_a_snapshot_about_once) {
   EXPECT_LE(chunks, needed + 4);
 }
 
-// The lease is being lengthened on one node after the other.
+// This happens during a rolling change to a longer lease.
 TEST_F(traps, a_lease_is_no_longer_than_the_loyalty_of_the_other_voters) {
   build(3);
   run(200);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The fixture for the known traps of the protocol: a cluster that node 1 leads, and whose links,
-// disks and time the test controls.
+// The fixture for the known pitfalls of the protocol: a cluster led by node 1, whose links, disks
+// and time the test controls.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -48,7 +48,7 @@ class traps : public ::testing::Test {
     cluster_->run_until_idle();
     cluster_->advance(Duration::millis(millis), true);
   }
-  // Time passes and every message is lost.
+  // Advances time and drops all messages.
   void pause(int64_t millis) {
     cluster_->advance(Duration::millis(millis), false);
     cluster_->network.clear();
@@ -68,7 +68,7 @@ class traps : public ::testing::Test {
       cluster_->cuts.insert({other, id});
     }
   }
-  // Node 1 leads and has entries for the follower, which are on their way when this returns.
+  // Makes the follower lag behind leader 1. The missing entries are in flight when this returns.
   void fall_behind(uint32_t follower) {
     isolate(follower);
     propose(1, "late");
@@ -77,8 +77,8 @@ class traps : public ::testing::Test {
     node(1).on_link(NodeId(follower), true, cluster_->now);
     cluster_->drain(1);
   }
-  // Returns the appends to the follower, in their order, that wait on a slow link while heartbeats
-  // overtake them.
+  // Simulates a slow link on which heartbeats overtake appends. Returns the delayed appends to the
+  // follower, in order.
   std::vector<Message> hold_appends(uint32_t follower, int beats) {
     std::vector<Message> queue;
     for (int beat = 0; beat < beats; ++beat) {
@@ -95,7 +95,7 @@ class traps : public ::testing::Test {
     }
     return queue;
   }
-  // Delivers what is on one link now.
+  // Delivers the messages that are currently in flight on one link.
   void deliver(uint32_t from, uint32_t to, size_t count = 1000) {
     std::deque<Message> others;
     std::deque<Message> chosen;

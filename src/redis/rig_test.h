@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Test support: runs commands of Redis on a key-value machine as a leader does, and on a replica.
+// Test support: runs Redis commands on two key-value machines, a leader and a replica.
 //
-// After each command it checks that the replica has the same digest, that the invariants hold, and
-// that a refused command has changed nothing.
+// After each command, the rig checks that both have the same digest, that the invariants hold, and
+// that a rejected command has changed nothing.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -65,8 +65,8 @@ class Rig {
     return answer_;
   }
 
-  // Takes words with blanks between them. The parts of the reply have blanks between them, too, and
-  // a string stands for itself: "*2 a :1", "_", "+OK", "-ERR syntax error".
+  // Runs a command given as space-separated words. The reply's parts are separated by spaces too,
+  // and bulk strings have no header: "*2 a :1", "_", "+OK", "-ERR syntax error".
   std::string operator()(std::string_view line) {
     std::vector<std::string> words(1);
     for (const char letter : line) {
@@ -91,10 +91,10 @@ class Rig {
   Stamp now = Stamp::from_millis(1'700'000'000'000);
   Db db = 0;
   bool is_resp3 = false;
-  bool checks_invariants = true;  // which visits every row
+  bool checks_invariants = true;  // the check visits every row
   Access access;
   std::string pop_id;
-  state::Yielder* yielder = nullptr;  // of trials
+  state::Yielder* yielder = nullptr;  // used for speculative execution
   kv::Ran last;
 
  private:

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Test support: a real Frontend with connections that have no socket, in front of the real state
-// machines of two groups that have no consensus.
+// Test support: a real Frontend with socketless connections, backed by the real state machines of
+// two groups without consensus.
 #pragma once
 
 #include <deque>
@@ -86,7 +86,7 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
   }
   [[nodiscard]] size_t held() const { return held_.size(); }
 
-  static constexpr Duration kStaleness = Duration::millis(3);  // while this node follows
+  static constexpr Duration kStaleness = Duration::millis(3);  // reported when !led
 
   Status failure;           // if not ok, the result of every request
   bool led = true;          // this node leads the groups
@@ -140,8 +140,8 @@ class TestTimer final : public env::Timer {
   void defer(Callback callback) override { start(clock_.now(), std::move(callback)); }
   void post(Callback callback) override { defer(std::move(callback)); }
 
-  // Runs the existing timers that are due at this time, in the order of their creation. Returns
-  // false if there was none.
+  // Runs the timers that are due at `now`, in the order of their creation. Returns false if none
+  // was due.
   bool fire(Instant now = Instant::never()) {
     std::vector<env::TimerId> due;
     for (const auto& [id, timer] : timers_) {
@@ -163,7 +163,7 @@ class TestTimer final : public env::Timer {
   std::map<env::TimerId, std::pair<Instant, Callback>> timers_;
 };
 
-// Knows the token "root", and the user "ann" with the password "secret" and the prefix "ann:".
+// Accepts the token "root", and the user "ann" with the password "secret" and the prefix "ann:".
 class TestGate final : public listener::Gate {
  public:
   void admit(const listener::Credentials& credentials, std::string_view, Admitted done) override {
@@ -210,7 +210,7 @@ class TestGate final : public listener::Gate {
   return bytes;
 }
 
-// The services of a rig, if it has only keys.
+// The services of a rig that has only the key-value machine.
 struct OnlyKeys {
   explicit OnlyKeys(state::Proposer&) {}
 
@@ -250,7 +250,7 @@ struct RigOf {
   std::string ask(std::string_view line, const std::string& name = "a") {
     return peer(name).ask(std::string(line) + "\r\n");
   }
-  // Lets the time pass, and runs the event loop until it has nothing to do.
+  // Advances time, and runs the event loop until it is idle.
   void run(Duration time = {}) {
     clock.advance(time);
     do {

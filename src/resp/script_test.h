@@ -1,22 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
-// Test support: runs the transcripts of Redis connections. A line is sent as an inline command, and
-// the replies are shown with a blank for each CRLF and \xHH for each unprintable byte.
+// Test support: runs the transcripts of Redis connections. A line is sent as an inline command.
+// Replies are shown with a space for each CRLF and \xHH for each unprintable byte.
 //
 //   NAME> GET k               sends over this connection instead of "a"
 //   array GET k               sends the command as a RESP array; also after "NAME> "
 //   leave NAME                disconnects
-//   delay NAME, deliver NAME  replies to this connection are written but do not arrive; they arrive
-//   advance 10s               lets time pass, but runs no timer
-//   run, run 10s              lets time pass, and runs the event loop until it is idle
+//   delay NAME, deliver NAME  holds back the replies written to this connection; delivers them
+//   advance 10s               advances time, but runs no timer
+//   run, run 10s              advances time, and runs the event loop until it is idle
 //   tick, poll                run each timer once, due or not; poll also wakes waiting services
-//   hold, flow, held          requests to the groups wait; new ones do not; counts them
-//   release N, release_back N serves the N oldest or newest of them
-//   failure unavailable | unknown | none      the result of all requests
+//   hold, flow, held          holds requests to the groups; stops holding new ones; counts them
+//   release N, release_back N serves the N oldest or newest held requests
+//   failure unavailable | unknown | none      sets the result of all requests
 //   led no, leaderless yes    see TwoGroups
 //   keyspace NAME [partitions], drop NAME, cleanup
 //   guarded, forget           turns access control on; deletes the user ann
-//   gate waits | goes_on | answers    checks credentials later; at once; completes the waiting
-//   checks
+//   gate waits | goes_on      defers credential checks; does them at once
+//   gate answers              completes the deferred checks
 #pragma once
 
 #include <cstdio>
@@ -69,7 +69,7 @@ class ScriptOf final : public testing::Script {
   static Duration duration_of(const Line& line) {
     return Duration::micros(line.has_arg(0) ? testing::parse_duration_micros(line.arg(0)) : 0);
   }
-  // Handles the lines without output.
+  // Handles the lines that produce no output.
   bool configure(const Line& line) {
     TwoGroups& groups = rig_.groups;
     if (line.verb == "advance") {

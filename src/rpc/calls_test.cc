@@ -76,7 +76,7 @@ class FakeNet final : public env::Net {
   std::vector<std::pair<NodeId, std::string>> sent_;
 };
 
-// Node 1, which calls, and node 2, which serves; frames are carried by hand.
+// One side of a call: node 1 calls and node 2 serves. The test moves the frames between them.
 struct Side {
   explicit Side(FakeClock& clock, FakeTimer& timer) : outbox(net), calls(clock, timer, outbox) {}
   FakeNet net;
@@ -311,7 +311,7 @@ TEST_F(CallsTest, a_request_that_the_network_doubles_is_served_once) {
 
 TEST(Served, numbers_are_taken_once_in_any_order_and_a_new_process_starts_anew) {
   const auto served = std::make_unique<Served>();
-  const uint64_t base = UINT64_MAX - 10;  // the numbers wrap
+  const uint64_t base = UINT64_MAX - 10;  // the ids wrap around
   for (const uint64_t id : {base, base + 2, base + 1, base + 20}) {
     EXPECT_TRUE(served->try_mark(id));
     EXPECT_FALSE(served->try_mark(id));
@@ -336,7 +336,7 @@ std::string request_of(uint64_t id) {
   return item;
 }
 
-// The numbers of a process begin anywhere: also a little below those of the one before.
+// A process may start its call ids anywhere, even slightly below those of its predecessor.
 TEST_F(CallsTest, a_peer_that_begins_anew_is_served_wherever_its_numbers_begin) {
   const uint64_t before = uint64_t{1} << 60;
   uint64_t served = 0;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Round trips from echoes, and frames that are compressed on their way.
+// Tests of measuring round-trip times with echoes, and of frame compression.
 #include "rpc/heartbeat.h"
 
 #include <gtest/gtest.h>

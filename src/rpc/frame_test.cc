@@ -140,7 +140,7 @@ TEST(Frame, any_bytes_are_read_within_their_bounds) {
       bytes[0] = static_cast<char>(kFrameVersion);
     }
     if (bytes.size() > 6 && prng.bernoulli(1, 2)) {
-      bytes.replace(3, 3, 3, '\0');  // sizes that fit are rare otherwise
+      bytes.replace(3, 3, 3, '\0');  // random sizes would rarely be valid
     }
     const size_t size = bytes.size();
     FrameReader reader(Buffer::adopt(std::move(bytes)));
@@ -170,7 +170,7 @@ TEST(Liveness, a_peer_is_alive_from_its_first_beat_until_the_timeout_after_its_l
   EXPECT_FALSE(liveness.alive(peer, at(0)));
   struct Row {
     int64_t ms;
-    uint64_t incarnation;  // 0: no beat
+    uint64_t incarnation;  // 0: no heartbeat
     Heard heard;
     bool alive;
     size_t lost;

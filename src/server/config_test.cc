@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The configuration: its file format, its sources and their order, its errors; and the log's lines.
+// Tests of the configuration (file format, precedence of sources, errors) and of log lines.
 #include "server/config.h"
 
 #include <gtest/gtest.h>
@@ -274,7 +274,7 @@ TEST(config, what_keys_say_together_is_told_beside_what_one_says_alone) {
         "must name this node too", "http.listen and resp.listen are one address: 127.0.0.1:7001"}) {
     EXPECT_NE(text.find(part), std::string::npos) << part << "\n" << text;
   }
-  // A value that cannot be is not compared with others as well.
+  // An invalid value causes only one error: it is not also compared with other settings.
   const Result<Config> broken = load("[consensus]\nelection_timeout_max = \"x\"\n");
   ASSERT_FALSE(broken.ok());
   EXPECT_EQ(broken.status().message().find('\n'), std::string::npos) << broken.status().message();

@@ -40,7 +40,7 @@ class Time final : public env::Clock, public env::Timer {
   std::vector<Callback> started_;
 };
 
-// A node with a pacer and one group, which another node leads. That applies the commands when
+// A node with a pacer and one group, which another node leads. The leader applies the commands when
 // answer() is called.
 class SlowNode final : public state::Proposer, private node::Pacer::Host {
  public:
@@ -146,7 +146,7 @@ TEST_F(Paced, commands_of_redis_wait_if_they_copy_a_large_value) {
   write(kv::Put{.key = "big", .value = std::string(limits::kValueBytesMax - 10, 'x')});
   node_.answer();
   node_.is_occupied = true;
-  // Sends it twice. A command that is heavy leaves the second one waiting.
+  // Sends the command twice. If it is heavy, the second one has to wait.
   const auto waits = [this](std::vector<std::string_view> words) {
     time_.advance(Duration::seconds(2));
     std::string commands;
@@ -230,7 +230,7 @@ TEST_F(Paced, a_command_that_could_not_end_in_time_is_refused_before_it_is_sent)
         [&](const auto& result, const auto&) { refusals.push_back(result.status().code()); });
   }
   for (int second = 0; second < 10; ++second) {
-    time_.advance(Duration::seconds(1));  // the node is silent
+    time_.advance(Duration::seconds(1));  // the node does not respond
   }
   EXPECT_GT(node_.waiting.size(), 0u);
   EXPECT_EQ(refusals, std::vector<Code>(16 - node_.waiting.size(), Code::kTimeout));

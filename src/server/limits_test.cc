@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Every verb over every protocol, with each field at its limit and one step beyond. The requests
-// are made from the declarations, so a new verb or field is tested without more code.
+// Tests every verb over every protocol, with each field at its limit and just beyond. The requests
+// are generated from the declarations, so a new verb or field is covered automatically.
 #include <gtest/gtest.h>
 
 #include <boost/json/parse.hpp>
@@ -43,7 +43,7 @@ std::string plain(const json::value& value) {
   return value.is_string() ? std::string(value.get_string()) : json::serialize(value);
 }
 
-// One verb, with the examples of its required fields and one field of a given size.
+// One verb, with example values for its required fields and one field of a given size.
 struct LimitCase {
   const verb::ServiceInfo& service;
   const verb::VerbInfo& verb;
@@ -59,7 +59,7 @@ struct LimitCase {
   }
 };
 
-// These return the error, or an empty text.
+// These functions return the error message, or an empty string on success.
 std::string ask_by_http(ServerRig& rig, const LimitCase& limit_case) {
   const verb::HttpRoute route = verb::http_route_of(limit_case.service.name, limit_case.verb);
   std::string path = route.pattern;
@@ -111,7 +111,7 @@ std::string ask_by_words(ServerRig& rig, const LimitCase& limit_case) {
   return reply.starts_with('-') ? reply : "";
 }
 
-// Returns true if the refusal was the one for this limit.
+// Returns true if the request was rejected because of this limit.
 bool expect_limit(LimitCase limit_case, std::string (*ask)(ServerRig&, const LimitCase&)) {
   SCOPED_TRACE(std::string(limit_case.service.name.one) + " " +
                std::string(limit_case.verb.verb.name) + " " + std::string(limit_case.tested.name));
@@ -132,7 +132,7 @@ TEST(limits, each_declared_field_is_taken_at_its_limit_and_refused_beyond_it) {
     for (const verb::VerbInfo& verb : service.verbs()) {
       const std::vector<FieldInfo> fields = verb::fields_of(verb);
       const verb::HttpRoute route = verb::http_route_of(service.name, verb);
-      // A command with code of its own has other words than its verb.
+      // A handwritten Redis command may take other arguments than its verb declares.
       const Table::Entry* const entry = rig.frontend.context().table.find(
           std::string(service.name.one) + "." + std::string(verb::word_of(verb.verb)));
       const bool has_words = entry != nullptr && entry->row->verb != nullptr;
@@ -148,7 +148,7 @@ TEST(limits, each_declared_field_is_taken_at_its_limit_and_refused_beyond_it) {
       }
     }
   }
-  // Requests that are refused for another reason would show nothing.
+  // A request that is rejected for another reason proves nothing, so enough must hit their limit.
   EXPECT_GT(by_http, 130u);
   EXPECT_GT(by_words, 80u);
 }
@@ -169,7 +169,7 @@ TEST(limits, a_pipeline_has_only_so_many_bytes_under_way) {
   EXPECT_EQ(replies.size(), 100 * std::string_view("+OK\r\n").size());
 }
 
-// This includes keys, and the commands and routes that have code of their own.
+// This also covers keys, and the handwritten commands and routes.
 TEST(limits, no_command_or_route_stops_the_node_with_a_long_word_at_any_place) {
   for (const size_t size : {limits::kKeyBytesMax, limits::kKeyBytesMax + 2}) {
     const std::string word(size, 'a');

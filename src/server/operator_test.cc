@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// An operator is told which nodes may stop, and finds changes of the cluster in the log.
+// Tests that an operator can see which nodes are safe to stop, and that cluster changes are logged.
 #include <gtest/gtest.h>
 
 #include <string>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The Redis commands of the services. Those that need only keys are tested in src/resp.
+// Tests of the services' Redis commands. Commands that need only keys are tested in src/resp.
 #include <gtest/gtest.h>
 
 #include "resp/script_test.h"
@@ -31,7 +31,7 @@ TEST(resp, no_command_of_tasks_or_streams_is_accepted_inline) {
   EXPECT_EQ(rig.groups.proposals + rig.groups.queries, 0u);
 }
 
-// The commands come from the table, so new ones are covered, too. A failed assertion ends the test.
+// The commands come from the table, so new ones are covered too. A failed ASSERT aborts the test.
 TEST(resp, no_command_stops_the_node_with_a_word_that_is_longer_than_any_name) {
   ServerRig rig;
   const std::string too_long(limits::kKeyBytesMax + 2, 'n');

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The rights that each verb needs, as a table that a review shows: testdata/rights.table. After a
-// change, `./dev test --rewrite server rights` writes it again.
+// Compares the rights that each verb needs with testdata/rights.table, so that changes show up in a
+// diff. Run `./dev test --rewrite server rights` to regenerate the table.
 #include <gtest/gtest.h>
 
 #include <cstdlib>
@@ -23,7 +23,7 @@ namespace quorate::server {
 using namespace verb;
 namespace {
 
-// Gives each text the name of its field, and each list one item.
+// Sets each string to the name of its field, and gives each list one item.
 struct NamedFields {
   template <class T>
   void operator()(std::string_view name, T& value, const Rule& = kAnyValue) {
@@ -43,7 +43,7 @@ struct NamedFields {
   }
 };
 
-// Takes the place of Needs.
+// A stand-in for Needs that writes down the required rights.
 struct WrittenNeeds {
   void verb(const auto& part) { state_needs(part, *this); }
   void name(int wanted, auto, std::string_view text) { name(wanted, text); }

@@ -19,7 +19,7 @@
 
 namespace quorate::state {
 
-// Appends each command to a log and answers "<how many>:<command>". "long" has a long answer.
+// Appends each command to a log and answers "<count>:<command>". "long" gets a long answer.
 class Diary {
  public:
   using Command = std::string_view;
@@ -76,7 +76,7 @@ class Diary {
     return command.size();
   }
   void prefetch_more(uint64_t hint) const { fetched += "more" + std::to_string(hint) + " "; }
-  mutable std::string fetched;  // what was asked for, ahead
+  mutable std::string fetched;  // a log of the prefetch calls
   static inline std::string_view words = "not a word for the journal";
 
  private:
@@ -88,7 +88,7 @@ static_assert(Machine<Diary>);
 inline Registry diary_registry() {
   Registry registry;
   registry.add(ServiceId::kKv, [] { return host<Diary>(); });
-  registry.add(ServiceId::kMeta, [] { return host<Diary>(); });  // of group 0 alone
+  registry.add(ServiceId::kMeta, [] { return host<Diary>(); });  // only in group 0
   return registry;
 }
 
@@ -112,11 +112,11 @@ class Group final : public AnswerSink {
   std::string keyed(std::string_view word, std::string_view key) {
     return apply({.service = ServiceId::kKv, .key = CommandKey::of(key), .body = word});
   }
-  // Sends the word in a slot of the session of a node.
+  // Sends the command in a slot of a node's session.
   std::string in_slot(std::string_view text, uint32_t slot, SessionId session = kSession) {
     return word(text, session, SlotUse{slot, 1}.sequence());
   }
-  // Another node becomes leader, whose clock is ahead by `leap`.
+  // Simulates a new leader whose clock is ahead by `leap`.
   void change_leader(Duration leap) {
     machine.on_new_leader({now, ++index});
     now = now + leap;

@@ -17,7 +17,7 @@
 namespace quorate::state {
 namespace {
 
-// The mutation table runs this binary once per deliberate bug.
+// Mutation testing runs this binary once for each mutant.
 [[maybe_unused]] const bool kMutantIsSet = [] {
   const char* const name = std::getenv("QUORATE_MUTANT");
   set_mutant(name == nullptr ? "" : name);
@@ -113,7 +113,7 @@ TEST(group_machine, a_command_that_this_release_does_not_know_is_a_failure_and_n
   struct Row {
     std::string_view what;
     BatchCommand command;
-    bool applies_others;  // commands of the same entry that stand before it
+    bool applies_others;  // earlier commands of the same entry are applied
   };
   const Row rows[] = {
       {"a service", {.service = ServiceId::kLock, .body = "x"}, true},
@@ -177,7 +177,7 @@ TEST(group_machine, a_restored_replica_knows_the_answers_and_goes_on_alike) {
     other.now = group.now;
     other.index = group.index;
     EXPECT_EQ(other.machine.next_due(), group.machine.next_due());
-    // The answers of slots are in no snapshot, but a repeat is still not applied again.
+    // Snapshots do not contain the answers of slots, but a retry must still not be applied again.
     for (uint32_t retry = 0; retry < slots; ++retry) {
       EXPECT_TRUE(contains(other.in_slot("w", retry), "unknown_outcome"));
       group.in_slot("w", retry);
@@ -209,7 +209,7 @@ TEST(group_machine, an_image_is_of_one_moment_over_all_parts) {
   EXPECT_EQ(other.machine.digest(), digest);
 }
 
-// The node does nothing else meanwhile.
+// The node's event loop is blocked while it writes one piece.
 TEST(group_machine, many_new_keys_do_not_make_one_piece_of_an_image_long) {
   Group group;
   for (int count = 1; count <= 9; ++count) {

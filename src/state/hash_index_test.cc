@@ -9,7 +9,7 @@ namespace {
 // A hash whose tag is `tag`.
 constexpr uint64_t tagged(uint8_t tag) { return uint64_t{tag} << 56; }
 
-// The reference of an erased entry stays in its slot; no tag may lead there.
+// An erased entry's reference stays in its slot, so no tag may match that slot.
 TEST(HashIndex, a_slot_that_was_freed_is_never_looked_at) {
   for (int tag = 0; tag < 256; ++tag) {
     Entries entries;
@@ -25,7 +25,7 @@ TEST(HashIndex, a_slot_that_was_freed_is_never_looked_at) {
   }
 }
 
-// The slots of a bucket are compared eight at a time; a match in one must not show in another.
+// A bucket's slots are compared eight at a time. A match must not spill into a neighbouring slot.
 TEST(HashIndex, only_slots_of_the_same_tag_are_looked_at) {
   Entries entries;
   HashIndex index(entries, 0);

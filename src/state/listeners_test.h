@@ -12,7 +12,7 @@ class NotifyingProposer : public Proposer {
  public:
   void add_listener(AppliedListener& listener) override { listeners_.push_back(&listener); }
   void remove_listener(AppliedListener& listener) override { std::erase(listeners_, &listener); }
-  // Acts like the end of a turn in which each group has applied an entry.
+  // Simulates the end of a turn in which each group has applied an entry.
   void notify() {
     for (uint32_t group = 1; group <= groups(); ++group) {
       for (size_t at = 0; at < listeners_.size(); ++at) {

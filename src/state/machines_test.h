@@ -43,7 +43,7 @@ class Machines final : private AnswerSink {
     return said;
   }
   [[nodiscard]] GroupMachine& of(GroupId group) { return *machines_.at(group.value()); }
-  // The index is common to all groups.
+  // All groups share one index counter.
   [[nodiscard]] Index index() const { return index_; }
 
  private:

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Test support for Apis: one group that answers at once, or when the test says so, or never.
+// Test support for Apis: one group that responds immediately, when the test says so, or never.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -75,8 +75,8 @@ class OneGroup final : public Proposer, public AnswerSink {
   }
   void add_listener(AppliedListener& listener) override { listener_ = &listener; }
   void remove_listener(AppliedListener&) override { listener_ = nullptr; }
-  // Notifies the listener, as at the end of a turn in which an entry was applied.
-  // Without a replica, only a query that has asked for a notice causes that, and only once.
+  // Notifies the listener, as at the end of a turn in which an entry was applied. Without a local
+  // replica, the listener is notified only once, and only if a query has requested it.
   void tell() {
     if (listener_ != nullptr && (reads_here || std::exchange(owes_notification, false))) {
       listener_->on_applied(GroupId(1));
@@ -94,7 +94,7 @@ class OneGroup final : public Proposer, public AnswerSink {
     status_ = status;
     answer_ = answer;
   }
-  // Applies due commands like the leader.
+  // Applies due commands as the leader does.
   void run_due() {
     BatchWriter batch;
     machine_->add_due_commands(now, batch);
@@ -107,7 +107,7 @@ class OneGroup final : public Proposer, public AnswerSink {
   Index index;
   uint64_t behind = 0;
   bool reads_here = true;
-  bool owes_notification = true;  // the first one stands for the removal of the replica
+  bool owes_notification = true;  // initially true, as after the removal of the replica
   size_t queries = 0;
   size_t heartbeats = 0;
   Duration heartbeat_timeout;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Test support: moves a machine through a snapshot into a new one, like a restart of a node, and
-// shows it damaged snapshots.
+// Test support: restores a new machine from a snapshot of another, as a node restart does, and
+// feeds machines damaged snapshots.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -15,7 +15,7 @@
 
 namespace quorate::state {
 
-// Returns the result for a transcript.
+// Restores `fresh` from a snapshot of `machine` and replaces it. Returns the transcript output.
 inline std::string restart(std::unique_ptr<Hosted>& machine, std::unique_ptr<Hosted> fresh) {
   std::string image;
   {
@@ -38,7 +38,7 @@ inline std::string restart(std::unique_ptr<Hosted>& machine, std::unique_ptr<Hos
   return is_same ? "restored, the digest is the same" : "restored, the digest differs";
 }
 
-// An image that is cut short is refused, and leaves an empty machine.
+// Checks that a truncated image is rejected and leaves the machine empty.
 template <class State>
 void expect_cut_images_to_be_refused(State& state) {
   std::string image;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of the dedup gate: a command that comes again, by its session or by its key.
+// Tests of deduplication: a retried command is recognised by its session or its idempotency key.
 #include "state/sessions.h"
 
 #include <gtest/gtest.h>
@@ -68,7 +68,7 @@ TEST(sessions, expire_only_by_command_and_never_while_in_use) {
     group.in_slot("w", slot);
     group.now = group.now + lease / 9;
   }
-  EXPECT_TRUE(group.machine.sessions().is_open(idle));  // due, but no command has said so yet
+  EXPECT_TRUE(group.machine.sessions().is_open(idle));  // due, but not yet expired by a command
   EXPECT_LE(group.machine.next_due(), group.now);
   group.run_due();
   EXPECT_FALSE(group.machine.sessions().is_open(idle));
@@ -111,7 +111,7 @@ TEST(keys, a_retry_by_key_is_recognised_until_its_time_is_over) {
   group.machine.check_invariants();
 }
 
-// Adds more keys than are kept for long, all within a second. The first sixteen are the oldest.
+// Adds more keys than kKeyedAnswersMax within one second. The first sixteen are the oldest.
 void fill_with_keys(Group& group) {
   for (size_t number = 0; number <= limits::kKeyedAnswersMax; ++number) {
     group.now = group.now + Duration::millis(number == 16 ? 1 : 0);
@@ -165,7 +165,7 @@ TEST(keys, a_late_retry_that_says_so_is_never_run_again) {
   EXPECT_TRUE(contains(retry("5", Duration::seconds(700)), "unknown_outcome"));
 }
 
-// No clock has measured the time between two leaders, so a leap may come from a wrong clock.
+// No single clock measures the time between two leaders, so a jump may be due to a wrong clock.
 TEST(keys, are_kept_when_the_clock_of_a_new_leader_is_ahead) {
   Group group;
   EXPECT_EQ(group.keyed("a", "one"), "1:a");

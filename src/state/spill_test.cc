@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of a spill whose files are strings, compared with a map of its items.
+// Tests of Spill on in-memory files, compared with a map of its items.
 #include "state/spill.h"
 
 #include <gtest/gtest.h>
@@ -81,8 +81,7 @@ TEST(spill, memory_stays_within_its_bound_and_all_items_can_be_read) {
   EXPECT_EQ(disk.bytes(), 0u) << "the room goes back to the disk";
 }
 
-// The items are like those of a queue in which one message in a hundred is dead, or delayed for
-// long.
+// The items resemble a queue in which one message in a hundred is dead or has a long delay.
 TEST(spill, the_room_of_removed_items_comes_back_though_their_neighbours_stay) {
   StringDisk disk(0);
   Spill spill;
@@ -131,7 +130,7 @@ TEST(spill, a_block_that_is_emptied_while_it_is_written_goes_after_the_snapshot)
   spill.use(disk);
   Filled filled(spill);
   const Spilled first = filled.put(Spill::kBlockBytes - 100);
-  const Spilled second = filled.put(1'000);  // the block of the first one is being written
+  const Spilled second = filled.put(1'000);  // the first item's block is being written
   spill.remove(first);
   spill.hold();
   disk.work();
@@ -156,7 +155,7 @@ TEST(spill, a_full_disk_loses_nothing_and_is_tried_again) {
   EXPECT_LE(disk.writes, 200u) << "a full disk is not asked for each item";
 }
 
-// A restore adds the items in the order of their keys, not of their places.
+// A restore adds the items in key order, not in the order of their addresses.
 TEST(spill, items_may_come_back_in_any_order) {
   StringDisk disk(64 * 1024);
   Spill first;
@@ -176,14 +175,14 @@ TEST(spill, items_may_come_back_in_any_order) {
   restored.items = filled.items;
   restored.end = filled.end;
   restored.check();
-  for (int item = 0; item < 500; ++item) {  // it goes on behind them
+  for (int item = 0; item < 500; ++item) {  // new items go after the restored ones
     (void)restored.put(1'000);
     disk.work();
   }
   restored.check();
 }
 
-// A discard may take effect long after it was asked for.
+// A discard may take effect long after it was requested.
 TEST(spill, after_a_restore_nothing_is_written_where_the_newest_block_was_discarded) {
   StringDisk disk(0);
   Spill first;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// StringDisk: the files below a spill as strings, for tests of whatever spills. Writes beside the
-// loop and discards take effect in work(), in their order.
+// StringDisk: in-memory spill files, for tests of code that spills. Background writes and discards
+// take effect in work(), in order.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -38,9 +38,9 @@ class StringDisk final : public SpillDisk {
     return bytes;
   }
 
-  std::map<uint64_t, std::string> pages;  // by number, over all files
+  std::map<uint64_t, std::string> pages;  // by page number, across all files
   bool is_full = false;
-  bool is_damaged = false;  // as the spill has found out
+  bool is_damaged = false;  // the spill has reported corruption
   size_t writes = 0;
 
  private:
@@ -78,7 +78,7 @@ class StringDisk final : public SpillDisk {
       EXPECT_TRUE(address % kPage == 0 && bytes % kPage == 0);
       disk_.under_way_.emplace_back(address, [this, address, bytes] { erase(address, bytes); });
     }
-    // No callbacks follow for writes to a closed file.
+    // Pending writes to a removed file get no callbacks.
     void remove_file(uint64_t number) override {
       erase(number * kFileBytes, kFileBytes);
       std::erase_if(disk_.under_way_,

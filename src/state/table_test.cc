@@ -27,7 +27,8 @@ std::string bytes_of(Prng& prng, size_t size) {
   return bytes;
 }
 
-// Keys that are hard for the ordered index: long common prefixes, zeros, one a prefix of the other.
+// Keys that are hard for the ordered index: long common prefixes, zero bytes, and keys that are
+// prefixes of others.
 std::vector<KeyMaker> key_makers() {
   return {
       [](Prng& prng) { return "key:" + std::to_string(100'000 + prng.below(3'000)); },
@@ -51,7 +52,7 @@ size_t record_size(Prng& prng) {
   return prng.bernoulli(1, 200) ? 5'000 + prng.below(20'000) : prng.below(200);
 }
 
-// Makes one random change in both.
+// Makes the same random change in the table and the model.
 void change(Prng& prng, const KeyMaker& make_key, Table& table, Model& model) {
   const std::string key = make_key(prng);
   if (prng.bernoulli(2, 5)) {
@@ -160,8 +161,8 @@ TEST(table, walks_both_ways_from_any_key) {
   EXPECT_EQ(expected, model.rend());
 }
 
-// The search is tried with one leaf and with many, whose outer nodes know the common prefix of
-// their own keys.
+// Searches a tree with one leaf and trees with many, whose outermost nodes store the common prefix
+// of their own keys.
 TEST(table, a_search_may_be_for_what_no_key_begins_with) {
   for (const int count : {1, 2, 40, 5'000}) {
     Table table(1);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Listener: a socket at a free port of the loopback interface, for tests that play a server.
+// Listener: a socket on a free loopback port, for tests that act as a server.
 #pragma once
 
 #include <arpa/inet.h>

@@ -85,7 +85,7 @@ class Words {
     return value;
   }
 
-  // Called on the backslash; leaves the position on the last character of the escape.
+  // Starts at the backslash, and leaves the position on the last character of the escape.
   char take_escape() {
     if (++position_ == text_.size()) fail("a quote does not end");
     switch (text_[position_]) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The transcript runner, tested on a script with a single counter.
+// Tests of the transcript runner, using a script with a single counter.
 #include "testing/transcript.h"
 
 #include <gtest/gtest-spi.h>
@@ -36,7 +36,7 @@ class CounterScript : public Script {
 
 std::unique_ptr<Script> make_counter() { return std::make_unique<CounterScript>(); }
 
-// A directory that lives as long as the test.
+// A temporary directory that is removed when the test ends.
 class Directory {
  public:
   Directory() {
@@ -61,7 +61,7 @@ class Directory {
   fs::path path_;
 };
 
-// Sets the variable for one scope, and leaves it as it was.
+// Sets QUORATE_REWRITE for one scope, and restores it afterwards.
 class Rewrite {
  public:
   explicit Rewrite(const char* value) {

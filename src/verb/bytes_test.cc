@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// How a verb grows: what an older release understands of a newer one, and what it does not.
+// Tests of schema evolution: which verbs of a newer release an older one can decode.
 #include "verb/bytes.h"
 
 #include <gtest/gtest.h>
@@ -77,7 +77,7 @@ TEST(verb_bytes, a_verb_that_an_older_release_does_not_have_is_not_taken_for_ano
             Code::kCorrupted);
 }
 
-// A verb whose items have grown.
+// A verb whose list items have gained fields.
 struct PaintAll {
   using Answer = Done;
   static constexpr Verb kVerb = {
@@ -100,11 +100,11 @@ TEST(verb_bytes, a_copy_of_a_verb_has_the_fields_of_all_versions) {
   EXPECT_EQ(*OwnedVerb(verb), verb);
 }
 
-// ---- how a record grows -------------------------------------------------------------------------
+// ---- adding fields to a record ------------------------------------------------------------------
 
 struct Size {
   uint64_t height = 0;
-  uint64_t width = 0;  // newer than the walls that have no width
+  uint64_t width = 0;  // added later, so old records lack it
   static constexpr Rule kWidth = {.since = 1};
   static void fields(auto& self, auto& io) {
     io("height", self.height);
@@ -154,7 +154,7 @@ TEST(verb_records, a_release_writes_the_bytes_of_older_ones_until_a_new_field_is
   for (const auto& row : kRows) {
     EXPECT_EQ(hex(encoded(row.wall)), row.bytes);
     const std::string bytes = from_hex(row.bytes);
-    Wall back;  // views them
+    Wall back;  // holds views into `bytes`
     EXPECT_TRUE(read_value(bytes, back));
     EXPECT_EQ(back, row.wall) << row.bytes;
   }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// For tests of declared verbs (rules.h): fields() names every field, what is written is read again,
-// a cut is noticed, and the bytes stay what they are.
+// Test support for declared verbs (rules.h). It checks that fields() names every field, that values
+// round-trip, that truncation is detected, and that the encoding never changes.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -18,9 +18,9 @@
 
 namespace quorate::verb {
 
-// ---- a field that fields() forgets would be lost without a word ---------------------------------
+// ---- a field missing from fields() would be lost silently ---------------------------------------
 
-// Converts to anything, so that a struct can be made of as many as it has fields.
+// Converts to any type, so that aggregate initialization can count the fields of a struct.
 struct Anything {
   template <class T>
   operator T() const;
@@ -52,11 +52,11 @@ template <class T>
 size_t fields_of() {
   CountFields counter;
   T value = {};
-  if constexpr (requires { value.is_speculative; }) {  // which adds a field
+  if constexpr (requires { value.is_speculative; }) {  // this flag adds a field
     value.is_speculative = true;
   }
   T::fields(value, counter);
-  if constexpr (requires { value.kind; }) {  // which may decide about the other fields
+  if constexpr (requires { value.kind; }) {  // the kind may select the other fields
     for (size_t kind = 0; kind < kNamesOf<decltype(value.kind)>.size(); ++kind) {
       value.kind = static_cast<decltype(value.kind)>(kind);
       T::fields(value, counter);
@@ -90,7 +90,7 @@ inline std::string hex(std::string_view bytes) {
   return text;
 }
 
-// Arbitrary, but more often like what decodes.
+// Returns random bytes, biased toward small values so that they decode more often.
 inline std::string noise(Prng& prng) {
   std::string bytes(prng.below(80), 0);
   for (char& byte : bytes) {
@@ -113,7 +113,7 @@ std::string answer_bytes(const Answer& answer) {
   return bytes;
 }
 
-// Verbs of one variant come back from their bytes, and a cut is noticed.
+// Checks that each verb survives a round trip, and that truncation is detected.
 template <class Variant>
 void expect_verbs_to_come_back(const std::vector<Variant>& verbs) {
   for (const Variant& verb : verbs) {
@@ -133,7 +133,7 @@ struct Golden {
   std::string_view bytes;  // in hex
 };
 
-// Each verb has these bytes, in the logs of the past too, and comes back from them.
+// Checks that each verb encodes to its golden bytes, which old logs contain, and decodes from them.
 template <class Variant>
 void expect_golden(const std::vector<Golden<Variant>>& all) {
   std::vector<bool> seen(std::variant_size_v<Variant>);
@@ -147,9 +147,9 @@ void expect_golden(const std::vector<Golden<Variant>>& all) {
   }
 }
 
-// Applies a command as each replica does, from its bytes, and returns the code of the answer. A
-// test that sends the longest texts and lists ends here if a machine keeps more than a record may
-// have.
+// Decodes and applies a command as each replica does, and returns the code of the answer. A test
+// that sends the longest strings and lists aborts here if the machine exceeds the maximum size of a
+// record.
 template <class State>
 Code code_from_bytes(State& state, const typename State::Command& command,
                      const ApplyContext& context) {
@@ -169,7 +169,7 @@ void expect_answers_to_come_back(const std::vector<Answer>& answers) {
     const std::string bytes = answer_bytes(answer);
     EXPECT_EQ(read_answer<Answer>(bytes), answer) << answer.index();
     if (code_of(bytes) != Code::kOk) {
-      continue;  // a refusal: cut behind its message, it is a Status
+      continue;  // an error that is truncated after its message is still a valid Status
     }
     for (size_t cut = 0; cut < bytes.size(); ++cut) {
       const Answer back = read_answer<Answer>(std::string_view(bytes).substr(0, cut));

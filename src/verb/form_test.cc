@@ -19,7 +19,7 @@ inline constexpr std::array<std::string_view, 2> kNamesOf<Finish> = {"matt", "gl
 
 namespace {
 
-// Clients write it as "#name".
+// A type with its own text form: "#name".
 struct Shade {
   std::string_view name = {};
   static constexpr Rule kName = {.min = 1};

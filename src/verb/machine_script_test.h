@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // MachineScript: transcripts (testing/transcript.h) of a machine whose verbs are declared. Each
-// verb is encoded and decoded, like on a real node.
+// verb is encoded and decoded, as on a real node.
 //
-// A folder derives it, turns lines into verbs and answers into text. These lines are common:
+// A subclass turns lines into verbs and answers into text. All scripts support these lines:
 //
-//   advance 10s   time passes
-//   restart       the machine moves through a snapshot into a new one
+//   advance 10s   advances time
+//   restart       replaces the machine with one restored from its snapshot
 #pragma once
 
 #include <gtest/gtest.h>
@@ -56,7 +56,7 @@ class MachineScript : public testing::Script, public Heard {
     (void)write_verb<Command>(command, bytes);
     return apply_bytes(bytes);
   }
-  // A query that is a heartbeat counts as one in run_due().
+  // If the query is a heartbeat, it is recorded for run_due().
   Answer ask(const Query& query) {
     std::string bytes;
     (void)write_verb<Query>(query, bytes);
@@ -69,7 +69,7 @@ class MachineScript : public testing::Script, public Heard {
     machine_->query(bytes, now_, answer_);
     return read_answer<Answer>(answer_);
   }
-  // Runs due commands like the leader. Their answers are of the type Ran.
+  // Applies due commands as the leader does. Their answers have the type Ran.
   template <class Ran>
   std::string run_due() {
     uint64_t count = 0;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// For tests of stored records (bytes.h): a release must read the records that older ones wrote.
+// Test support for stored records (bytes.h): a release must read the records that older ones wrote.
 //
 //   expect_record<Worker>({"0102", "010203"});
 //
@@ -18,7 +18,7 @@
 
 namespace quorate::verb {
 
-// Sets each field to a value that no other one has, as far as its type has so many.
+// Sets each field to a distinct value, as far as its type allows.
 class SetFields {
  public:
   template <class T>
@@ -81,8 +81,8 @@ void expect_record(const std::vector<std::string_view>& releases) {
   }
 }
 
-// For records that are written by hand: the image of a machine that has applied these commands is
-// `golden`, and an image of a past release can be restored.
+// For records with a handwritten encoding. Checks that applying these commands gives the image
+// `golden`, and that this image from an earlier release can be restored.
 template <class State>
 void expect_image(const std::vector<typename State::Command>& commands, std::string_view golden) {
   State state;

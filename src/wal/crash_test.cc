@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Crashes and damage, tried at every byte and at every operation.
+// Tests of crashes at every operation and of corruption at every byte.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -14,7 +14,7 @@ namespace {
 const std::string kFirst = "wal/segment-0000000001";
 const State kVoted = {Term(7), NodeId(3), Index(2)};
 
-// Three flushes of two groups; a mark shows that the last one is durable.
+// A log with three flushes of two groups, and a mark that shows that the last flush is durable.
 struct Written : LogFixture {
   Written() {
     options.spare_segments = 0;
@@ -88,7 +88,7 @@ TEST(wal_crash, a_cut_batch_never_comes_back) {
   }
 }
 
-// Each acknowledged entry is either intact or reported.
+// Each acknowledged entry must be intact or reported as lost.
 void expect_nothing_lost(LogFixture& log, const std::string& where) {
   ASSERT_TRUE(log.opened.ok()) << where << log.opened.to_string();
   for (const uint32_t id : {1u, 2u}) {
@@ -120,7 +120,7 @@ void expect_nothing_lost(LogFixture& log, const std::string& where) {
   }
 }
 
-// The entries that recovery reports as lost after this one bit was flipped.
+// Flips one bit, and returns the number of entries that recovery reports as lost.
 size_t lost_by_flip(Written& log, const std::map<std::string, std::string>& image, uint64_t byte) {
   log.crash(Crash::kLose);
   log.disk.restore(image);
@@ -147,7 +147,8 @@ TEST(wal_crash, a_flipped_bit_in_a_synced_batch_costs_at_most_one_entry) {
       log.mark();
     }
     const auto image = log.disk.image();
-    // The opening batch has no items, nor does the mark: the next segment shows that all is there.
+    // Skip the opening batch and the mark: they have no items, and the next segment shows that
+    // nothing is missing.
     const auto spans = batches_of(log.disk, log.path);
     size_t holes = 0;
     for (uint64_t byte = spans[1].begin; byte < spans[3].end; ++byte) {
@@ -187,7 +188,7 @@ TEST(wal_crash, a_destroyed_stretch_of_synced_bytes_is_reported_never_cut) {
 
 TEST(wal_crash, a_segment_cut_at_every_byte_loses_nothing_silently) {
   Written log;
-  log.append(1, 5, {std::string(63'000, 'f')});  // does not fit: the next segment
+  log.append(1, 5, {std::string(63'000, 'f')});  // does not fit, so a new segment begins
   ASSERT_TRUE(log.flush().ok());
   ASSERT_NE("wal/" + log.newest(), log.path);
   const auto image = log.disk.image();
@@ -210,7 +211,7 @@ TEST(wal_crash, a_segment_cut_at_every_byte_loses_nothing_silently) {
 
 TEST(wal_crash, a_file_shorter_than_it_was_made_makes_every_tail_suspect) {
   LogFixture log;
-  log.loop.advance(Duration::seconds(1));  // spare segments appear
+  log.loop.advance(Duration::seconds(1));  // lets the log create spare segments
   log.restart(Crash::kKeep);
   log.append(1, 1, {"a", "b"});
   ASSERT_TRUE(log.flush().ok());
@@ -232,7 +233,7 @@ TEST(wal_crash, suspicion_ends_only_when_the_owner_vouches) {
   Written log;
   log.mark();
   const auto spans = batches_of(log.disk, log.path);
-  const Span& second = spans[2];  // the opening batch is the first of all
+  const Span& second = spans[2];  // spans[0] is the opening batch
   auto image = log.disk.image();
   std::fill_n(image[log.path].begin() + static_cast<ptrdiff_t>(second.begin),
               second.end - second.begin, '\0');
@@ -246,8 +247,8 @@ TEST(wal_crash, suspicion_ends_only_when_the_owner_vouches) {
   EXPECT_EQ(log.group(2), nullptr);
   EXPECT_TRUE(log.groups_unknown);
 
-  // A group whose last item was lost is suspect until it is vouched for, even after entries were
-  // added.
+  // A group whose last item was lost stays suspect until it is explicitly trusted again, even if
+  // entries are appended.
   image = log.disk.image();
   Written other;
   other.append(2, 3, {"tres"});

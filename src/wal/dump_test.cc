@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Compares the dump of golden files with a golden text, so that a change of the format, or of its
-// display, shows here. QUORATE_REWRITE=1 rewrites the expected output.
+// Compares the dump of the golden files with a golden text, to detect any change in the format or
+// in how it is printed. QUORATE_REWRITE=1 rewrites the expected output.
 #include "wal/dump.h"
 
 #include <gtest/gtest.h>

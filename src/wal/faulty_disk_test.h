@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Test support: a disk in memory that simulates all faults of a real one.
+// Test support: an in-memory disk that simulates the failures of a real one.
 //
-// At a crash, writes that no completed sync covers may be kept, lost, or torn at any byte, in any
-// subset; so may names that no directory sync covers. Each operation has a number, and one of them
+// In a crash, each unsynced write may independently be kept, lost, or torn at any byte. File names
+// that no directory sync covers may be kept or lost. Operations are numbered, and any one of them
 // can be made to fail. Bits can be flipped, and sectors made unreadable.
 #pragma once
 
@@ -36,27 +36,27 @@ class FaultyDisk final : public env::Disk {
       bool truncates = false;
     };
     std::vector<Write> unsynced;
-    std::set<uint64_t> bad_sectors;  // by number, of 4096 bytes
+    std::set<uint64_t> bad_sectors;  // numbers of 4096-byte sectors
   };
   using Names = std::map<std::string, std::shared_ptr<Node>>;
 
   explicit FaultyDisk(env::Timer& loop) : loop_(loop) {}
 
-  // ---- faults -----------------------------------------------------------------------------------
-  // The operation of this number (1 is the next) fails, and with `for_good` all after it.
+  // ---- fault injection --------------------------------------------------------------------------
+  // Makes the given operation fail (1 is the next one), and with `for_good` all later ones too.
   void fail_at(uint64_t operation, bool for_good = false) {
     fail_at_ = operations_ + operation;
     fail_for_good_ = for_good;
   }
   void fail_never() { fail_at_ = 0; }
-  Code failure = Code::kUnavailable;  // how operations fail
+  Code failure = Code::kUnavailable;  // the code that failed operations return
   [[nodiscard]] uint64_t operations() const { return operations_; }
   [[nodiscard]] uint64_t syncs() const { return syncs_; }
   // Called before each read, for example to simulate a slow one.
   std::function<void()> on_read;
 
-  // After a failed sync, the page cache still returns bytes that the disk never got, and calls them
-  // clean.
+  // After a failed sync, the page cache still returns bytes that never reached the disk, and marks
+  // them as clean.
   void forget_unsynced() {
     for (auto& [path, node] : names_) {
       node->unsynced.clear();
@@ -233,7 +233,7 @@ class FaultyDisk final : public env::Disk {
   uint64_t syncs_ = 0;
   uint64_t fail_at_ = 0;
   bool fail_for_good_ = false;
-  uint64_t life_ = 0;  // handles of a life before do nothing
+  uint64_t life_ = 0;  // handles opened before a crash do nothing
 };
 
 class FaultyFile final : public env::File {
@@ -286,7 +286,7 @@ class FaultyFile final : public env::File {
   Status write_now(uint64_t offset, std::string_view bytes) override {
     Status status = disk_.count("write");
     if (!status.ok()) {
-      bytes = bytes.substr(0, bytes.size() / 2);  // what a failed write has done is unknown
+      bytes = bytes.substr(0, bytes.size() / 2);  // a failed write may be partly done
     }
     FaultyDisk::put(node_->bytes, offset, bytes);
     node_->unsynced.push_back({offset, std::string(bytes)});

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The bytes: round trips, rejection of anything altered, and the golden files of version 1.
+// Tests of the file format: round trips, rejection of altered bytes, and version 1's golden files.
 #include "wal/format.h"
 
 #include <gtest/gtest.h>
@@ -198,7 +198,7 @@ TEST(wal_format, the_bytes_of_version_1_are_what_they_were) {
       << "the bytes on disk have changed: a new version, or a mistake";
 }
 
-// The shallow one is of the time before headers said a depth.
+// The ".shallow" file was written before headers had a depth field.
 TEST(wal_format, the_golden_logs_are_read) {
   for (const std::string& name : {segment_name(1), segment_name(1) + ".shallow"}) {
     SCOPED_TRACE(name);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of logs that have freed their first segments: entries that were rewritten into later ones
-// are found, or their loss is noticed.
+// Tests of logs that have freed their first segments: entries that were rewritten into later
+// segments are found, or their loss is detected.
 #include <gtest/gtest.h>
 
 #include <algorithm>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The index of one group against a plain map from index to (run, term).
+// Compares the index of one group with a plain map from entry index to (batch, term).
 #include "wal/group_log.h"
 
 #include <gtest/gtest.h>

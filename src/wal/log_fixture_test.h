@@ -15,7 +15,7 @@
 
 namespace quorate::wal {
 
-// Shortens the same byte a hundred times to "x*100", for readable failures.
+// Abbreviates a repeated byte, as in "x*100", to keep failure messages readable.
 inline std::string shown(std::string_view payload) {
   const bool same =
       payload.find_first_not_of(payload.empty() ? ' ' : payload[0]) == std::string_view::npos;
@@ -24,7 +24,7 @@ inline std::string shown(std::string_view payload) {
              : std::string(payload);
 }
 
-// The place of a batch in its segment's file.
+// The position of a batch in its segment file.
 struct Span {
   uint64_t number;
   uint64_t begin;
@@ -111,7 +111,7 @@ struct LogFixture {
     }
     return nullptr;
   }
-  // "1:a 2:? 3:c": all entries of the group, a hole as "?".
+  // Returns all entries of the group, such as "1:a 2:? 3:c", where "?" is a hole.
   [[nodiscard]] std::string contents(uint32_t id) {
     std::string text;
     uint64_t at = 1;

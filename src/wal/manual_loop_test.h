@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Test support: a loop that turns, and a clock that moves, when the test says so.
+// Test support: an event loop and a clock that advance only when the test says so.
 #pragma once
 
 #include <algorithm>
@@ -57,9 +57,9 @@ class ManualLoop final : public env::Clock, public env::Timer {
     }
     now_ = end;
   }
-  // The loop is suspended for so long: nothing runs.
+  // Advances the clock without running anything, as if the process were suspended.
   void stand_still(Duration duration) { now_ = now_ + duration; }
-  // A process that dies takes its callbacks along.
+  // Drops all callbacks and timers, as when the process dies.
   void forget() {
     queue_.clear();
     timers_.clear();

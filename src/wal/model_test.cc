@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The log against a std::map, over many seeds: random appends, replacements, compactions, removals,
-// flushes and crashes. After a crash the log must be what the model was after some operation, none
-// of them before the last one that a flush has acknowledged as durable.
+// Compares the log with a std::map over many seeds of random appends, replacements, compactions,
+// removals, flushes and crashes. After a crash, the log must equal the model as of some operation
+// that is no earlier than the last one acknowledged as durable.
 #include <gtest/gtest.h>
 
 #include <deque>
@@ -52,13 +52,13 @@ class ModelRun {
       check_read();
     }
   }
-  // The bytes of acknowledged entries rot: each must be right, or be reported.
+  // Simulates bit rot. Each acknowledged entry must be intact or reported as lost.
   void rot() {
     log_.wal->flush([](Status) {});
     log_.loop.advance(Duration::seconds(1));
     log_.crash(Crash::kKeep);
     for (auto& [path, node] : log_.disk.names()) {
-      // One flip for each so many bytes: both copies of a lone header are not lost at once.
+      // Keep the flips sparse, so that both copies of a header are not lost at once.
       const size_t flips =
           path.find("segment") == std::string::npos ? 0 : 1 + node->bytes.size() / 1500;
       for (size_t i = 0; i < flips && !node->bytes.empty(); ++i) {

@@ -97,7 +97,7 @@ TEST(snapshot_store, a_finished_snapshot_is_there_after_a_crash) {
   }
 }
 
-// The log's syncs stand behind it on the disk, and clients wait for those.
+// A large sync would delay the log's syncs, which clients wait for.
 TEST(snapshot_store, little_of_what_is_taken_is_left_for_one_sync) {
   constexpr size_t kUnsyncedMax = 1024 * 1024;
   Fixture test;
@@ -149,7 +149,7 @@ TEST(snapshot_store, what_was_not_finished_leaves_nothing_behind) {
   EXPECT_TRUE(test.disk.names().empty());
 }
 
-// Wherever a crash comes: what was listed by then is there afterwards.
+// Wherever the crash happens, a snapshot that was listed before it must survive.
 TEST(snapshot_store, a_taken_snapshot_counts_only_once_its_bytes_and_its_name_are_durable) {
   const std::string body = body_of(100'000);
   for (int steps = 0; steps < 8; ++steps) {
@@ -276,7 +276,7 @@ TEST(snapshot_store, a_read_that_fails_once_costs_no_snapshot) {
   EXPECT_GT(opened, 5) << "only the directory is needed at the first try";
 }
 
-// Without its snapshot a group is taken for damaged, and the log behind it is deleted.
+// A group without its snapshot would be treated as damaged, and its log would be deleted.
 TEST(snapshot_store, a_process_without_descriptors_does_not_start_without_its_snapshots) {
   Fixture test;
   ASSERT_TRUE(test.write(Fixture::info(), "body").ok());
@@ -310,7 +310,7 @@ TEST(snapshot_store, a_transfer_goes_on_after_a_crash_where_it_had_got_to) {
   EXPECT_EQ(test.read_all(), body);
 }
 
-// Neither the loop nor the log's syncs wait for a snapshot that is received.
+// Neither the loop nor the log's syncs wait while a received snapshot is written.
 TEST(snapshot_store, a_received_snapshot_counts_only_once_its_bytes_and_its_name_are_durable) {
   const std::string body = body_of(100'000);
   for (int steps = 0; steps < 8; ++steps) {
@@ -358,7 +358,7 @@ TEST(snapshot_store, an_incomplete_transfer_cannot_be_finished) {
   EXPECT_FALSE(test.receive_finish(info).ok());
 }
 
-// Two replicas write one state in other pieces; and a leader may end in the midst of a transfer.
+// Two replicas may split the same state into different pieces, and a leader may fail mid-transfer.
 TEST(snapshot_store, halves_of_two_snapshots_of_one_entry_are_not_taken_for_one) {
   Fixture test;
   const std::string body = body_of(100'000);

@@ -1,15 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-// Recovery as stories. Verbs:
-//   append GROUP FIRST PAYLOAD... [term=N]     state GROUP term=N vote=N commit=N
-//   compact GROUP INDEX term=N                 remove GROUP
-//   flush            write and sync            write        begin a flush, let nothing complete
-//   mark             let the log note what is durable
-//   crash [keep|tear]                          restart after it comes by `open`
-//   flip TEXT        one bit of the bytes that are TEXT, in every segment
-//   smash BATCH      zeros over all of a batch            cut SEGMENT BYTES
-//   lose SEGMENT     the file is gone
-//   open             recover, and say what was found      trust GROUP
-//   read GROUP       the entries; a hole is "?"
+// Runs the transcripts of log recovery. The verbs:
+//   append GROUP FIRST PAYLOAD... [term=N]
+//   state GROUP term=N vote=N commit=N
+//   compact GROUP INDEX term=N
+//   remove GROUP
+//   flush               writes and syncs
+//   write               begins a flush, but lets nothing complete
+//   mark                lets the log record how far it is durable
+//   crash [keep|tear]   crashes the process; `open` restarts it
+//   flip TEXT           flips one bit of TEXT in every segment
+//   smash BATCH         overwrites a batch with zeros
+//   cut SEGMENT BYTES   truncates a segment
+//   lose SEGMENT        deletes a segment
+//   open                runs recovery and prints what it found
+//   trust GROUP         declares that the group is no longer suspect
+//   read GROUP          prints the entries, with "?" for a hole
 #include <gtest/gtest.h>
 
 #include "testing/transcript.h"
@@ -30,7 +35,7 @@ class WalScript final : public testing::Script {
     log_.options.segment_bytes = 4096;
     log_.crash(Crash::kLose);
     log_.disk.restore({});
-    log_.open();  // batch 1, of segment 1, says nothing; the first flush is batch 2
+    log_.open();  // batch 1, which opens segment 1, is empty; the first flush is batch 2
   }
   std::string run(const Line& line) override {
     const auto verb = std::find_if(std::begin(kVerbs), std::end(kVerbs),

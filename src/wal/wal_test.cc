@@ -68,7 +68,7 @@ TEST(wal, an_entry_that_no_other_node_has_is_not_lost_while_the_disk_refuses_it)
   }
 }
 
-// Its segment stays until a snapshot covers the entry, and the owner learns that one is needed.
+// The entry's segment is kept until a snapshot covers it, and the owner is asked for a snapshot.
 TEST(wal, an_entry_that_cannot_be_moved_forward_and_no_other_node_has_waits_for_a_snapshot) {
   LogFixture log;
   log.options.segment_bytes = 4096;
@@ -122,7 +122,7 @@ TEST(wal, an_append_below_the_end_replaces_what_follows) {
   EXPECT_EQ(log.contents(1), "1:a 2:b 3:C");
   log.restart();
   EXPECT_EQ(log.contents(1), "1:a 2:b 3:C");
-  ASSERT_EQ(log.groups[0].terms.size(), 3u);  // of nothing, of 1..2, of 3
+  ASSERT_EQ(log.groups[0].terms.size(), 3u);  // for index 0, for 1..2 and for 3
   EXPECT_EQ(log.groups[0].terms[2].first, Index(3));
   EXPECT_EQ(log.groups[0].terms[2].term, Term(2));
 }
@@ -140,7 +140,7 @@ TEST(wal, a_compaction_beyond_the_end_empties_the_log) {
   EXPECT_EQ(log.wal->read(GroupId(1), Index(10), Index(11), 100).status().code(), Code::kNotFound);
 }
 
-// An installed snapshot: what followed another entry in its place does not follow it.
+// When an installed snapshot conflicts with the entry at its index, the later entries are invalid.
 TEST(wal, a_compaction_at_an_entry_of_another_term_empties_the_log) {
   LogFixture log;
   log.append(1, 1, {"a", "b", "c", "d"}, 3);
@@ -305,7 +305,7 @@ TEST(wal, a_record_larger_than_a_segment_gets_one_of_its_own) {
 TEST(wal, a_failed_sync_is_final) {
   LogFixture log;
   log.append(1, 1, {"a"});
-  log.disk.fail_at(2);  // the write passes, its sync fails
+  log.disk.fail_at(2);  // the write succeeds and its sync fails
   EXPECT_FALSE(log.flush().ok());
   log.disk.fail_never();
   log.append(1, 2, {"b"});
@@ -319,7 +319,7 @@ TEST(wal, after_a_failed_sync_the_page_cache_is_not_trusted) {
   EXPECT_FALSE(log.flush().ok());
   log.disk.fail_never();
   log.disk.forget_unsynced();
-  log.wal.reset();  // the process starts again, and the machine does not
+  log.wal.reset();  // the process restarts, but the page cache survives
   log.loop.forget();
   log.open();
   EXPECT_EQ(log.contents(1), "1:a") << "it may be acknowledged from now on";
@@ -341,7 +341,8 @@ TEST(wal, starts_that_fail_leave_nothing_behind_that_the_next_one_minds) {
   log.append(1, 1, {"a"});
   ASSERT_TRUE(log.flush().ok());
   const std::map<std::string, std::string> used = log.disk.image();
-  // The first start gets so far, and those after it, which have more to clear away, to `again`.
+  // The first start fails at operation `first`. Later starts, which have more to clean up, fail at
+  // operation `again`.
   for (uint64_t iteration = 0; iteration < 2 * 12 * 12; ++iteration) {
     const bool is_new = iteration % 2 == 0;
     const uint64_t first = 1 + iteration / 2 % 12;
@@ -412,7 +413,7 @@ TEST(wal, a_busy_log_has_a_spare_written_in_step_with_it_when_it_took_the_last) 
   LogFixture log;
   log.options.segment_bytes = 4 * 1024 * 1024;
   log.restart();
-  // The first spare takes the place of the segment that grows, as soon as it is there.
+  // The log switches from the growing segment to the first spare as soon as that is ready.
   const std::string payload(20'000, 'x');
   uint64_t index = 0;
   const auto write = [&](int flushes) {
@@ -438,7 +439,7 @@ TEST(wal, a_busy_log_has_a_spare_written_in_step_with_it_when_it_took_the_last) 
   EXPECT_EQ(count(log, "/spare-"), 2u) << "the log is still";
 }
 
-// Snapshots of many groups at the same time make a log short at once.
+// When many groups take snapshots at the same time, the log shrinks suddenly.
 TEST(wal, a_log_that_grows_long_and_short_in_turns_keeps_its_files) {
   LogFixture log;
   log.options.segment_bytes = 1024 * 1024;
@@ -471,7 +472,7 @@ TEST(wal, a_log_that_grows_long_and_short_in_turns_keeps_its_files) {
   shorten();
   EXPECT_EQ(count(log, "/segment-"), 1u);
   EXPECT_GE(count(log, "/spare-"), 4u);
-  grow();  // the first segment grew as it was written: one is missing yet
+  grow();  // the first segment was not preallocated, so one spare is still missing
   shorten();
   const size_t spares = count(log, "/spare-");
   grow();
@@ -488,10 +489,10 @@ TEST(wal, the_weaker_policies_sync_as_often_as_they_say) {
     LogFixture log;
     log.options.sync = policy;
     log.restart();
-    log.loop.advance(Duration::seconds(1));  // spares are there
+    log.loop.advance(Duration::seconds(1));  // lets the log create spares
     log.append(1, 1, {"x"});
     ASSERT_TRUE(log.flush().ok());
-    log.loop.advance(Duration::seconds(1));  // and the one that was taken has its successor
+    log.loop.advance(Duration::seconds(1));  // lets the log replace the used spare
     const uint64_t syncs = log.disk.syncs();
     for (uint64_t i = 2; i <= 50; ++i) {
       log.append(1, i, {"x"});

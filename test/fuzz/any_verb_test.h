@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// AnyVerb: makes verbs from their declarations, so that a new verb or field is fuzzed without more
-// code.
+// AnyVerb: generates verbs from their declarations, so that a new verb or field is fuzzed
+// automatically.
 //
-// A few bytes can ask for a list at its limit: all items are then made by the same choices, and
-// differ by their position. That finds commands whose work is the product of two limits.
+// A few input bytes can request a list of the maximum length. All its items are then generated from
+// the same choices, and differ only by their position. This finds commands whose cost is the
+// product of two limits.
 #pragma once
 
 #include <deque>
@@ -23,7 +24,7 @@ class AnyVerb {
  public:
   AnyVerb(Input& input, Stamp now) : input_(input), now_(now) {}
 
-  // The result has views of this object.
+  // The result holds views into this object.
   template <class Variant>
   [[nodiscard]] Variant make() {
     Variant verb;
@@ -33,7 +34,7 @@ class AnyVerb {
 
   template <class T>
   void operator()(std::string_view, T& value, const verb::Rule& rule = verb::kAnyValue) {
-    // The default is the most likely choice, so that one byte gives a field a plain value.
+    // A zero byte selects the default, so that a field with an ordinary value costs one byte.
     const size_t position = input_.position();
     if (input_.byte() == 0 && verb::Fits::fits(value, rule) && !std::is_class_v<T>) {
       return;
@@ -115,7 +116,7 @@ class AnyVerb {
     }
   }
 
-  // In a long list, a value counts up with the items if the byte after it is odd.
+  // In a long list, a value increases with the item's position if the next input byte is odd.
   [[nodiscard]] bool counts() { return offset_ != kNoList && input_.flag(); }
   [[nodiscard]] uint64_t number(const verb::Rule& rule) {
     const uint64_t chosen = input_.number(rule);

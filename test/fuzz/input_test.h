@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Input: the bytes of a fuzzer as a series of choices, and the targets that take them.
+// Input: reads a fuzzer's bytes as a sequence of choices. Target: a function that consumes them.
 //
-// Every series of bytes is valid, and zeros follow its end. Small choices are the plain ones, so
-// that a short input does ordinary things.
+// Any byte sequence is valid, and reads past the end return zeros. Small values select the ordinary
+// choices, so that a short input does ordinary things.
 #pragma once
 
 #include <algorithm>
@@ -38,7 +38,7 @@ class Input {
   }
   [[nodiscard]] std::string_view rest() { return bytes_.substr(std::exchange(at_, bytes_.size())); }
 
-  // Mostly a small number within the rule, and sometimes one at or beyond a limit.
+  // Returns a small valid number most of the time, and sometimes one at or beyond a limit.
   [[nodiscard]] uint64_t number(const verb::Rule& rule = verb::kAnyValue) {
     const uint8_t choice = byte();
     if (choice < 0xe0) {
@@ -51,7 +51,7 @@ class Input {
                           : std::clamp(power - choice % 2, rule.min, rule.max);
   }
 
-  // Mostly one of a few names, so that commands meet each other's objects.
+  // Usually returns one of a few names, so that commands operate on the same objects.
   [[nodiscard]] std::string text(const verb::Rule& rule = verb::kAnyValue) {
     static constexpr std::string_view kTexts[] = {"a",
                                                   "b",
@@ -85,7 +85,7 @@ class Input {
     return std::string(std::min(sizes[choice - 0xf8], kLongMax), 'a');
   }
 
-  // Replaces a few pieces of an example.
+  // Returns the example with a few parts replaced.
   [[nodiscard]] std::string changed(std::string_view example) {
     std::string result(example);
     for (size_t left = below(5); left > 0; --left) {
@@ -96,7 +96,7 @@ class Input {
     return result;
   }
 
-  // For lists whose items are all made by the same choices.
+  // These let a list generate all its items from the same choices.
   [[nodiscard]] size_t position() const { return at_; }
   void go_back(size_t position) { at_ = position; }
 
@@ -105,7 +105,7 @@ class Input {
   size_t at_ = 0;
 };
 
-// A target aborts, by an assertion or a sanitizer, if the input shows a defect.
+// A target aborts, through an assertion or a sanitizer, if the input exposes a bug.
 struct Target {
   std::string_view name;
   void (*run)(Input& input);

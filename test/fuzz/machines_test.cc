@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Targets for the state machines: any commands, queries and passing of time. A replica that was
+// Fuzz targets for the state machines, with arbitrary commands, queries and time steps. A replica
 // restored from a snapshot gets the same entries from then on, and must stay equal.
 #include <memory>
 #include <string>
@@ -63,7 +63,7 @@ class Replicas final : private state::AnswerSink {
     answers_.clear();
     ASSERT(first_.query(service_, body, now_, answers_).ok());
   }
-  // The leader proposes what has become due, as long as there is something.
+  // Advances time, and applies due commands as the leader does.
   void pass(Duration time) {
     now_ = now_ + time;
     for (int round = 0; round < 20 && first_.next_due() <= now_; ++round) {
@@ -81,11 +81,11 @@ class Replicas final : private state::AnswerSink {
     ASSERT(status.ok(), "a machine restores its own snapshot");
     ASSERT(second_->digest() == first_.digest());
   }
-  // A damaged image is refused, and leaves a machine that works.
+  // A damaged image must be rejected, and must leave the machine usable.
   void damage(Input& input) {
     const std::string image = input.changed(image_of(first_));
     GroupMachine machine(all_machines(), group_);
-    // A large image in pieces of one byte would take longer than an input may.
+    // Restoring a large image in one-byte pieces would exceed the time limit for an input.
     const size_t piece = 1 + input.below(2'000) + image.size() / 20'000;
     if (restore(machine, image, piece).ok()) {
       ASSERT(machine.digest() == first_.digest());
@@ -126,7 +126,7 @@ class Replicas final : private state::AnswerSink {
   std::string answers_;
 };
 
-// The bytes of any command or query of a service.
+// Generates the encoded commands and queries of one service.
 struct Speaker {
   ServiceId service;
   std::string (*command)(Input& input, Stamp now);
@@ -141,7 +141,7 @@ std::string any_bytes(Input& input, Stamp now) {
   return bytes;
 }
 
-// Bytes that are no command would halt the replica, and no node proposes them.
+// Skips undecodable commands: they would halt the replica, and no node proposes them.
 template <class State>
 std::string any_command(Input& input, Stamp now) {
   const std::string bytes = any_bytes<typename State::Command>(input, now);
@@ -205,7 +205,7 @@ void run_service(Input& input) {
   run_machine(input, kSpeakers[kAt]);
 }
 
-// The choices for the damage come first, so that they stay when commands are appended.
+// The choices for the damage come first, so that appending commands does not change them.
 void run_images(Input& input) {
   Input damage(input.bytes(64));
   const Speaker& speaker = input.one_of(kSpeakers);

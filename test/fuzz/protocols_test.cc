@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Targets for what arrives from the network: the Redis protocol, HTTP and JSON, each through to the
+// Fuzz targets for network input: the Redis protocol, HTTP and JSON, each all the way to the
 // machines of all services, and the frames between nodes.
 #include <boost/json/parse.hpp>
 #include <string>
@@ -23,7 +23,7 @@ namespace {
 
 // ---- the Redis protocol -------------------------------------------------------------------------
 
-// The commands of the bytes, which arrive in pieces of this size.
+// Parses the commands in `bytes`, feeding the parser `piece` bytes at a time.
 std::vector<std::string> parsed(std::string_view bytes, size_t piece) {
   std::vector<std::string> words;
   resp::Parser parser;
@@ -117,7 +117,7 @@ class Callers {
   std::vector<std::shared_ptr<http::CaughtExchange>> exchanges_;
 };
 
-// Requests for the routes that exist, with changed examples as their bodies.
+// Sends requests to existing routes, with mutated examples as their bodies.
 void run_json(Input& input) {
   resp::ServerRig rig;
   http::Router& router = rig.router();
@@ -135,7 +135,7 @@ void run_json(Input& input) {
   }
 }
 
-// Any bytes as the target, the headers and the body. Beast has split the request into these.
+// Sends arbitrary bytes as the target, the headers and the body, as if Beast had parsed them.
 void run_http(Input& input) {
   static constexpr std::string_view kHeaders[] = {
       "Idempotency-Key",     "Idempotency-Age", "Quorate-Timeout", "Quorate-Fence",
@@ -179,7 +179,7 @@ void read_raft_item(const Buffer& bytes) {
   }
 }
 
-// Every decoder gets every item, whatever its kind says.
+// Every decoder gets every item, regardless of the item's kind.
 void run_frames(Input& input) {
   rpc::FrameReader reader(Buffer::adopt(std::string(input.rest())));
   for (rpc::Item item; reader.next(item);) {

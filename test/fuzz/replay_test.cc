@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The gate runs each target on what the fuzzers have once found, and on a few random inputs. The
+// Runs each fuzz target on the saved findings and on a few random inputs, as an ordinary test. The
 // program quorate-fuzz has the same targets, with libFuzzer's main() (docs/internals/fuzzing.md).
 #include <gtest/gtest.h>
 
@@ -27,7 +27,7 @@ std::vector<Target> all_targets() {
   return all;
 }
 
-// Null if there is none.
+// Returns null if no target has this name.
 decltype(Target::run) target_named(std::string_view name) {
   for (const Target& target : all_targets()) {
     if (target.name == name) {

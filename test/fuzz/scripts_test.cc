@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Scripts of Lua, and the inputs of the libraries that we have written for them.
+// Fuzz targets for Lua scripts, and for the inputs of our own Lua libraries.
 #include "redis/rig_test.h"
 #include "test/fuzz/input_test.h"
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Targets for what is read from a disk: the log, snapshots and backups. Each writes files, damages
-// them, and reads them again. What comes back must be what was written, or an error.
+// Fuzz targets for data read from disk: the log, snapshots and backups. Each target writes files,
+// damages them, and reads them again. It must get back what was written, or an error.
 #include <unistd.h>
 
 #include <filesystem>
@@ -19,7 +19,7 @@
 namespace quorate::fuzz {
 namespace {
 
-// Most of a segment is zeros, so a change mostly lands in the part that was written.
+// Most of a segment is zeros, so the damage is aimed mostly at the part that was written.
 void damage_file(Input& input, wal::FaultyDisk& disk) {
   std::map<std::string, std::string> files = disk.image();
   if (files.empty()) {
@@ -31,7 +31,7 @@ void damage_file(Input& input, wal::FaultyDisk& disk) {
   switch (input.below(5)) {
     case 0: bytes.resize(at); break;
     case 1: files.erase(file); break;
-    case 2: {  // a write that went to the wrong place, with valid checksums
+    case 2: {  // a misdirected write, whose checksums are valid
       const size_t from = input.below(bytes.size() + 1);
       const std::string piece = bytes.substr(from, input.below(9'000));
       bytes.replace(at, piece.size(), piece);
@@ -45,7 +45,7 @@ void damage_file(Input& input, wal::FaultyDisk& disk) {
   disk.restore(files);
 }
 
-// A payload says where it belongs, so that an entry at another place is noticed.
+// A payload encodes its group, index and term, so that a misplaced entry is detected.
 std::string payload_for(GroupId group, Index index, Term term) {
   return std::to_string(group.value()) + "/" + std::to_string(index.value()) + "/" +
          std::to_string(term.value()) + "/";
@@ -153,7 +153,8 @@ std::string block_of(cli::BlockKind kind, std::string_view body) {
   return block.append(body);
 }
 
-// Blocks with valid checksums and changed contents, as another release or a person may write them.
+// Reads blocks with valid checksums but mutated contents, as another release or a person might
+// write them.
 void run_backups(Input& input) {
   using cli::BlockKind;
   static constexpr std::pair<BlockKind, std::string_view> kBlocks[] = {

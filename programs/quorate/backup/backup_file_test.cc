@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The file of a backup: what was written is read, and damage anywhere is seen.
+// Tests of backup files: blocks round-trip, and corruption at any offset is detected.
 #include <gtest/gtest.h>
 #include <sys/resource.h>
 #include <unistd.h>
@@ -41,7 +41,7 @@ class BackupFile : public ::testing::Test {
     std::ofstream(path_, std::ios::binary)
         .write(bytes.data(), static_cast<std::streamsize>(bytes.size()));
   }
-  // How many blocks are read, or the failure.
+  // Returns the number of blocks in the file, or the read error.
   Result<size_t> read() const {
     Result<BackupReader> file = BackupReader::open(path_);
     RETURN_IF_ERROR(file);
@@ -77,7 +77,7 @@ TEST_F(BackupFile, nothing_is_left_of_one_that_was_given_up) {
   EXPECT_FALSE(std::filesystem::exists(path_ + ".part"));
 }
 
-// A limit for the size of files acts as a full disk does.
+// Simulates a full disk with a file size limit.
 class FullDisk {
  public:
   explicit FullDisk(rlim_t bytes) {

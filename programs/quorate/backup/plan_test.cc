@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of restoring from an archive whose files are written by hand, cut, damaged or missing.
+// Tests of restoring from a handwritten archive whose files are truncated, corrupted or missing.
 #include "programs/quorate/backup/plan.h"
 
 #include <gtest/gtest.h>
@@ -32,7 +32,7 @@ class PlanOfArchive : public ::testing::Test {
 
   std::string path(const std::string& name) const { return (directory_ / name).string(); }
 
-  // Each block is written as "P {...}".
+  // Each block is given as its type letter and its JSON, for example "P {...}".
   void base(const std::string& name, const std::vector<std::string>& blocks) {
     Result<BackupWriter> file = BackupWriter::open(path(name));
     ASSERT_TRUE(file.ok());
@@ -50,8 +50,8 @@ class PlanOfArchive : public ::testing::Test {
     ASSERT_TRUE(file->sync().ok());
   }
 
-  // The base has two groups at 1 s, at revisions 10 and 20; then follow changes of both, in two
-  // files.
+  // The base backup has two groups, at revisions 10 and 20 and at time 1 s. Two files with changes
+  // to both groups follow.
   void write_archive() {
     base("base-00000001.qb",
          {R"(H {"format":1,"cluster":"c","groups":2})", R"(G {"group":1})",
@@ -98,7 +98,7 @@ class PlanOfArchive : public ::testing::Test {
     return Plan::make(directory_.string(), wishes);
   }
 
-  // Returns "KEYSPACE:KEY=VALUE@END", in the order of the keys, then keyspaces and indexes.
+  // Returns "KEYSPACE:KEY=VALUE@EXPIRY" for each key in order, then the keyspaces and indexes.
   static std::string text(const Plan& plan) {
     std::map<std::string, std::string> found;
     const Status read = plan.replay([&](uint64_t, uint64_t keyspace, const json::object& entry) {
@@ -156,7 +156,7 @@ TEST_F(PlanOfArchive, each_moment_is_as_it_was) {
 
 TEST_F(PlanOfArchive, a_transaction_is_there_whole_or_not_at_all) {
   write_archive();
-  // The first page of a command of three changes; then the second, as it comes after a cut.
+  // A command with three changes spans two pages. The second page follows in a new file.
   const std::string head =
       R"(H {"format":1,"cluster":"c","groups":[{"group":1,"revision":13},{"group":2,)"
       R"("revision":24}]})";
@@ -237,7 +237,7 @@ TEST_F(PlanOfArchive, damage_anywhere_is_told_unless_nothing_needs_what_lies_beh
     damaged[at] = static_cast<char>(damaged[at] ^ 4);
     write("changes-00000002.ql", damaged);
     const Result<Plan> newest = plan("");
-    if (newest.ok()) {  // the block of times is not needed: later blocks say more
+    if (newest.ok()) {  // the block of times is not needed: later blocks supersede it
       EXPECT_GE(at, times) << at;
       EXPECT_EQ(text(*newest), "0:a=3 3:o=1 default orders ") << at;
     } else {
@@ -288,7 +288,7 @@ TEST_F(PlanOfArchive, a_file_that_was_cut_off_is_made_up_for_by_the_next_one) {
   write_archive();
   const std::string whole = read("changes-00000003.ql");
   const std::string expected = text("");
-  // The file of an archiver that was restarted: it begins where the cut one ended.
+  // A restarted archiver writes a new file, which begins where the truncated file ends.
   changes("changes-00000004.ql",
           {R"(H {"format":1,"cluster":"c","groups":[{"group":1,"revision":12},{"group":2,)"
            R"("revision":20}]})",

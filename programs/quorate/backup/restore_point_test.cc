@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of the formats of "--at", and of how times are shown.
+// Tests of the formats of "--at", and of how times are printed.
 #include "programs/quorate/backup/restore_point.h"
 #include "programs/quorate/backup/archive.h"
 

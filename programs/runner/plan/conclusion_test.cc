@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// A run has passed only if every test has passed, whatever happens to its processes.
+// Tests that a run passes only if every test has passed, whatever happens to its processes.
 #include "programs/runner/plan/conclusion.h"
 
 #include <gtest/gtest.h>
@@ -20,8 +20,8 @@ Report report_with(Outcome outcome) {
   return made;
 }
 
-// Plays pytest processes that fail, crash, leave out results and change the ids of tests. It keeps
-// its own account of what became of each test.
+// Simulates pytest processes that fail, crash, omit results and change test ids. It records the
+// true outcome of each test.
 class RandomPytest {
  public:
   RandomPytest(runner::Run& run, Prng& prng)
@@ -115,13 +115,13 @@ TEST(conclusion, a_run_has_passed_exactly_if_each_test_and_each_check_has_passed
   EXPECT_GT(seen[Conclusion::kFailed], 300U);
 }
 
-// Plays one run of a suite, and takes the tests that it reports out of `missing`. Returns the
-// failed ones, and "" if the command itself has failed.
+// Simulates one run of a suite and removes the reported tests from `missing`. Returns the failed
+// tests, including "" if the command itself failed.
 std::set<std::string> play_suite(runner::Run& run, const Process& process, Prng& prng,
                                  std::set<std::string>& missing) {
   std::set<std::string> failed;
   for (const std::string name : {"p::a", "p::b", "p"}) {
-    const uint64_t fate = prng.below(6);  // 0: it is missing; 1: it fails
+    const uint64_t fate = prng.below(6);  // 0: the test is missing; 1: it fails
     if (fate == 1 || (fate > 1 && name != "p")) {
       const Report report = report_with(fate == 1 ? Outcome::kFailed : Outcome::kPassed);
       run.handle({Event::Type::kResult, process.id, {}, name, {}, report});
@@ -150,7 +150,7 @@ TEST(conclusion, a_suite_has_passed_exactly_if_its_last_run_has_and_no_failed_te
     run.add_test(suite);
     std::set<std::string> failed;
     std::set<std::string> ever_failed;
-    std::set<std::string> missing;  // in the last run
+    std::set<std::string> missing;  // tests that the last run did not report
     while (const auto process = run.next_process()) {
       missing = {"p::a", "p::b"};
       failed = play_suite(run, *process, prng, missing);
@@ -178,7 +178,7 @@ TEST(conclusion, a_run_without_tests_or_without_a_result_has_not_passed) {
   EXPECT_EQ(conclude(run), Conclusion::kIncomplete);
 }
 
-// The client has listed two tests, and a worker reports that these have passed.
+// The client has listed two tests, and a worker reports the tests in `passed` as passed.
 Conclusion conclude_after(const std::vector<std::string>& passed, Outcome of_task) {
   Tracker tracker;
   (void)tracker.add_task({"f::a[10:00]", "f::b"}, {});

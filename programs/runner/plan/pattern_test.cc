@@ -36,7 +36,8 @@ TEST(pattern, matches_as_cmake_does) {
                              {"ab", "a b", false},
                              {"a.c", "a\nc", true},
                              {"^ab", "abx", true},
-                             {"^ab", "x\nab", false},  // the beginning of the text, not of a line
+                             // ^ matches the start of the text, not of a line
+                             {"^ab", "x\nab", false},
                              {"ab$", "xab", true},
                              {"ab$", "ab\n", false},
                              {"^$", "", true},
@@ -53,7 +54,7 @@ TEST(pattern, matches_as_cmake_does) {
                              {"[]]", "]", true},
                              {"[a-]", "-", true},
                              {"\\[  SKIPPED \\]", "[  SKIPPED ] a.b", true},
-                             {"a{2}", "aa", false},  // the dialect has no counts
+                             {"a{2}", "aa", false},  // the dialect has no repetition counts
                              {"a{2}", "a{2}", true},
                              {"\\d", "5", false},
                              {"(a*)*b", "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaac", false}};

@@ -34,7 +34,7 @@ TEST(words, names_are_cut_by_characters) {
   EXPECT_EQ(plain_text("\x1b[1;31mred\x1b[0m\x1b]0;title\a\r\n\x01."), "red\n.");
 }
 
-// A run of commands whose ends the test decides.
+// A run of commands whose outcomes the test chooses.
 struct Story {
   runner::Run run{{2, 1, 0, {}}, {}};
   Instant now = Instant::from_nanos(0) + Duration::seconds(100);

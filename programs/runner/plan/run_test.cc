@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Stories of runs: a table says how each process behaves, and the test reads the verdicts.
+// Scenario tests of Run: a table says how each process behaves, and the test checks the verdicts.
 #include "programs/runner/plan/run.h"
 
 #include <gtest/gtest.h>
@@ -23,17 +23,16 @@ Ending exited(int code, int signal = 0) {
   return made;
 }
 
-// A player that runs everything at once and does what a script says.
+// A fake machine that runs all processes instantly, with scripted outcomes.
 class Player {
  public:
   explicit Player(runner::Run& run) : run_(run) {}
 
-  // The outcome of each test; one without an entry passes. The functions get the number of the
-  // attempt.
+  // The outcome of each test as a function of the attempt number. Tests without an entry pass.
   std::map<std::string, std::function<Outcome(int)>> tests;
-  // A test in whose middle its process ends.
+  // Tests during which their process dies, and how it dies.
   std::map<std::string, Ending> crashes;
-  // How a process ends that has run all its tests.
+  // How a process exits after it has run all its tests.
   Ending end = exited(0);
   std::vector<std::string> log;  // the tests of each process
 
@@ -58,7 +57,7 @@ class Player {
       if (crash != crashes.end()) {
         const Ending ending = crash->second;
         if (ending.signal == 9) {
-          crashes.erase(crash);  // a person or the kernel killed it, and does not do it again
+          crashes.erase(crash);  // a SIGKILL from a user or the kernel happens only once
         }
         run_.handle({Event::Type::kEnded, process.id, now_, {}, {}, {}, ending});
         return;
@@ -75,7 +74,7 @@ class Player {
   Instant now_;
 };
 
-// Tests of one GoogleTest program. From CTest, each also has a command of its own.
+// Adds tests of one GoogleTest program. With `from_ctest`, each also has its own command.
 void add_program(runner::Run& run, const std::vector<std::string>& names, bool from_ctest) {
   Command program;
   program.words = {"program"};
@@ -107,7 +106,7 @@ std::string verdicts(const runner::Run& run) {
   return all;
 }
 
-// Short enough to share a process.
+// These tests are short enough to share a process.
 const std::vector<std::string> kNames = {"a", "b", "c"};
 
 TEST(run, a_crash_marks_one_test_and_the_rest_runs_again) {
@@ -234,7 +233,7 @@ TEST(run, an_interrupt_leaves_no_failures) {
   EXPECT_TRUE(run.is_over());
 }
 
-// ---- files of pytest ----------------------------------------------------------------------------
+// ---- pytest files -------------------------------------------------------------------------------
 
 FilePart file(const std::string& name) { return {name, {}, false, {}, 0, {}}; }
 
@@ -285,7 +284,7 @@ TEST(run, a_ready_worker_gets_more_before_its_last_result) {
   EXPECT_EQ(second->slot, first->slot);
   run.handle({Event::Type::kComplete, first->id, {}});
   run.handle({Event::Type::kReturned, second->id, {}});
-  EXPECT_EQ(run.next_process()->file, "g");  // its worker died before it began
+  EXPECT_EQ(run.next_process()->file, "g");  // its worker died before starting it
 }
 
 }  // namespace

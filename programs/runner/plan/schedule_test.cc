@@ -12,7 +12,7 @@ runner::Test lasting(int64_t millis) {
   return made;
 }
 
-// The tests that start at once, in order, by process.
+// Returns the tests that can start now, in order and grouped by process.
 std::vector<std::vector<TestId>> take_all(Schedule& schedule) {
   std::vector<std::vector<TestId>> all;
   while (const auto process = schedule.next_process()) {
@@ -77,7 +77,7 @@ TEST(schedule, a_lock_is_held_by_one_at_a_time) {
   schedule.add(first);
   schedule.add(second);
   EXPECT_EQ(take_all(schedule), (Processes{{0}}));
-  schedule.repeat(0, true);  // gives the lock back, and wants it again
+  schedule.repeat(0, true);  // releases the lock and requests it again
   EXPECT_EQ(take_all(schedule), (Processes{{0}}));
   schedule.finish(0, true);
   EXPECT_EQ(take_all(schedule), (Processes{{1}}));
@@ -124,7 +124,7 @@ TEST(schedule, short_neighbours_share_a_process) {
   }
   const Processes processes = take_all(schedule);
   ASSERT_EQ(processes.size(), 1U);
-  EXPECT_EQ(processes[0], (std::vector<TestId>{5}));  // too long to share a process: alone
+  EXPECT_EQ(processes[0], (std::vector<TestId>{5}));  // too slow to share a process
   schedule.finish(5, true);
   EXPECT_EQ(take_all(schedule), (Processes{{0}}));
   schedule.finish(0, true);
@@ -168,7 +168,7 @@ TEST(schedule, resources_are_shared_out_and_given_back) {
 
 // ---- select -------------------------------------------------------------------------------------
 
-// 0 sets up, 1 and 2 use it, 3 cleans up, 4 stands alone, 5 comes after 4.
+// Test 0 sets up a fixture, 1 and 2 use it, and 3 cleans up. Test 4 is independent; 5 runs after 4.
 std::vector<runner::Test> project() {
   std::vector<runner::Test> tests(6);
   for (size_t at = 0; at < tests.size(); ++at) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Stories of runs on a cluster, told by its events.
+// Tests of how Tracker follows a run on a cluster from its events.
 #include "programs/runner/plan/tracker.h"
 
 #include <gtest/gtest.h>
@@ -58,7 +58,7 @@ TEST(tracker, tests_of_a_batch_share_a_slot_and_follow_each_other) {
   EXPECT_EQ(records[2].attempts[0].slot, 1U);
   EXPECT_EQ(records[1].attempts[0].started - records[0].attempts[0].started, Duration::millis(10));
   EXPECT_FALSE(tracker.is_complete());
-  // There was no event for the start of this one.
+  // This task ends without a start event.
   tracker.record_progress({ended(4, "w", "7-4-70", Outcome::kPassed, 5)}, at(30));
   EXPECT_EQ(records[3].attempts[0].started, at(25));
   EXPECT_TRUE(tracker.is_complete());

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests with stories of granted tokens; the last line shows whether a token was granted twice.
+// Tests of the check that no token is granted twice. Each case is a sequence of grants.
 #include "programs/sim/workloads/locks.h"
 
 #include <gtest/gtest.h>
@@ -14,9 +14,10 @@ namespace {
 
 namespace lock = service::lock;
 
-// Lines end with ";". A line is "owner token lock...", a lock with "r:" shared, with "p:" permits;
-// or "owner lost seconds", which it heard of a question asked so many seconds before.
-// The n-th line comes n seconds after the start; the domain is 2. The last kind is the result.
+// Replays a sequence of events and returns the verdict on the last grant. Events are separated by
+// ";", happen one second apart, and use domain 2. An event is one of:
+//   OWNER TOKEN LOCK...   a grant; the prefix "r:" marks a shared lock, "p:" permits
+//   OWNER lost SECONDS    a request sent SECONDS ago reports that the owner's lease is lost
 Given::Kind tell(const std::string& story) {
   Given given;
   Given::Kind last = Given::Kind::kNew;
@@ -63,8 +64,8 @@ constexpr Given::Kind kTwice = Given::Kind::kTwice;
 const GivenRow kGivenRows[] = {
     {"each has its own", "a 1 x; b 2 x; a 3 y", kNew},
     {"what was given earlier may be heard later", "a 2 x; b 1 x", kNew},
-    // Seed 700454 of the plan locks: an owner that took its lease for lost had another lock
-    // meanwhile, and entered the first one, which it had by the cluster all the time.
+    // Regression test for seed 700454 of the plan locks. An owner believed that its lease was lost,
+    // acquired another lock, and then re-entered the first, which it had held all along.
     {"an owner enters what it has", "a 67 x; a 72 y; a 67 r:x", kEntered},
     {"it does so again and again", "a 1 x; a 1 x; a 1 x", kEntered},
     {"it enters what it has shared with others", "a 1 r:x; b 2 r:x; a 1 r:x", kEntered},

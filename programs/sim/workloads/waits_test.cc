@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests with locks, their holders and waiters, and the owners that can never continue.
+// Tests of finding the deadlocked owners, given the holders and waiters of each lock.
 #include "programs/sim/workloads/waits.h"
 
 #include <gtest/gtest.h>
@@ -13,13 +13,13 @@ namespace {
 
 namespace lock = service::lock;
 
-// Lines end with ";". A line is "domain name holder... | waiter..."; an owner is a word, with "r:"
-// before it if shared, with "u:" if it upgrades, and with "2:" if it has or wants two of the three
-// permits that there are.
+// Parses locks of the form "DOMAIN NAME HOLDER... | WAITER...", separated by ";". An owner may have
+// a prefix: "r:" for shared mode, "u:" for an upgrade, or "2:" if it holds or wants two of the
+// three permits.
 Waits read(const std::string& story) {
   Waits waits;
   std::vector<std::string> owners;
-  owners.reserve(100);  // what is shown of a lock views them
+  owners.reserve(100);  // the locks hold views into these strings
   std::istringstream lines(story);
   for (std::string line; std::getline(lines, line, ';');) {
     std::istringstream words(line);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of what a virtual disk keeps and loses.
+// Tests of which data a simulated disk keeps and which it loses.
 #include "programs/sim/world/disk.h"
 
 #include <gtest/gtest.h>

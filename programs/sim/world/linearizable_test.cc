@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Histories that some order explains, and histories that none does.
+// Tests of the checker with linearizable and non-linearizable histories.
 #include "programs/sim/world/linearizable.h"
 
 #include <gtest/gtest.h>
@@ -11,7 +11,7 @@
 namespace quorate::sim {
 namespace {
 
-// One operation a line: "start end what"; an end of "?" is an unknown outcome.
+// Parses one operation per line: "START END OPERATION". An END of "?" means an unknown outcome.
 //   read V | write V | delete ok|no | cas E V ok|no | add N SUM      (V may be "none")
 std::vector<Operation> parse(const std::string& text) {
   std::vector<Operation> history;
@@ -99,7 +99,7 @@ TEST(linearizable, table_of_good_and_bad_histories) {
   }
 }
 
-// A key that is truly linearizable: each operation takes effect at a random moment of its span.
+// Generates a linearizable history: each operation takes effect at a random time in its interval.
 std::vector<Operation> honest_history(uint64_t seed, size_t operations, int clients) {
   Prng prng(seed);
   std::vector<Operation> history;
@@ -120,7 +120,7 @@ std::vector<Operation> honest_history(uint64_t seed, size_t operations, int clie
     op.kind = static_cast<OpKind>(prng.below(4));
     op.argument = static_cast<int64_t>(1000 + i);
     op.unknown = prng.bernoulli(1, 100);
-    // An unknown one may take effect long after its client went on.
+    // An operation with an unknown outcome may take effect long after its client gave up.
     const int64_t effect = op.unknown ? start + prng.between(1, 5000) : prng.between(start, end);
     order.emplace_back(effect, i);
     history.push_back(op);
@@ -153,7 +153,7 @@ TEST(linearizable, one_read_that_goes_back_in_time_is_found_among_thousands) {
   int found = 0;
   for (uint64_t seed = 1; seed <= 20; ++seed) {
     std::vector<Operation> history = honest_history(seed, 1000, 4);
-    // The first write's value, read at the end.
+    // Append a stale read, which returns the value of the first write.
     for (const Operation& op : history) {
       if (op.kind == OpKind::kWrite && !op.unknown) {
         Operation stale;

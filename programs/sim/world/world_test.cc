@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Virtual time, lives, clocks, timers and links.
+// Tests of virtual time, process lifetimes, clocks, timers and links.
 #include "programs/sim/world/world.h"
 
 #include <gtest/gtest.h>
@@ -178,8 +178,8 @@ TEST(net, the_end_of_a_process_breaks_the_links_of_its_peers) {
   EXPECT_EQ(pair.ear_a.heard, "+2 -2 ");
 }
 
-// Otherwise the new process would receive frames of the old one's peers, without knowing them, and
-// could not answer.
+// Without the reset, the new process would receive frames from peers that it has no link to, and
+// could not reply.
 TEST(net, a_link_to_a_process_that_ended_unseen_is_reset_and_made_anew) {
   Pair pair(3);
   pair.network.cut(NodeId(1), NodeId(2));
@@ -202,8 +202,8 @@ TEST(net, a_link_to_a_process_that_ended_unseen_is_reset_and_made_anew) {
   EXPECT_EQ(ear.heard, "+1 1:x ");
 }
 
-// Otherwise a node that was called, gave up the link while it was cut off, and cannot dial would
-// receive frames for ever and could not answer.
+// Without the reset, a node that closed an accepted link during a partition, and cannot dial the
+// peer, would receive frames forever without being able to reply.
 TEST(net, a_link_of_which_the_other_end_was_closed_unseen_is_reset_and_made_anew) {
   Pair pair(3);
   pair.b->remove_peer(NodeId(1));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sinks and sources of Kafka without a broker, or with the toy brokers of librdkafka.
+// Tests of Kafka sinks and sources, without a broker or with librdkafka's mock brokers.
 #include <gtest/gtest.h>
 
 #include "base/codec.h"
@@ -11,7 +11,7 @@
 namespace quorate::stream::kafka {
 namespace {
 
-// Sealed reads what a sink has sealed.
+// Decodes the output of a sink's seal().
 struct Sealed {
   explicit Sealed(std::string_view bytes) {
     Reader reader(bytes);
@@ -20,7 +20,7 @@ struct Sealed {
     records = reader.rest();
   }
   std::string id;
-  uint64_t end = 0;  // the number of all records so far
+  uint64_t end = 0;  // the total number of records so far
   std::string records;
 };
 
@@ -57,7 +57,7 @@ class Topics : public testing::Test {
   std::unique_ptr<kernel::Engine> engine_;
 };
 
-// A part whose end is not behind that of the part before counts as sent.
+// A sealed part whose end is not past the end of the previous part would count as already sent.
 TEST_F(Topics, rows_of_other_copies_of_a_sink_count) {
   const auto copy = sink();
   push(*copy, 3);
@@ -69,7 +69,7 @@ TEST_F(Topics, rows_of_other_copies_of_a_sink_count) {
   EXPECT_FALSE(sealed.records.empty());
 }
 
-// The topic may get more partitions.
+// Partitions may be added to the topic later.
 TEST_F(Topics, a_reader_without_a_partition_waits_for_one) {
   ToyBrokers brokers;
   brokers.create("t", 1);
@@ -85,7 +85,7 @@ TEST_F(Topics, a_reader_without_a_partition_waits_for_one) {
   }
 }
 
-// A reader of one of several partitions must know, too, when its silence means nothing.
+// A reader of only some of the partitions must also tell an outage from an idle partition.
 TEST_F(Topics, a_partition_is_not_idle_while_no_broker_responds) {
   ToyBrokers brokers;
   brokers.create("t", 1);
@@ -93,7 +93,7 @@ TEST_F(Topics, a_partition_is_not_idle_while_no_broker_responds) {
   ASSERT_TRUE(source.ok()) << source.status().message();
   ASSERT_TRUE((*source)->divide({.index = 0, .count = 2}));
   const auto wait_until_idle = [&](bool wanted) {
-    for (int reads = 0; reads < 1'000 && (*source)->is_idle() != wanted; ++reads) {  // some 20 s
+    for (int reads = 0; reads < 1'000 && (*source)->is_idle() != wanted; ++reads) {  // about 20 s
       const auto more = (*source)->read([](Batch&) { return Status::success(); });
       ASSERT_TRUE(more.ok()) << more.status().message();
     }

@@ -13,7 +13,7 @@
 namespace quorate::stream {
 namespace {
 
-// A source of the attempt 7 of a job, and its queue.
+// A queue source for attempt 7 of a job, with the fake queue that it reads.
 class Reading {
  public:
   explicit Reading(uint64_t partitions, uint64_t taken_by_others = 0) : queue_(partitions) {
@@ -55,7 +55,7 @@ TEST(QueueSource, an_attempt_takes_no_messages_once_a_later_one_reads) {
     EXPECT_GT(reading.rows(), 0u);
     (void)reading.queue().heard();
     reading.queue().has_later_attempt = true;
-    std::this_thread::sleep_for(std::chrono::milliseconds(1'100));  // as if it was suspended
+    std::this_thread::sleep_for(std::chrono::milliseconds(1'100));  // as if the job was suspended
     EXPECT_EQ(reading.read().status().code(), Code::kLeaseLost) << partitions;
     for (const ToyQueue::Words& words : reading.queue().heard()) {
       EXPECT_TRUE(words.front() == "FENCE" || words.front() == "STREAM.BEAT") << words.front();
@@ -71,7 +71,7 @@ TEST(QueueSource, event_time_waits_for_messages_that_others_have) {
   }
 }
 
-// The log of the cluster takes 256 KiB.
+// A position must fit in the 256 KiB that the cluster's log accepts.
 TEST(QueueSource, the_position_in_a_long_queue_is_small) {
   Reading reading(8);
   ASSERT_TRUE(reading.source().position().ok());

@@ -11,7 +11,7 @@ using std::chrono::seconds;
 
 class SettledMessagesTest : public testing::Test {
  protected:
-  // A job reads once per second.
+  // Simulates a job that reads once per second.
   void read_for(seconds time) {
     for (const auto end = now_ + time; now_ < end;) {
       now_ += seconds(1);
@@ -34,7 +34,8 @@ TEST_F(SettledMessagesTest, a_message_is_known_while_it_may_be_on_its_way) {
   EXPECT_EQ(messages_.size(), 0u);
 }
 
-// The leases of all messages end while a job waits for its sink. They come again when it reads.
+// All message leases expire while a job waits for its sink. The messages are redelivered when the
+// job reads again.
 TEST_F(SettledMessagesTest, no_message_is_forgotten_while_nobody_reads) {
   read_for(seconds(1));
   messages_.add("1-17", "1-17-2");

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// ToyQueue: a node within this process that has one queue, in which messages never end.
+// ToyQueue: a fake node in this process, with one queue that never runs out of messages.
 #pragma once
 
 #include <algorithm>
@@ -24,7 +24,7 @@ class ToyQueue {
       : partitions_(partitions),
         acceptor_(loop_, {boost::asio::ip::make_address("127.0.0.1"), 0}),
         thread_([this] { accept(); }) {}
-  // After the client that uses it.
+  // REQUIRES: the client that uses this queue has been destroyed.
   ~ToyQueue() {
     ended_ = true;
     boost::system::error_code ignored;
@@ -41,14 +41,14 @@ class ToyQueue {
   [[nodiscard]] std::string address() const {
     return "127.0.0.1:" + std::to_string(acceptor_.local_endpoint().port());
   }
-  // The commands since the last call.
+  // Returns the commands received since the last call.
   [[nodiscard]] std::vector<Words> heard() {
     const std::lock_guard lock(mutex_);
     return std::exchange(heard_, {});
   }
 
   std::atomic<uint64_t> taken_by_others = 0;
-  std::atomic<bool> has_later_attempt = false;  // of the job whose token is 7
+  std::atomic<bool> has_later_attempt = false;  // the attempt with token 7 was superseded
 
  private:
   void accept() {
@@ -75,7 +75,7 @@ class ToyQueue {
     for (std::string head = line(); !error; head = line()) {
       Words words;
       for (int left = std::stoi(head.substr(1)); left > 0 && !error; --left) {
-        (void)line();  // its size
+        (void)line();  // skip the length line
         words.push_back(line());
       }
       boost::asio::write(socket, boost::asio::buffer(answer(words)), error);
@@ -113,10 +113,10 @@ class ToyQueue {
     return *verb == "QUEUE.CONSUME" ? messages(count) : ":1\r\n";
   }
 
-  // All from one partition, as a node delivers them.
+  // Returns `count` messages from a single partition, as a real node does.
   std::string messages(uint64_t count) {
     const uint64_t partition = turns_++ % partitions_;
-    const uint64_t first = turns_ / partitions_ * count + 1;  // no receipt has a 0
+    const uint64_t first = turns_ / partitions_ * count + 1;  // receipts never contain a 0
     held_ += count;
     std::string text = "*" + std::to_string(count) + "\r\n";
     for (uint64_t number = first; number < first + count; ++number) {
@@ -131,7 +131,7 @@ class ToyQueue {
 
   const uint64_t partitions_;
   uint64_t turns_ = 0;
-  uint64_t held_ = 0;  // by those who have asked
+  uint64_t held_ = 0;  // messages delivered to clients
   std::mutex mutex_;
   std::vector<Words> heard_;
   std::atomic<bool> ended_ = false;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests which nodes get a request, and above all a password, that no one has named to the client.
+// Tests when a request, and especially a password, is sent to a node that the user did not name.
 #include "cli/client/other_nodes.h"
 
 #include <gtest/gtest.h>
@@ -17,7 +17,7 @@
 namespace quorate::client {
 namespace {
 
-// Answers each request with the same body, and keeps the heads of the requests.
+// Responds to every request with the same body, and records the request headers.
 class FakeNode {
  public:
   ~FakeNode() { stop(); }
@@ -70,8 +70,8 @@ class FakeNode {
   std::string heads_;
 };
 
-// Another node of the cluster is advertised, and then the one that the client was given ends.
-// Returns what the other one was sent.
+// The configured node advertises a second node and then stops. Returns the requests that the second
+// node received.
 std::string sent_to_the_other(Options options) {
   FakeNode given;
   FakeNode other;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests the requests that follow from a declaration, and how a response is read.
+// Tests of the requests generated from a verb's declaration, and of response decoding.
 #include "cli/client/verbs.h"
 
 #include <gtest/gtest.h>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Keyspaces over HTTP.
+// Tests of the HTTP routes for keyspaces.
 #include <boost/json.hpp>
 
 #include "kv/api/http_testing.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The rows of keys and values.
+// Tests of the HTTP routes for keys and values.
 #include <boost/json.hpp>
 
 #include "base/text.h"
@@ -361,7 +361,7 @@ TEST_F(KvOverHttp, bad_requests_are_refused_before_anything_is_proposed) {
       {Method::kPost, "/v1/kv:scan", R"({"prefix":"a","start":"b"})", 400},
       {Method::kPost, "/v1/kv:touch_many", R"({"keys":["a"]})", 400},
       {Method::kPut, "/v1/kv/k?ttl=soon", "", 400},
-      // Fields and values that the verbs have, but clients must not give.
+      // Internal fields and values of the verbs, which clients must not set.
       {Method::kPost, "/v1/kv:scan", R"({"bytes_max":8000000})", 400},
       {Method::kPost, "/v1/kv:scan", R"({"chance":1})", 400},
       {Method::kPost, "/v1/kv:scan", R"({"keyspace":3})", 400},

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// For tests: the rows of keys and values against real machines, without sockets and without
-// consensus: two groups that apply what is proposed at once.
+// Test fixture: the key-value HTTP routes on real state machines, without sockets or consensus. Two
+// groups apply each proposal immediately.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -45,7 +45,7 @@ class TwoGroups final : public state::NotifyingProposer {
   Stamp now = Stamp::from_millis(1'000'000);
   Status weather;
   state::ReadMode last_mode;
-  Duration staleness = Duration::millis(3);  // of what is read
+  Duration staleness = Duration::millis(3);  // the staleness that reads report
 
  private:
   static state::Registry registry() {

@@ -14,7 +14,7 @@ class WatchOverHttp : public KvOverHttp {
   std::shared_ptr<CaughtExchange> watch(std::string query, TestHeaders headers = {}) {
     return begin(router_, Method::kGet, "/v1/kv:watch" + query, "", std::move(headers));
   }
-  // This node has no replicas, so a notice leads to the next question to the leaders.
+  // Returns the stream's new output. This node has no replicas, so the watch polls the leaders.
   std::string seen(const CaughtExchange& exchange) {
     clock_.monotonic = clock_.monotonic + Duration::millis(100);
     groups_.notify();
@@ -72,15 +72,15 @@ TEST_F(WatchOverHttp, a_slow_reader_is_waited_for_and_one_that_left_is_forgotten
 }
 
 TEST_F(WatchOverHttp, who_resumes_far_behind_gets_on_however_great_the_values_are) {
-  const std::string value(1'500'000, '\x01');  // each byte of it is six in JSON
+  const std::string value(1'500'000, '\x01');  // each byte takes six in JSON
   for (int number = 0; number < 8; ++number) {
     put("{a}" + std::to_string(number), value);
   }
   const auto lines = watch("?prefix={a}&after=0");
   size_t seen_keys = 0;
-  std::string text;  // from the last count on
+  std::string text;  // output that has not been counted yet
   for (int times = 0; times < 1'000 && seen_keys < 8; ++times) {
-    clock_.monotonic = clock_.monotonic + Duration::seconds(6);  // time for a beat, too
+    clock_.monotonic = clock_.monotonic + Duration::seconds(6);  // a heartbeat is due too
     text += seen(*lines);
     ASSERT_TRUE(lines->caught->open()) << "cut off after " << seen_keys;
     for (size_t at = 0; (at = text.find("\"}\n")) != std::string::npos;) {

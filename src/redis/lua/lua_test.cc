@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The expected replies are those of Redis 7.0.15, unless a test says that we differ.
+// The expected replies are those of Redis 7.0.15, unless a test notes a difference.
 #include "redis/rig_test.h"
 
 namespace quorate::redis {
@@ -7,7 +7,7 @@ namespace {
 
 struct Example {
   std::string script;
-  std::string_view reply;  // or a part of the error
+  std::string_view reply;  // the reply, or a part of the error message
 };
 
 void check(Rig& rig, const std::vector<Example>& examples) {
@@ -28,7 +28,7 @@ void check(const std::vector<Example>& examples) {
   check(rig, examples);
 }
 
-// Stops a script after some breaths.
+// Stops a script after a given number of yield points.
 struct StepLimit : state::Yielder {
   bool maybe_yield() override { return --left > 0; }
   int left = 0;

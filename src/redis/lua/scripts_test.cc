@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands of scripts and functions, which need an interpreter.
+// Tests of the script and function commands, which need a Lua interpreter.
 #include "redis/rig_test.h"
 
 namespace quorate::redis {

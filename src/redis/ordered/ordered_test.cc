@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// These tests show what a comparison with Redis cannot: blocking, holds, rights, time, and limits.
+// These tests cover what a comparison with Redis cannot: blocking, unacknowledged pops, rights,
+// time and limits.
 #include <gtest/gtest.h>
 
 #include <string>
@@ -10,7 +11,7 @@
 namespace quorate::redis {
 namespace {
 
-// The keys of a command, each with the letters of its rights.
+// Returns the keys of a command, each with letters for the rights that it needs.
 std::string keys_of(const std::vector<std::string_view>& words) {
   std::string error;
   KeyUses uses;
@@ -80,7 +81,7 @@ TEST(Ordered, a_blocked_read_waits_for_what_follows_the_last_entry) {
   EXPECT_EQ(rig.last.timeout_millis, 1);
 }
 
-// Gives back what a pop has taken from a list and a sorted set, and then reads both.
+// Pops from a list or a sorted set, puts the elements back, and then reads both.
 std::string after_giving_back(std::string_view pop) {
   Rig rig;
   rig.pop_id = std::string(24, 'h');

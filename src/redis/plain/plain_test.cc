@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// These tests show what a comparison with Redis (test/redis/redis_random.py) cannot: time, rights,
-// limits.
+// These tests cover what a comparison with Redis (test/redis/redis_random.py) cannot: time, rights
+// and limits.
 #include <set>
 #include <sstream>
 
@@ -117,7 +117,7 @@ TEST(plain, a_scan_of_a_small_set_has_one_page_only_for_integers) {
 }
 
 TEST(plain, a_scan_of_few_members_has_one_page_unless_a_member_is_long) {
-  // A hash of up to 4 KiB has no rows, and always has one page.
+  // A hash of up to 4 KiB is stored without rows, so a scan returns it in one page.
   for (const auto& [fill, add, scan, bytes] :
        {std::tuple("zadd k 1 a 2 b 3 c", "zadd k 4 ", "zscan k 0 count 1", 65u),
         std::tuple("hset k a 1 b 2 c 3", "hset k d ", "hscan k 0 count 1", 4'096u)}) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of the parser with commands that are cut at any byte, and with arbitrary bytes.
+// Tests of the parser with commands that are split at any byte, and with arbitrary bytes.
 #include "resp/protocol/parser.h"
 
 #include <gtest/gtest.h>
@@ -13,8 +13,8 @@
 namespace quorate::resp {
 namespace {
 
-// All commands of a text, each as "[a][b]", then the error if there is one or "..." if more is
-// awaited. Each call gets a copy of its own, so that a view of an older buffer is found out.
+// Returns each command as "[a][b]", followed by the error if there is one, or by "..." if the input
+// is incomplete. Each call to the parser gets a fresh copy, which exposes dangling views.
 std::string parsed(std::string_view text, size_t step, Parser::Bounds bounds = {}) {
   Parser parser(bounds);
   std::string said;
@@ -134,7 +134,7 @@ TEST(resp_parser, what_is_written_is_read_again_at_every_cut) {
   }
 }
 
-// Bytes that are nearly right reach further into a parser than noise does.
+// Nearly valid input reaches more of the parser than random bytes do.
 TEST(resp_parser, damaged_and_arbitrary_bytes_do_no_harm) {
   Prng random(testing::seed(11));
   const std::string good = encoded({"SET", "key", "value", "EX", "10"}) + "GET k\r\n" +

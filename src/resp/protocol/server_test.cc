@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Connections: the order of replies, back-pressure, time-outs, limits and ends.
+// Tests of connections: reply order, backpressure, timeouts, limits and closing.
 #include "resp/protocol/server.h"
 
 #include <gtest/gtest.h>
@@ -12,9 +12,13 @@
 namespace quorate::resp {
 namespace {
 
-// Knows "later NAME" (answered when the test says so), "much NAME" (the same, with a long reply
-// expected), "wait" (only when nothing is in flight),
-// "big", "end", "mute", "unmute" and "skip"; it echoes the rest.
+// A session that echoes the command name, except for these commands:
+//   later NAME           replies when the test releases NAME
+//   much NAME            like "later", but announces a large reply
+//   wait                 runs only when nothing is in flight
+//   big                  sends a large reply
+//   end                  closes the connection after the reply
+//   mute, unmute, skip   control whether replies are sent
 class EchoSession final : public Session {
  public:
   using Held = std::map<std::string, std::pair<std::shared_ptr<Connection>, Ticket>>;
@@ -72,7 +76,7 @@ class RespServer : public ::testing::Test {
     });
   }
 
-  // The name is passed by value, because it may be that of the entry which is removed.
+  // The name is passed by value because it may be the key of the entry that is removed.
   void release(std::string name) {
     auto [connection, ticket] = held_.extract(name).mapped();
     connection->finish(ticket, [&](Reply& reply) { reply.simple(name); });
@@ -87,7 +91,7 @@ class RespServer : public ::testing::Test {
   TestClock clock_;
   Metrics metrics_;
   EchoSession::Held held_;
-  int gone_ = 0;  // times that a session was told so
+  int gone_ = 0;  // calls of on_gone()
   std::unique_ptr<Server> server_;
 };
 
@@ -287,7 +291,7 @@ TEST_F(RespServer, a_request_over_the_bound_is_refused) {
 
 TEST_F(RespServer, unfinished_commands_have_a_budget_together) {
   ServerOptions options;
-  options.input_bytes_max = 200'000;  // a buffer of 150,000 bytes does not grow to twice its size
+  options.input_bytes_max = 200'000;  // too small for a 150,000-byte buffer to double
   open(std::move(options));
   const std::string half = "*2\r\n$4\r\necho\r\n$150000\r\n" + std::string(140'000, 'x');
   TestPeer first(loop_, *server_);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests the words of optional lists. The transcripts of the server have all other fields.
+// Tests of parsing optional lists. The server's transcripts cover all other kinds of fields.
 #include "resp/protocol/words_source.h"
 
 #include <gtest/gtest.h>

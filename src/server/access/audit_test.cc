@@ -41,7 +41,7 @@ class AuditTest : public ::testing::Test {
   void store(const std::string& text) const {
     std::ofstream(directory_ + "/audit.log", std::ios::binary) << text;
   }
-  // Three lines, over two lives of the process.
+  // Writes three lines, with a restart after the first.
   void fill() {
     open()->note({"ada", "127.0.0.1:1", "PUT /access/users/bob", "200"});
     const auto audit = open();
@@ -119,7 +119,7 @@ TEST_F(AuditTest, an_end_that_was_cut_off_shows_to_who_knows_a_later_chain) {
 
 TEST_F(AuditTest, the_chain_goes_on_over_files_whatever_comes_between_them) {
   fill();
-  // A crash after the old file was put aside, and before the new one had its first line.
+  // Simulate a crash after the old file was rotated, but before the new one got its first line.
   std::filesystem::rename(directory_ + "/audit.log", directory_ + "/audit-3.log");
   open()->note({"ada", "", "again", "200"});
   std::string all;
@@ -132,7 +132,7 @@ TEST_F(AuditTest, the_chain_goes_on_over_files_whatever_comes_between_them) {
   EXPECT_EQ(verify_audit(text()).status().message().substr(0, 26), "lines 1 to 3 are missing: ");
 }
 
-// Seconds pass as often as the test says, so that a file can be filled.
+// A clock that the test advances, so that it can fill a file despite the rate limit.
 class FastClock : public env::Clock {
  public:
   [[nodiscard]] Instant now() const override { return Instant(); }
@@ -147,7 +147,7 @@ TEST_F(AuditTest, a_full_file_is_followed_by_another_in_the_middle_of_a_flood) {
     const std::unique_ptr<Audit> audit = Audit::open(clock, directory_, 7).value();
     while (audit_files(directory_).size() == 1) {
       for (int64_t i = 0; i < Audit::kRefusalsAtOnce + 1; ++i) {
-        audit->note({rude, rude, rude, "401", true});  // the last one is counted and not written
+        audit->note({rude, rude, rude, "401", true});  // the last is counted, not written
       }
       clock.seconds += Audit::kRefusalsAtOnce;
     }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of how the grants of the catalogue become those of a caller.
+// Tests of how a caller's rights are derived from the grants in the catalogue.
 #include "server/access/gate.h"
 
 #include <gtest/gtest.h>

@@ -15,7 +15,7 @@ namespace {
 
 class Files : public ::testing::Test {
  protected:
-  // Tests run beside each other: each has a directory of its own.
+  // Tests run in parallel, so each has its own directory.
   Files() : folder_(::testing::TempDir() + "/quorate-files-XXXXXX") {
     EXPECT_NE(mkdtemp(folder_.data()), nullptr);
     EXPECT_TRUE(ensure_authority(folder_).ok());

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of the way from the metrics of several nodes to the values of the page: the meter, the
-// samples on the wire, the view of the cluster, its history.
+// Tests of the path from the nodes' metrics to the values on the console page: the meter, the
+// encoded samples, the cluster view and its history.
 #include <gtest/gtest.h>
 
 #include "base/prng.h"

@@ -32,7 +32,7 @@ class EventWatchTest : public ::testing::Test {
     }
   }
 
-  // A second passes; the titles and details of what was found.
+  // Advances time by one second, and returns the titles and details of the new events.
   std::vector<std::string> update() {
     now_ = now_ + Duration::seconds(1);
     const std::vector<Event> events = watch_.update(
@@ -47,7 +47,7 @@ class EventWatchTest : public ::testing::Test {
     }
     return lines;
   }
-  // The first seconds have no news of other nodes.
+  // Skips the first seconds, in which no events about other nodes are reported.
   void warm_up() {
     for (int second = 0; second < 10; ++second) {
       (void)update();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs of caches against a cluster of four groups in one process.
+// Tests of the cache verbs on an in-process cluster of four groups.
 #include "service/cache/caches.h"
 
 #include <gtest/gtest.h>
@@ -22,7 +22,7 @@ TEST(region_settings, a_later_version_is_refused) {
 
 class CachesTest : public ::testing::Test {
  protected:
-  // The answer, or the code of the refusal as text.
+  // Returns the answer, or the name of the error code.
   template <class V, class Show>
   std::string ask(const V& verb, Show show) {
     std::string said = "nothing";
@@ -41,7 +41,7 @@ class CachesTest : public ::testing::Test {
   std::string count(const auto& verb) {
     return ask(verb, [](const Counted& counted) { return std::to_string(counted.count); });
   }
-  // "value", "load" or "wait"; keeps the number.
+  // Returns the cached value, "load" or "wait", and stores the load's number in `number`.
   std::string load(std::string_view key, Duration lease = Duration::seconds(10)) {
     return ask(Load{"default", key, lease}, [this](const Loaded& loaded) {
       number = loaded.load.none() ? number : loaded.load;
@@ -200,7 +200,7 @@ TEST_F(CachesTest, a_region_has_settings) {
   EXPECT_EQ(ask(Drop{"small"}, [](const Removed&) { return std::string("dropped"); }), "not_found");
 }
 
-// The values of a region may be elsewhere than in its keyspace. A write there would be lost.
+// A region's values may be stored outside its keyspace, so a write to the keyspace would be lost.
 TEST_F(CachesTest, nothing_is_written_before_the_settings_of_the_region_are_known) {
   cluster.weather[meta::kMetaGroup] = Status(Code::kUnavailable, "it has no leader");
   EXPECT_EQ(put("a", "1"), "unavailable");

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// For tests: the home of all groups in one process, and a store behind regions that can be down.
+// Test support: an in-process home for all groups, and a backing store that can be down.
 #pragma once
 
 #include <climits>
@@ -22,7 +22,7 @@ inline Registry with_places() {
   return registry;
 }
 
-// The cluster as one node sees it, whose copy of the catalogue stands still while it is paused.
+// The cluster as one node sees it. Its copy of the catalogue is not updated while it is paused.
 class Follower final : public Proposer {
  public:
   explicit Follower(kv::Cluster& cluster) : cluster_(cluster) {}
@@ -66,7 +66,7 @@ class HomeFront final : public coherence::Front {
  public:
   explicit HomeFront(kv::Cluster& cluster) : cluster_(cluster) { elect(); }
 
-  // Another leader for each group: nothing is in its memory.
+  // Simulates a new leader for each group, with nothing in its memory.
   void elect() {
     ++term_;
     for (uint32_t group = 1; group <= kv::kGroups; ++group) {
@@ -148,7 +148,7 @@ class HomeFront final : public coherence::Front {
   uint64_t term_ = 0;
 };
 
-// Delays its responses if the test says so.
+// A fake backing store, which delays its responses if the test says so.
 class FakeStore final : public Backing {
  public:
   Status ready(const Region&) override {
@@ -199,13 +199,13 @@ class FakeStore final : public Backing {
   std::map<std::string, std::string> values;
   std::deque<UniqueFunction<void()>> held;
   bool holds = false;
-  bool is_down = false;        // as everybody knows
-  bool is_gone = false;        // as is found out by the next write
-  bool has_one_fence = false;  // for all keys
+  bool is_down = false;        // ready() reports the outage
+  bool is_gone = false;        // ready() succeeds, but writes fail
+  bool has_one_fence = false;  // all keys share one fence
   int late_loads = 0;
   int loads = 0;
   int saves = 0;
-  int saves_max = INT_MAX;  // later ones find it gone
+  int saves_max = INT_MAX;  // later saves fail
 
  private:
   bool pass(const Access& access) {

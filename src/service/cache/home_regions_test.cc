@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Regions whose values live at their homes: without a store behind them, write-through, write-back.
+// Tests of regions whose values live on their home nodes: memory-only, write-through, write-back.
 #include <gtest/gtest.h>
 
 #include <functional>
@@ -92,7 +92,7 @@ class AtHome : public ::testing::Test {
   Caches caches{cluster};
   Follower follower{cluster};
   Caches far{follower};
-  Caches* node = &caches;  // which the test asks
+  Caches* node = &caches;  // the node that the test sends requests to
   Instant polled = Instant() + Duration::seconds(1);
   uint64_t version = 0;
   LoadNumber number;
@@ -111,7 +111,7 @@ TEST_F(AtHome, a_batch_that_was_written_in_part_was_not_refused) {
   EXPECT_EQ(put_many(), "2");
 }
 
-// A short call may name a large value thousands of times.
+// A short request can name a large value thousands of times.
 TEST_F(AtHome, values_that_are_too_much_for_a_response_are_refused) {
   const auto get_many = [this](std::string_view region, size_t times) {
     return ask(GetMany{region, std::vector<std::string_view>(times, "k")},
@@ -175,7 +175,7 @@ TEST_F(AtHome, many_keys_and_a_prefix) {
   EXPECT_EQ(get("redis", "a1"), "1") << "the server still has it";
 }
 
-// A client has lost the response, and repeats its request when others have written.
+// A client loses the response, and retries its request after others have written.
 TEST_F(AtHome, a_write_with_an_idempotency_key_is_done_once) {
   const CallOptions first{.key = CommandKey::of("first")};
   const CallOptions again{.key = repeated(first.key, Duration::seconds(1))};
@@ -277,7 +277,7 @@ TEST_F(AtHome, reads_wait_while_the_store_is_written) {
   EXPECT_EQ(seen, "2");
 }
 
-// A node writes to the store, is suspended for longer than its claim, and continues.
+// A node starts a write to the store, is suspended until its claim has expired, and then resumes.
 TEST_F(AtHome, a_write_that_comes_late_changes_nothing) {
   redis.holds = true;
   std::string first;
@@ -295,7 +295,7 @@ TEST_F(AtHome, a_write_that_comes_late_changes_nothing) {
   EXPECT_EQ(get("redis"), "new");
 }
 
-// Two nodes access different keys, and the later access comes to the store first.
+// Two nodes access different keys, and the later access reaches the store first.
 TEST_F(AtHome, an_access_that_others_have_overtaken_is_repeated) {
   redis.has_one_fence = true;
   redis.holds = true;
@@ -367,7 +367,8 @@ TEST_F(AtHome, a_leader_that_steps_down_saves_what_it_has) {
   EXPECT_EQ(get("later"), "1");
 }
 
-// The old leader was cut off, and comes back when the new one has answered without its writes.
+// The old leader was partitioned, and returns after the new one has served reads without its
+// writes.
 TEST_F(AtHome, what_was_given_up_as_lost_does_not_come_back) {
   EXPECT_EQ(put("later", "1"), "stored");
   front.elect();

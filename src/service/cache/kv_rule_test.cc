@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests which lines the commands of the key-value machine touch, verb by verb. A verb that is
-// missing in the rule does not compile; one with the wrong lines would let other nodes serve old
+// Tests which cache lines each command of the key-value machine invalidates. A verb that is missing
+// from the rule does not compile, but one with the wrong lines would let other nodes serve stale
 // values.
 #include "service/cache/kv_rule.h"
 
@@ -22,7 +22,7 @@ using coherence::TouchedLines;
 
 constexpr kv::KeyspaceId kSpace(3);
 
-// The touched keys among a to d, or "everything".
+// Returns which of the keys a to d the command touches, or "everything".
 std::string touched_by(const kv::Command& command) {
   std::string bytes;
   kv::encode(command, bytes);
@@ -102,7 +102,7 @@ TEST(kv_rule, keeps_a_get_until_its_key_ends) {
   EXPECT_EQ(left(kv::Scan{}), -1);
 }
 
-// A cluster of one group, whose front remembers what came through it.
+// A cluster of one group, whose Front records the requests that pass through it.
 class Cluster final : public Proposer, public coherence::Front {
  public:
   void propose(const state::Command& command, Done done) override {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The api over one group that answers at once, or not at all.
+// Tests of lock::Api on one group that responds immediately or not at all.
 #include "service/lock/api.h"
 
 #include <gtest/gtest.h>
@@ -29,7 +29,7 @@ class LockApiTest : public ::testing::Test {
                            : acquired.status().to_string();
     });
   }
-  // Answers as the machine does: an acquire that is queued does not wait here.
+  // Gets the machine's immediate answer: a queued acquire does not block here.
   template <class V>
   void write(V verb) {
     if constexpr (requires { verb.background; }) {
@@ -261,7 +261,7 @@ TEST_F(LockApiTest, a_wait_of_which_nobody_says_the_end_has_one) {
   (void)wait("a", a);
   (void)wait("b", b);
   poll(500);
-  group.now = group.now + Duration::seconds(19);  // of the wait and its time-out 20
+  group.now = group.now + Duration::seconds(19);  // the wait plus the request timeout is 20 s
   poll(500);
   EXPECT_EQ(b, "");
   group.now = group.now + Duration::seconds(2);
@@ -328,8 +328,8 @@ TEST_F(LockApiTest, who_asks_again_takes_the_wait_over_and_the_earlier_call_is_t
   EXPECT_EQ(api.waiting(), 0u);
 }
 
-// Two nodes are involved: the first one notices late that its client is gone, before the grant or
-// after it.
+// The client retries on a second node. The first node notices the disconnect late, either before or
+// after the grant.
 TEST_F(LockApiTest, an_earlier_call_that_gives_up_takes_nothing_from_the_one_after_it) {
   Api other(group);
   for (const bool is_granted : {false, true}) {
@@ -367,7 +367,7 @@ TEST_F(LockApiTest, a_call_that_is_repeated_under_its_key_is_answered_each_time)
   EXPECT_EQ(said, (std::vector<std::string>{"", "granted", "granted"}));
 }
 
-// The client gives up while the acquire is on its way; then the acquire arrives.
+// The client gives up while its acquire is in flight, and the acquire is applied afterwards.
 TEST_F(LockApiTest, what_comes_for_somebody_who_gave_up_is_given_back) {
   const auto arrive = [this](uint64_t id) {
     api.give_up(id);
@@ -393,7 +393,7 @@ TEST_F(LockApiTest, what_comes_for_somebody_who_gave_up_is_given_back) {
   EXPECT_EQ(api.waiting(), 0u);
 }
 
-// Tests in which a client requests several locks at once and disconnects before it gets the answer.
+// Tests in which a client requests several locks at once and disconnects before the response.
 class LockApiLeaveTest : public LockApiTest {
  protected:
   uint64_t wait_for(std::string_view owner, std::vector<Acquire::Item> items) {
@@ -408,7 +408,7 @@ class LockApiLeaveTest : public LockApiTest {
       each();
     }
   }
-  // "x 1, y 2": what the owner holds, and how often.
+  // Returns the owner's locks with their hold counts, such as "x 1, y 2".
   std::string held_by(std::string_view owner) {
     std::string text;
     api.call(OwnerOf{who(owner), {}}, {}, [&](const Result<OwnerDetails>& found, const Origin&) {

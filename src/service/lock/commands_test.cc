@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The bytes of commands and answers: what goes in comes out, any bytes do no harm, and the bytes of
-// version 0 stay what they are.
+// Tests of the encoding of commands and answers: values round-trip, arbitrary bytes do no harm, and
+// the encoding of version 0 never changes.
 #include "service/lock/commands.h"
 
 #include <gtest/gtest.h>
@@ -103,7 +103,7 @@ TEST(lock_codec, no_field_is_forgotten) {
   expect_all_fields<Query>();
 }
 
-// These stand in logs and snapshots of the past.
+// Old logs and snapshots contain these bytes.
 TEST(lock_codec, the_bytes_of_version_0_stay) {
   const OwnerRef who{DomainId(), "o"};
   const Duration second = Duration::seconds(1);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Deadlocks through several groups, over groups that answer at once or when the test says so; and
-// the knots by themselves.
+// Tests of deadlock detection across groups, which respond immediately or when the test says so,
+// and of the knot search on its own.
 #include "service/lock/detector.h"
 
 #include <gtest/gtest.h>
@@ -21,7 +21,7 @@
 namespace quorate::service::lock {
 namespace {
 
-// Groups 1 to 3; domain d lives in group d, and domain 4 beside domain 1.
+// Groups 1 to 3. Domain d lives in group d, and domain 4 in group 1.
 class Groups final : public NotifyingProposer, public AnswerSink {
  public:
   Groups() {
@@ -115,7 +115,8 @@ class DetectorTest : public ::testing::Test {
   Answer acquire(uint32_t domain, std::string_view owner, std::string_view name) {
     return acquire(domain, owner, {.name = name});
   }
-  // a holds x of domain 1, b holds y of domain 2, and each wants the other's; b asks last.
+  // Creates a deadlock: a holds x in domain 1, b holds y in domain 2, and each requests the other's
+  // lock, b last.
   void tie() {
     (void)acquire(1, "a", "x");
     (void)acquire(2, "b", "y");
@@ -142,7 +143,7 @@ class DetectorTest : public ::testing::Test {
     now = now + time;
     detector.poll(now);
   }
-  // Lets the time pass, and polls only when a timer would. Returns the number of polls.
+  // Advances time, polling only when a timer would. Returns the number of polls.
   size_t run(Duration time) {
     const Instant end = now + time;
     size_t polls = 0;
@@ -206,7 +207,7 @@ TEST_F(DetectorTest, and_one_through_three_groups_with_others_in_between) {
   EXPECT_EQ(detector.counts().found, 1u);
 }
 
-// x is shared by a and b, whose waits are others' to look after.
+// a and b share x. Their own waits are in groups that other nodes lead.
 TEST_F(DetectorTest, all_cycles_that_one_wait_closes_end_at_once) {
   groups.led_elsewhere = {GroupId(2), GroupId(3)};
   (void)acquire(1, "a", {.name = "x", .mode = Mode::kShared});
@@ -223,7 +224,7 @@ TEST_F(DetectorTest, all_cycles_that_one_wait_closes_end_at_once) {
   EXPECT_EQ(detector.counts().found, 2u);
 }
 
-// b waits for x behind the upgrade of a, and besides for c, who shares it.
+// b waits for x behind a's upgrade, and also for c, which shares x.
 TEST_F(DetectorTest, a_cycle_that_stood_behind_the_victim_ends_next) {
   groups.led_elsewhere = {GroupId(1), GroupId(3)};
   (void)acquire(1, "a", {.name = "x", .mode = Mode::kShared});
@@ -266,7 +267,7 @@ TEST_F(DetectorTest, permits_count) {
   (void)acquire(1, "c", permits(1));
   pass({});
   pass(Duration::millis(20));
-  EXPECT_EQ(wait_of(1, "c"), "waiting");  // `free` may give its own back
+  EXPECT_EQ(wait_of(1, "c"), "waiting");  // `free` may still release its permit
   (void)acquire(2, "b", "y");
   (void)acquire(2, "free", "y");
   pass({});
@@ -274,7 +275,7 @@ TEST_F(DetectorTest, permits_count) {
   EXPECT_EQ(wait_of(2, "b"),
             "deadlock: b waits for y (domain 2) of a, a waits for y (domain 2) of c, "
             "c waits for s (domain 1) of b");
-  EXPECT_EQ(wait_of(2, "free"), "waiting");  // one permit is enough
+  EXPECT_EQ(wait_of(2, "free"), "waiting");  // one victim frees enough permits
 }
 
 TEST_F(DetectorTest, a_cycle_that_is_gone_when_it_is_read_again_is_none) {
@@ -282,7 +283,7 @@ TEST_F(DetectorTest, a_cycle_that_is_gone_when_it_is_read_again_is_none) {
   tie();
   pass({});
   pass(Duration::millis(20));
-  // The first pass is answered: then the wait of a ends by itself, and the second finds it gone.
+  // Answer the first pass. Then a's wait is cancelled, and the second pass finds it gone.
   for (int round = 0; groups.queries < 6 && round < 20; ++round) {
     UniqueFunction<void()> next = std::move(groups.held.front());
     groups.held.erase(groups.held.begin());
@@ -297,8 +298,8 @@ TEST_F(DetectorTest, a_cycle_that_is_gone_when_it_is_read_again_is_none) {
   EXPECT_EQ(detector.counts().unconfirmed, 1u);
 }
 
-// Seed 810084 of the plan lock_deadlocks. The search reads that a waits behind w, then w ends, and
-// no read has seen that a now waits behind b.
+// Regression test for seed 810084 of the plan lock_deadlocks. The search reads that a waits behind
+// w. Then w's wait ends, and no read has seen that a now waits behind b.
 TEST_F(DetectorTest, a_wait_in_the_middle_that_ends_while_it_is_read_hides_no_cycle_for_long) {
   (void)acquire(1, "a", "x");
   (void)acquire(2, "b", "y");
@@ -346,7 +347,7 @@ TEST_F(DetectorTest, a_search_that_gets_no_answer_is_given_up_and_another_follow
   pass(Duration::millis(25));
   EXPECT_EQ(detector.counts().given_up, 3u) << "that for a, and that for c";
   groups.holds_queries = false;
-  answer_all();  // late, and heard by nobody
+  answer_all();  // these late responses are ignored
 }
 
 TEST_F(DetectorTest, a_silent_group_hides_no_cycle_through_the_others) {
@@ -358,7 +359,8 @@ TEST_F(DetectorTest, a_silent_group_hides_no_cycle_through_the_others) {
   EXPECT_EQ(detector.counts().given_up, 1u);
 }
 
-// Seed 4200002613 of the plan lock_deadlocks: a group without a leader keeps what it is asked.
+// Regression test for seed 4200002613 of the plan lock_deadlocks: a group without a leader leaves
+// queries pending.
 TEST_F(DetectorTest, a_group_that_keeps_its_question_delays_no_search_but_its_own) {
   groups.keeps = {GroupId(3)};
   tie();
@@ -396,7 +398,7 @@ TEST_F(DetectorTest, a_group_that_is_always_slow_is_waited_for_from_the_second_s
   for (int n = 0; n < 100 && detector.counts().found == 0; ++n) {
     pass(Duration::millis(10));
     if (n % 10 == 0) {
-      answer_all();  // so it takes up to 100 ms
+      answer_all();  // so a query takes up to 100 ms
     }
   }
   EXPECT_EQ(detector.counts().found, 1u);
@@ -414,7 +416,7 @@ TEST_F(DetectorTest, a_lock_that_very_many_share_hides_no_cycle_of_others) {
   EXPECT_EQ(wait_of(3, "w"), "waiting");
 }
 
-// q waits for p9, who stands in a queue of which every question shows one more; each takes a while.
+// q waits for p9, which is last in a long queue. Each query is slow and reveals one more waiter.
 TEST_F(DetectorTest, a_search_that_takes_long_decides_with_what_it_knows) {
   groups.led_elsewhere = {GroupId(3)};
   (void)acquire(1, "p9", "w");
@@ -473,7 +475,7 @@ TEST_F(DetectorTest, a_new_leader_searches_the_waits_of_its_predecessor) {
   EXPECT_EQ(detector.counts().resolved, 1u);
 }
 
-// ---- knots by themselves -----------------------------------------------------------------------
+// ---- the knot search on its own ----------------------------------------------------------------
 
 KnotWait wait_for(std::string owner, uint32_t domain, std::vector<KnotWait::Blocker> blockers) {
   return {.group = GroupId(1),

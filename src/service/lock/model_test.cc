@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Random histories against the model, deadlocks included; replicas that take different ways to the
-// same index agree.
+// Compares random histories, including deadlocks, with the model, and checks that replicas that
+// reach the same index in different ways agree.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -20,7 +20,7 @@
 namespace quorate::service::lock {
 namespace {
 
-// The mutation table runs this binary once per deliberate bug.
+// Mutation testing runs this binary once for each mutant.
 [[maybe_unused]] const bool kMutantIsSet = [] {
   const char* const name = std::getenv("QUORATE_MUTANT");
   set_mutant(name == nullptr ? "" : name);
@@ -34,7 +34,7 @@ constexpr size_t kOwnersOfModel = 7;
 constexpr size_t kLocks = 5;
 
 std::string owner_name(uint64_t number) { return "o" + std::to_string(number); }
-// The last of them are semaphores, mostly.
+// The locks with the highest numbers are mostly used as semaphores.
 std::string lock_name(uint64_t number) { return "l" + std::to_string(number); }
 
 Said said_of(const Answer& answer) {
@@ -59,7 +59,7 @@ class Game {
     const std::string owner = owner_name(prng_.below(kOwnersOfModel));
     const std::string name = lock_name(prng_.below(kLocks));
     newest_before_ = newest_;
-    // Asking again while one waits repeats the wait, if it is for the same; see the transcripts.
+    // A waiting owner does not acquire again here. The transcripts cover that case.
     const bool waits = model_.waits_of(owner) != nullptr;
     switch (prng_.below(waits ? 4 : 12)) {
       case 0: release(owner, name); break;
@@ -77,7 +77,7 @@ class Game {
   uint64_t queued = 0;
 
  private:
-  // Views of a command must live until it is applied.
+  // Keeps the string alive, because a command holds views until it is applied.
   std::string_view keep(std::string text) { return texts_.emplace_back(std::move(text)); }
   OwnerRef who(const std::string& owner) { return {DomainId(), keep(owner)}; }
 
@@ -93,7 +93,7 @@ class Game {
     return answer;
   }
 
-  // Every token is new and larger than all before it, unless a lock was only entered again.
+  // Every token must be larger than all earlier ones, unless the lock was only re-entered.
   void check(const Answer& answer, Said expected, bool is_fresh) {
     EXPECT_EQ(said_of(answer), expected) << "seed " << seed_ << " index " << index_.value();
     deadlocks += expected == Said::kDeadlock ? 1 : 0;
@@ -196,7 +196,7 @@ class Game {
     }
   }
 
-  // A token that a holder did not have must be larger than all before this step.
+  // A holder's new token must be larger than all tokens issued before this step.
   void check_token(const std::string& place, Token token) {
     Token& known = tokens_[place];
     if (known != token) {
@@ -214,7 +214,7 @@ class Game {
   Index index_;
   Token newest_;
   Token newest_before_;
-  std::map<std::string, Token> tokens_;  // of owner and lock
+  std::map<std::string, Token> tokens_;  // by owner and lock
   std::deque<std::string> texts_;
 };
 
@@ -233,7 +233,7 @@ TEST(lock_model, the_machine_does_what_the_model_does_and_finds_the_true_deadloc
   EXPECT_GT(queued, 5'000u);
 }
 
-// Commands with short leases and waits over few names, so that everything meets.
+// Generates commands with short leases and waits on a few names, so that they interact.
 class Story {
  public:
   explicit Story(uint64_t seed) : prng_(seed) {}
@@ -322,7 +322,7 @@ TEST(lock_model, replicas_agree_also_through_snapshots_taken_under_change) {
   }
 }
 
-// An owner without heartbeats must not block others for longer, whatever it did before.
+// An owner that sends no heartbeats must not block others for longer than that.
 TEST(lock_model, a_lease_ends_one_lease_from_now_or_from_the_end_of_the_wait_that_it_covers) {
   for (uint64_t seed = 1; seed <= 20; ++seed) {
     Story story(seed);

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Test support: a simple model of locks. It has small lists that are searched from the front each
-// time, without an index or a graph. To decide whether a wait is a deadlock, it plays on to the
-// end: all owners that do not wait release their locks, repeatedly, and those that still wait then
-// are stuck.
+// Test support: a simple model of locks, which uses linear searches instead of an index or a graph.
+// To decide whether a wait is a deadlock, it simulates the future: owners that are not waiting
+// release their locks, repeatedly, and any owner that still waits at the end is deadlocked.
 #pragma once
 
 #include <algorithm>
@@ -103,7 +102,7 @@ class Model {
     return future.waits_of(owner) != nullptr;
   }
 
-  // "owner mode count" of all holders, in order, and the owners who wait, in order of service.
+  // These return the holders, sorted, as "owner mode count", and the waiters in queue order.
   [[nodiscard]] std::vector<std::string> holders(const std::string& name) const {
     std::vector<std::string> all;
     for (const Hold& it : holds_) {
@@ -142,7 +141,7 @@ class Model {
     const std::vector<std::string> all = waiters(name);
     return std::find(all.begin(), all.end(), owner) != all.end();
   }
-  // True if the item is of the kind that is in use, and does not go from shared to exclusive.
+  // Returns true if the item has the same limit as the lock's other users and is not an upgrade.
   bool suits(const std::string& owner, const Item& item) {
     for (const Hold& it : holds_) {
       if (it.name == item.name &&
@@ -177,7 +176,7 @@ class Model {
     return !may_wait ? Said::kBusy : is_deadlock ? Said::kDeadlock : Said::kQueued;
   }
 
-  // In order, from the start again after each.
+  // Grants waits in queue order, restarting from the front after each grant.
   void serve() {
     for (size_t at = 0; at < waits_.size();) {
       if (can_serve(at)) {
@@ -239,7 +238,7 @@ class Model {
   }
 
   std::vector<Hold> holds_;
-  std::vector<Wait> waits_;  // in the order of service: upgrades, then the others as they came
+  std::vector<Wait> waits_;  // in queue order: upgrades first, then by arrival
 };
 
 }  // namespace quorate::service::lock

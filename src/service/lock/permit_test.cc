@@ -14,7 +14,7 @@ constexpr OwnerRef kIn = {{}, "a/me"};
 
 Caller with(uint8_t bits) { return {"ada", {{kLock, false, 0, "a/", bits}}}; }
 
-// Each command needs this right over the names under "a/".
+// The table lists the right that each command needs on the names under "a/".
 TEST(lock_permit, each_command_needs_its_right) {
   const struct {
     const char* what;

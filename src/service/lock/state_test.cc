@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The transcripts of the lock machine: each verb goes through its bytes, as on a real node.
+// Runs the transcripts of the lock machine. Each verb is encoded and decoded, as on a real node.
 #include "service/lock/state.h"
 
 #include <gtest/gtest.h>
@@ -37,8 +37,8 @@ class LockScript final : public MachineScript<State> {
     return shown(line, apply(make_command(line)));
   }
 
-  // The heartbeats that the leader has: `due a b:3s` means one of a just now, and one of b three
-  // seconds ago.
+  // The heartbeats that the leader has received. `due a b:3s` means that a sent one just now, and b
+  // three seconds ago.
   class Known final : public Heard {
    public:
     explicit Known(const Line& line) {
@@ -59,7 +59,7 @@ class LockScript final : public MachineScript<State> {
     std::map<std::string, Duration> silences_;
   };
 
-  // Ends everything that is due, like the leader, except owners with heartbeats.
+  // Expires everything that is due, as the leader does, except owners with recent heartbeats.
   std::string run_due(const Line& line) {
     Expired sum;
     while (machine().next_due() <= now()) {
@@ -306,8 +306,8 @@ TEST(lock_state, a_damaged_image_leaves_an_empty_machine) {
   expect_cut_images_to_be_refused(state);
 }
 
-// The owners have sent heartbeats, though all their leases are over by the clock: many that end at
-// different times, and many that end at the same time.
+// All leases have expired by the clock, but the owners have sent heartbeats. Many leases expire at
+// different times, and many at the same time.
 TEST(lock_leases, of_many_owners_that_were_heard_none_ends) {
   class HeardNow final : public Heard {
     [[nodiscard]] Duration silence_of(ServiceId, std::string_view) const override { return {}; }
@@ -327,7 +327,7 @@ TEST(lock_leases, of_many_owners_that_were_heard_none_ends) {
     for (; state.next_due() <= now; ++steps) {
       const DueStep step = state.due_step(now, HeardNow());
       if (step.command.empty()) {
-        break;  // the few that are left are heard too, and let be
+        break;  // the few remaining owners have sent heartbeats too, and need no command
       }
       const Answer answer =
           state.apply(*State::decode_command(step.command), {now, Index(++index)});

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The api over one group that answers at once, or not at all.
+// Tests of queue::Api on one group that responds immediately or not at all.
 #include "verb/api.h"
 
 #include <gtest/gtest.h>
@@ -31,7 +31,7 @@ std::string shown(const Result<Delivered>& answer) {
 
 class QueueApiTest : public ::testing::Test {
  protected:
-  // Only for answers without texts.
+  // REQUIRES: the answer contains no string views, which would dangle.
   template <class V>
   Result<typename V::Answer> call(const V& verb, const CallOptions& options = {}) {
     Result<typename V::Answer> said = Status(Code::kTimeout, "no answer");
@@ -96,7 +96,7 @@ TEST_F(QueueApiTest, a_message_behind_the_attempt_in_the_same_entry_is_noticed) 
   EXPECT_EQ(a, "x");
 }
 
-// Each time, another consumer is faster, and the next message is in the entry of the attempt.
+// Each time, another consumer wins, and the next message arrives in the same entry as the attempt.
 TEST_F(QueueApiTest, a_consumer_that_misses_twice_in_a_row_tries_again_soon) {
   const auto send_behind = [this](std::string_view body) {
     group.index = group.index.previous();
@@ -279,7 +279,7 @@ TEST_F(QueueApiTest, a_retry_of_a_purge_takes_nothing_that_came_since) {
   EXPECT_EQ(counts().waiting, 1u);
 }
 
-// Some clients give every request a key.
+// Some clients send an idempotency key with every request.
 TEST_F(QueueApiTest, a_client_that_waits_with_a_key_gets_its_message_too) {
   (void)consume(a, 1, kSoon, {.key = CommandKey::of("k")});
   send("x");
@@ -301,7 +301,7 @@ TEST_F(QueueApiTest, queues_are_listed_by_name) {
   EXPECT_EQ(names, "ab+");
 }
 
-// Forty groups, each of which has as many queues as one page may have.
+// Forty groups, each with a full page of queues.
 struct FullGroups final : Proposer {
   void propose(const state::Command&, state::Done) override {}
   void query(const state::Query& query, state::Done done) override {

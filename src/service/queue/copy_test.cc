@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Queues on their way through a backup: what a copy has, and what becomes of it in another queue.
+// Tests of backing up queues: what a copy contains, and how it is restored into another queue.
 #include <gtest/gtest.h>
 
 #include <map>
@@ -20,7 +20,7 @@ Answer done(State& state, const Verb& verb) {
   return std::get<Answer>(answer);
 }
 
-// Texts of pages are views of the machine, which changes between them: these are copies.
+// An owning copy of a message. A page holds views into the machine, which changes between pages.
 struct Kept {
   std::string body;
   MessageState state = MessageState::kWaiting;
@@ -70,7 +70,7 @@ TEST(queue_copy, pages_have_each_message_once_whatever_becomes_of_it_meanwhile) 
     done<Produced>(state,
                    Produce{"q", {{.body = body, .dedup = std::string_view(body).substr(0, 1)}}});
   }
-  // They die one after the other, from the first to the last.
+  // The messages become dead letters one after another, in order.
   const Pages pages = copy_all(state, [&state] {
     for (int two = 0; two < 2; ++two) {
       const Answer answer = state.apply(Consume{.queue = "q"}, kContext);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The queue machine against a model that is too simple to be wrong: a list of messages, which is
-// walked for whatever is asked.
+// Compares the queue machine with a simple model: a list of messages, which is searched for every
+// request.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -43,7 +43,7 @@ class Model {
     living.push_back(entry);
   }
 
-  // Null if nothing can be delivered.
+  // Returns null if no message can be delivered.
   Entry* next(Stamp at) {
     Entry* best = nullptr;
     for (Entry& entry : living) {
@@ -104,7 +104,7 @@ class Walk {
       case 6: use_receipt(); break;
       default: now_ = now_ + Duration::millis(prng_.between(0, 3'000));
     }
-    while (state_.next_due() <= now_) {  // as the leader does at once
+    while (state_.next_due() <= now_) {  // the leader would propose these immediately
       (void)apply(RunDue{.through = now_});
     }
     model_.tick(now_);
@@ -117,7 +117,7 @@ class Walk {
     ASSERT_EQ(details.oldest, model_.living.empty() ? Stamp() : model_.living.front().came);
   }
 
-  // The image, though everything is removed while it is written, makes a machine like this one.
+  // A snapshot must restore the state at freeze(), even if the queue is purged while it is written.
   void restore() {
     const uint64_t digest = state_.digest();
     const auto source = state_.freeze();
@@ -212,7 +212,7 @@ class Walk {
   static constexpr uint64_t kBlockBytes = 4'096;
 
   Prng prng_;
-  StringDisk disk_{0};  // no memory for bodies: most go through files
+  StringDisk disk_{0};  // no memory budget, so most bodies are spilled
   State state_{{.disk = &disk_, .spill_block_bytes = kBlockBytes}};
   Model model_;
   Stamp now_ = Stamp::from_millis(1'000);
@@ -253,7 +253,7 @@ TEST(queue_model, a_long_message_that_was_dead_is_sent_again_as_new) {
   EXPECT_EQ(second.messages.front().produced_at, now);
 }
 
-// Ten million of them must fit a node with 1 GB of memory.
+// Ten million messages must fit on a node with 1 GB of memory.
 TEST(queue_model, a_waiting_message_takes_56_bytes_of_memory_whatever_its_length) {
   constexpr size_t kMessages = 64'000;
   StringDisk disk(0);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Queues with partitions through the api, over several groups that answer at once.
+// Tests of partitioned queues through the Api, on several groups that respond immediately.
 #include "service/queue/spread.h"
 
 #include <gtest/gtest.h>
@@ -66,7 +66,7 @@ class ManyGroups final : public Proposer, public AnswerSink {
     answer_ = answer;
   }
 
-  std::map<GroupId, Status> failing;  // without a leader, say
+  std::map<GroupId, Status> failing;  // for example, groups without a leader
   std::function<void()> before;       // called before the next proposal
   bool reads_here = true;
   size_t proposals = 0;
@@ -93,7 +93,7 @@ class QueueSpreadTest : public ::testing::Test {
     });
     return said;
   }
-  // Bodies and receipts of what a consumer gets now.
+  // Consumes without waiting, and returns the bodies and receipts.
   std::vector<std::pair<std::string, Receipt>> consume_now(uint64_t limit) {
     std::vector<std::pair<std::string, Receipt>> taken;
     (void)api.call(Consume{.queue = "q", .limit = limit}, {},
@@ -146,7 +146,7 @@ TEST_F(QueueSpreadTest, a_node_that_lags_does_not_show_one_partition_as_the_whol
   const auto lags = [this](const auto& query, const auto& check) {
     Api<State> lagging(groups);
     ASSERT_TRUE(call(Configure{"q"}).ok());
-    (void)lagging.call(Purge{"q"}, {}, [](const auto&, const Origin&) {});  // learns of one
+    (void)lagging.call(Purge{"q"}, {}, [](const auto&, const Origin&) {});  // it sees one partition
     make();
     for (int each = 0; each < 3; ++each) {
       ASSERT_TRUE(call(Produce{"q", {{.body = "in the next partition"}}}).ok());
@@ -204,7 +204,7 @@ TEST_F(QueueSpreadTest, the_numbers_of_a_writer_are_known_in_its_partition) {
     partitions.insert(partition_of(sent->messages.at(0).id, 3));
   }
   EXPECT_EQ(partitions.size(), 3u) << "writers are spread over the partitions";
-  groups.now = groups.now + Duration::seconds(86'400);  // ids of messages are forgotten meanwhile
+  groups.now = groups.now + Duration::seconds(86'400);  // message ids expire meanwhile
   for (const std::string& writer : writers) {
     const Result<Produced> sent = call(Append{"q", writer, 2, {"two", "three"}});
     ASSERT_TRUE(sent.ok()) << sent.status().to_string();
@@ -216,7 +216,7 @@ TEST_F(QueueSpreadTest, the_numbers_of_a_writer_are_known_in_its_partition) {
 TEST_F(QueueSpreadTest, receipts_of_several_partitions_are_settled_at_once) {
   make();
   for (int at = 0; at < 6; ++at) {
-    ASSERT_TRUE(call(Produce{"q", {{.body = "x"}}}).ok());  // one partition after the other
+    ASSERT_TRUE(call(Produce{"q", {{.body = "x"}}}).ok());  // round-robin over the partitions
   }
   std::vector<Receipt> receipts;
   for (int at = 0; at < 3; ++at) {
@@ -232,7 +232,8 @@ TEST_F(QueueSpreadTest, receipts_of_several_partitions_are_settled_at_once) {
   EXPECT_EQ(call(Ack{"q", receipts}).status().code(), Code::kLeaseLost);
 }
 
-// They used to begin the default lease of the queue, and messages that were returned came at once.
+// Regression test: requests got the queue's default lease, and returned messages were redelivered
+// without their delay.
 TEST_F(QueueSpreadTest, leases_and_delays_are_those_of_the_request) {
   make();
   ASSERT_TRUE(call(Produce{"q", {{.body = "a", .key = "a"}, {.body = "b", .key = "b"}}}).ok());
@@ -290,7 +291,7 @@ TEST_F(QueueSpreadTest, who_waits_hears_of_a_message_in_any_partition_and_costs_
   EXPECT_EQ(api.waiters().next_poll(), Instant::never());
 }
 
-// One message is in each partition; the group of one has no leader.
+// Each partition has one message, and one partition's group has no leader.
 TEST_F(QueueSpreadTest, a_group_without_a_leader_keeps_nobody_from_the_others) {
   make();
   for (int at = 0; at < 3; ++at) {
@@ -425,7 +426,7 @@ TEST(QueuePartition, its_removal_is_not_undone_by_a_change_that_is_refused) {
   EXPECT_EQ(apply(3, produce), Code::kOk);
 }
 
-// A message comes between the look at the queue and its removal.
+// A message arrives between the check of the queue and its removal.
 TEST_F(QueueSpreadTest, a_removal_that_is_refused_halfway_forgets_no_ids) {
   make();
   std::vector<std::string> ids;
@@ -494,7 +495,7 @@ TEST_F(QueueSpreadTest, of_two_clients_that_choose_different_numbers_one_is_refu
   EXPECT_EQ(call(Info{"q"})->settings.partitions, 3u);
 }
 
-// Neither a queue without partitions nor one with them is known here; both are asked about once.
+// This node has no replica, so it queries each queue's partitions once and caches the result.
 TEST_F(QueueSpreadTest, a_node_without_a_replica_asks_and_learns_from_refusals) {
   make();
   groups.reads_here = false;
@@ -516,8 +517,8 @@ TEST_F(QueueSpreadTest, a_node_without_a_replica_asks_and_learns_from_refusals) 
   EXPECT_EQ(send("other"), Code::kOk);
 }
 
-// A node that believes in one partition: its commands are refused, and the refusal is not kept for
-// the key.
+// The node wrongly assumes one partition, so its command is rejected. That rejection must not be
+// stored under the idempotency key.
 TEST_F(QueueSpreadTest, a_request_that_was_refused_for_its_partitions_succeeds_with_the_same_key) {
   groups.reads_here = false;
   Api<State> elsewhere{groups};
@@ -539,7 +540,7 @@ TEST_F(QueueSpreadTest, a_request_that_was_refused_for_its_partitions_succeeds_w
   EXPECT_EQ(call(Info{"q"})->counts.waiting, 1u);
 }
 
-// A request that is repeated says how late it is, in the last bytes of its key.
+// A retried request carries its age in the last bytes of its idempotency key.
 TEST_F(QueueSpreadTest, a_repeated_request_finds_its_partitions_however_late_it_is) {
   make();
   const Produce produce{"q", {{.body = "x", .key = "a"}, {.body = "y"}}};

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The transcripts of the queue machine: each verb goes through its bytes, as on a real node.
+// Runs the transcripts of the queue machine. Each verb is encoded and decoded, as on a real node.
 #include "service/queue/state.h"
 
 #include <gtest/gtest.h>
@@ -68,7 +68,7 @@ class QueueScript final : public MachineScript<State> {
     return receipts;
   }
 
-  // Reads a command about messages, under a fence if the line has one: fence=LOCK:TOKEN.
+  // Parses a command on messages, with a fence if the line has fence=LOCK:TOKEN.
   static std::optional<Command> make_fenced(const Line& line) {
     Fenced fenced;
     if (line.verb == "produce") {
@@ -274,7 +274,7 @@ TEST(queue_state, a_damaged_image_leaves_an_empty_machine) {
   expect_cut_images_to_be_refused(state);
 }
 
-// Purging goes step by step, however many messages there are, and takes none that came since.
+// A purge proceeds in bounded steps, and spares messages that arrive after it began.
 TEST(queue_state, a_great_queue_is_purged_in_steps) {
   State state;
   const ApplyContext context{Stamp::from_millis(1), Index(1)};
@@ -296,7 +296,7 @@ TEST(queue_state, a_great_queue_is_purged_in_steps) {
   state.check_invariants();
 }
 
-// Each message is read and written again, so great ones come back few at a time.
+// Redriving reads and rewrites each message, so large ones are moved a few at a time.
 TEST(queue_state, great_dead_messages_are_redriven_in_steps) {
   State state;
   const ApplyContext context{Stamp::from_millis(1), Index(1)};
@@ -321,7 +321,7 @@ TEST(queue_state, great_dead_messages_are_redriven_in_steps) {
   state.check_invariants();
 }
 
-// Each lock that guards a write leaves a mark. Marks take memory, and acknowledgements free some.
+// Each lock that fences a write leaves a mark, which uses memory. Acknowledgements free memory.
 TEST(queue_state, a_full_queue_can_be_emptied_under_a_fence_but_has_no_room_for_any_number) {
   State state({.bytes_max = 100'000});
   const ApplyContext context{Stamp::from_millis(1), Index(1)};

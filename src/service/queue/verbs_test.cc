@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs of queues: their bytes, which stand in logs and snapshots of the past, their limits,
-// and the rights that they need.
+// Tests of the queue verbs: their encoding, which old logs and snapshots contain, their limits, and
+// the rights that they need.
 #include "service/queue/verbs.h"
 
 #include <gtest/gtest.h>
@@ -217,7 +217,7 @@ Code permitted(const Caller& caller, const Verbs& verb) {
       verb);
 }
 
-// Each command needs these rights over the queues under "a/"; none can be left out.
+// The table lists the rights that each command needs on the queues under "a/". All are required.
 TEST(queue_verbs, each_command_needs_its_rights) {
   const struct {
     Command command;
@@ -264,7 +264,7 @@ TEST(queue_verbs, queues_of_others_and_internal_verbs_are_out_of_reach) {
   EXPECT_TRUE(permit(nullptr, ServiceId::kQueue, Drop{"b"}).ok());
 }
 
-// A fence keeps others out, so it takes the right to the lock as well.
+// A fence locks out other clients, so it also requires the right to acquire the lock.
 TEST(queue_verbs, who_fences_may_take_the_lock) {
   const Fence fence{DomainId(), "a/leader", Token(1)};
   const Caller consumer = with(rights::kAll);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The report of a worker, from what it sends to what people see.
+// Tests of a worker's report, from the command that it sends to what users see.
 #include "service/stream/report.h"
 
 #include <gtest/gtest.h>
@@ -89,8 +89,8 @@ TEST_F(Reports, a_step_has_a_name_and_bounded_lists) {
   EXPECT_EQ(code_of({.name = "visits", .busy = many}), Code::kTooLarge);
 }
 
-// A record of the table has a limit, and a command in the log that exceeds it would end each
-// replica, and again after each restart.
+// A table record has a maximum size. A logged command that exceeded it would crash every replica,
+// and again after each restart.
 TEST_F(Reports, the_largest_ones_fit_their_records) {
   const std::string name(limits::kStreamMetricBytesMax, 'n');
   const std::string table(limits::kStreamScriptBytesMax, 't');

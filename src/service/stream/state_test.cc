@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Runs the transcripts of the stream machine. Each verb is encoded and decoded, like on a real
-// node.
+// Runs the transcripts of the stream machine. Each verb is encoded and decoded, as on a real node.
 #include "service/stream/state.h"
 
 #include <gtest/gtest.h>

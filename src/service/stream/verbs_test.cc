@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs of the stream service: their bytes, which stand in logs and snapshots of the past, and
-// the rights that they need.
+// Tests of the stream verbs: their encoding, which old logs and snapshots contain, and the rights
+// that they need.
 #include "service/stream/verbs.h"
 
 #include <gtest/gtest.h>
@@ -134,7 +134,7 @@ TEST(stream_verbs, any_bytes_do_no_harm) {
   state.check_invariants();
 }
 
-// People need rights over the job, workers over their pool.
+// Users need rights on the job, and workers on their pool.
 TEST(stream_verbs, each_command_needs_its_rights) {
   const auto with = [](uint8_t bits) {
     return Caller{"ada", {{static_cast<uint8_t>(ServiceId::kStream), false, 0, "a/", bits}}};

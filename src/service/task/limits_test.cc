@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of the task machine with as much work, data and time as clients may give it.
+// Tests of the task machine with the largest amounts of work, data and time that clients may use.
 #include "service/task/limits.h"
 
 #include <gtest/gtest.h>
@@ -13,7 +13,7 @@
 namespace quorate::service::task {
 namespace {
 
-// All workers have sent their last heartbeats so long ago.
+// Reports that every worker sent its last heartbeat `silence` ago.
 class AllSilent final : public Heard {
  public:
   explicit AllSilent(Duration silence) : silence_(silence) {}
@@ -41,7 +41,7 @@ class TaskLimitsTest : public ::testing::Test {
   typename V::Answer ask(const V& query) {
     return std::get<typename V::Answer>(state.query(query, context.at));
   }
-  // Takes tasks, and reports all of them like this.
+  // Takes up to `limit` tasks, and reports `result` for each.
   void work(uint64_t limit, const TaskResult& result) {
     const Taken taken = *apply(Take{.worker = "w", .number = 1, .limit = limit});
     std::vector<TaskResult> results;
@@ -51,7 +51,7 @@ class TaskLimitsTest : public ::testing::Test {
     }
     EXPECT_EQ(apply(Report{.results = results})->fates.size(), limit);
   }
-  // Runs due commands like the leader.
+  // Applies due commands as the leader does.
   void run_due(Duration silence) {
     for (int steps = 0; state.next_due() <= context.at; ++steps) {
       ASSERT_LT(steps, 100);
@@ -96,8 +96,8 @@ TEST_F(TaskLimitsTest, the_longest_durations_have_a_mean) {
   EXPECT_EQ(page.tests[0].expected, kLongest);
 }
 
-// The end of the first run removes what is due of its tasks. So the command gets further than the
-// leader has looked for workers.
+// Ending the first run removes its tasks' deadlines. The command therefore gets further through the
+// due work than the leader checked for worker heartbeats.
 TEST_F(TaskLimitsTest, a_worker_behind_much_due_work_is_not_lost) {
   ASSERT_TRUE(apply(Register{.worker = "w", .cpu = 1'000}).ok());
   ASSERT_TRUE(apply(Submit{.run = "first",
@@ -135,7 +135,7 @@ TEST_F(TaskLimitsTest, a_task_of_a_worker_that_came_back_still_has_its_time_limi
   EXPECT_EQ(ask(Info{.run = "r"}).counts.failed, 1u);
 }
 
-// ---- work: others wait while a command is applied -----------------------------------------------
+// ---- work: a long command blocks all others -----------------------------------------------------
 
 TEST_F(TaskLimitsTest, a_command_does_only_so_much_for_all_runs_together) {
   const auto cancelled = [&] { return ask(Stats{}).counts.cancelled; };
@@ -172,8 +172,8 @@ TEST_F(TaskLimitsTest, a_take_compares_only_so_many_needs) {
   }
 }
 
-// The next two tests compare the processor times of two commands, so the speed of the machine does
-// not matter. Each bound is ten times what the command needs.
+// The next two tests compare the CPU times of two commands, so the speed of the machine does not
+// matter. Each bound is ten times what the command needs.
 TEST_F(TaskLimitsTest, to_end_the_predecessors_costs_no_more_than_to_submit_their_followers) {
   ASSERT_TRUE(apply(Register{.worker = "w"}).ok());
   const std::vector<Submit::Task> first(limits::kTaskAfterMax, {.name = "build", .cpu = 0});
@@ -212,8 +212,8 @@ TEST_F(TaskLimitsTest, a_take_costs_the_same_however_many_slots_the_worker_uses_
   EXPECT_LT(std::clock() - submitted, 100 * (submitted - begin));
 }
 
-// The limit of followers must be the same on a replica that has begun with a snapshot. The check of
-// the invariants compares the two.
+// A replica restored from a snapshot must count the same followers against the limit. The invariant
+// check compares the two counts.
 TEST_F(TaskLimitsTest, followers_that_are_doomed_count_after_a_restart_too) {
   ASSERT_TRUE(apply(Submit{.run = "r", .tasks = {{.name = "long"}, {.name = "fails"}}}).ok());
   const Submit::Task follower = {

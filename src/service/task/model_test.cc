@@ -24,11 +24,11 @@ struct Entry {
   Duration expected = {};
   std::string lock = {};
   std::vector<uint64_t> after = {};
-  bool needs_success = false;  // of those
+  bool needs_success = false;  // the tasks in `after` must pass
   TaskState state = TaskState::kWaiting;
   Verdict verdict = Verdict::kNone;
   uint64_t failures = 0;
-  std::string worker = {};  // of the newest attempt
+  std::string worker = {};  // the worker of the latest attempt
   Attempt attempt = {};
 };
 
@@ -41,7 +41,7 @@ class Model {
     return std::all_of(entry.after.begin(), entry.after.end(),
                        [this](uint64_t other) { return has_ended(other); });
   }
-  // Repeats until nothing changes any more, because another task may depend on one that is not run.
+  // Repeats until nothing changes, because other tasks may depend on a task that will not run.
   void end_the_doomed() {
     for (bool goes_on = true; goes_on;) {
       goes_on = false;
@@ -184,7 +184,7 @@ class Walk {
     }
   }
 
-  // Reports the newest attempt of a task, or an older one that has a successor.
+  // Reports the latest attempt of a task, or a superseded one.
   void report() {
     const Verdict verdict = prng_.bernoulli(1, 3) ? Verdict::kFailed : Verdict::kPassed;
     if (!older_.empty() && prng_.bernoulli(1, 4)) {
@@ -217,7 +217,7 @@ class Walk {
         .fates.front();
   }
 
-  // Only returns first attempts; later ones are covered by a transcript.
+  // Hands back only first attempts. A transcript covers later ones.
   void give_back() {
     for (Entry& entry : model_.tasks) {
       const bool is_first = std::none_of(older_.begin(), older_.end(), [&](const Older& older) {
@@ -260,7 +260,7 @@ class Walk {
 
   struct Older {
     Attempt attempt = {};
-    bool is_open = false;  // nobody has reported its result
+    bool is_open = false;  // its result has not been reported
   };
 
   Prng prng_;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// TaskParts: Tasks with the parts below it, for the tests of the parts of the task machine. It has
-// a run "r" and a worker "w" with two processors.
+// TaskParts: a fixture with Tasks and its dependencies, for testing parts of the task machine. It
+// has a run "r" and a worker "w" with two CPUs.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -13,7 +13,7 @@ namespace quorate::service::task {
 
 class TaskParts : public ::testing::Test {
  protected:
-  // The moment of another entry.
+  // Returns the context of a new log entry.
   const ApplyContext& next() {
     ++context.index;
     return context;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Runs the transcripts of the task machine. Each verb is encoded and decoded, like on a real node.
+// Runs the transcripts of the task machine. Each verb is encoded and decoded, as on a real node.
 #include "service/task/state.h"
 
 #include <gtest/gtest.h>
@@ -100,14 +100,14 @@ class TaskScript final : public MachineScript<State> {
     return shown(apply(make_command(line)));
   }
 
-  // work WORKER TIMES: takes a task and reports it, several times. Shows how many tasks were of
-  // which run.
+  // work WORKER TIMES: takes a task and reports it, TIMES times. Shows the number of tasks from
+  // each run.
   std::string work(const Line& line) {
     std::map<uint64_t, uint64_t> tasks;
     for (uint64_t left = line.arg_number(1); left > 0; --left) {
       const Answer answer = apply(Take{.worker = line.arg(0), .number = ++takes_});
       for (const Lease& lease : std::get<Taken>(answer).tasks) {
-        const Attempt attempt = lease.attempt;  // the views of the answer do not last
+        const Attempt attempt = lease.attempt;  // the next command invalidates the answer's views
         ++tasks[attempt.run.value()];
         (void)apply(Report{.results = {{.attempt = attempt, .verdict = Verdict::kPassed}}});
         break;
@@ -120,7 +120,7 @@ class TaskScript final : public MachineScript<State> {
     return said;
   }
 
-  // why RUN: the reasons of the run, then that of each task that waits.
+  // why RUN: shows why the run is waiting, and then why each of its tasks is.
   std::string why(std::string_view run) {
     std::string said;
     const Answer info = ask(Info{.run = run});
@@ -150,7 +150,7 @@ class TaskScript final : public MachineScript<State> {
             .seal_after = given<Duration>(line, "seal_after")};
   }
 
-  // submit RUN TASK... [last] [alone], with options that all these tasks have.
+  // submit RUN TASK... [last] [alone]. The options apply to all the tasks.
   static Command submit(const Line& line) {
     Submit submit{.run = line.arg(0),
                   .first = line.option_number("first", 0),
@@ -181,7 +181,7 @@ class TaskScript final : public MachineScript<State> {
                            : std::vector<Slots>();
   }
 
-  // The worker holds all tasks that it got and has not reported, unless the script says otherwise.
+  // By default, the worker claims to hold all tasks that it has taken and not yet reported.
   Command parse_take(const Line& line) {
     Take take{.worker = line.arg(0),
               .number = line.option_number("number", ++takes_),
@@ -209,7 +209,7 @@ class TaskScript final : public MachineScript<State> {
     }
     return report;
   }
-  // "slow" is the newest attempt of that task, "slow:1" its first.
+  // "slow" names the latest attempt of that task, and "slow:1" its first.
   Attempt attempt_of(const std::string& word) const {
     const size_t colon = word.find(':');
     const auto found = attempts_.find(word.substr(0, colon));
@@ -461,7 +461,7 @@ class TaskScript final : public MachineScript<State> {
   std::map<std::string, std::set<Attempt>> held_;         // by worker
   std::map<std::string, std::vector<Attempt>> attempts_;  // by the name of the task
   std::string taker_;
-  std::map<std::string, Sequence> last_;  // lease that a worker has received
+  std::map<std::string, Sequence> last_;  // the last lease that each worker received
   uint64_t takes_ = 0;
 };
 
@@ -486,7 +486,7 @@ TEST(task_state, a_damaged_image_leaves_an_empty_machine) {
   expect_cut_images_to_be_refused(state);
 }
 
-// Workers of several pools may have the same name, and a client may have a right to just one pool.
+// Workers in different pools may have the same name, and a client may have rights on only one pool.
 TEST(task_state, attempts_of_another_pool_are_not_there) {
   State state;
   ApplyContext context{Stamp::from_millis(1'000), Index(1)};

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs of the task service: their bytes, which stand in logs and snapshots of the past, and
-// the rights that they need.
+// Tests of the task verbs: their encoding, which old logs and snapshots contain, and the rights
+// that they need.
 #include "service/task/verbs.h"
 
 #include <gtest/gtest.h>
@@ -200,7 +200,7 @@ TEST(task_verbs, any_bytes_do_no_harm) {
   state.check_invariants();
 }
 
-// Clients need rights over the run and its pool, workers over their pool.
+// Clients need rights on the run and its pool, and workers on their pool.
 TEST(task_verbs, each_command_needs_its_rights) {
   const auto with = [](uint8_t bits) {
     return Caller{"ada", {{static_cast<uint8_t>(ServiceId::kTask), false, 0, "a/", bits}}};
@@ -233,7 +233,7 @@ TEST(task_verbs, each_command_needs_its_rights) {
   EXPECT_FALSE(permit(&ada, ServiceId::kTask, Command(RunDue{})).ok());
 }
 
-// Tries each verb that has a pool. The caller has all rights, except over the pool "prod".
+// Checks each verb that has a pool. The caller has all rights, except on the pool "prod".
 template <class... Verbs>
 size_t refuse_foreign_pool(std::type_identity<std::variant<Verbs...>>) {
   const Caller ada{"ada", {{static_cast<uint8_t>(ServiceId::kTask), false, 0, "a/", rights::kAll}}};

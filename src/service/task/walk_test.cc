@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Random commands, also with leases that are pushed and tasks that are cancelled while they run.
-// After each, the book must follow from the table, and no lock or processor may be used twice.
+// Randomized test, including pushed leases and tasks that are cancelled while they run. After each
+// command, the book must be consistent with the table, and no lock or CPU may be used twice.
 #include <gtest/gtest.h>
 
 #include <map>
@@ -19,7 +19,7 @@ constexpr std::string_view kRuns[] = {"r1", "r2", "r3"};
 constexpr std::string_view kLocks[] = {"a", "b"};
 constexpr uint64_t kCpu = 3;
 
-// The processes that workers have, as far as the answers to them say.
+// Tracks the processes that the workers run, according to the answers that they received.
 class Fleet {
  public:
   explicit Fleet(uint64_t seed) : prng_(seed) {}
@@ -58,7 +58,7 @@ class Fleet {
   std::string_view run() { return kRuns[prng_.below(std::size(kRuns))]; }
   Answer apply(const Command& command) { return state_.apply(command, {now_, ++index_}); }
 
-  // The name of a task says what it uses.
+  // A task's name encodes the resources that it uses.
   void submit() {
     std::vector<std::string> names;
     Submit command{.run = run(), .last = prng_.bernoulli(1, 3)};
@@ -78,7 +78,7 @@ class Fleet {
     (void)apply(command);
   }
 
-  // The processes of a worker that begins again are gone.
+  // A worker that restarts loses its processes.
   void register_again(const std::string& worker) {
     processes_[worker].clear();
     last_[worker] = {};
@@ -99,7 +99,7 @@ class Fleet {
   }
   void next(const std::string& worker) {
     if (last_[worker].none()) {
-      return;  // its last take was one without push
+      return;  // its last Take did not enable push
     }
     const Answer answer = state_.query(Next{.worker = worker, .after = last_[worker]}, now_);
     const Taken* const taken = std::get_if<Taken>(&answer);
@@ -127,7 +127,7 @@ class Fleet {
       (void)apply(Report{.results = {{.attempt = attempt, .verdict = verdict}}});
     }
   }
-  // Ends what the answer to a heartbeat names, also what has not arrived.
+  // Sends a heartbeat and stops the attempts that the answer names, even those not yet received.
   void stop(const std::string& worker) {
     Beat beat{.worker = worker};
     for (const auto& [attempt, process] : processes_[worker]) {

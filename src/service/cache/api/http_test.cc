@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The rows of caches against a cluster in one process, without sockets.
+// Tests of the HTTP routes for caches, on an in-process cluster without sockets.
 #include <gtest/gtest.h>
 
 #include <string>

@@ -28,7 +28,7 @@ class HandTimer final : public env::Timer {
   void defer(Callback callback) override { started_.push_back(std::move(callback)); }
   void post(Callback callback) override { started_.push_back(std::move(callback)); }
 
-  // Returns false if there was no timer.
+  // Fires all timers. Returns false if there were none.
   bool fire() {
     std::vector<Callback> fired = std::exchange(started_, {});
     for (Callback& callback : fired) {
@@ -41,7 +41,7 @@ class HandTimer final : public env::Timer {
   std::vector<Callback> started_;
 };
 
-// The loop of the sockets never runs here, so no connection is ever made.
+// The io_context never runs here, so no connection is ever established.
 TEST(redis_link, a_server_that_is_silent_is_tried_again_and_again) {
   boost::asio::io_context io;
   HandClock clock;

@@ -9,20 +9,20 @@
 namespace quorate::cli {
 namespace {
 
-// True if a thread accepts this signal when it begins.
+// Returns true if a new thread starts with this signal unblocked.
 bool lets_in_at_birth(int number) {
   sigset_t blocked;
   std::thread([&blocked] { pthread_sigmask(SIG_BLOCK, nullptr, &blocked); }).join();
   return sigismember(&blocked, number) == 0;
 }
 
-// A process of its own for each: masks and what is ignored belong to it.
+// Runs the check in a child process, because it changes signal masks and dispositions.
 template <class Check>
 void expect_in_a_process(Check check) {
   EXPECT_EXIT(_exit(check() ? 0 : 1), testing::ExitedWithCode(0), "");
 }
 
-// A shell lets what it runs in the background ignore it.
+// Restores the default action for SIGINT, which a shell sets to ignored for background jobs.
 void mind_interrupts() { std::signal(SIGINT, SIG_DFL); }
 
 TEST(LockSignals, no_thread_that_begins_later_lets_them_in) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The rows of locks.
+// Tests of the HTTP routes for locks.
 #include <boost/json.hpp>
 
 #include "base/text.h"
@@ -86,7 +86,7 @@ TEST_F(LocksOverHttp, a_wait_in_the_background_is_asked_for) {
                   R"("held":[{"name":"x","mode":"exclusive","count":1,"token":2}])"));
 }
 
-// The mode decides what a second grant would do: enter the lock again, or take another permit.
+// Depending on the mode, a second grant would re-enter the lock or take another permit.
 TEST_F(LocksOverHttp, a_wait_that_is_continued_after_its_grant_is_not_granted_twice) {
   for (const std::string mode : {R"("mode":"exclusive")", R"("permits":1,"limit":1)"}) {
     const std::string wait = R"({"owner":"b","wait":"5s","background":true,)" + mode;
@@ -112,7 +112,7 @@ TEST_F(LocksOverHttp, a_wait_that_is_continued_after_its_release_begins_again) {
   EXPECT_TRUE(has(post("/v1/locks/x/acquire", wait + R"(,"ticket":3})"), R"({"granted":false,)"));
 }
 
-// The search for deadlocks through several domains ends a wait in this way.
+// This is how cross-domain deadlock detection ends a wait.
 TEST_F(LocksOverHttp, a_wait_in_the_background_that_a_deadlock_ended_tells_the_cycle) {
   using namespace service::lock;
   post("/v1/locks/x/acquire", R"({"owner":"a"})");

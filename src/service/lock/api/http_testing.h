@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// For tests: the rows of locks against a real machine, without sockets and without consensus: one
-// group that applies what is proposed at once.
+// Test fixture: the HTTP routes for locks on a real state machine, without sockets or consensus.
+// One group applies each proposal immediately.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -40,7 +40,7 @@ class LockGroup final : public state::NotifyingProposer {
     done(weather.ok() ? said.status : weather, said.answer,
          {query.group, machines_.index(), {}, NodeId(7)});
   }
-  // Responds as a leader that has led for ever.
+  // Responds as a long-established leader would.
   void heartbeat(const state::Query& beat, state::Done done) override {
     std::vector<std::string> subjects;
     machines_.of(kGroup).subjects(beat.service, beat.body, subjects);
@@ -57,7 +57,7 @@ class LockGroup final : public state::NotifyingProposer {
   }
   [[nodiscard]] uint32_t groups() const override { return 1; }
   [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return kGroup; }
-  // Advances the time, and ends leases and waits that are over, like the leader.
+  // Advances time, and expires leases and waits as the leader does.
   void pass(Duration time) {
     now = now + time;
     state::BatchWriter batch;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The rows of queues against a real machine, without sockets and without consensus.
+// Tests of the HTTP routes for queues on a real state machine, without sockets or consensus.
 #include <gtest/gtest.h>
 
 #include <memory>
