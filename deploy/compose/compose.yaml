@@ -1,24 +1,24 @@
 # SPDX-License-Identifier: Apache-2.0
-# Three nodes on one machine, reachable from this machine only, to develop against:
+# A three-node cluster for development, reachable only from this machine:
 #   podman build -f deploy/container/Containerfile -t quorate .
 #   podman compose -f deploy/compose/compose.yaml up
 #   curl http://127.0.0.1:8001/readyz; redis-cli -p 7001 set greeting hello
-# It is open: whoever reaches a port may do everything. The ports are those of this machine alone, and
-# other containers get in only if they join this network. To let others in, uncomment all the lines
-# below that are commented out, and make the files that they name. Compose looks for ./certs beside
-# this file:
+# Access control is off: anyone who can reach a port has all rights. The ports are published only on
+# 127.0.0.1, and other containers can connect only if they join this network. Before you allow other
+# clients, enable TLS and access control: uncomment the settings and volumes below, and create the
+# files that they name. Compose expects ./certs next to this file:
 #   cd deploy/compose
 #   quorate certs node 1 2 3 --hosts localhost,127.0.0.1,node1,node2,node3 --dir certs
 #   openssl rand -hex 32 > certs/root.token; mv certs/ca.key ~    # keep ca.key elsewhere
 #   chmod 600 certs/*; sudo chown -R 700 certs
-# Redis Cluster clients are told node1:7001 and so on: let them run in this network too.
+# Redis Cluster clients are redirected to node1:7001 and so on, so they must run in this network.
 name: quorate
 
 x-node: &node
   image: quorate
-  # Only a node that failed (1) is helped by another start; one whose settings are wrong (2), or whose
-  # data or cluster refuse it (3), is not. Compose cannot tell them apart, so it gives up after ten
-  # tries, which take some two minutes; 'compose logs' says why.
+  # A restart helps after exit code 1 (runtime failure), but not after 2 (invalid settings) or 3 (data
+  # unusable, or rejected by the cluster). Compose cannot distinguish the codes, so it gives up after
+  # ten attempts, which take about two minutes. 'compose logs' shows the reason.
   restart: on-failure:10
   stop_grace_period: 20s
 

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-# Three nodes, each with a volume of its own. A pod's ordinal plus one is its node's number.
-# No public registry has the image: build it (deploy/container/Containerfile), push it to a registry
-# that your cluster can pull from, and put its full name into the line `image:` below.
-# Whatever runs in the cluster can reach these pods, so they take nobody without a certificate or a
-# password. Certificates and the root token come first (ca.key is not among them: keep it):
+# A three-node cluster with one volume per node. A node's number is its pod's ordinal plus one.
+# The image is not in a public registry. Build it (deploy/container/Containerfile), push it to a
+# registry that your cluster can pull from, and set `image:` below to its full name.
+# Every workload in the Kubernetes cluster can reach these pods, so TLS and access control are on.
+# First create the certificates and the root token. Keep ca.key safe, and out of the secret:
 #   quorate certs node 1 2 3 --hosts quorate,localhost,127.0.0.1,\
 #   quorate-0.quorate-nodes,quorate-1.quorate-nodes,quorate-2.quorate-nodes
 #   openssl rand -hex 32 > certs/root.token
@@ -11,13 +11,13 @@
 #   kubectl apply -f quorate.yaml
 #   kubectl exec quorate-0 -- quorate cluster status --tls-authority /access/ca.pem \
 #     --token @/data/root.token
-# To grow: put a certificate for the new number into the secret, and raise `replicas`; the new pod
-# joins by itself. To shrink for good: 'quorate cluster remove N', wait, lower `replicas`.
+# To add a node, put its certificate into the secret and raise `replicas`. The new pod joins
+# automatically. To remove a node, run 'quorate cluster remove N', wait, and lower `replicas`.
 # docs/guide/capacity.md shows an autoscaler.
 apiVersion: v1
 kind: Service
 metadata:
-  name: quorate-nodes          # node to node; also before a node is ready
+  name: quorate-nodes          # for traffic between nodes; includes nodes that are not ready
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -62,10 +62,10 @@ spec:
       annotations:
         prometheus.io/scrape: "true"
         prometheus.io/port: "8001"
-        prometheus.io/scheme: https   # with a token that may read; see ../prometheus/scrape.yaml
+        prometheus.io/scheme: https   # needs a token with read access; see ../prometheus/scrape.yaml
     spec:
       terminationGracePeriodSeconds: 30
-      enableServiceLinks: false       # else the service 'quorate' sets variables QUORATE_...
+      enableServiceLinks: false       # otherwise the service 'quorate' injects QUORATE_* variables
       securityContext: {runAsUser: 700, runAsGroup: 700, fsGroup: 700, runAsNonRoot: true}
       affinity:
         podAntiAffinity:
@@ -79,10 +79,10 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app: quorate}
-      # A pod of a set is started again whatever it ended with, at distances that grow to five minutes.
-      # For a node whose settings are wrong (2), or whose data or cluster refuse it (3), that helps
-      # nothing and harms nothing: it ends before it has changed anything. In CrashLoopBackOff look at
-      # 'kubectl logs --previous'.
+      # Kubernetes restarts a pod after any exit code, with a backoff of up to five minutes. After
+      # code 2 (invalid settings) or 3 (data unusable, or rejected by the cluster), a restart is useless
+      # but harmless, because the node exits before it changes anything. If a pod is in
+      # CrashLoopBackOff, read 'kubectl logs --previous'.
       containers:
         - name: quorate
           image: quorate           # such as registry.example.com/quorate:0.1.0
@@ -104,12 +104,12 @@ spec:
               else
                 export QUORATE_CLUSTER_JOIN=quorate-0.quorate-nodes:8001,quorate-1.quorate-nodes:8001
               fi
-              # A secret's files are readable by the pod's group, which the server refuses for this one.
+              # Files of a secret are group-readable, but the server requires a private token file.
               (umask 077 && cat /access/root.token > /data/root.token)
               exec quorate server
           env:
-            # Kubernetes 1.35 copies this label from the node to the pod. On an older one it is empty,
-            # unless you turn on the feature gate PodTopologyLabelsAdmission (1.33).
+            # Kubernetes 1.35 copies this label from the node to the pod. In older versions it is
+            # empty, unless you enable the feature gate PodTopologyLabelsAdmission (1.33).
             - name: QUORATE_ZONE
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - name: QUORATE_HOST
@@ -130,7 +130,7 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: access, mountPath: /access, readOnly: true}
-          # A node opens its port when it has loaded its data. This allows half an hour for that.
+          # A node opens its port only after loading its data. This probe allows 30 minutes for that.
           startupProbe:
             httpGet: {path: /healthz, port: http, scheme: HTTPS}
             periodSeconds: 2

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# Alerts: first what users feel, then what will be felt if nobody looks.
+# Alerts for problems that affect users now, and for those that will if nobody acts.
 groups:
   - name: quorate
     rules:
@@ -8,43 +8,43 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          action: "One node of three may be missing; with a second one writes stop. Start it again, or replace it: docs/operations/failures.md."
+          summary: "{{ $labels.instance }} is not responding"
+          action: "A three-node cluster tolerates one failed node. If a second fails, writes stop. Restart or replace the node; see docs/operations/failures.md."
       - alert: QuorateNotReady
         expr: quorate_node_ready == 0
         for: 30s
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot serve linearizable requests"
-          action: "GET /readyz says what is missing."
+          action: "GET /readyz shows the reason."
       - alert: QuorateNoLeader
         expr: max(quorate_node_groups_leaderless) > 0
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "A group has had no leader for 15 seconds: its keys can be neither written nor read"
-          action: "Are a majority of nodes up, and do they reach each other? quorate cluster status."
+          summary: "A group has had no leader for 15 seconds, so its keys cannot be read or written"
+          action: "Run quorate cluster status. Check that a majority of the nodes is up, and that they can reach each other."
       - alert: QuorateGroupsExposed
         expr: max by (zone, host) (quorate_groups_exposed) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} groups would stop if {{ $labels.zone }} {{ $labels.host }} failed"
-          action: "quorate cluster status names them. A cluster needs three zones, or three hosts, to survive the loss of one: docs/guide/regions.md."
+          summary: "{{ $value }} groups would lose their majority if {{ $labels.zone }} {{ $labels.host }} failed"
+          action: "quorate cluster status lists them. A cluster needs three zones, or three hosts, to survive the loss of one; see docs/guide/regions.md."
       - alert: QuorateLeaseTooShort
         expr: quorate_node_lease_too_short == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The lease of {{ $labels.instance }} is too short for the distance to the other nodes"
-          action: "Reads are slow, and caches have no hits. Set consensus.preset to continent or global: docs/guide/regions.md."
+          summary: "The leader lease of {{ $labels.instance }} is too short for the round-trip time to the other nodes"
+          action: "Reads are slow, and caches have no hits. Set consensus.preset to continent or global; see docs/guide/regions.md."
       - alert: QuorateNodeBusy
         expr: rate(quorate_node_busy_micros_total[5m]) > 0.8e6
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} works more than 80 % of the time"
-          action: "Add processes or machines, and spread the load over more groups: docs/guide/capacity.md."
+          summary: "{{ $labels.instance }} is busy more than 80 % of the time"
+          action: "Add processes or machines, and spread the load over more groups; see docs/guide/capacity.md."
       - alert: QuorateAvailability
         expr: |
           ((sum(rate(quorate_http_requests_total{status="5xx",route!~"GET /(readyz|healthz)"}[5m])) or vector(0))
@@ -55,7 +55,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "More than 0.1 % of the requests fail"
-          action: "Which route, command and node: the dashboards' tables of errors."
+          action: "The error panels of the dashboards show the failing routes, commands and nodes."
       - alert: QuorateSlowWrites
         expr: |
           histogram_quantile(0.95, sum by (le, instance)
@@ -63,7 +63,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "p95 of writes at {{ $labels.instance }} is over 100 ms"
+          summary: "The p95 write latency of {{ $labels.instance }} is over 100 ms"
           action: "A slow disk is the usual cause: see QuorateSlowDisk."
       - alert: QuorateSlowCommands
         expr: |
@@ -72,8 +72,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "p95 of Redis clients' commands at {{ $labels.instance }} is over 100 ms"
-          action: "As for slow writes; which command, tells the dashboard of the store."
+          summary: "The p95 latency of Redis commands on {{ $labels.instance }} is over 100 ms"
+          action: "A slow disk is the usual cause: see QuorateSlowDisk. The dashboard store.json shows the slowest commands."
       - alert: QuorateSlowDisk
         expr: |
           histogram_quantile(0.99, sum by (le, instance)
@@ -81,179 +81,179 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "One sync of a hundred takes {{ $labels.instance }} more than 50 ms"
-          action: "Does something else write to that disk? Each write of a client waits for the syncs of a majority."
+          summary: "The p99 disk sync latency of {{ $labels.instance }} is over 50 ms"
+          action: "Check whether another program writes to that disk. Every write waits until a majority of the nodes has synced it."
       - alert: QuorateElections
         expr: sum(increase(quorate_node_leader_changes_total[1h])) > 40 * max(quorate_node_groups)
         labels: {severity: warning}
         annotations:
-          summary: "Leaders change more often than restarts explain"
-          action: "Look for overloaded nodes, pauses of virtual machines, a network that loses packets."
+          summary: "Leaders change more often than restarts can explain"
+          action: "Check for overloaded nodes, paused virtual machines and packet loss."
       - alert: QuorateElectionsPerWeek
         expr: max(increase(quorate_node_leader_changes_total[7d])) / max(quorate_node_groups) > 20
         labels: {severity: warning}
         annotations:
-          summary: "A group has changed its leader more than twenty times in a week, on average"
-          action: "Restarts, moves and rebalances count too; if there were none, see QuorateElections."
+          summary: "On average, each group has changed its leader more than twenty times in a week"
+          action: "Restarts, replica moves and rebalancing also change leaders. If there were none, see QuorateElections."
       - alert: QuorateCertificateEnds
         expr: quorate_tls_certificate_days < 21
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} ends in {{ $value }} days"
-          action: "'quorate certs' makes new ones; copy them to the node and send it SIGHUP. Those that end together take the cluster down together."
+          summary: "The certificate of {{ $labels.instance }} expires in {{ $value }} days"
+          action: "Create a new certificate with 'quorate certs', copy it to the node, and send SIGHUP. If the certificates of all nodes expire together, the whole cluster stops."
       - alert: QuorateClockSet
         expr: abs(quorate_node_clock_behind_ms) > 5000
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The clock of {{ $labels.instance }} was set; its node draws near by an eighth of the time that passes"
-          action: "Lifetimes are up to an eighth too short (clock ahead) or too long (behind) meanwhile. Is a time service running?"
+          summary: "The system clock of {{ $labels.instance }} has jumped; the node adjusts its own time gradually, by one second in eight"
+          action: "Until then, TTLs are up to an eighth too short (if the clock jumped forward) or too long (if it jumped back). Check that NTP is running."
       - alert: QuorateDeadMessages
         expr: sum(quorate_queue_dead_messages) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} messages were delivered too often, and wait for a person"
-          action: "quorate queue ls shows where; quorate queue peek NAME --dead which. Then: redrive, or purge --dead."
+          summary: "{{ $value }} dead messages have exceeded their delivery limit"
+          action: "Find the queue with quorate queue ls, and inspect the messages with quorate queue peek NAME --dead. Then use redrive or purge --dead."
       - alert: QuorateJobFailed
         expr: sum(quorate_stream_failed_jobs) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} jobs of streams have failed, and are not restarted"
-          action: "quorate stream ls shows the errors. Submit the job again with --from JOB: it goes on from its last checkpoint."
+          summary: "{{ $value }} stream jobs have failed and will not be restarted"
+          action: "quorate stream ls shows the errors. Resubmit the job with --from JOB to resume from its last checkpoint."
       - alert: QuorateJobRestarts
         expr: quorate_stream_job_failures > 2
         labels: {severity: warning}
         annotations:
           summary: "The job {{ $labels.name }} has failed {{ $value }} times in a row"
-          action: "quorate stream status {{ $labels.name }} has the error. Usually a broker or a directory of checkpoints does not respond."
+          action: "quorate stream status {{ $labels.name }} shows the error. Usually a broker or the checkpoint directory is unreachable."
       - alert: QuorateJobWaits
         expr: quorate_stream_job_running == 0 and quorate_stream_job_failures == 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The job {{ $labels.name }} waits for a worker"
-          action: "Start a worker for the pool {{ $labels.pool }}: quorate stream worker. quorate stream workers lists those that there are."
+          summary: "The job {{ $labels.name }} is waiting for a worker"
+          action: "Start a worker for the pool {{ $labels.pool }} with quorate stream worker. quorate stream workers lists the running workers."
       - alert: QuorateJobBehind
         expr: quorate_stream_job_lag_rows > 10000 and deriv(quorate_stream_job_lag_rows[5m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The job {{ $labels.name }} is {{ $value }} rows behind, and falls further back"
-          action: "If it is busy: quorate stream rescale {{ $labels.name }} N. If it is blocked, its sink or the checkpoints are slow."
+          summary: "The job {{ $labels.name }} lags by {{ $value }} rows, and the lag is growing"
+          action: "If the job is busy, run quorate stream rescale {{ $labels.name }} N. If it is blocked, its sink or its checkpoints are slow."
       - alert: QuorateJobDropsRows
         expr: increase(quorate_stream_job_late_rows_total[10m]) + increase(quorate_stream_job_skipped_lines_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "The job {{ $labels.name }} has left out {{ $value }} rows in ten minutes, because they were late or could not be read"
-          action: "quorate stream status {{ $labels.name }}. If late grows, let the watermark of the table wait longer. If skipped grows, a producer writes lines that do not fit the table."
+          summary: "The job {{ $labels.name }} has dropped {{ $value }} late or malformed rows in ten minutes"
+          action: "Run quorate stream status {{ $labels.name }}. If 'late' grows, increase the watermark delay of the table. If 'skipped' grows, a producer writes lines that do not match the table."
       - alert: QuorateCheckpointLate
         expr: quorate_stream_job_checkpoint_age_ms > 60000 and quorate_stream_job_running == 1
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The job {{ $labels.name }} has completed no checkpoint for a minute, so its results do not appear"
-          action: "Is the directory of the checkpoints slow or full? quorate stream status {{ $labels.name }}."
+          summary: "The job {{ $labels.name }} has completed no checkpoint for a minute, so its output is not committed"
+          action: "Check whether the checkpoint directory is slow or full, and run quorate stream status {{ $labels.name }}."
       - alert: QuorateFollowerLate
         expr: quorate_node_lag_ms_max > 1000
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "A follower of a group led by {{ $labels.instance }} is more than a second late"
-          action: "Is a node down, its disk slow, or the network between them? quorate cluster status shows which."
+          summary: "A follower of a group led by {{ $labels.instance }} lags by more than a second"
+          action: "Check for a failed node, a slow disk or a slow network. quorate cluster status shows the follower."
       - alert: QuorateFollowerBehind
         expr: quorate_node_lag_entries_max > 50000
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "A follower of a group led by {{ $labels.instance }} is far behind"
-          action: "While it is, the loss of one more node may stop writes. quorate cluster status shows which."
+          action: "Until it catches up, the loss of another node may stop writes. quorate cluster status shows the follower."
       - alert: QuorateDamage
         expr: increase(quorate_node_holes_found_total[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} found log entries that its disk has lost or changed"
-          action: "They were repaired from the other nodes; the disk should be replaced."
+          summary: "{{ $labels.instance }} found missing or corrupt log entries on its disk"
+          action: "The entries were repaired from the other nodes. Replace the disk."
       - alert: QuorateWritesLost
         expr: increase(quorate_node_replicas_diverged_total[1h]) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} had acknowledged writes that the cluster has lost"
-          action: "A node was started from an older copy of its data directory. Restore what is missing from a backup; delete the directory next time."
+          action: "A node was started from an old copy of its data directory. Restore the missing data from a backup. Next time, start the node with an empty directory."
       - alert: QuorateDamageAtStart
         expr: quorate_node_start_damages > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} found damage in its log or its snapshots when it started"
-          action: "Its log says where (recovery). The other nodes repair it; the disk should be replaced. The alert ends with the next start that finds none."
+          summary: "{{ $labels.instance }} found corruption in its log or its snapshots at startup"
+          action: "The 'recovery' lines in its log show where. The data is repaired from the other nodes. Replace the disk. The alert clears after a start without corruption."
       - alert: QuorateConnections
         expr: increase(quorate_http_connections_refused_total[5m]) + increase(quorate_resp_connections_refused_total[5m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} turns connections away"
-          action: "http.connections_max, resp.connections_max, or clients that do not keep theirs."
+          summary: "{{ $labels.instance }} is rejecting connections"
+          action: "Raise http.connections_max or resp.connections_max, or make the clients reuse their connections."
       - alert: QuorateMemory
         expr: quorate_state_bytes > 0.8 * quorate_state_bytes_max
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The state of {{ $labels.instance }} has reached 80 % of its limit"
-          action: "quorate_service_bytes shows which service has grown. Delete data, or raise memory.state_max: docs/guide/sizing.md."
+          summary: "The data on {{ $labels.instance }} has reached 80 % of the memory limit"
+          action: "quorate_service_bytes shows which service has grown. Delete data, or raise memory.state_max; see docs/guide/sizing.md."
       - alert: QuorateMemoryFull
         expr: quorate_state_bytes > quorate_state_bytes_max
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} refuses writes that need more memory"
+          summary: "{{ $labels.instance }} is rejecting writes that need more memory"
           action: "Delete keys, consume or purge queues, or drop old runs. Reads and deletions still work."
       - alert: QuorateDiskLow
         expr: quorate_disk_free_bytes < 1e9 + quorate_state_bytes or quorate_disk_free_bytes < 0.1 * quorate_disk_bytes
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} has little room for the next snapshot"
-          action: "A node whose disk is full ends. Free some space, or enlarge the disk. Never delete files in the data directory."
+          summary: "The disk of {{ $labels.instance }} has little free space for the next snapshot"
+          action: "A node exits when its disk is full. Free some space, or enlarge the disk. Never delete files in the data directory."
       - alert: QuorateBacklog
         expr: sum(quorate_queue_waiting_messages) > 100000 and deriv(sum(quorate_queue_waiting_messages)[15m:1m]) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} messages wait, and their number grows"
-          action: "quorate queue ls shows where. Are its consumers running?"
+          summary: "{{ $value }} messages are waiting, and the backlog is growing"
+          action: "Find the queue with quorate queue ls, and check that its consumers are running."
       - alert: QuorateTasksWait
         expr: sum(quorate_task_waiting_tasks) > 0 and sum(quorate_task_running_tasks) == 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} tasks wait, and none runs"
-          action: "quorate runs show RUN says why. Usually its pool has no worker."
+          summary: "{{ $value }} tasks are waiting, and none is running"
+          action: "quorate runs show RUN shows the reason. Usually the run's pool has no worker."
       - alert: QuorateCacheWritesLost
         expr: increase(quorate_cache_lost_writes_total[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has lost values of a cache with write_back"
-          action: "A leader was cut off before it had saved them, or somebody gave them up. The lines cache of its log say how many."
+          summary: "{{ $labels.instance }} has lost unsaved values of a write_back cache"
+          action: "A leader was cut off before it saved the values, or an operator discarded them. The 'cache' lines in its log show how many."
       - alert: QuorateRetries
         expr: rate(quorate_node_retries_total[5m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The work {{ $labels.work }} fails again and again at {{ $labels.instance }}"
-          action: "The lines retry of its log have the reason. cache_save: the backing of a region is down or full. snapshot: the disk is."
+          summary: "The background task {{ $labels.work }} keeps failing on {{ $labels.instance }}"
+          action: "The 'retry' lines in its log show the reason. For cache_save, the backing store of a region is down or full. For snapshot, the disk is failing or full."
       - alert: QuorateBackupOld
         expr: time() - max(max_over_time(quorate_backup_completed_seconds[14d])) > 26 * 3600
         labels: {severity: warning}
         annotations:
           summary: "The last backup is more than 26 hours old"
-          action: "Look at the job that runs quorate backup. This alert is silent until the first backup."
+          action: "Check the job that runs quorate backup. This alert does not fire before the first backup."
       - alert: QuorateStatesUnequal
         expr: increase(quorate_node_states_unequal_total[1h]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "A replica at {{ $labels.instance }} has changed by itself"
-          action: "Its memory is faulty, or this is a bug. Restart the node without its data directory, and report it."
+          summary: "The state of a replica on {{ $labels.instance }} has changed without a write"
+          action: "The cause is faulty memory or a bug. Restart the node with an empty data directory, and report the problem."
       - alert: QuorateHalted
         expr: quorate_node_groups_halted > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot apply the log of a group"
-          action: "It runs an older release than the other nodes. Upgrade it."
+          action: "The node runs an older release than the others. Upgrade it."

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-# A part of prometheus.yml. With access control, a token that may read: quorate token create metrics.
+# Merge this into prometheus.yml. With access control, it needs a token with read access
+# (quorate token create metrics).
 rule_files: [alerts.yaml]
 scrape_configs:
   - job_name: quorate

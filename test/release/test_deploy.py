@@ -183,7 +183,7 @@ def secrets(path, numbers):
 
 def test_compose_is_open_with_a_warning_and_closed_by_its_comments(tmp_path):
     text = (DEPLOY / "compose/compose.yaml").read_text()
-    assert "It is open: whoever reaches a port may do everything." in text
+    assert "Access control is off: anyone who can reach a port has all rights." in text
     closed = yaml.safe_load(re.sub(r"(?m)^( +)# (?=QUORATE_|- \./certs)", r"\1", text))
     secrets(tmp_path / "certs", [1, 2, 3])
     for number in [1, 2, 3]:
