@@ -527,7 +527,8 @@ Result<uint16_t> slot_of_keys(const kv::Api& api, kv::KeyspaceId keyspace, const
   const uint16_t slot = uses.empty() ? 0 : slot_of(uses.front().key);
   for (const redis::KeyUse& use : uses) {
     if (api.group_of(keyspace, use.key) != api.group_of_slot(keyspace, slot)) {
-      return Status(Code::kInvalidArgument, "the keys live in several groups: give them one {tag}");
+      return Status(Code::kInvalidArgument,
+                    "the keys are in several groups: give them the same {tag}");
     }
   }
   return slot;

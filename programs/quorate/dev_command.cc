@@ -402,7 +402,8 @@ class Cluster {
         kill(child.pid, signals_sent_ > 1 && !failed_ ? SIGKILL : kStopSignal);
       }
     }
-    say(signals_sent_ > 1 && !failed_ ? "killing the nodes" : "stopping; ctrl-C again kills");
+    say(signals_sent_ > 1 && !failed_ ? "killing the nodes"
+                                      : "stopping; press ctrl-C again to kill the nodes");
   }
 
   void say(const std::string& text) {

@@ -300,7 +300,7 @@ Status LocalCluster::await_node(int node) const {
       http.call({.target = "/readyz", .idempotent = true, .is_over = is_over});
   return answer.ok() ? Status::success()
                      : answer.status().saying("node " + std::to_string(node) +
-                                              " does not start: " + answer.status().message() +
+                                              " failed to start: " + answer.status().message() +
                                               "\nThe end of its log:\n" + end_of(log_of(node)));
 }
 

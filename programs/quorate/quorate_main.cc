@@ -53,11 +53,11 @@ int run_client(const Words& words) {
 }
 
 std::vector<CompletionItem> server_flags() {
-  std::vector<CompletionItem> flags = {{"--config", "the file with the settings"}};
+  std::vector<CompletionItem> flags = {{"--config", "the configuration file"}};
   for (const quorate::server::ConfigKey& key : quorate::server::config_keys()) {
     flags.push_back({quorate::server::flag_of(key.name), std::string(key.help)});
   }
-  flags.push_back({"--help", "this text"});
+  flags.push_back({"--help", "show this help"});
   return flags;
 }
 
@@ -76,10 +76,10 @@ std::vector<CompletionItem> test_items() {
           {"gtest", "the tests of GoogleTest programs"},
           {"list", "one command per line of a file"},
           {"results", "show the results of an earlier run"},
-          {"rerun", "run the tests that a stopped run left out"},
-          {"flaky", "tests that fail now and then"},
+          {"rerun", "run the remaining tests of an interrupted run"},
+          {"flaky", "list the tests that fail intermittently"},
           {"output", "print the complete output of a test"},
-          {"audit", "proves that a run on a cluster lost no test"}};
+          {"audit", "verify that a run on a cluster lost no test"}};
 }
 
 std::vector<CompletionItem> test_flag_items() {
@@ -151,7 +151,7 @@ std::vector<Topic> service_topics() {
        {},
        cli::completion_flags(cli::worker_flags())},
       {"exec",
-       "run a command on some worker",
+       "run a command on any available worker",
        run_client<cli::exec_main>,
        {},
        {},
@@ -205,11 +205,11 @@ std::vector<Topic> node_topics() {
            {{"--after", "chain hash of the preceding log"},
             {"--with", "a chain hash that it must contain"}}},
           {"bench",
-           "measure this machine",
+           "run benchmarks on this machine",
            run_client<run_bench>,
            {},
            {{"core"}, {"kv"}, {"embedded"}, {"lock"}, {"queue"}, {"cache"}, {"tasks"}},
-           {{"--quick", "end within 40 seconds"},
+           {{"--quick", "finish within 40 seconds"},
             {"--json", "also write a JSON file"},
             {"--only", "run only one row"},
             {"--dir", "where the nodes keep their data"}}}};
@@ -221,12 +221,12 @@ std::vector<Topic> cluster_topics() {
       {"cluster", "show, add and remove nodes", run_client<cli::cluster_main>,
        cli::cluster_commands()},
       {"top",
-       "watch what the nodes do",
+       "show live statistics of the nodes",
        run_client<cli::top_main>,
        {},
        {},
        cli::completion_flags(cli::top_flags())},
-      {"backup", "save keys and queues while the cluster serves", run_client<cli::backup_main>,
+      {"backup", "back up keys and queues of a running cluster", run_client<cli::backup_main>,
        cli::backup_commands()},
       {"restore",
        "restore a backup, or an archive to any point in time",

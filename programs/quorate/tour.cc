@@ -55,11 +55,11 @@ inline constexpr std::string_view kTourCleanUp =
 namespace {
 
 constexpr TourStep kRedisSteps[] = {
-    {.text = "Every node is a Redis, with all types and scripts. A job framework pushes a\n"
-             "job like this. After the response, no failure of a machine can lose it.",
+    {.text = "Every node speaks Redis, with all types and scripts. A job framework pushes\n"
+             "a job like this. Once acknowledged, the job survives the loss of a machine.",
      .command = "redis-cli -p FIRST_PORT lpush tour/jobs 'resize photo 17'",
      .output = "1"},
-    {.text = "Its worker waits at another node, and gets the job.",
+    {.text = "A worker that is connected to another node receives the job.",
      .command = "redis-cli -p LAST_PORT brpop tour/jobs 5",
      .output = "resize photo 17"},
 };
@@ -69,7 +69,7 @@ constexpr TourStep kKeys[] = {
              "majority of the nodes.",
      .command = "quorate kv put tour/greeting hello",
      .output = "ok"},
-    {.text = "Read it from another node. A read never returns an old value.",
+    {.text = "Read it from another node. A read never returns a stale value.",
      .command = "quorate kv get tour/greeting --node LAST_NODE",
      .output = "hello"},
     {.text = "Write only if the key does not exist. It does, so nothing changes, and the\n"
@@ -81,47 +81,47 @@ constexpr TourStep kKeys[] = {
 
 constexpr TourStep kLocks[] = {
     {.text = "A command under a lock runs on one machine at a time. Each holder gets a\n"
-             "token, which is larger than all tokens before it.",
+             "fencing token, which is larger than all earlier tokens.",
      .command = "quorate lock tour/deploy -- sh -c 'echo $QUORATE_LOCK_TOKEN' | tee first-token",
      .output = ""},
-    {.text = "The next holder writes a key, and shows its token.",
+    {.text = "The next holder writes a key, and passes its token with the write.",
      .command = "quorate lock tour/deploy -- sh -c \\\n"
                 "  'quorate kv put tour/live v2 --fence tour/deploy=$QUORATE_LOCK_TOKEN'",
      .output = "ok"},
     {.text = "Suppose that the first holder was not dead but paused. It wakes up and writes\n"
-             "too late. Its old token is refused, so it cannot do any harm.",
+             "too late. Its old token is rejected, so it cannot overwrite the new value.",
      .command = "quorate kv put tour/live v1 --fence tour/deploy=$(cat first-token)",
      .output = "fenced off",
      .code = 1},
 };
 
 constexpr TourStep kQueues[] = {
-    {.text = "Send a message. A queue exists from its first message on.",
+    {.text = "Send a message. The first message creates the queue.",
      .command = "quorate queue produce tour-mail 'welcome alice'",
      .output = "sent"},
-    {.text = "Receive it. You have two seconds to acknowledge it by its receipt.",
+    {.text = "Receive it. You have two seconds to acknowledge it with its receipt.",
      .command = "quorate queue consume tour-mail --lease 2s",
      .output = "welcome alice"},
-    {.text = "Suppose that this consumer has crashed: nobody acknowledges. When the two\n"
-             "seconds are over, the next consumer receives the message.",
+    {.text = "Suppose that this consumer crashes before it acknowledges. After the two\n"
+             "seconds, the message is redelivered to the next consumer.",
      .command = "quorate queue consume tour-mail --wait 20s --ack",
      .output = "welcome alice"},
 };
 
 constexpr TourStep kCache[] = {
-    {.text = "Each node answers reads of a cache from its own memory.",
+    {.text = "Each node serves cache reads from its own memory.",
      .command = "quorate cache put default tour/colour blue &&\n"
                 "    quorate cache get default tour/colour --node LAST_NODE",
      .output = "blue"},
-    {.text = "No node ever returns an old value: a write waits until all of them have\n"
-             "forgotten it. That includes writes that know nothing of the cache.",
+    {.text = "No node ever returns a stale value: a write waits until all cached copies\n"
+             "are invalidated. That also holds for writes that bypass the cache.",
      .command = "quorate kv put tour/colour green &&\n"
                 "    quorate cache get default tour/colour --node LAST_NODE",
      .output = "green"},
 };
 
 constexpr TourStep kTasks[] = {
-    {.text = "A worker runs commands for others. Start one on each machine, and your tests,\n"
+    {.text = "A worker runs remote commands. Start one on each machine, and your tests,\n"
              "builds and jobs use all of them. If a worker dies, its commands run elsewhere.",
      .command = "quorate worker --pool tour --dir worker 2>/dev/null &\n"
                 "    quorate exec --pool tour -- echo 'this ran on a worker'; kill $!; wait",
@@ -130,7 +130,7 @@ constexpr TourStep kTasks[] = {
 
 constexpr TourStep kStreams[] = {
     {.text = "SQL runs over events while they arrive. Here, a generator sells two items, and\n"
-             "the query counts the sales of each five seconds.",
+             "the query counts the sales in windows of five seconds.",
      .command = "cat > sold.sql <<END\n"
                 "CREATE TABLE sales (item BIGINT, sold_at TIMESTAMP)\n"
                 "  WITH (connector = 'generator', rows = 1000, watermark = 'sold_at',\n"
@@ -341,8 +341,8 @@ class Tour {
       return true;
     }
     title("A node dies");
-    say("The tour now increments a key without a pause. After a second it kills the node\n"
-        "that leads this key, as `kill -9` does.");
+    say("The tour now increments a key in a loop. After a second it kills the leader\n"
+        "of the key's group with `kill -9`.");
     if (!wait_for_enter()) {
       return true;
     }
@@ -354,7 +354,7 @@ class Tour {
     session_.print("\n" + indented("killed node " + std::to_string(failover->killed) + "; " +
                                    count + " increments acknowledged; the slowest took " +
                                    std::to_string(failover->longest.millis()) + " ms"));
-    return step({.text = "All of them must be there, and each only once.",
+    return step({.text = "The counter must show that each increment was applied exactly once.",
                  .command = "quorate kv get tour/counter",
                  .output = count}) &&
            restart(failover->killed);
@@ -369,7 +369,7 @@ class Tour {
       return HeldSignals::came() || fail(restarted.message() + "\n");
     }
     cluster_->await_reports();
-    return step({.text = "The node was started again, and has received what it missed.",
+    return step({.text = "The killed node was restarted, and has caught up.",
                  .command = "quorate cluster status",
                  .output = "have a leader"});
   }
@@ -382,7 +382,7 @@ class Tour {
     }
     session_.print(
         "\nThat was the tour. Its nodes and their data are removed now.\n\n"
-        "  quorate dev            a cluster to play with, whose data stays\n"
+        "  quorate dev            a local cluster that keeps its data\n"
         "  quorate help           all commands\n"
         "  quorate stream, test   SQL over events, and your project's tests in parallel\n");
   }
@@ -489,8 +489,9 @@ const Command kTour = {
     "tour",
     "[--quick]",
     "A two-minute demonstration of each service and of a failover.",
-    "Starts three nodes of its own in a temporary folder, and removes them at the end. Each step\n"
-    "shows a command and runs it. The exit code is 0 only if each of them did what it should.\n\n"
+    "Starts three nodes in a temporary folder, and removes them at the end. Each step\n"
+    "shows a command and runs it. The exit code is 0 only if every step has the expected "
+    "result.\n\n"
     "  quorate tour\n"
     "  quorate tour --quick                    without pauses, for scripts\n"
     "  quorate tour --node 127.0.0.1:8001      in a running cluster; kills no node",

@@ -41,8 +41,8 @@ Result<json::array> rights_of(std::string_view role) {
   if (role == "admin") {
     return json::array{"read", "write", "admin"};
   }
-  return Status(Code::kInvalidArgument,
-                "--grant: '" + std::string(role) + "' is none of reader, writer, admin");
+  return Status(Code::kInvalidArgument, "--grant: '" + std::string(role) +
+                                            "' is not a role; the roles are reader, writer, admin");
 }
 
 // Returns the service of "SERVICE:PREFIX", or nothing if there is none. An unknown service is an
@@ -53,9 +53,10 @@ Result<std::string> service_of(std::string_view role, std::string_view rest) {
   if (name.empty() || std::ranges::count(verb::kClientServices, name) != 0) {
     return name;
   }
-  return Status(Code::kInvalidArgument, "--grant: '" + name + "' is none of " + known_services() +
-                                            "; if it begins a prefix: " + std::string(role) +
-                                            "::" + std::string(rest));
+  return Status(Code::kInvalidArgument,
+                "--grant: '" + name + "' is not a service; the services are " + known_services() +
+                    "; if it is part of a prefix, write " + std::string(role) +
+                    "::" + std::string(rest));
 }
 
 // Parses "writer:kv:app/" and its shorter forms.
@@ -238,8 +239,8 @@ constexpr Flag kScopeFlag = {"--keyspace", "NAME",
 
 Flag grant_flag() {
   static const std::string kText =
-      "ROLE, ROLE:PREFIX or ROLE:SERVICE:PREFIX (ROLE::PREFIX if it has a colon); roles: reader, "
-      "writer, admin; services: " +
+      "ROLE, ROLE:PREFIX or ROLE:SERVICE:PREFIX (ROLE::PREFIX if the prefix has a colon); roles: "
+      "reader, writer, admin; services: " +
       known_services();
   return {"--grant", "GRANT,...", kText};
 }
@@ -271,7 +272,7 @@ std::span<const Command> user_commands() {
 
 std::span<const Command> token_commands() {
   static const Flag kFlags[] = {
-      {"--ttl", "DURATION", "12h or 30d, for example; default: it does not expire"},
+      {"--ttl", "DURATION", "lifetime of the token, such as 12h or 30d (default: no expiry)"},
       grant_flag(),
       kScopeFlag};
   static const Command kCommands[] = {
@@ -286,13 +287,13 @@ std::span<const Command> token_commands() {
 }
 
 Exit user_main(const std::vector<std::string>& words, Io& io) {
-  return run_command("user", "Users of a cluster that controls access (access.control = true).",
-                     user_commands(), words, io);
+  return run_command("user", "Manage users. Requires access.control = true.", user_commands(),
+                     words, io);
 }
 
 Exit token_main(const std::vector<std::string>& words, Io& io) {
-  return run_command("token", "Tokens for programs, where access is controlled.", token_commands(),
-                     words, io);
+  return run_command("token", "Manage tokens for programs. Requires access.control = true.",
+                     token_commands(), words, io);
 }
 
 }  // namespace quorate::cli

@@ -91,9 +91,9 @@ std::string summary(const json::object& status) {
           " entries behind\n";
   if (led < groups.size() && ready != "yes") {
     text +=
-        "Keys of groups without a leader can be neither read nor written until a majority of their "
-        "nodes runs.\nStart the missing nodes, and do not delete any data directory. If most of "
-        "them are lost for good,\nsee 'A majority is lost for good' in "
+        "A group without a leader cannot be read or written until a majority of its nodes is up.\n"
+        "Start the missing nodes, and do not delete any data directory. If a majority is lost,\n"
+        "see 'A majority is lost for good' in "
         "docs/operations/failures.md.\n";
   }
   if (const uint64_t damages = get_number(status, "start_damages"); damages > 0) {
@@ -136,9 +136,9 @@ std::string nodes_table(const json::object& status) {
           "node " + text_at(node, "id") + " is not ready: " + text_at(node, "ready_why") + "\n";
     }
     if (text_at(node, "evicted") == "yes") {
-      reasons +=
-          "node " + text_at(node, "id") +
-          " was dead for long, so others take its replicas; remove it if it is gone for good\n";
+      reasons += "node " + text_at(node, "id") +
+                 " was down too long, so its replicas move to other nodes; remove it if it will "
+                 "not return\n";
     }
     const bool meta = get_number(node, "id") == get_number(status, "leader");
     rows.push_back({text_at(node, "id") + (meta ? "*" : ""), text_at(node, "state"),
@@ -224,11 +224,10 @@ Exit events(Session& session) {
 Exit change(Session& session, client::Call call, const std::string& done) {
   const Result<Answer> answer = session.write(std::move(call));
   if (answer.status().code() == Code::kUnknownOutcome) {
-    return session.fail(Status(Code::kUnknownOutcome,
-                               answer.status().message() +
-                                   "; it is not undone: it may happen yet, as soon as a majority "
-                                   "of the nodes is there. 'quorate cluster status' tells whether "
-                                   "it did"));
+    return session.fail(
+        Status(Code::kUnknownOutcome, answer.status().message() +
+                                          "; the change may still take effect once a majority of "
+                                          "the nodes is up. Check with 'quorate cluster status'"));
   }
   return show(session, answer, [&done](const json::object& changed) {
     const uint64_t replicas = get_number(changed, "replicas_to_move");
@@ -324,7 +323,7 @@ Exit replication(Session& session) {
   const json::object body = {{"replicas", *replicas}};
   return change(session,
                 {.method = "POST", .target = "/cluster/replication", .body = json::serialize(body)},
-                counted(*replicas, "replica") + " of each group, as far as there are nodes");
+                counted(*replicas, "replica") + " of each group, if there are enough nodes");
 }
 
 Exit leaders(Session& session) {
@@ -346,9 +345,9 @@ constexpr Flag kStatusFlags[] = {{"--groups", "", "also show each Raft group"}};
 constexpr Flag kEventsFlags[] = {{"--limit", "N", "show the last N events (20)"}};
 constexpr Flag kAddFlags[] = {
     {"--http", "HOST:PORT", "its HTTP address"},
-    {"--weight", "N", "its share of the replicas, compared with 100 of the other nodes; 0: none"}};
+    {"--weight", "N", "its relative share of the replicas (100); 0 means no replicas"}};
 constexpr Flag kRemoveFlags[] = {
-    {"--force", "", "remove it at once: for a machine that will not come back"}};
+    {"--force", "", "remove it immediately; use this if the machine will not come back"}};
 
 const Command kCommands[] = {
     {"status", "", "Show nodes, leaders and replicas.",
@@ -356,17 +355,17 @@ const Command kCommands[] = {
      "  quorate cluster status --node 10.0.0.1:8001,10.0.0.2:8002\n"
      "  quorate cluster status --groups",
      kStatusFlags, 0, 0, status},
-    {"events", "", "Show what has happened: elections, failed nodes, deadlocks, dead messages.",
+    {"events", "", "Show recent events: elections, failed nodes, deadlocks, dead messages.",
      "A node remembers the last 1,000 events since it started. Example:\n"
      "  quorate cluster events --limit 100",
      kEventsFlags, 0, 0, events},
     {"add", "HOST:PORT", "Reserve a number for a new node, before it starts.",
-     "HOST:PORT is its address for other nodes. You need this only for 'replace': a node that you\n"
+     "HOST:PORT is its Raft address. You need this command only for 'replace': a node that you\n"
      "start with cluster.join adds itself. Example:\n"
      "  quorate cluster add 10.0.0.4:9001 --http 10.0.0.4:8001",
      kAddFlags, 1, 1, add},
     {"remove", "NODE", "Move a node's replicas away, then remove it.",
-     "Refused if fewer nodes than replicas would be left. Examples:\n"
+     "Fails if fewer nodes than the replication factor would remain. Examples:\n"
      "  quorate cluster remove 2\n"
      "  quorate cluster remove 2 --force      # the machine will not come back",
      kRemoveFlags, 1, 1, remove},
@@ -377,7 +376,7 @@ const Command kCommands[] = {
      "  quorate cluster add 10.0.0.4:9001 --http 10.0.0.4:8001   # prints NEW, here 4\n"
      "  quorate cluster replace 2 4\n"
      "  then start the new node with 'node = 4' and cluster.join\n"
-     "If you start the new node earlier, it gets replicas of its own, and 'replace' is refused.",
+     "If you start the new node earlier, it gets replicas of its own, and 'replace' fails.",
      {},
      2,
      2,
@@ -402,7 +401,7 @@ const Command kCommands[] = {
     {"replication",
      "N",
      "Keep N replicas of each group, if there are enough nodes.",
-     "With 3 replicas, one node may fail; with 5, two may. Example:\n"
+     "3 replicas tolerate one failed node, and 5 tolerate two. Example:\n"
      "  quorate cluster replication 5",
      {},
      1,
@@ -411,7 +410,7 @@ const Command kCommands[] = {
     {"leaders",
      "ZONE,...",
      "Keep the leaders in a zone, near their clients.",
-     "A group is led in the first zone in which it has a live voter. Examples:\n"
+     "A group's leader is placed in the first listed zone with a live voter. Examples:\n"
      "  quorate cluster leaders us-east,us-west\n"
      "  quorate cluster leaders any           # spread them over all zones again",
      {},

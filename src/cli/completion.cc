@@ -64,7 +64,7 @@ Items top_of(std::span<const CompletionWord> words) {
   for (const CompletionWord& word : words) {
     items.push_back({std::string(word.name), std::string(word.summary)});
   }
-  items.push_back({"help", "what commands and flags there are"});
+  items.push_back({"help", "list the commands and flags"});
   return items;
 }
 

@@ -33,17 +33,17 @@ constexpr Flag kCommonFlags[] = {
      "HTTP addresses of the cluster; the first node that responds "
      "is used (QUORATE_NODES; 127.0.0.1:8001)"},
     {"--timeout", "DURATION",
-     "limit for the command with all its retries, beyond its --wait (10s)"},
+     "time limit for the command and its retries, in addition to --wait (10s)"},
     {"--json", "", "print JSON"},
     {"--tls", "", "use TLS"},
     {"--tls-authority", "FILE",
-     "PEM file of the authority that signed the nodes' certificates (QUORATE_TLS_AUTHORITY)"},
+     "PEM file of the CA that signed the nodes' certificates (QUORATE_TLS_AUTHORITY)"},
     {"--tls-certificate", "FILE", "PEM file of your certificate, if the nodes require one"},
-    {"--tls-key", "FILE", "PEM file of its key"},
+    {"--tls-key", "FILE", "PEM file of your certificate's private key"},
     {"--token", "TOKEN",
-     "or @FILE: to log in, if the cluster controls access (QUORATE_TOKEN; or "
-     "QUORATE_USER and QUORATE_PASSWORD)"},
-    {"--help", "", "this text"},
+     "access token, or @FILE to read it from a file (QUORATE_TOKEN; or set QUORATE_USER and "
+     "QUORATE_PASSWORD)"},
+    {"--help", "", "show this help"},
 };
 
 std::string environment(const char* name) {
@@ -107,9 +107,9 @@ std::string overview(std::string_view group, std::string_view intro,
   text += "\nFlags of every command:\n" + describe_flags(kCommonFlags);
   return text + "\n" +
          wrapped(
-             "Exit codes: 0 done; 1 refused or not found; 2 wrong command line; 3 unavailable, "
-             "nothing was done; 4 unknown, it may have been done.") +
-         "\n'quorate help " + std::string(group) + " COMMAND' explains one.\n";
+             "Exit codes: 0 success; 1 rejected or not found; 2 usage error; 3 unavailable, "
+             "nothing was done; 4 outcome unknown, it may have been done.") +
+         "\n'quorate help " + std::string(group) + " COMMAND' explains a command.\n";
 }
 
 // Returns "kv put", or only the name of a command without a group.
@@ -213,8 +213,8 @@ Exit run_found(std::string_view group, const Command& command,
 // Advice for errors that new users often meet.
 std::string_view hint_for(const Status& status) {
   if (status.reason() == Reason::kCannotConnect) {
-    return "\nIs a node running there? 'quorate dev' starts a cluster; --node names the address of "
-           "one.";
+    return "\nIs a node running there? 'quorate dev' starts a cluster; --node selects another "
+           "address.";
   }
   if (status.reason() == Reason::kNoCredentials) {
     return "\nUse --token @FILE, or set QUORATE_TOKEN.";
@@ -225,16 +225,16 @@ std::string_view hint_for(const Status& status) {
   constexpr std::pair<std::string_view, std::string_view> kHints[] = {
       {"not for HTTP", "\nBy default, a node serves HTTP on port 8001."},
       {"certificate has expired",
-       "\nThe node needs a new certificate: 'quorate certs' creates one, where ca.key is."},
+       "\nThe node needs a new certificate: run 'quorate certs' on the machine with ca.key."},
       {"hostname mismatch", kOtherHost},
       {"address mismatch", kOtherHost},
       {"certificate verify failed",
-       "\nName the authority that signed the nodes' certificates: --tls-authority FILE"},
+       "\nSpecify the CA that signed the nodes' certificates: --tls-authority FILE"},
       {"wrong version number",
        "\nThis port does not use TLS: leave out --tls and --tls-authority, and unset "
        "QUORATE_TLS_AUTHORITY."},
       {"may not open '",
-       "\nYou need rights over the name of the owner, too: choose one with --owner NAME."}};
+       "\nYour grants must also cover the owner's name: choose one with --owner NAME."}};
   for (const auto& [part, hint] : kHints) {
     if (status.message().find(part) != std::string::npos) {
       return hint;
@@ -342,7 +342,7 @@ Exit Session::fail_input(const Status& status) {
 
 void Session::tell_done(std::string_view verb, uint64_t count) {
   if (count > 0) {
-    io_.error(std::string(verb) + " " + std::to_string(count) + " before this\n");
+    io_.error(std::string(verb) + " " + std::to_string(count) + " before the error\n");
   }
 }
 
@@ -431,7 +431,7 @@ Io standard_io() {
   };
   io.read_input = [] {
     if (isatty(STDIN_FILENO) == 1) {  // otherwise the command seems to hang
-      std::cerr << "reading standard input; Ctrl-D ends it\n";
+      std::cerr << "reading standard input; press Ctrl-D to finish\n";
     }
     return read_file("-");
   };

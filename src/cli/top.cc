@@ -148,7 +148,7 @@ class Top {
     }
     json::object status = object_of(answer);
     if (!status.contains("nodes")) {
-      problem = Status(Code::kInternal, "the answer is no status");
+      problem = Status(Code::kInternal, "the response is not a status");
       return false;
     }
     status_ = std::move(status);
@@ -289,7 +289,7 @@ class Top {
       return group.is_object() && get_number(group.get_object(), "leader") != 0;
     });
     return "cluster " + get_bytes(status_, "cluster") + "   " + std::to_string(answering) + " of " +
-           std::to_string(nodes_.size()) + " nodes answer   " + std::to_string(led) + " of " +
+           std::to_string(nodes_.size()) + " nodes respond   " + std::to_string(led) + " of " +
            std::to_string(groups.size()) + " groups have a leader";
   }
 
@@ -331,7 +331,7 @@ Exit run_top(Session& session) {
       return session.fail(problem);
     }
     if (polls > 0) {
-      const std::string page = !seen            ? "no node answers: " + problem.message() + "\n"
+      const std::string page = !seen            ? "no node responds: " + problem.message() + "\n"
                                : session.json() ? top.as_json()
                                                 : top.page(session.io().out_width());
       session.print((screen ? "\033[H\033[J" : "") + page + (session.json() ? "" : "\n"));
@@ -345,12 +345,12 @@ Exit run_top(Session& session) {
 }
 
 constexpr Flag kFlags[] = {{"--interval", "DURATION", "time between two updates (1s)"},
-                           {"--count", "N", "end after N updates (until Ctrl-C)"}};
+                           {"--count", "N", "exit after N updates (default: run until Ctrl-C)"}};
 
 const Command kCommand = {
     "top",
     "",
-    "The nodes of a cluster and what they do, live.",
+    "Show live statistics of all nodes.",
     "writes/s and reads/s count the writes and reads that a node handled, http/s and resp/s the\n"
     "requests of clients by protocol, and conns their connections. lag is how many log entries\n"
     "the slowest follower of its groups is behind. Locks are those of the whole cluster;\n"

@@ -42,8 +42,8 @@ constexpr std::pair<std::string_view, std::string_view> kShellWords[] = {
     {"list", "ls"}, {"drop", "rm"}, {"getmany", "get-many"}, {"putmany", "put-many"}};
 
 constexpr Flag kFenceFlag = {"--fence", "LOCK=TOKEN",
-                             "only if nobody wrote here with a larger token of that lock"};
-constexpr Flag kDomainFlag = {"--fence-domain", "N", "the domain of that lock (0)"};
+                             "reject the write if a later holder of the lock has written here"};
+constexpr Flag kDomainFlag = {"--fence-domain", "N", "the domain of the lock in --fence (0)"};
 
 std::string_view name_of(const verb::Verb& verb) {
   const std::string_view name = verb::word_of(verb);

@@ -22,10 +22,9 @@ namespace {
 constexpr verb::Rule kWaitRule = {.text = "How long to wait if there is nothing, such as 20s."};
 constexpr verb::Field kWait = {.name = "wait", .rule = kWaitRule};
 
-constexpr Parameter kFenceParameter = {
-    "fence", In::kQuery, "string",
-    "LOCK=TOKEN: refuse the write if a newer holder of the lock has written here. Also as the "
-    "header Quorate-Fence."};
+constexpr Parameter kFenceParameter = {"fence", In::kQuery, "string",
+                                       "LOCK=TOKEN: reject the write if a later holder of the lock "
+                                       "has written here. Alternative: the header Quorate-Fence."};
 constexpr Parameter kDomainParameter = {"fence_domain", In::kQuery, "integer",
                                         "The domain of the fence's lock (0)."};
 constexpr Parameter kConsistencyParameter = {

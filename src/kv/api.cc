@@ -19,7 +19,7 @@ namespace quorate::kv {
 namespace {
 
 constexpr char kTooManyBytes[] = "the response would be too large; ask for fewer keys";
-constexpr char kSeveralGroups[] = "the keys live in several groups: give them one {tag}";
+constexpr char kSeveralGroups[] = "the keys are in several groups: give them the same {tag}";
 
 void add(const Stored& part, Stored& sum) {
   sum.count += part.count;
@@ -403,7 +403,7 @@ void Api::get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetM
     size_t bytes = 0;  // the response limit also applies to the sum of all groups
     for (const auto& [group, number] : places) {
       if (it.failure.ok() && number >= by_group[group].items.size()) {
-        it.failure = Status(Code::kCorrupted, "an answer with too few items");
+        it.failure = Status(Code::kCorrupted, "the response of a group has too few items");
       }
       if (it.failure.ok()) {
         items.items.push_back(by_group[group].items[number]);
@@ -450,8 +450,7 @@ void Api::scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done)
 void Api::create_index(const CreateIndex& command, const WriteOptions& options,
                        DoneOf<CreateIndex> done) {
   if (command.unique && groups_of(command.keyspace, {}).size() > 1) {
-    done(Status(Code::kInvalidArgument,
-                "an index is unique within one group only: take a keyspace of one partition"),
+    done(Status(Code::kInvalidArgument, "a unique index requires a keyspace with one partition"),
          {});
     return;
   }

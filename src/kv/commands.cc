@@ -121,7 +121,7 @@ FieldError SetRange::error() const {
 FieldError Run::error() const {
   return commands.size() + otherwise.size() + answer.size() <= limits::kRequestBytesMax
              ? FieldError()
-             : too_large("the commands are over the limit of a request");
+             : too_large("the commands exceed the size limit of a request");
 }
 
 bool Run::may_grow() const {
@@ -140,7 +140,7 @@ FieldError Txn::error() const {
     return invalid("the batch must not be empty");
   }
   if (size > limits::kBatchItemsMax) {
-    return too_large("a batch is over its limit");
+    return too_large("the batch has too many items");
   }
   for (const auto* ops : {&then, &otherwise}) {
     const auto is_elsewhere = [this](const Op& op) {
@@ -162,7 +162,7 @@ FieldError RateLimit::error() const {
 
 FieldError CreateIndex::error() const {
   return check_path(path).ok() ? FieldError()
-                               : invalid("'path' must be names of fields with dots between them");
+                               : invalid("'path' must be field names separated by dots");
 }
 
 Stamp Lifetime::end(Stamp at, Stamp current) const {

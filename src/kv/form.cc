@@ -6,14 +6,15 @@
 namespace quorate::kv {
 namespace {
 
-constexpr Rule kTtl = {.text = "1500ms, 30s, 10m, 2h, 7d, or seconds.", .example = R"("30m")"};
+constexpr Rule kTtl = {.text = "The TTL: 1500ms, 30s, 10m, 2h, 7d, or a number of seconds.",
+                       .example = R"("30m")"};
 constexpr Rule kIfPresent = {.text = "Only if the key exists."};
-constexpr Rule kIfVersion = {.text = "Only if the key has this version; a new one has 1."};
-constexpr Rule kIfModified = {.text = "Only if its last change had this revision."};
+constexpr Rule kIfVersion = {.text = "Only if the key has this version. A new key has version 1."};
+constexpr Rule kIfModified = {.text = "Only if the key was last modified at this revision."};
 constexpr Rule kIfValue = {.text = "Only if the key has this value."};
-constexpr Rule kRangePrefix = {.text = "Keys that begin with this.", .example = R"("user:")"};
-constexpr Rule kRangeStart = {.text = "From this key on."};
-constexpr Rule kRangeEnd = {.text = "Before this key."};
+constexpr Rule kRangePrefix = {.text = "Only keys with this prefix.", .example = R"("user:")"};
+constexpr Rule kRangeStart = {.text = "The start of the range (inclusive)."};
+constexpr Rule kRangeEnd = {.text = "The end of the range (exclusive)."};
 constexpr Rule kAllKeys = {.text = "Every key."};
 
 }  // namespace
@@ -94,7 +95,7 @@ void Form::read_field(const Field& field, Lifetime& lifetime) {
   lifetime = ttl ? Lifetime::lasting(*ttl) : lifetime;
   if (&field.rule == &kTtlOrKeep) {
     if (source_.flag({"keep_ttl", field.rule}).value_or(false)) {
-      refuse_if(ttl.has_value(), "'ttl' and 'keep_ttl' exclude each other");
+      refuse_if(ttl.has_value(), "give either 'ttl' or 'keep_ttl', not both");
       lifetime = Lifetime::keep();
     }
   } else if (&field.rule == &kTtlOrPersist) {
@@ -104,7 +105,7 @@ void Form::read_field(const Field& field, Lifetime& lifetime) {
     if (const std::optional<uint64_t> end = source_.number({"expires_at_ms", field.rule})) {
       const bool is_time = *end > 0 && *end <= Lifetime::kUntilMicrosMax / 1'000;
       refuse_if(ttl.has_value() || !is_time,
-                "'expires_at_ms' must be a time from 1970 to 9999, and excludes 'ttl'");
+                "'expires_at_ms' must be a time from 1970 to 9999, and cannot be used with 'ttl'");
       lifetime = Lifetime::until(Stamp::from_millis(is_time ? static_cast<int64_t>(*end) : 0));
     }
   }

@@ -63,7 +63,7 @@ void unpack_into(uint64_t size, std::string_view& value, std::deque<std::string>
   }
   std::string& bytes = unpacked.emplace_back();
   const bool is_whole = unpack(value, static_cast<size_t>(size), bytes);
-  ASSERT(is_whole, "the machine packed it");
+  ASSERT(is_whole, "the state machine compressed this value itself");
   value = bytes;
 }
 

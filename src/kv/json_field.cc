@@ -301,7 +301,7 @@ std::string unescape(std::string_view text) {
       at = append_escaped(text, at, out);
     } else {
       const size_t letter = kLetters.find(text[at + 1]);
-      ASSERT(letter != std::string_view::npos, "the walk has seen it");
+      ASSERT(letter != std::string_view::npos, "the parser has validated this escape");
       out.push_back(kMeant[letter]);
       at += 2;
     }
@@ -314,7 +314,7 @@ Status check_path(std::string_view path) {
                               path.find("..") != std::string_view::npos;
   return has_empty_name || path.size() > limits::kKvIndexPathBytesMax
              ? Status(Code::kInvalidArgument,
-                      "a path is names of fields with dots between them, of at most " +
+                      "a path must be field names separated by dots, of at most " +
                           std::to_string(limits::kKvIndexPathBytesMax) + " bytes")
              : Status::success();
 }

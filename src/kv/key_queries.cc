@@ -237,7 +237,8 @@ Answer KeyQueries::answer(const Dump& query, Stamp now) const {
   dumped.since = query.is_behind ? query.since : revision();
   dumped.at = now;
   if (dumped.since < history().begin() || dumped.since > revision()) {
-    return Status(Code::kPreconditionFailed, "compacted: more was changed than the history holds");
+    return Status(Code::kPreconditionFailed,
+                  "compacted: the history no longer holds all changes since the previous page");
   }
   if (!dump_changes(now, query.bytes_max, dumped) || query.is_done) {
     return dumped;

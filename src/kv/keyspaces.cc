@@ -25,8 +25,8 @@ Status has_region(const std::string& name) {
 
 Status is_database(const std::string& name) {
   return Status(Code::kInvalidArgument,
-                "'" + name + "' is a database of the default keyspace: it is always there, and " +
-                    "has the settings of that");
+                "'" + name + "' is a database of the default keyspace: it always exists, and " +
+                    "shares the settings of that keyspace");
 }
 
 bool is_default(std::string_view name) { return name == kDefaultKeyspace; }
@@ -48,7 +48,7 @@ Result<Keyspace> catalogued(const meta::Object& object) {
   keyspace.settings = *settings;
   keyspace.created_at = object.created_at;
   if (!is_default(object.name) && object.id > kBeforeDatabases) {
-    return Status(Code::kQuotaExceeded, "no numbers are left for keyspaces");
+    return Status(Code::kQuotaExceeded, "all keyspace ids are used up");
   }
   if (!is_default(object.name)) {
     keyspace.id = KeyspaceId(static_cast<uint32_t>(object.id));
@@ -66,7 +66,7 @@ Status check_name(const std::string& name) {
                  std::all_of(name.begin(), name.end(), is_good)
              ? Status::success()
              : Status(Code::kInvalidArgument,
-                      "the name of a keyspace has 1 to 255 letters, digits, '-', '_' and '.'");
+                      "a keyspace name must have 1 to 255 letters, digits, '-', '_' and '.'");
 }
 
 uint64_t share_of(uint64_t quota, size_t groups) { return (quota + groups - 1) / groups; }
@@ -90,7 +90,7 @@ meta::ChangeObject change_of(const Keyspace& keyspace) {
 Result<Keyspace> catalogued(const meta::Answer& answer) {
   RETURN_IF_ERROR(answer);
   const auto* found = std::get_if<meta::ObjectFound>(&*answer);
-  return found == nullptr ? Result<Keyspace>(Status(Code::kCorrupted, "another command's answer"))
+  return found == nullptr ? Result<Keyspace>(Status(Code::kCorrupted, "unexpected response type"))
                           : catalogued(found->object);
 }
 
@@ -133,7 +133,7 @@ Result<KeyspaceSettings> decode_settings(std::string_view bytes) {
   }
   if (!reader.done() || version == 0 || version > kSettingsVersion ||
       stage > static_cast<uint8_t>(KeyspaceSettings::Stage::kDropping)) {
-    return Status(Code::kCorrupted, "the settings of a keyspace do not decode");
+    return Status(Code::kCorrupted, "cannot decode the settings of a keyspace");
   }
   return settings;
 }
@@ -217,7 +217,7 @@ void Keyspaces::list(const std::string& after, uint32_t limit, Done<List> done, 
       [after, done = std::move(done)](const meta::Answer& answer, const Origin&) mutable {
         const auto* found = answer.ok() ? std::get_if<meta::ObjectList>(&*answer) : nullptr;
         if (found == nullptr) {
-          done(answer.ok() ? Status(Code::kCorrupted, "another query's answer") : answer.status(),
+          done(answer.ok() ? Status(Code::kCorrupted, "unexpected response type") : answer.status(),
                {});
           return;
         }
@@ -249,7 +249,7 @@ void Keyspaces::create(const Creation& creation, Done<Keyspace> done) {
   Status problem =
       database_named(creation.name) != 0 ? is_database(creation.name) : check_name(creation.name);
   if (problem.ok() && is_default(creation.name)) {
-    problem = Status(Code::kAlreadyExists, "the default keyspace is always there");
+    problem = Status(Code::kAlreadyExists, "the default keyspace always exists");
   }
   if (problem.ok() && (creation.partitions == 0 || creation.partitions > proposer_.groups())) {
     problem = Status(Code::kInvalidArgument, "a keyspace must have from 1 to " +

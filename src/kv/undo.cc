@@ -31,7 +31,7 @@ void Undo::undo(Yielder* yielder) {
     const Table::Place place = table_.locate(old.key);
     const bool is_derived = (!place.found() || keys_.derive(old.key, table_.record(place), -1)) &&
                             (!old.record.has_value() || keys_.derive(old.key, *old.record, 1));
-    ASSERT(is_derived, "the machine has written both records");
+    ASSERT(is_derived, "the state machine wrote both records itself");
     if (old.record.has_value()) {
       table_.put(place, {*old.record, {}});
     } else {

@@ -33,8 +33,8 @@ Status compacted(GroupId group, Revision begin) {
 
 Status no_cursor() {
   return Status(Code::kInvalidArgument,
-                "'after' must be a cursor that a watch gave, or a revision where all keys of the "
-                "prefix live in one group");
+                "'after' must be a cursor from an earlier watch, or a revision if all keys of the "
+                "prefix are in one group");
 }
 
 Result<Watches::Positions> parse_cursor(std::string_view text, KeyspaceId keyspace,
@@ -47,8 +47,8 @@ Result<Watches::Positions> parse_cursor(std::string_view text, KeyspaceId keyspa
     }
     if (KeyspaceId(named) != keyspace) {
       return Status(Code::kPreconditionFailed,
-                    "compacted: the cursor is one of a keyspace that was dropped, or of another "
-                    "one; read the keys again and watch from there");
+                    "compacted: the cursor belongs to a dropped or different keyspace; read the "
+                    "keys again and watch from there");
     }
     text.remove_prefix(slash + 1);
   }

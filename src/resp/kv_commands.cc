@@ -227,7 +227,7 @@ void propose_keyed(std::unique_ptr<KeyedRun> keyed) {
 Taken send_as_run(Client& client, const KeyedCommand& command) {
   Route route;
   if (!client.add_route(command.row, command.arguments, route)) {
-    return client.refuse("ERR the keys live in several groups: give them one {tag}");
+    return client.refuse("ERR the keys are in several groups: give them the same {tag}");
   }
   const std::optional<Ticket> ticket = begin_keyed_write(client, command);
   if (!ticket.has_value()) {

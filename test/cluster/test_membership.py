@@ -263,7 +263,7 @@ def test_a_change_that_nobody_confirms_is_said_to_be_possible_yet():
                            f"127.0.0.1:{port}", "--timeout", "1"],
                           capture_output=True, text=True, timeout=60)
     node.join()
-    assert "unknown_outcome" in done.stderr and "may happen yet" in done.stderr, done
+    assert "unknown_outcome" in done.stderr and "may still take effect" in done.stderr, done
 
 
 def test_the_command_line_changes_members(cluster):

@@ -107,7 +107,7 @@ def test_others_take_over_from_a_dead_node_until_it_returns(directory):
             cluster.nodes[4].kill()
             wait_for_status(cluster, lambda status: all(
                 sorted(each) == [1, 2, 3] for each in voters(status)))
-            wait_for_line(cluster, cluster.nodes[1], "node 4 was dead for long")
+            wait_for_line(cluster, cluster.nodes[1], "node 4 was down too long")
             cluster.nodes[3].kill()  # half of the groups would otherwise lose their majority
             load.wait_acknowledged(20)
             cluster.nodes[3].start()

@@ -114,7 +114,7 @@ def test_a_command_that_reads_the_terminal_says_so(kv, shared):
                           timeout=60, check=True)
     os.close(terminal)
     os.close(typed)
-    assert b"Ctrl-D ends it" in done.stderr
+    assert b"Ctrl-D to finish" in done.stderr
     assert kv("get", "typed").stdout == b"by hand\n"
 
 
@@ -223,7 +223,7 @@ def test_what_a_node_took_before_it_died_may_have_been_done():
                "--node", f"127.0.0.1:{listener.getsockname()[1]}")
     node.join()
     assert done.returncode == 4, done
-    assert b"deleted 7 before this" in done.stderr and b"unknown_outcome" in done.stderr
+    assert b"deleted 7 before the error" in done.stderr and b"unknown_outcome" in done.stderr
 
 
 def test_a_node_may_be_named_as_in_a_url(directory):
@@ -273,7 +273,7 @@ def test_cluster_status_names_all_nodes(shared):
 def test_top_shows_every_node_and_what_it_does(shared):
     ask = ["--node", f"127.0.0.1:{shared.nodes[1].http}", "--count", "1"]
     page = run("top", *ask).stdout.decode()
-    assert "3 of 3 nodes answer" in page and page.count(" ready ") == 3
+    assert "3 of 3 nodes respond" in page and page.count(" ready ") == 3
 
     def one_leader_each():  # between two nodes' answers a leader may move
         nodes = json.loads(run("top", *ask, "--json").stdout)["nodes"]

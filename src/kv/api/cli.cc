@@ -22,14 +22,15 @@ using verb::VerbInfo;
 
 namespace {
 
-constexpr Flag kKeyspace = {"--keyspace", "NAME", "the keyspace (the default one)"};
+constexpr Flag kKeyspace = {"--keyspace", "NAME", "the keyspace to use (default: 'default')"};
 constexpr Flag kConsistency = {"--consistency", "LEVEL",
                                "linearizable (default), follower, bounded or eventual"};
-constexpr Flag kBound = {"--bound", "DURATION", "for bounded: how stale it may be, such as 100ms"};
-constexpr Flag kPrefix = {"--prefix", "PREFIX", "keys that begin with this"};
+constexpr Flag kBound = {"--bound", "DURATION",
+                         "maximum staleness of a bounded read, such as 100ms"};
+constexpr Flag kPrefix = {"--prefix", "PREFIX", "only keys with this prefix"};
 constexpr Flag kFence = {"--fence", "LOCK=TOKEN",
-                         "only if no later holder of the lock has written here"};
-constexpr Flag kFenceDomain = {"--fence-domain", "N", "the domain of that lock (0)"};
+                         "reject the write if a later holder of the lock has written here"};
+constexpr Flag kFenceDomain = {"--fence-domain", "N", "the domain of the lock in --fence (0)"};
 constexpr Flag kFile = {"--file", "FILE", "read the value from a file (or -f)"};
 
 constexpr Flag kGetFlags[] = {kConsistency,
@@ -40,22 +41,23 @@ constexpr Flag kReadFlags[] = {kConsistency, kBound, kKeyspace};
 constexpr Flag kPersistFlags[] = {kFence, kFenceDomain, kKeyspace};
 constexpr Flag kTxnFlags[] = {kFile, kFence, kFenceDomain, kKeyspace};
 constexpr Flag kPutManyFlags[] = {
-    {"--ttl", "DURATION", "of the items that have none of their own"},
+    {"--ttl", "DURATION", "TTL for the items that do not specify one"},
     {"--file", "FILE", "JSON lines: {\"key\",\"value\",\"ttl\"} (or -f)"}};
 constexpr Flag kWatchFlags[] = {
     kPrefix,
-    {"--after", "CURSOR", "continue after the cursor of an earlier watch (now)"},
-    {"--count", "N", "end after this many changes"},
+    {"--after", "CURSOR", "resume after this cursor of an earlier watch (default: start now)"},
+    {"--count", "N", "exit after this many changes"},
     kKeyspace};
 constexpr Flag kExportFlags[] = {
-    {"--format", "json|resp", "JSON lines for strings, or commands of Redis for all types (json)"},
+    {"--format", "json|resp",
+     "JSON lines (strings only), or Redis commands (all types); default: json"},
     kPrefix,
     kConsistency,
     kBound,
     kKeyspace};
 constexpr Flag kImportFlags[] = {
-    {"--force", "", "from Redis: write over keys and functions that exist"},
-    {"--redis-authority", "FILE", "PEM file of the authority that signed Redis's certificate"},
+    {"--force", "", "overwrite existing keys and functions when importing from Redis"},
+    {"--redis-authority", "FILE", "PEM file of the CA that signed Redis's certificate"},
     kKeyspace};
 
 // Every optional field with documentation becomes a flag, except for these.
@@ -128,7 +130,7 @@ Command command_of(const VerbRow& row, Exit (*run)(Session&) = run_plain<V>) {
 
 const Command kKvCommands[] = {
     command_of<kv::Put>({"put", "KEY [VALUE|-]",
-                         "Without a VALUE, it reads standard input. Examples:\n"
+                         "Without VALUE, the value is read from standard input. Examples:\n"
                          "  quorate kv put greeting hello\n"
                          "  quorate kv put session:42 '{\"user\":7}' --ttl 30m\n"
                          "  quorate kv put lock me --if-absent --ttl 10s\n"
@@ -141,13 +143,13 @@ const Command kKvCommands[] = {
      "  quorate kv get greeting --consistency bounded --bound 200ms",
      kGetFlags, 1, 1, kv_get},
     command_of<kv::Delete>({"del", "KEY...",
-                            "With --if-present, that is an error. Examples:\n"
+                            "With --if-present, a missing key is an error. Examples:\n"
                             "  quorate kv del a b c\n  quorate kv del lock --if-value me",
                             "Delete keys."},
                            kv_del),
     command_of<kv::Put>(
         {"cas", "KEY [VALUE|-]",
-         "If the condition is not true, nothing changes and the exit code is 1. Examples:\n"
+         "If the condition fails, nothing changes and the exit code is 1. Examples:\n"
          "  quorate kv cas seat taken --if-value free\n"
          "  quorate kv cas config '{...}' --if-version 7\n"
          "  quorate kv cas leader me --if-absent --ttl 10s",
@@ -161,7 +163,7 @@ const Command kKvCommands[] = {
                            "Examples:\n  quorate kv touch session:42 --ttl 30m\n"
                            "  quorate kv touch session:42 --ttl 30m --when if_later"},
                           kv_touch),
-    {"persist", "KEY", "Remove the expiry of a key.", "Example:\n  quorate kv persist session:42",
+    {"persist", "KEY", "Remove the TTL of a key.", "Example:\n  quorate kv persist session:42",
      kPersistFlags, 1, 1, kv_persist},
     command_of<kv::Increment>({"incr", "KEY [N]",
                                "Prints the new value. Examples:\n  quorate kv incr visits\n"
@@ -188,17 +190,17 @@ const Command kKvCommands[] = {
     command_of<kv::TouchMany>(
         {"touch-many", "KEY...", "Example:\n  quorate kv touch-many s:1 s:2 --ttl 30m"}),
     command_of<kv::Scan>({"scan", "[PREFIX]",
-                          "This command prints all pages: key, tab, value. "
+                          "This command fetches all pages, and prints key, tab, value. "
                           "Examples:\n  quorate kv scan user: --limit 20\n"
                           "  quorate kv scan --prefix user: --keys-only --reverse\n"
                           "  quorate kv scan --start 2024-01 --end 2024-07"},
                          kv_scan),
-    command_of<kv::Find>({"find", "INDEX [VALUE]",
-                          "Numbers, true, false and null have the types of JSON; everything else "
-                          "is text. Examples:\n"
-                          "  quorate kv find mails ada@example.org\n"
-                          "  quorate kv find ages --from 18 --below 65 --reverse --limit 20"},
-                         kv_find),
+    command_of<kv::Find>(
+        {"find", "INDEX [VALUE]",
+         "Numbers, true, false and null are parsed as JSON; anything else is a string. Examples:\n"
+         "  quorate kv find mails ada@example.org\n"
+         "  quorate kv find ages --from 18 --below 65 --reverse --limit 20"},
+        kv_find),
     command_of<kv::CreateIndex>({"create-index", "INDEX FIELD",
                                  "Examples:\n"
                                  "  quorate kv create-index ages user.age\n"
@@ -208,45 +210,45 @@ const Command kKvCommands[] = {
                             kv_indexes),
     command_of<kv::DeleteRange>(
         {"delete-range", "[PREFIX]",
-         "This command repeats it until none is left. "
+         "This command repeats the request until the range is empty. "
          "Examples:\n  quorate kv delete-range --prefix tmp/\n"
          "  quorate kv delete-range --start 2023 --end 2024\n  quorate kv delete-range --all"},
         kv_delete_range),
     {"txn", "[JSON|-]", "Compare keys, then run one list of operations or the other, atomically.",
-     "Exit code 0 if 'then' was done, 1 if 'else' was. In a keyspace with several partitions,\n"
+     "The exit code is 0 if 'then' ran, and 1 if 'else' ran. With several partitions,\n"
      "all keys need the same {tag}. Example of a FILE:\n"
      "  {\"compare\":[{\"key\":\"{u7}:seat\",\"exists\":false}],\n"
      "   \"then\":[{\"op\":\"put\",\"key\":\"{u7}:seat\",\"value\":\"12A\"},\n"
      "           {\"op\":\"increment\",\"key\":\"{u7}:count\"}],\n"
      "   \"else\":[{\"op\":\"get\",\"key\":\"{u7}:seat\"}]}\n"
-     "A compare has one of exists, value, version, created, modified, and \"is\": =, !=, <, >.\n"
+     "A comparison has exists, value, version, created or modified, and \"is\": =, !=, <, >.\n"
      "Operations: get, put, delete, touch, increment, append, set_range.\n"
      "  quorate kv txn -f book.json",
      kTxnFlags, 0, 1, kv_txn},
     {"watch", "[PREFIX]", "Print changes as they happen: put, delete, expire.",
-     "If a node fails, it continues at another one; you see each change once. With --json, each\n"
-     "line also has the previous value and a cursor. Exit code 1 if the cursor is too old.\n"
+     "If a node fails, the watch resumes on another, and prints each change once. With --json,\n"
+     "each line also has the previous value and a cursor. Exit code 1: the cursor is too old.\n"
      "Examples:\n  quorate kv watch user:\n"
      "  quorate kv watch --prefix '{u7}' --json --after 3:120",
      kWatchFlags, 0, 1, kv_watch},
     command_of<kv::RateLimit>(
         {"rate-limit", "NAME",
-         "The exit code is 1 if there are not enough tokens. Example: 10 logins at once, then 5 a "
-         "minute:\n"
+         "The exit code is 1 if there are not enough tokens. Example: a burst of 10 logins, then 5 "
+         "per minute:\n"
          "  quorate kv rate-limit login:7 --burst 10 --tokens 5 --period 1m && login"},
         kv_rate_limit),
-    {"export", "[FILE|-]", "Write keys and values as JSON lines, or as commands of Redis.",
+    {"export", "[FILE|-]", "Write keys and values as JSON lines, or as Redis commands.",
      "A line: {\"key\":\"a\",\"value\":\"1\",\"version\":1,\"expires_at_ms\":...}; bytes that are\n"
      "not text go into \"key_base64\" and \"value_base64\". Keys that change during the export\n"
      "may have their old or their new value. For a consistent copy, use quorate backup.\n"
-     "Only --format resp can hold lists, sets, hashes and streams. Without --keyspace, it has\n"
+     "Lists, sets, hashes and streams need --format resp. Without --keyspace, that exports\n"
      "all 16 databases. Examples:\n"
      "  quorate kv export --prefix user: users.jsonl\n"
      "  quorate kv export --format resp | redis-cli --pipe",
      kExportFlags, 0, 1, kv_export},
-    {"import", "[FILE|-|redis://HOST]", "Store JSON lines of export, or copy a running Redis.",
+    {"import", "[FILE|-|redis://HOST]", "Import the JSON lines of an export, or a running Redis.",
      "A line can also be {\"key\":\"a\",\"gone\":true}, which deletes the key, or have a\n"
-     "\"ttl\":\"1h\". If a line is refused, the lines before it may be stored.\n"
+     "\"ttl\":\"1h\". If a line is rejected, earlier lines may already be stored.\n"
      "From redis://[[USER]:PASSWORD@]HOST[:PORT][/DB], or rediss:// for TLS, it copies all\n"
      "databases, types, TTLs and functions, and then compares both sides. Stop the writers\n"
      "first. The exit code is 1 if a key cannot be copied or differs. Examples:\n"

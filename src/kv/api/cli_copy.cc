@@ -212,7 +212,7 @@ Status read_some_keys(Peer& source, std::span<const std::string> keys, KeySink& 
     if (of[0].is_error() || of[2].is_error()) {
       sink.failures.emplace(keys[at], of[of[0].is_error() ? 0 : 2].text);
     } else if (!type.has_value() && of[0].text != "none") {
-      sink.failures.emplace(keys[at], "its type " + of[0].text + " is that of a module");
+      sink.failures.emplace(keys[at], "its type " + of[0].text + " belongs to a Redis module");
     } else if (type.has_value() && of[2].number != -2) {
       const int64_t guess =
           of[2].number < 0 ? 0 : static_cast<int64_t>(now_millis()) + of[2].number;
@@ -295,10 +295,12 @@ std::string difference(const Fingerprints::Print& source, const Fingerprints::Pr
     const int64_t end = std::max(source.end, target.end);
     const bool has_ended =
         end != 0 && end < static_cast<int64_t>(now_millis()) + kClocksDifferMillis;
-    return has_ended ? "" : source.parts.empty() ? "Redis has it no more" : "only Redis has it";
+    return has_ended              ? ""
+           : source.parts.empty() ? "it no longer exists in Redis"
+                                  : "it exists only in Redis";
   }
   return source.parts != target.parts                              ? "its contents differ"
-         : std::abs(source.end - target.end) > kClocksDifferMillis ? "it expires at another time"
+         : std::abs(source.end - target.end) > kClocksDifferMillis ? "its expiry time differs"
                                                                    : "";
 }
 
@@ -366,7 +368,7 @@ Status KeyWriter::add_command(const std::string& key, Strings command) {
     collections_.push_back(key);
   }
   if (bytes > limits::kValueBytesMax + limits::kRedisMemberBytesMax + 2 * kEnoughBytes) {
-    failures.emplace(key, "a value or an element has more than 8 MiB");
+    failures.emplace(key, "a value or an element is larger than 8 MiB");
   }
   if (failures.contains(key)) {
     return Status::success();

@@ -171,7 +171,7 @@ Exit kv_ttl(Session& session) {
 Exit kv_del(Session& session) {
   const bool is_one = session.arguments().words.size() == 1;
   if (count_conditions(session) > (is_one ? 1 : 0)) {
-    return session.usage_error("one condition, and that for one key");
+    return session.usage_error("give at most one condition, and only with one key");
   }
   return run_declared(session, is_one ? kv::kInfoOf<kv::Delete> : kv::kInfoOf<kv::DeleteMany>);
 }
@@ -559,7 +559,8 @@ Exit kv_watch(Session& session) {
   const Arguments& arguments = session.arguments();
   const Result<uint64_t> count = parse_whole(arguments.value("--count").value_or("0"), "--count");
   if (!count.ok() || (!arguments.words.empty() && arguments.has("--prefix"))) {
-    return session.usage_error(count.ok() ? "give the prefix once" : count.status().message());
+    return session.usage_error(count.ok() ? "give either PREFIX or --prefix, not both"
+                                          : count.status().message());
   }
   const std::string prefix =
       arguments.words.empty() ? arguments.value("--prefix").value_or("") : arguments.words[0];

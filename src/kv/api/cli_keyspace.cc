@@ -45,7 +45,7 @@ std::string describe(const json::object& keyspace) {
   const uint64_t partitions = get_number(keyspace, "partitions");
   std::string text =
       get_bytes(keyspace, "name") + ": " + get_bytes(keyspace, "state") + ", " +
-      (partitions == 0 ? "as many partitions as cluster.partitions says"
+      (partitions == 0 ? "partitions: set by cluster.partitions"
                        : std::to_string(partitions) + " partition" + (partitions == 1 ? "" : "s"));
   text += "; keys: " + quota_text(keyspace, "keys_max");
   text += "; bytes: " + quota_text(keyspace, "bytes_max");
@@ -146,11 +146,10 @@ Exit list(Session& session) {
   return Exit::kDone;
 }
 
-constexpr Flag kKeysMax = {"--keys-max", "N", "quota of keys; none: no quota"};
-constexpr Flag kBytesMax = {"--bytes-max", "N",
-                            "quota of bytes of keys and values; none: no quota"};
+constexpr Flag kKeysMax = {"--keys-max", "N", "maximum number of keys, or 'none'"};
+constexpr Flag kBytesMax = {"--bytes-max", "N", "maximum total size of keys and values, or 'none'"};
 constexpr Flag kCompressAbove = {"--compress-above", "BYTES",
-                                 "compress values from this size on (1024); none: never"};
+                                 "compress values of at least this size (1024), or 'none'"};
 constexpr Flag kCreateFlags[] = {{"--partitions", "N", "number of groups that share the keys (1)"},
                                  kKeysMax,
                                  kBytesMax,
@@ -181,8 +180,8 @@ const Command kKeyspaceCommands[] = {
      1,
      1,
      status},
-    {"change", "NAME", "Change a quota or the compression.",
-     "A smaller quota deletes nothing, but refuses writes until there is room. Examples:\n"
+    {"change", "NAME", "Change the quotas or the compression threshold.",
+     "Lowering a quota deletes nothing. Writes are rejected until there is room. Examples:\n"
      "  quorate keyspace change orders --bytes-max 1073741824\n"
      "  quorate keyspace change orders --keys-max none\n"
      "  quorate keyspace change orders --compress-above 4096",
@@ -190,7 +189,7 @@ const Command kKeyspaceCommands[] = {
     {"drop",
      "NAME",
      "Drop a keyspace with all its keys.",
-     "Writes are refused at once; the keys are removed in the background. Example:\n"
+     "Writes are rejected immediately, and the keys are deleted in the background. Example:\n"
      "  quorate keyspace drop orders",
      {},
      1,

@@ -64,7 +64,7 @@ Result<std::vector<ReplyTree>> KeyspacePeer::run(const std::vector<Strings>& com
     std::string_view bytes = answer->body;
     for (const size_t at : std::exchange(left, {})) {
       if (!kv::take_reply(bytes, replies[at])) {
-        return Status(Code::kInternal, "the answer has no reply for each command");
+        return Status(Code::kInternal, "the response does not have one reply per command");
       }
       if (replies[at].is_error() && replies[at].text.starts_with("NOTRUN")) {
         left.push_back(at);
@@ -142,7 +142,8 @@ Status RedisPeer::add_tls(const std::string& host, const std::string& authority)
   if (tls == nullptr ||
       SSL_ctrl(tls, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, bare.data()) != 1 ||
       SSL_set1_host(tls, bare.c_str()) != 1 || BIO_do_handshake(socket_.get()) != 1) {
-    return Status(Code::kUnavailable, "no TLS with " + name_ + ": " + socket_problem());
+    return Status(Code::kUnavailable,
+                  "TLS handshake failed with " + name_ + ": " + socket_problem());
   }
   return Status::success();
 }
@@ -180,7 +181,8 @@ Result<std::vector<ReplyTree>> RedisPeer::run(const std::vector<Strings>& comman
   std::vector<ReplyTree> replies(commands.size());
   for (ReplyTree& reply : replies) {
     if (!is_open || !kv::read_reply([this](redis::Part& part) { return next_part(part); }, reply)) {
-      return Status(Code::kUnavailable, name_ + " does not answer as Redis: " + socket_problem());
+      return Status(Code::kUnavailable,
+                    name_ + " did not send a valid Redis reply: " + socket_problem());
     }
   }
   return replies;

@@ -121,7 +121,7 @@ class RedisImport {
 
   static Status exists(const std::string& what) {
     return Status(Code::kAlreadyExists,
-                  what + " exists, so nothing was copied; --force writes over what exists");
+                  what + " exists, so nothing was copied; use --force to overwrite it");
   }
 
   Status copy_functions() {

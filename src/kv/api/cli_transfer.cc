@@ -41,8 +41,8 @@ Status check_other_databases(Session& session) {
       return items.empty() ? Status::success()
                            : Status(Code::kPreconditionFailed,
                                     "the database " + name +
-                                        " has keys too: choose one by --keyspace (default, db1, "
-                                        "...), or export all by --format resp");
+                                        " has keys too: choose one with --keyspace (default, db1, "
+                                        "...), or export all with --format resp");
     }));
   }
   return Status::success();
@@ -81,7 +81,7 @@ Status check_line(const json::object& entry) {
       RETURN_IF_ERROR(value.is_string() ? Status() : wrong("a string"));
     } else if (name == "version" || name == "expires_at_ms") {
       const bool is_positive = value.is_int64() && value.get_int64() > 0;
-      RETURN_IF_ERROR(is_positive || value.is_null() ? Status() : wrong("a whole number above 0"));
+      RETURN_IF_ERROR(is_positive || value.is_null() ? Status() : wrong("a positive integer"));
     } else if (name == "gone") {
       RETURN_IF_ERROR(value == true ? Status() : wrong("true, or must be left out"));
     } else {
@@ -97,13 +97,13 @@ Status check_line(const json::object& entry) {
   }
   return has_value || entry.contains("gone")
              ? Status::success()
-             : Status(Code::kInvalidArgument, "an entry without a value");
+             : Status(Code::kInvalidArgument, "the entry has no value");
 }
 
 Status add_line(std::string_view line, Upload& upload) {
   const json::value entry = parse_json(line);
   if (!entry.is_object()) {
-    return Status(Code::kInvalidArgument, "no JSON object");
+    return Status(Code::kInvalidArgument, "not a JSON object");
   }
   RETURN_IF_ERROR(check_line(entry.get_object()));
   return upload.add(entry.get_object());
@@ -144,7 +144,7 @@ Status each_page_of(Session& session, const std::string& keyspace, bool keys_onl
     RETURN_IF_ERROR(answer);
     const json::object page = object_of(answer);
     if (!page.contains("items")) {
-      return Status(Code::kInternal, "the answer is no page of keys");
+      return Status(Code::kInternal, "the response is not a page of keys");
     }
     RETURN_IF_ERROR(take(get_list(page, "items")));
     after = get_bytes(page, "resume");
@@ -189,7 +189,7 @@ Exit kv_import(Session& session) {
     return kv_import_redis(session);
   }
   if (arguments.has("--force") || arguments.has("--redis-authority")) {
-    return session.usage_error("--force and --redis-authority are for an import from redis://");
+    return session.usage_error("--force and --redis-authority require an import from redis://");
   }
   Result<Lines> lines = Lines::open(source);
   if (!lines.ok()) {
@@ -204,7 +204,7 @@ Exit kv_import(Session& session) {
   }
   const std::string stored = std::to_string(upload.stored());
   const std::string ended = std::to_string(upload.ended());
-  const std::string left = upload.ended() == 0 ? "" : ", " + ended + " had ended";
+  const std::string left = upload.ended() == 0 ? "" : ", " + ended + " already expired";
   session.print(session.json() ? "{\"stored\":" + stored + ",\"ended\":" + ended + "}\n"
                                : "ok, " + stored + " stored" + left + "\n");
   return Exit::kDone;

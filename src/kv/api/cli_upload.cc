@@ -47,7 +47,7 @@ Status Upload::add(const json::object& entry) {
   json::object item;
   copy_bytes(entry, "key", item);
   if (item.empty()) {
-    return Status(Code::kInvalidArgument, "an entry without a key");
+    return Status(Code::kInvalidArgument, "the entry has no key");
   }
   const uint64_t end = get_number(entry, "expires_at_ms");
   const uint64_t now = end == 0 ? 0 : then_.value_or(now_millis());

@@ -44,11 +44,15 @@ void report_keyspaces(const Led& led, Metrics& metrics) {
       sum.saved_bytes += usage.saved_bytes;
     }
     const Labels labels = {{"keyspace", name}};
-    metrics.gauge("quorate_kv_keys", "Keys, of groups led here.", labels)
+    metrics.gauge("quorate_kv_keys", "Keys in the groups that this node leads.", labels)
         .set(static_cast<int64_t>(sum.keys));
-    metrics.gauge("quorate_kv_bytes", "Of keys and values as given, of groups led here.", labels)
+    metrics
+        .gauge("quorate_kv_bytes",
+               "Uncompressed size of keys and values in the groups that this node leads.", labels)
         .set(static_cast<int64_t>(sum.bytes));
-    metrics.gauge("quorate_kv_saved_bytes", "By compression, of groups led here.", labels)
+    metrics
+        .gauge("quorate_kv_saved_bytes",
+               "Bytes saved by compression in the groups that this node leads.", labels)
         .set(static_cast<int64_t>(sum.saved_bytes));
   }
 }

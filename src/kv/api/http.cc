@@ -229,40 +229,44 @@ constexpr KvRoute declared(KvRun run = &KvRows::declared<V, kCall>) {
 }
 
 constexpr std::string_view kKvGroup = "Keys and values";
-constexpr std::string_view kSameForBytes = "The same, for bytes that are not text.";
+constexpr std::string_view kSameForBytes = "The same parameter in base64, for binary data.";
 
-constexpr Parameter kKeyspace = {"keyspace", In::kQuery, "string",
-                                 "The keyspace (the default one); or the header Quorate-Keyspace."};
-constexpr Parameter kFence = {
-    "fence", In::kQuery, "string",
-    "LOCK=TOKEN: refuse the write if a newer holder of the lock has written here. Also as the "
-    "header Quorate-Fence."};
+constexpr Parameter kKeyspace = {
+    "keyspace", In::kQuery, "string",
+    "Default: the default keyspace. Alternative: the header Quorate-Keyspace."};
+constexpr Parameter kFence = {"fence", In::kQuery, "string",
+                              "LOCK=TOKEN: reject the write if a later holder of the lock has "
+                              "written here. Alternative: the header Quorate-Fence."};
 constexpr Parameter kFenceDomain = {"fence_domain", In::kQuery, "integer",
-                                    "The domain of that lock (0)."};
+                                    "The domain of the lock in the fence (0)."};
 constexpr Parameter kConsistency = {"consistency", In::kQuery, "string",
                                     "linearizable (default), follower, bounded, eventual."};
 constexpr Parameter kBound = {"bound", In::kQuery, "string",
-                              "With consistency=bounded: how stale it may be, such as 100ms."};
+                              "Maximum staleness for consistency=bounded, such as 100ms."};
 
 constexpr Parameter kGet[] = {
     {"key", In::kPath, "string", kv::kKeyName.text},
     kConsistency,
     kBound,
-    {"meta", In::kQuery, "boolean", "JSON without the value."},
-    {"cursor", In::kQuery, "string", "For a collection: next of the page before."},
-    {"limit", In::kQuery, "integer", "For a collection: about so many elements (100; up to 1000)."},
-    {"Accept", In::kHeader, "string", "application/json: value and all that is known, as JSON."},
+    {"meta", In::kQuery, "boolean", "Return only the metadata of the key, as JSON."},
+    {"cursor", In::kQuery, "string", "For a collection: the field next of the previous page."},
+    {"limit", In::kQuery, "integer",
+     "For a collection: approximate page size (100; at most 1000)."},
+    {"Accept", In::kHeader, "string",
+     "application/json: return the value and its metadata as JSON."},
     kKeyspace,
     kTimeoutParameter};
 constexpr Parameter kWatch[] = {
-    {"prefix", In::kQuery, "string", "Keys that begin so; nothing: every key."},
+    {"prefix", In::kQuery, "string", "Watch only keys with this prefix. Default: all keys."},
     {"prefix_base64", In::kQuery, "string", kSameForBytes},
     {"after", In::kQuery, "string",
-     "A cursor of an earlier watch, or a revision where one group holds the prefix (now)."},
+     "Resume after this cursor of an earlier watch. If all keys of the prefix are in one group, a "
+     "revision works too. Default: start now."},
     {"format", In::kQuery, "string", "lines (default) or events."},
     kKeyspace,
-    {"Accept", In::kHeader, "string", "text/event-stream: as format=events."},
-    {"Last-Event-ID", In::kHeader, "string", "As after; browsers send it by themselves."}};
+    {"Accept", In::kHeader, "string", "text/event-stream is the same as format=events."},
+    {"Last-Event-ID", In::kHeader, "string",
+     "The same as after. Browsers send it when they reconnect."}};
 constexpr Parameter kTxn[] = {kFence, kFenceDomain, kKeyspace, kKeyParameter, kTimeoutParameter};
 constexpr Parameter kCommands[] = {kConsistency, kBound, kKeyspace, kKeyParameter,
                                    kTimeoutParameter};
@@ -275,9 +279,9 @@ constexpr std::string_view kItem =
 constexpr KvRoute kKvRoutes[] = {
     declared<kv::Put>(&KvRows::put),
     {{Method::kGet, "/v1/kv/{key...}", kKvGroup,
-      "The value, byte for byte; with Accept: application/json all that is known. A list, set, "
-      "zset, hash or stream is always JSON: type, count, a page of elements, and next if more may "
-      "follow.",
+      "Read the raw value of a key. With Accept: application/json, the response also has its "
+      "metadata. A list, set, zset, hash or stream is always returned as JSON: type, count, a page "
+      "of elements, and the cursor next if more may follow.",
       kGet, Body::kNone, "", kItem, Access::kKnown, "", true},
      &KvRows::get},
     declared<kv::Delete>(),
@@ -291,12 +295,12 @@ constexpr KvRoute kKvRoutes[] = {
     declared<kv::TouchMany, &kv::Api::touch_many>(),
     declared<kv::DeleteRange, &kv::Api::delete_range>(),
     {{Method::kPost, "/v1/kv:txn", kKvGroup,
-      "Compare keys, then do one list of operations or the other, with nothing in between. All "
-      "keys must live in one group: give them one {tag}. A compare names version, created, "
-      "modified, value or exists; operations are get, put, delete, touch, increment, append, "
-      "set_range. An operation that is refused returns its error, and the others count; but at a "
-      "quota, a unique index or a size limit, nothing is done. The fence may stand in the body: "
-      "\"fence\":{\"lock\":\"seats\",\"token\":7}.",
+      "Compare keys, then run one of two lists of operations, atomically. All keys must be in one "
+      "group: give them the same {tag}. A comparison tests version, created, modified, value or "
+      "exists. The operations are get, put, delete, touch, increment, append and set_range. If an "
+      "operation fails, it returns its error, and the others still take effect. If it violates a "
+      "quota, a unique index or a size limit, the whole transaction is rolled back. The fence can "
+      "also be given in the body: \"fence\":{\"lock\":\"seats\",\"token\":7}.",
       kTxn, Body::kJson,
       R"({"compare":[{"key":"{u7}:seat","exists":false}],)"
       R"("then":[{"op":"put","key":"{u7}:seat","value":"12A"},)"
@@ -306,43 +310,41 @@ constexpr KvRoute kKvRoutes[] = {
       R"({"value":1,"version":1,"revision":9}]})",
       Access::kKnown, R"({"fence":{"lock":"seats","lock_base64":"AP8=","token":7,"domain":0}})"},
      &KvRows::txn},
-    {streaming(
-         {Method::kGet, "/v1/kv:watch", kKvGroup,
-          "Changes as they happen, each once and in order per group, with the value before: JSON "
-          "lines, or server-sent events. Every event has a cursor, with which any node goes on "
-          "after it. If the history no longer reaches back: precondition_failed, with "
-          "details.compacted.",
-          kWatch, Body::kNone, "",
-          R"({"type":"put","key":"a","value":"2","version":2,"previous":"1","revision":8,)"
-          R"("group":3,"cursor":"3:8"})"}),
+    {streaming({Method::kGet, "/v1/kv:watch", kKvGroup,
+                "Stream changes as JSON lines or server-sent events. Each change is sent once, in "
+                "order within its group, with the previous value. Every event has a cursor, from "
+                "which you can resume on any node. If the cursor is older than the history, the "
+                "error is precondition_failed, with details.compacted.",
+                kWatch, Body::kNone, "",
+                R"({"type":"put","key":"a","value":"2","version":2,"previous":"1","revision":8,)"
+                R"("group":3,"cursor":"3:8"})"}),
      &KvRows::watch},
     declared<kv::Scan, &kv::Api::scan>(),
-    {reading(
-         {Method::kPost, "/v1/kv:dump", kKvGroup,
-          "A page of all that one group holds, of every keyspace, for backups: go on with the "
-          "cursor until it says complete; then what came, later entries over earlier ones, is the "
-          "group as it was at that revision. After precondition_failed, start again.",
-          kDump, Body::kJson, R"({"group":1})",
-          R"({"complete":false,"revision":9,"at_ms":1700000000000,"cursor":"BQ==",)"
-          R"("entries":[{"keyspace":0,"key":"a",)"
-          R"("value":"1","version":1},{"keyspace":0,"key":"b","gone":true}]})",
-          Access::kAdmin, R"({"cursor":"BQ=="})"}),
+    {reading({Method::kPost, "/v1/kv:dump", kKvGroup,
+              "Read one page of a group's data in all keyspaces, for backups. Repeat with the "
+              "cursor until complete is true. Applying all entries in order gives the state of the "
+              "group at the last page's revision. After precondition_failed, start again.",
+              kDump, Body::kJson, R"({"group":1})",
+              R"({"complete":false,"revision":9,"at_ms":1700000000000,"cursor":"BQ==",)"
+              R"("entries":[{"keyspace":0,"key":"a",)"
+              R"("value":"1","version":1},{"keyspace":0,"key":"b","gone":true}]})",
+              Access::kAdmin, R"({"cursor":"BQ=="})"}),
      &KvRows::dump},
-    {reading(
-         {Method::kPost, "/v1/kv:trail", kKvGroup,
-          "What changed in one group after a revision, in every keyspace and in order, each with "
-          "its time: puts, deletes, ends, touches, settings of keyspaces and indexes. For "
-          "archives; go on after through. precondition_failed: the history begins later.",
-          kDump, Body::kJson, R"({"group":1,"after":9})",
-          R"({"through":10,"revision":10,"at_ms":1700000000000,"changes":[)"
-          R"({"type":"put","keyspace":0,"revision":10,"at_ms":1700000000000,"key":"a",)"
-          R"("value":"2","version":2}]})",
-          Access::kAdmin, R"({"limit":1000})"}),
+    {reading({Method::kPost, "/v1/kv:trail", kKvGroup,
+              "Read the changes of one group after a revision, for backup archives. They cover all "
+              "keyspaces, in order and with timestamps: puts, deletes, expirations, touches, and "
+              "keyspace and index settings. To continue, pass the returned through as after. "
+              "precondition_failed means that the revision is older than the history.",
+              kDump, Body::kJson, R"({"group":1,"after":9})",
+              R"({"through":10,"revision":10,"at_ms":1700000000000,"changes":[)"
+              R"({"type":"put","keyspace":0,"revision":10,"at_ms":1700000000000,"key":"a",)"
+              R"("value":"2","version":2}]})",
+              Access::kAdmin, R"({"limit":1000})"}),
      &KvRows::trail},
     {{Method::kPost, "/v1/kv:commands", kKvGroup,
-      "For import, export and restore: run the commands of Redis that read and rebuild keys. The "
-      "body has commands in RESP, and the response a reply for each. Those on one key run in "
-      "order. Send again those whose reply is the error NOTRUN.",
+      "Run the Redis commands that read and rebuild keys, for import, export and restore. The body "
+      "has commands in RESP, and the response has one reply for each. Commands on the same key run "
+      "in order. Resend any command whose reply is the error NOTRUN.",
       kCommands, Body::kRaw, "*2\r\n$4\r\nTYPE\r\n$1\r\na\r\n", "", Access::kKnown, "", true},
      &KvRows::commands},
     declared<kv::Find, &kv::Api::find>(),
@@ -448,8 +450,9 @@ Status check_no_body(const Request& request, const RouteText& text) {
   const Result<boost::json::object> body = parse_object(request.body);
   return body.ok() && body->empty()
              ? Status::success()
-             : Status(Code::kInvalidArgument,
-                      "this route takes no body: what it knows stands in the query (see /docs)");
+             : Status(
+                   Code::kInvalidArgument,
+                   "this route takes no body: pass its parameters in the query string (see /docs)");
 }
 
 void run_route(kv::KeyspaceId keyspace, const BoundRoute& route, const Responder& responder) {
@@ -648,7 +651,7 @@ Result<kv::Dump> read_cursor(const std::optional<std::string>& text, std::string
   bytes = base64_decode(*text).value_or("");
   Result<kv::Query> query = kv::decode_query(bytes);
   if (!query.ok() || !std::holds_alternative<kv::Dump>(*query)) {
-    return Status(Code::kInvalidArgument, "'cursor' must be what the page before gave");
+    return Status(Code::kInvalidArgument, "'cursor' must be the cursor of the previous page");
   }
   return std::get<kv::Dump>(*query);
 }
@@ -810,8 +813,9 @@ kv::Compare read_compare(verb::FieldSource& source) {
   if (relation == kRelations.end()) {
     source.note(wrong("'is' must be =, !=, < or >"));
   } else if (given + (exists ? 1 : 0) != 1 || (exists && is)) {
-    source.note(wrong(
-        "a compare names one of version, created, modified, value, exists (which takes no 'is')"));
+    source.note(
+        wrong("a compare must have exactly one of version, created, modified, value, exists (which "
+              "takes no 'is')"));
   } else {
     compare.relation = static_cast<Relation>(relation - kRelations.begin());
   }

@@ -155,7 +155,7 @@ std::optional<uint64_t> KvBody::number(const Field& field) {
     return value_for(*this, number_field(object_, field.name)).value_or(std::nullopt);
   }
   if (!value->is_int64()) {
-    note(must_be(field.name, "a whole number of 64 bits"));
+    note(must_be(field.name, "a 64-bit integer"));
     return std::nullopt;
   }
   return static_cast<uint64_t>(value->get_int64());

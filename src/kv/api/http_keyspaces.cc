@@ -229,49 +229,47 @@ Status list(const Rows& rows, const Request& request, const Responder& responder
 // ---- the table ---------------------------------------------------------------------------------
 
 constexpr Parameter kKeyspaceName[] = {{"name", In::kPath, "string", "The keyspace."}};
-constexpr Parameter kCreate[] = {
-    {"Idempotency-Key", In::kHeader, "string",
-     "Names this creation: repeated with the same key it is done once and answered alike."}};
+constexpr Parameter kCreate[] = {{"Idempotency-Key", In::kHeader, "string",
+                                  "Makes retries safe: a request with the same key is executed "
+                                  "once, and gets the same response."}};
 constexpr Parameter kList[] = {
-    {"after", In::kQuery, "string", "Names behind this one."},
-    {"limit", In::kQuery, "integer", "At most so many (100)."},
+    {"after", In::kQuery, "string", "List only names that sort after this name."},
+    {"limit", In::kQuery, "integer", "Maximum number of results (100)."},
     {"consistency", In::kQuery, "string", "linearizable (default), follower, bounded, eventual."},
-    {"bound", In::kQuery, "string",
-     "With consistency=bounded: how stale it may be, such as 100ms."}};
+    {"bound", In::kQuery, "string", "Maximum staleness for consistency=bounded, such as 100ms."}};
 constexpr std::string_view kExample =
     R"({"name":"orders","id":3,"state":"ready","revision":1,"partitions":1,"keys_max":1000000,)"
     R"("bytes_max":null,"compress_above":1024})";
 
 constexpr RouteRow<const Rows> kKeyspaceRoutes[] = {
     {{Method::kGet, "/v1/keyspaces", "Keys and values",
-      "All keyspaces in order of name, the default one among them, and db1 to db15, the databases "
-      "of Redis, if they have keys. To go on, pass after.",
+      "List all keyspaces, sorted by name. The list includes the default keyspace, and the Redis "
+      "databases db1 to db15 if they have keys. Pass after to get the next page.",
       kList, Body::kNone, "", R"({"keyspaces":[]})"},
      list},
     {{Method::kPost, "/v1/keyspaces", "Keys and values",
-      "Create one. With one partition all its keys are in one group: one order of revisions, one "
-      "watch, transactions over any keys; more partitions scale. A quota is shared out to the "
-      "groups that hold it. Values of compress_above bytes or more (1024; null: never) are kept "
-      "compressed where that saves an eighth.",
+      "Create a keyspace. With one partition, all keys are in one group, so revisions are totally "
+      "ordered and a transaction can use any keys. More partitions give more throughput. A quota "
+      "is divided among the groups of the keyspace. Values of at least compress_above bytes (1024; "
+      "null: never) are compressed if that saves an eighth of their size.",
       kCreate, Body::kJson, R"({"name":"orders","partitions":1,"keys_max":1000000})", kExample,
       Access::kAdmin, R"({"bytes_max":1073741824,"compress_above":null})"},
      create},
-    {{Method::kGet, "/v1/keyspaces/{name}", "Keys and values", "One keyspace, with what it holds.",
+    {{Method::kGet, "/v1/keyspaces/{name}", "Keys and values", "Show a keyspace and its size.",
       kKeyspaceName, Body::kNone, "",
       R"({"name":"orders","id":3,"state":"ready","revision":1,"partitions":1,"keys_max":1000000,)"
       R"("bytes_max":null,"compress_above":1024,"keys":12,"bytes":48000,"saved_bytes":21000})"},
      describe},
     {{Method::kPut, "/v1/keyspaces/{name}", "Keys and values",
-      "Change its quota, or from which size on values are kept compressed; what is not named "
-      "stays, "
-      "null takes it away. Nothing is deleted by a smaller quota, and values that are there stay "
-      "as they are.",
+      "Change the quotas or the compression threshold of a keyspace. An omitted setting is "
+      "unchanged, and null removes a setting. Lowering a quota deletes nothing, and existing "
+      "values are not recompressed.",
       kKeyspaceName, Body::kJson, R"({"bytes_max":1073741824})", kExample, Access::kAdmin,
       R"({"keys_max":null,"bytes_max":null,"compress_above":null})"},
      change},
     {{Method::kDelete, "/v1/keyspaces/{name}", "Keys and values",
-      "Drop it: refuses every write from now on and removes all its keys in the background. May "
-      "be repeated when its outcome is unknown.",
+      "Drop a keyspace. Writes are rejected immediately, and the keys are deleted in the "
+      "background. The request is safe to retry if its outcome is unknown.",
       kKeyspaceName, Body::kNone, "", "{}", Access::kAdmin},
      drop},
 };

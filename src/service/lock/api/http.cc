@@ -103,7 +103,7 @@ constexpr Parameter kOfWatch[] = {
     {"prefix", In::kQuery, "string", "Watches all locks whose names begin with this prefix."},
     {"format", In::kQuery, "string", "lines (default) or events."},
     kDomain,
-    {"Accept", In::kHeader, "string", "text/event-stream: as format=events."}};
+    {"Accept", In::kHeader, "string", "text/event-stream is the same as format=events."}};
 
 constexpr std::string_view kGranted =
     R"({"granted":true,"token":17,"lease_end_ms":1700000033750,"lease_left_ms":33750})";

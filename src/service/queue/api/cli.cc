@@ -25,7 +25,7 @@ namespace {
 
 constexpr Flag kFence = {"--fence", "LOCK=TOKEN",
                          "only if no later holder of the lock has used this queue"};
-constexpr Flag kFenceDomain = {"--fence-domain", "N", "the domain of that lock (0)"};
+constexpr Flag kFenceDomain = {"--fence-domain", "N", "the domain of the lock in --fence (0)"};
 constexpr Flag kDead = {"--dead", "", "the dead messages instead"};
 
 constexpr Flag kProduceFlags[] = {
