@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Prints, by folder, which share of the lines the unit tests in build/coverage have executed.
+"""Prints the line coverage of the unit tests in build/coverage, by folder.
 
 The unit tests of programs/sim run one seed of every plan, so the simulator counts too. It fails if
 a folder that the layer table calls pure is below 90 %, or if src/resp as a whole is below 80 %.
@@ -35,7 +35,7 @@ def lines_of_object(notes):
 
 
 def executed_lines():
-    """A line of a header is in many objects. It counts as executed if it was so in one of them."""
+    """A header line appears in many objects. It counts as executed if any of them executed it."""
     objects = subprocess.run(["ninja", "-C", BUILD, "-t", "targets", "all"], check=True, text=True,
                              capture_output=True).stdout
     notes = [BUILD / f"{name}.gcno" for name in re.findall(r"^(\S+)\.o: CXX_COMP", objects, re.M)]
@@ -48,14 +48,14 @@ def executed_lines():
 
 
 def kinds_of_layers():
-    """The first and the last column of the layer table in ARCHITECTURE.md."""
+    """Maps each folder of the layer table in ARCHITECTURE.md to its kind."""
     table = (ROOT / "ARCHITECTURE.md").read_text().partition("| folders | may include")[2]
     rows = [row.split("|") for row in table.partition("\n\n")[0].splitlines()[2:]]
     return {name: row[-2] for row in rows for name in re.findall("`(.*?)`", row[1])}
 
 
 def is_pure(folder, kinds):
-    """A folder without a row has the row of its parent."""
+    """A folder without a row inherits the row of its parent."""
     while folder:
         for name in (folder, re.sub(r"^service/\w+", "service/*", folder)):
             if name in kinds:

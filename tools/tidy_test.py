@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tidy must bite: small trees with one fault each, and a clean one that passes."""
+"""Tests tidy on small trees with one violation each, and on a clean tree."""
 import pathlib
 import sys
 import tempfile
@@ -46,7 +46,7 @@ def long_function(lines):
     return LICENCE + "void f() {\n" + "  g();\n" * (lines - 2) + "}\n"
 
 
-# Title of the fault, the file that has it, its text, and what tidy must say about it.
+# Each row has a title, a file, its text, and the expected finding.
 FAULTS = [
     ("raft includes env", "src/raft/votes.cc", LICENCE + '#include "env/clock.h"\n',
      "src/raft/votes.cc:2: raft may not include env (\"env/clock.h\") [layers]"),
@@ -204,7 +204,7 @@ ORDER_FAULTS = [
     "std::sort(peers_.cbegin(), x);",
 ]
 
-# Shapes that must be understood and are no fault.
+# Valid constructs that must not cause a finding.
 INNOCENT = [
     ("five parameters",
      "void f(int a, int b, int c, int d, std::map<int, std::pair<int, int>> e) {}"),
@@ -226,7 +226,7 @@ INNOCENT = [
 
 class Tidy(unittest.TestCase):
     def findings(self, changes):
-        """What tidy says about the clean tree with these files replaced (None: removed)."""
+        """Returns the findings for the clean tree with these files replaced (None: removed)."""
         with tempfile.TemporaryDirectory() as root:
             for path, text in (CLEAN | changes).items():
                 if text is None:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What somebody does in the first five minutes: the command line, curl, a mistake or two."""
+"""Tests what a new user does first: the command line, curl, and common mistakes."""
 import fcntl
 import json
 import os
@@ -23,7 +23,7 @@ def run(*arguments, stdin=None, within=60):
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    """One cluster for the tests that break nothing."""
+    """One cluster, shared by the tests that inject no failures."""
     with Cluster(tmp_path_factory.mktemp("shared") / "cluster", settings=STEADY) as made:
         yield made.start()
 
@@ -215,7 +215,7 @@ def test_what_a_node_took_before_it_died_may_have_been_done():
                 if answers:
                     link.sendall(b'HTTP/1.1 200 OK\r\nContent-Length: 23\r\n\r\n'
                                  b'{"count":7,"more":true}')
-            listener.close()  # the connection that was kept breaks, and there is no other
+            listener.close()  # breaks the kept-alive connection, and refuses new ones
 
     node = threading.Thread(target=serve)
     node.start()
@@ -275,7 +275,7 @@ def test_top_shows_every_node_and_what_it_does(shared):
     page = run("top", *ask).stdout.decode()
     assert "3 of 3 nodes respond" in page and page.count(" ready ") == 3
 
-    def one_leader_each():  # between two nodes' answers a leader may move
+    def one_leader_each():  # a leader may move between two responses
         nodes = json.loads(run("top", *ask, "--json").stdout)["nodes"]
         assert [node["node"] for node in nodes] == [1, 2, 3]
         assert all(node["resident_bytes"] > 0 for node in nodes)
@@ -287,7 +287,7 @@ def test_top_shows_every_node_and_what_it_does(shared):
 
 
 def test_cluster_transfer_moves_the_leader(shared):
-    shared.wait_settled()  # else the cluster moves it at the same time
+    shared.wait_settled()  # or the balancer may move the leader at the same time
     target = shared.followers(group=1)[0]
     ask = f"127.0.0.1:{shared.leader(group=1).http}"
     done = run("cluster", "transfer", "1", str(target.number), "--node", ask)
@@ -295,7 +295,7 @@ def test_cluster_transfer_moves_the_leader(shared):
     shared.wait(lambda: "" if shared.leader(1) is target else "it did not move")
 
 
-# ---- HTTP, by a stock client --------------------------------------------------------------------
+# ---- HTTP with curl -----------------------------------------------------------------------------
 
 def test_curl_puts_on_one_node_and_gets_from_the_others(curl):
     put = curl("/v1/kv/by/curl", "-X", "PUT", "--data-binary", "a value")
@@ -450,7 +450,7 @@ def test_a_port_in_use_is_named(shared, tmp_path):
 
 @pytest.fixture
 def own_network():
-    """`quorate dev` has fixed ports, so it gets a loopback of its own."""
+    """`quorate dev` uses fixed ports, so it runs in its own network namespace."""
     wrap = ["unshare", "--net", "--", "sh", "-c", "ip link set lo up && exec \"$@\"", "sh"]
     probe = subprocess.run([*wrap, "true"], capture_output=True, timeout=30, check=False)
     if probe.returncode != 0:
@@ -488,7 +488,7 @@ def test_dev_says_where_to_look_and_serves(own_network, tmp_path):
         process.send_signal(signal.SIGINT)
         rest, _ = process.communicate(timeout=60)
         assert process.returncode == 0
-        # Nobody hands its leaderships to another that stops too; what was on its way may arrive.
+        # No leadership is transferred to a stopping node, but a transfer in flight may complete.
         at_stop, at_end = (sum(map(int, re.findall(rf"info  {word} .*leads=(\d+)", rest)))
                            for word in ("stop", "stopped"))
         assert 2 * at_end > at_stop > 0, rest
@@ -499,7 +499,7 @@ def test_dev_says_where_to_look_and_serves(own_network, tmp_path):
 
 def test_dev_goes_on_with_as_many_nodes_as_it_has(own_network, tmp_path):
     def run(*words):
-        """Until it is ready; what it said."""
+        """Runs `quorate dev` until it is ready, and returns its output."""
         with subprocess.Popen(
                 [*own_network, "setpriv", "--pdeathsig", "TERM", BINARY, "dev", "--dir",
                  str(tmp_path / "dev"), *words],
@@ -520,7 +520,7 @@ def test_dev_goes_on_with_as_many_nodes_as_it_has(own_network, tmp_path):
 
 
 def test_as_many_wait_to_be_accepted_as_the_system_allows(own_network, tmp_path):
-    """All clients of a node that failed come to another at once."""
+    """The listen backlog must be large: all clients of a failed node reconnect at once."""
     most = ["sh", "-c", "echo 20000 > /proc/sys/net/core/somaxconn && exec \"$@\"", "sh"]
     process = subprocess.Popen(
         [*own_network, *most, "setpriv", "--pdeathsig", "TERM", BINARY, "dev", "--nodes", "1",
@@ -531,7 +531,7 @@ def test_as_many_wait_to_be_accepted_as_the_system_allows(own_network, tmp_path)
         inside = ["nsenter", f"--net=/proc/{process.pid}/ns/net", "--"]
         found = subprocess.run([*inside, "ss", "-ltnH"], capture_output=True, text=True,
                                timeout=30, check=True)
-        # State, those who wait, how many may wait, address.
+        # The columns are state, current backlog, maximum backlog and address.
         queues = {row.split()[3]: row.split()[2] for row in found.stdout.splitlines()}
         assert queues["127.0.0.1:8001"] == queues["127.0.0.1:7001"] == "20000"
         process.send_signal(signal.SIGINT)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Versions of formats: the page lists those of the code, and the programs refuse a later one."""
+"""The documented format versions match the code, and the programs reject newer versions."""
 import pathlib
 import random
 import re
@@ -43,7 +43,7 @@ def single(directory, keep):
 
 
 def refusal_of(node):
-    """The last words of a node that must not start. It must leave its snapshots alone."""
+    """Returns the error of a node that must refuse to start and leave its snapshots unchanged."""
     before = files_of(node.data / "snapshots")
     node.start()
     assert node.process.wait(STOP_WITHIN) == 3, node.log_text()
@@ -96,7 +96,7 @@ def test_a_node_refuses_a_peer_of_a_later_version(single):
     hello = b"QRTE" + struct.pack("<HHQQII", 0xFFFF, 0, 0, 5, 2, 1)
     with socket.create_connection((node.host, node.raft), timeout=30) as peer:
         peer.sendall(hello + crc32c(hello))
-        while peer.recv(4096):  # its own hello, then the end
+        while peer.recv(4096):  # the node sends its hello, then closes
             pass
     single.wait(lambda: "" if "another version of the protocol" in node.log_text() else "no word")
 

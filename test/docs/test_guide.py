@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The guide: what it shows is run, against addresses of the test's own.
+"""Runs the examples of the guide against a test cluster.
 
-Its C++ is compiled by the ctest test examples.guide.
+The C++ examples are compiled by the ctest test examples.guide.
 """
 import os
 import pathlib
@@ -18,7 +18,7 @@ from task_functions import worker_of
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "clients/python"))
 
-import quorate  # noqa: E402  (it is found by the line above)
+import quorate  # noqa: E402  (the path must be set first)
 
 
 def blocks(language, page="locks"):
@@ -37,7 +37,7 @@ def shared(tmp_path_factory):
 
 
 def at(cluster, text):
-    """The text, with this cluster's addresses."""
+    """Replaces the default addresses in the text with those of this cluster."""
     for number, node in cluster.nodes.items():
         text = text.replace(f"127.0.0.1:800{number}", f"127.0.0.1:{node.http}")
         text = text.replace(f"-p 700{number}", f"-p {node.resp}")
@@ -63,8 +63,8 @@ def run_commands(cluster, directory, page, first=""):
     return done.stdout
 
 
-# Blocks without a language are commands that a reader can type, one after the other. What cannot be
-# run here, because it needs other machines or never ends, is marked as text.
+# Code blocks without a language are shell commands, and run in order. Blocks that need other
+# machines or never finish are marked as text.
 @pytest.mark.parametrize("page", ["backup", "cache", "cli", "cluster", "http", "kv", "locks",
                                   "observability", "queues", "redis", "../operations/failures"])
 def test_every_command_of_the_guide_works(shared, tmp_path, page):

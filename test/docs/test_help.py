@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The help of the command line: each example runs against a cluster, and shows something."""
+"""Runs each example of the command-line help on a cluster. It must succeed and print output."""
 import os
 import re
 import shutil
@@ -17,11 +17,11 @@ ELSEWHERE = {"tour", "dev", "stream", "worker", "restore", "server", "config", "
              "bench", "test", "completion", "version", "help"}
 # These need other machines, or an empty cluster.
 NOT_HERE = {"cluster remove", "cluster replace", "backup restore"}
-# These end when somebody stops them.
+# These run until they are interrupted.
 ENDLESS = ("quorate kv watch", "quorate lock watch", "quorate top --node",
            "quorate backup follow /var/backups/quorate --keep")
 
-# What must exist before the examples of a command.
+# Setup scripts that run before the examples of a command.
 RECEIPT = """quorate queue purge jobs
 quorate queue produce jobs 'resize 4711'
 receipt=$(quorate queue consume jobs | cut -f 1)"""
@@ -81,7 +81,7 @@ BEFORE = {
     "user rm": "quorate user add ada --grant reader --password-stdin < password",
     "token rm": "quorate token create ci --grant reader",
 }
-# Numbers that a cluster makes up, and places of other machines.
+# Substitutions for values that the cluster generates, and for paths and hosts of other machines.
 INSTEAD = [("1-17-42", "$receipt"), ("--load 17", "--load $load"), ("3:120", "$cursor"),
            ("/var/backups/quorate", "archive"), ("'{...}'", "'{}'"),
            ("--survivor --node 10.0.0.1:8001", "--survivor --node ${QUORATE_NODES%%,*}"),
@@ -105,7 +105,7 @@ def help_of(*words):
 
 
 def pages(topic):
-    """The help of each command of a topic, by its path."""
+    """Returns the help page of each command of a topic, keyed by a name such as "kv put"."""
     overview = help_of(topic)
     if "COMMAND [ARGUMENTS]" not in overview:
         return {topic: overview}
@@ -122,7 +122,7 @@ def examples(page):
 
 @pytest.fixture(scope="module", name="shell")
 def a_shell(tmp_path_factory):
-    """Runs lines in a folder that has what the examples name, beside a worker."""
+    """Yields a function that runs a script, with a worker and the files that the examples use."""
     folder = tmp_path_factory.mktemp("help")
     for name, text in FILES.items():
         (folder / name).write_text(text)
@@ -164,7 +164,7 @@ def test_the_lines_of_the_help_fit_on_a_terminal(topic):
 
 
 def wrong_examples(shell, path, lines):
-    """Runs the examples of one page, one after the other."""
+    """Runs the examples of one page in order, and yields those that fail."""
     lines = [line for line in lines if "redis" not in line]  # see test_redis_moving.py
     script = f"{{ {BEFORE.get(path, ':')}\n}} >&2\n"
     for line in lines:
@@ -193,7 +193,7 @@ def test_every_example_shows_something(shell, topic):
 
 
 def test_bench_starts_the_program_beside_it_or_says_how_to_build_it(tmp_path):
-    """A script stands in for the benches."""
+    """A stub script replaces quorate-bench."""
     shutil.copy(BINARY, tmp_path / "quorate")
     command = [tmp_path / "quorate", "bench", "kv", "--quick"]
     missing = subprocess.run(command, env={"PATH": ""}, capture_output=True, text=True, check=False)

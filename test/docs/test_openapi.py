@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The API's own description is good enough for a client that a program makes of it."""
+"""The OpenAPI document matches the server, and a client generated from it works."""
 import json
 import os
 import pathlib
@@ -15,7 +15,7 @@ from cluster import Cluster
 GENERATOR = "openapi-python-client==0.29.1"
 COMMITTED = pathlib.Path(__file__).resolve().parents[2] / "docs/openapi.json"
 
-# What a user of the generated client would write; run by the Python that it is installed for.
+# A user's program for the generated client. It runs in the generator's virtual environment.
 SESSION = '''
 import io
 import sys
@@ -61,7 +61,7 @@ with Client(base_url=sys.argv[1]) as client:
 
 @pytest.fixture(scope="module")
 def python(tmp_path_factory):
-    """A Python of its own, with the generator and what its clients need."""
+    """A virtual environment with the generator and the dependencies of generated clients."""
     path = tmp_path_factory.mktemp("venv")
     venv.create(path, with_pip=True)
     python = path / "bin" / "python"
@@ -99,7 +99,7 @@ def test_a_generated_client_works(directory, python, tmp_path):
 
 
 def complaint(schema, value, place="answer"):
-    """What of a value is not as its schema says; as much of OpenAPI as the server writes."""
+    """Returns how the value violates the schema, or "". Supports the OpenAPI subset that we use."""
     kinds = {"object": dict, "array": list, "string": str, "boolean": bool, "integer": int}
     if value is None:
         return "" if schema.get("nullable") or "type" not in schema else f"{place} is null"
@@ -115,7 +115,7 @@ def complaint(schema, value, place="answer"):
 
 
 def test_the_committed_description_is_that_of_the_program(directory):
-    """A review then shows each change of the API. `QUORATE_REWRITE=1 ./dev pytest` updates it."""
+    """Makes API changes visible in diffs. `QUORATE_REWRITE=1 ./dev pytest` updates the file."""
     with Cluster(directory, count=1) as cluster:
         cluster.start()
         document = httpx.get(f"http://127.0.0.1:{cluster.nodes[1].http}/openapi.json", timeout=30)
@@ -136,7 +136,7 @@ def test_answers_are_as_described(directory):
                     continue
                 content = methods["get"]["responses"]["200"]["content"]
                 if "text/event-stream" in content:
-                    continue  # it never ends
+                    continue  # the response is an endless stream
                 name = "jobs" if "queue" in path else "1"
                 answer = http.get(re.sub(r"\{\w+\}", name, path))
                 if answer.status_code != 200:
@@ -150,7 +150,7 @@ def test_answers_are_as_described(directory):
 
 
 def test_the_description_has_the_bounds_of_parameters(directory):
-    """A value that the schema forbids is refused, so that a client can know it beforehand."""
+    """The server rejects values outside the bounds of the schema."""
     wrong = {"consistency": "strong", "timeout": "soon", "ttl": "-1s", "limit": -1, "offset": -1,
              "when": "now", "format": "xml"}
     with Cluster(directory, count=1) as cluster, httpx.Client(timeout=30) as http:
@@ -178,7 +178,7 @@ def test_the_description_has_the_bounds_of_parameters(directory):
 
 
 def test_the_description_names_all_that_a_body_may_say(directory):
-    """What the server says it knows, when it is told something else."""
+    """The error for an unknown field lists the known fields, which must match the schema."""
     checked = 0
     with Cluster(directory, count=1) as cluster, httpx.Client(timeout=30) as http:
         cluster.start()

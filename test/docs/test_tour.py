@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""quorate tour: it does what it says, and leaves nothing behind."""
+"""`quorate tour` succeeds, and leaves no files or processes behind."""
 import os
 import pathlib
 import pty
@@ -18,7 +18,7 @@ WITHIN = 180
 
 @pytest.fixture
 def place(tmp_path):
-    """Where the tour makes its folder; nothing of it may stay."""
+    """The tour's environment. Its temporary directory must be empty afterwards."""
     screen = ("DISPLAY", "WAYLAND_DISPLAY")
     yield {**{name: value for name, value in os.environ.items() if name not in screen},
            "TMPDIR": str(tmp_path), "QUORATE_LOG_LEVEL": "nonsense"}
@@ -26,7 +26,7 @@ def place(tmp_path):
 
 
 def servers_of(place):
-    """Processes that work in this folder."""
+    """Returns the processes that use the tour's temporary directory."""
     found = []
     for each in pathlib.Path("/proc").glob("[0-9]*/cmdline"):
         try:
@@ -64,16 +64,16 @@ def test_in_a_running_cluster_it_removes_what_it_wrote(place, tmp_path_factory):
 
 
 class Terminal:
-    """A tour, and the terminal that a person would have."""
+    """Runs the tour in a pseudo-terminal."""
     def __init__(self, place):
         self.side, its = pty.openpty()
         self.tour = subprocess.Popen([BINARY, "tour"], env=place, stdin=its, stdout=its, stderr=its,
                                      start_new_session=True)
         os.close(its)
-        self.text = ""  # that was not looked at yet
+        self.text = ""  # output that until() has not consumed yet
 
     def until(self, wanted):
-        """The text up to this one, which is then behind us."""
+        """Consumes and returns the output up to `wanted`."""
         end = time.monotonic() + WITHIN
         while wanted not in self.text and time.monotonic() < end:
             if select.select([self.side], [], [], 1)[0]:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Every verb on keys, by clients that other people wrote (curl, httpx) and by the command line."""
+"""Tests every key-value operation with third-party clients (curl, httpx) and the command line."""
 import json
 import re
 import subprocess
@@ -16,7 +16,7 @@ WITHIN = 60.0
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    """One cluster for the tests that break nothing."""
+    """One cluster, shared by the tests that inject no failures."""
     with Cluster(tmp_path_factory.mktemp("kv") / "cluster", settings=STEADY) as made:
         yield made.start()
 
@@ -37,13 +37,13 @@ def kv(shared):
 
 @pytest.fixture
 def http(shared):
-    """httpx to one node; they are all alike."""
+    """An httpx client for an arbitrary node."""
     with httpx.Client(base_url=f"http://127.0.0.1:{shared.nodes[2].http}", timeout=30) as client:
         yield client
 
 
 class Watcher:
-    """JSON lines of a watch, read by httpx in a thread of their own."""
+    """Collects the JSON lines of a watch in a background thread."""
 
     def __init__(self, node, **query):
         self.events, self.error = [], None
@@ -61,7 +61,7 @@ class Watcher:
                     return
                 for line in answer.iter_lines():
                     event = json.loads(line)
-                    if "error" in event:  # it ends with that
+                    if "error" in event:  # an error is the last event
                         self.error = event["error"]
                         return
                     self.events.append(event)
@@ -128,7 +128,7 @@ def test_a_watch_goes_on_at_another_node_after_its_cursor(shared, http):
 
 def test_a_cursor_that_the_history_left_behind_is_compacted(shared, http):
     cursor = Watcher(shared.nodes[1], prefix="{w4}").cursor
-    for _ in range(20):  # of great ones the newest 16 stay, at most
+    for _ in range(20):  # the history keeps at most 16 of these large values
         assert http.put("/v1/kv/{w4}k", content=b"x" * 1_000_000).status_code == 200
     error = Watcher(shared.nodes[2], prefix="{w4}", after=cursor).error
     assert error["code"] == "precondition_failed"
@@ -137,10 +137,10 @@ def test_a_cursor_that_the_history_left_behind_is_compacted(shared, http):
 
 
 def test_a_watch_outlives_the_leader_and_its_own_node(directory, keep):
-    """The command line watches; its node is killed, then the group's leader."""
+    """`quorate kv watch` continues after its node is killed, and then the group's leader."""
     with Cluster(directory) as cluster:
         cluster.start()
-        # After a cursor, so that it does not matter when the command begins to look.
+        # Start from a cursor, so that it does not matter when the command connects.
         begin = Watcher(cluster.nodes[3], prefix="{f}").cursor
         command = [BINARY, "kv", "watch", "--prefix", "{f}", "--json", "--count", "300",
                    "--after", begin, "--node", nodes_of(cluster), "--timeout", "60"]
@@ -151,7 +151,7 @@ def test_a_watch_outlives_the_leader_and_its_own_node(directory, keep):
             for number in range(300):
                 if number == 100:
                     cluster.wait(lambda: "" if lines else "it watches nothing")
-                    cluster.nodes[1].kill()   # where the command line began
+                    cluster.nodes[1].kill()   # the node that the command connected to
                 if number == 200:
                     cluster.nodes[1].start()
                     cluster.wait_healthy()
@@ -165,7 +165,7 @@ def test_a_watch_outlives_the_leader_and_its_own_node(directory, keep):
 
 
 def leading_group(cluster):
-    """The group of the keys {f}..., by what a read of one says."""
+    """Returns the group of the keys with the tag {f}, from the header of a read."""
     node = cluster.running()[0]
     answer = httpx.get(f"http://127.0.0.1:{node.http}/v1/kv/%7Bf%7D0", timeout=30)
     return int(answer.headers["Quorate-Group"])
@@ -334,7 +334,7 @@ def test_dropping_removes_every_key_on_every_replica(shared, http):
     assert error["details"] == {"compacted": True}, "the new one of that name is another"
     assert http.get("/v1/kv:stats?keyspace=big").json()["keys"] == 0
     assert http.delete("/v1/keyspaces/big").status_code == 200
-    shared.wait_healthy()   # and all replicas have the same digest
+    shared.wait_healthy()   # also compares the digests of all replicas
 
 
 # ---- completion ---------------------------------------------------------------------------------
@@ -362,7 +362,7 @@ def test_bash_completes(words, expected):
 
 @pytest.mark.parametrize("words,expected", COMPLETIONS)
 def test_zsh_completes(words, expected):
-    """What it offers, by stand-ins for the functions of zsh's own that show it."""
+    """Stubs replace zsh's completion functions, and print the candidates."""
     script = ('compdef() { :; }; _files() { :; }; _describe() { print -l -- ${(P)2%%:*}; }; '
               'source <("$0" completion zsh); words=(quorate "$@"); CURRENT=$#words; '
               'PREFIX=$words[-1]; _quorate')
@@ -374,7 +374,7 @@ def test_zsh_completes(words, expected):
 
 
 def test_looking_at_a_node_is_no_read(steady):
-    """As quorate top does, once a second at each."""
+    """Polls a node, as `quorate top` does every second."""
     def reads(client):
         lines = client.get("/metrics").text.splitlines()
         return [line for line in lines if line.startswith("quorate_node_reads_local_total")]

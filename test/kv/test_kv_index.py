@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Secondary indexes: declared, built while keys change, asked on every node, kept when it fails."""
+"""Secondary indexes: creation, backfill during writes, queries on every node, and failover."""
 import json
 import subprocess
 import threading
@@ -43,7 +43,7 @@ def put(http, keyspace, ages):
 
 
 def keys_of(client, keyspace, **query):
-    """All pages."""
+    """Returns the keys of all pages of a query."""
     keys = []
     while True:
         answer = client.post(f"/v1/kv:find?keyspace={keyspace}",

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Values that are kept compressed, bodies that travel so, and quotas that refuse at once."""
+"""Compression of stored values and of HTTP bodies, and immediate rejection at a quota."""
 import gzip
 import json
 import socket
@@ -34,7 +34,7 @@ def document(number, fields=200):
 
 
 def saved_by_metrics(cluster):
-    """Of all nodes, each of which tells what it leads."""
+    """Sums the metric over all nodes, because each reports only the groups that it leads."""
     name, total = 'quorate_kv_saved_bytes{keyspace="default"} ', 0
     for node in cluster.nodes.values():
         text = httpx.get(f"http://127.0.0.1:{node.http}/metrics", timeout=30).text
@@ -59,7 +59,7 @@ def test_values_are_kept_compressed_and_read_as_they_were(shared, http):
                 assert client.get(f"/v1/kv/{key}").content == value
     assert http.put("/v1/keyspaces/default", json={"compress_above": None}).status_code == 200
     before = http.get("/v1/kv:stats").json()["saved_bytes"]
-    shared.wait(lambda: saved_by_metrics(shared) != before)  # leaders may be on their way back
+    shared.wait(lambda: saved_by_metrics(shared) != before)  # leaders may still be rebalancing
     assert http.put("/v1/kv/doc/x", content=document("x")).status_code == 200
     assert http.get("/v1/kv:stats").json()["saved_bytes"] == before
     changed = run(shared, "keyspace", "change", "default", "--compress-above", "512")
@@ -88,7 +88,7 @@ def test_a_quota_is_told_at_once_and_not_waited_for(shared, http, timed):
     assert http.put("/v1/kv/a?keyspace=full", content=b"1").status_code == 200
     refused = http.put("/v1/kv/b?keyspace=full", content=b"1")
     assert (refused.status_code, refused.json()["error"]["retry"]) == (507, "no")
-    # A command that waits for room outlasts the limit of run().
+    # If the command retried until --timeout, run() would time out first.
     said = run(shared, "kv", "put", "b", "1", "--keyspace", "full", "--timeout", "600",
                within=10 if timed else 60)
     assert said.returncode == 1 and b"quota_exceeded" in said.stderr, said
@@ -100,7 +100,7 @@ def test_a_request_that_never_arrives_whole_does_not_cost_the_response_before_it
     assert node.client(30).insist("PUT", "/v1/kv/long", value).ok
     for _ in range(5):
         with socket.socket() as link:
-            link.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 8192)  # the node has to wait
+            link.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 8192)  # causes backpressure
             link.settimeout(30)
             link.connect(("127.0.0.1", node.http))
             link.sendall(b"GET /v1/kv/long HTTP/1.1\r\nHost: a\r\n\r\nGET /v1/k")

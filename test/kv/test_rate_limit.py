@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A rate limit that many clients race for, while leaders are killed under them."""
+"""Many clients race for the tokens of one rate limit while leaders are killed."""
 import threading
 import time
 import uuid
@@ -9,22 +9,22 @@ import pytest
 from client import Lost, NotSent
 
 CLIENTS = 64
-WITHIN = 120.0  # an answer, on a machine that does much else
-# While leaders are killed the clients may take so many tokens about each kill, and pause so long
-# between two, so that they race when it comes; then wait for the next. So the bucket lasts over all
-# the kills on a machine of any speed; in the end they race for what is left.
+WITHIN = 120.0  # timeout of a request, generous for a busy machine
+# The clients may take a fixed number of tokens around each kill, with a short pause between
+# requests, so that they are active when the kill happens. The bucket therefore lasts through all
+# kills on a machine of any speed. At the end, the clients race for the remaining tokens.
 AROUND_A_KILL = 2_000
 PACE = 0.2
 
 
 def take(client, name, burst, key):
-    # So slow that nothing is gained while the test runs: one token in a day.
+    # At one token per day, the bucket does not refill during the test.
     bucket = {"name": name, "burst": burst, "tokens": 1, "period": "1d"}
     return client.post("/v1/kv:rate_limit", bucket, {"Idempotency-Key": key})
 
 
 class Race:
-    """How many tokens the clients may ask for so far, until all is free."""
+    """Limits how many tokens the clients may request, until `free` is set."""
 
     def __init__(self):
         self.free, self._permits = threading.Event(), threading.Semaphore(0)
@@ -39,8 +39,8 @@ class Race:
 
 
 class Racer(threading.Thread):
-    """Takes tokens until the bucket refuses. What got no answer is asked again under its key, so
-    that each token is taken by one who knows of it."""
+    """Takes tokens until the bucket is empty. A request without a response is retried with the same
+    idempotency key, so that every token taken is also counted."""
 
     def __init__(self, cluster, number, limit, race):
         super().__init__()
@@ -63,7 +63,7 @@ class Racer(threading.Thread):
                     self.allowed += 1
                 else:
                     self.refused += 1
-        except Exception as error:   # told by the test, which knows of no thread
+        except Exception as error:   # reported later by the test's own thread
             self.error = repr(error)
         finally:
             client.close()

@@ -19,14 +19,14 @@ END_CHANNEL = "end-of-messages"
 
 
 class Write(NamedTuple):
-    """A kind of write, in the words of each interface that has it. KEY stands for the key."""
+    """One kind of write, as each interface spells it. KEY is a placeholder for the key."""
     before: Optional[str]
     after: Optional[str]
-    event: str  # of the keyspace notification
-    change: Optional[str]  # that a watch receives
+    event: str  # the expected keyspace notification
+    change: Optional[str]  # the expected watch event
     redis: Optional[list] = None
     kv: Optional[list] = None
-    http: Optional[tuple] = None  # method, path behind /v1/kv, body
+    http: Optional[tuple] = None  # method, path after /v1/kv, body
     operation: Optional[dict] = None  # in a transaction over HTTP
     cli: Optional[list] = None
     python: Optional[tuple] = None  # method, arguments
@@ -79,11 +79,11 @@ WRITES = {
 
 
 class Refused(Exception):
-    """The server has refused a write."""
+    """The server rejected a write."""
 
 
 class Space:
-    """One keyspace, with a method for each interface. A refusal raises Refused."""
+    """One keyspace, with a method for each interface. A rejected write raises Refused."""
 
     def __init__(self, cluster, name, **quota):
         self.cluster, self.name, self.node = cluster, name, cluster.nodes[1]

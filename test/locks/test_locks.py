@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Locks from outside: over HTTP, by Redis clients and from Python."""
+"""Black-box tests of locks over HTTP, with Redis clients and from Python."""
 import json
 import os
 import subprocess
@@ -19,12 +19,12 @@ from machine import Machine, build
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    """One cluster for the tests that break nothing; each uses names of its own."""
+    """One cluster, shared by the tests that inject no failures. Each test uses its own names."""
     with Cluster(tmp_path_factory.mktemp("locks") / "cluster", settings=STEADY) as made:
         yield made.start().wait_settled()
 
 
-# A wait that is told to end ends; a busy machine may add this. Calls give up after 30 s.
+# Seconds allowed for a cancelled wait to end on a busy machine. Calls time out after 30 s.
 SOON = 20
 
 
@@ -49,7 +49,7 @@ def in_threads(jobs):
         assert not thread.is_alive()
 
 
-# ---- fences, at every face ----------------------------------------------------------------------
+# ---- fencing in every interface -----------------------------------------------------------------
 
 KEY = "fenced/all/key"
 
@@ -145,7 +145,7 @@ def test_a_client_that_hangs_up_waits_no_more(shared):
     with pytest.raises(Exception):
         impatient.call("POST", "/v1/locks/hung/acquire", json.dumps({"owner": "b", "wait": "60s"}))
     shared.wait(lambda: "" if Client(first.http).get("/v1/locks/hung").json()["waiter_count"] == 0
-                else "the wait goes on", within=50)  # and not as long as it was to wait
+                else "the wait goes on", within=50)  # well before its timeout
     post(first, "/v1/locks/hung/release", {"owner": "a"})
 
 
@@ -206,7 +206,7 @@ def test_a_watch_tells_who_holds_a_lock(shared):
 
 
 def test_deadlocks_made_on_purpose_are_all_found_and_no_others(shared):
-    """Twelve cycles of two to four owners: in each exactly one is refused; the rest end well."""
+    """In each of twelve cycles of two to four owners, exactly one request fails."""
     for round_number in range(12):
         size = 2 + round_number % 3
         names = [f"dead/{round_number}/{at}" for at in range(size)]
@@ -269,7 +269,7 @@ def test_a_peer_that_hangs_up_waits_no_more(shared):
         impatient.execute_command("LOCK.ACQUIRE", "left", "EXCLUSIVE", "b", "WAIT", 60_000)
     impatient.close()
     shared.wait(lambda: "" if Client(node.http).get("/v1/locks/left").json()["waiter_count"] == 0
-                else "the wait goes on", within=50)  # and not as long as it was to wait
+                else "the wait goes on", within=50)  # well before its timeout
     a.execute_command("LOCK.CLOSE", "a")
 
 
@@ -393,7 +393,7 @@ def test_on_lost_that_fails_costs_no_other_lock(shared):
     with session(shared, lease=6, on_lost=fail) as a, session(shared) as b:
         kept = a.acquire("py/f1")
         a.acquire_many(["py/f2", "py/f3"])
-        for name in ("py/f2", "py/f3"):  # the second time, the thread that failed still renews
+        for name in ("py/f2", "py/f3"):  # renewal must survive the first failure
             told.clear()
             b.break_lock(name)
             assert told.wait(SOON), name
@@ -414,7 +414,7 @@ def test_what_others_hold_is_seen_and_can_be_taken_away(shared):
         b.acquire_many(["see/x"], shared=[b"see/\xff"])
         listed = list(a.locks("see/"))
         assert [lock["mode"] for lock in listed] == ["exclusive", "shared"]
-        shared.wait_caught_up()  # a watch shows what its node has applied
+        shared.wait_caught_up()  # a watch sees only what its node has applied
         events = a.watch("see/")
         told = [next(events) for _ in range(3)]
         assert [event["type"] for event in told] == ["lock", "lock", "ready"]
@@ -520,7 +520,7 @@ def test_python_recipes(shared):
 
     with quorate.Client(nodes_of(shared), timeout=30) as client:
         alone = quorate.Barrier(client, "py/alone", 2)
-        for _ in range(3):  # it stays one party, however often it asks
+        for _ in range(3):  # repeated calls count as one party
             with pytest.raises(quorate.TimedOut):
                 alone.wait(timeout=0.01)
         assert quorate.Barrier(client, "py/alone", 2).wait(timeout=30) == 1

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""quorate lock, from outside: a command under a lock, and locks by hand."""
+"""Black-box tests of `quorate lock`: running a command under a lock, and the subcommands."""
 import json
 import os
 import re
@@ -16,13 +16,13 @@ from cluster import BINARY, STEADY, Cluster
 from locking import command_of, nodes_of, quorate, quorate_lock
 from machine import Machine, build
 
-# A wait that is told to end ends; a busy machine may add this.
+# Seconds allowed for a cancelled wait to end on a busy machine.
 SOON = 20
 
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    """One cluster for all; each test uses names of its own."""
+    """One cluster, shared by all tests. Each test uses its own names."""
     with Cluster(tmp_path_factory.mktemp("locks") / "cluster", settings=STEADY) as made:
         yield made.start().wait_settled()
 
@@ -36,7 +36,7 @@ def ask(cluster, path):
 
 
 def wait_for_waiter(cluster, name):
-    """Until somebody waits for the lock."""
+    """Blocks until the lock has one waiter."""
     def look():
         answer = ask(cluster, f"/v1/locks/{name}")
         return "" if answer.ok and answer.json()["waiter_count"] == 1 else "nobody waits"
@@ -54,7 +54,7 @@ def test_a_command_runs_under_its_lock(shared, tmp_path):
     assert quorate_lock(shared, "cli/run", "--", "no-such-command-here").returncode == 127
     assert quorate_lock(shared, "cli/run", "--", "sh", "-c", "kill -9 $$").returncode == 137
 
-    # Ten at once: each reads a number and writes one more, which is lost without the lock.
+    # Ten processes read and increment a counter. Without the lock, updates would be lost.
     path = tmp_path / "count"
     path.write_text("0")
     add = f"n=$(cat {path}); sleep 0.02; echo $((n + 1)) > {path}"
@@ -130,7 +130,7 @@ def test_who_is_told_to_end_while_it_waits_gives_up_its_place(shared):
 
 
 def test_a_command_does_not_begin_if_the_lock_was_lost_since_the_grant(shared, tmp_path):
-    """The guard stands still from before the grant until somebody else has the lock."""
+    """`quorate lock` is paused from before the grant until another owner has the lock."""
     ran = tmp_path / "ran"
     with quorate.LockSession(nodes_of(shared), lease=60) as session:
         held = session.acquire("cli/late")
@@ -164,7 +164,7 @@ def test_a_machine_that_slept_through_its_lease_has_lost_the_lock(shared, tmp_pa
 
 
 def test_a_command_under_a_lock_enters_it_again_by_its_owner(shared):
-    """What the inner one gives back is its own; the lease of the outer one stays as it was."""
+    """The inner command releases only its own hold, and leaves the outer lease unchanged."""
     inner = f"{BINARY} lock nest --node {','.join(nodes_of(shared))}"
     mine = '--owner "$QUORATE_LOCK_OWNER"'
     script = (f"{inner} {mine} --lease 1s -- true || exit 20; "
@@ -189,11 +189,11 @@ def test_who_lost_the_lock_to_a_break_is_told_at_the_end(shared, flags):
 
 
 def test_a_command_is_told_to_end_when_its_lock_is_broken(shared):
-    """The one around it goes on: what it holds itself nobody has taken."""
+    """The outer command keeps running, because its own lock was not broken."""
     name = "cli/breaks"
     breaks = " ".join(command_of(shared, "break", name))
     inner = " ".join(command_of(shared, name, "--lease", "6s", "--owner", '"$QUORATE_LOCK_OWNER"'))
-    # It looks at its locks every two seconds.
+    # `quorate lock` checks its locks every two seconds.
     script = f"{inner} -- sh -c '{breaks}; sleep 60'; echo $?; sleep 3; echo on"
     outer = quorate_lock(shared, "cli/around", "--lease", "6s", "--", "sh", "-c", script)
     assert (outer.returncode, outer.stdout) == (0, "taken from 1 holder\n5\non\n"), outer
@@ -215,7 +215,7 @@ def test_a_command_runs_under_several_locks_or_not_at_all(shared):
 
 
 def test_several_locks_of_which_the_owner_has_one_give_that_ones_own_token(shared):
-    """Under a greater one the inner command would fence off the outer."""
+    """With a larger token, the inner command would fence off the outer one."""
     inner = " ".join(command_of(shared, "cli/own/a", "cli/own/b", "--owner",
                                 '"$QUORATE_LOCK_OWNER"'))
     script = f"echo $QUORATE_LOCK_TOKEN; {inner} -- sh -c 'echo $QUORATE_LOCK_TOKEN'"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Locks while nodes are killed and clients stand still: never two holders at a fenced resource."""
+"""Kills nodes and pauses clients. A fenced resource must never accept two holders at once."""
 import json
 import os
 import pathlib
@@ -20,7 +20,7 @@ LOCK = "guarded"
 
 
 def leader_of_locks(cluster):
-    """The node that leads the group in which the locks live."""
+    """Returns the leader of the group that stores the locks."""
     client = cluster.running()[0].client(10)
     answer = client.insist("GET", "/v1/locks:stats")
     client.close()
@@ -29,8 +29,9 @@ def leader_of_locks(cluster):
 
 
 class Fenced:
-    """A resource as it should be: it takes no token that is smaller than one that it has seen; of
-    readers, who come together in any order, none smaller than that of a writer."""
+    """A correctly fenced resource. It rejects a writer whose token is smaller than any that it has
+    seen. Readers may arrive in any order, so their tokens are compared only with those of
+    writers."""
 
     def __init__(self):
         self._guard = threading.Lock()
@@ -115,13 +116,13 @@ def test_a_new_leader_grants_a_silent_holder_one_more_lease(cluster):
                 granted = time.monotonic()
         victim.start()
         cluster.wait(lambda: "" if victim.ready() else "it does not come back")
-        if killed - begun < lease:   # else its lease was over before the leader was: try again
+        if killed - begun < lease:   # otherwise the lease expired before the kill: retry
             assert granted - before >= lease, "the new leader counted from before its time"
             return
     raise AssertionError("this machine is too slow for the test to say anything")
 
 
-# Writes under its token, and again when it wakes up.
+# Writes with its fencing token, and writes again when it is resumed.
 WRITER = r"""
 import os, pathlib, sys, time
 sys.path.insert(0, sys.argv[1])
@@ -157,7 +158,7 @@ def test_a_client_that_stands_still_loses_its_lock_only_after_its_lease(cluster,
     first = subprocess.Popen(guarded("first", lasts=lease), stdout=subprocess.PIPE,
                              stderr=subprocess.PIPE, text=True, start_new_session=True)
     assert first.stdout.readline() == "wrote\n"
-    # Time passes, and the lock stays: it is kept alive.
+    # The lock outlasts its lease, because the holder renews it.
     time.sleep(lease * 1.5)
     refused = subprocess.run(guarded("second", "--try"), capture_output=True, text=True, timeout=60)
     assert refused.returncode == 1, refused
@@ -168,7 +169,7 @@ def test_a_client_that_stands_still_loses_its_lock_only_after_its_lease(cluster,
                             timeout=90)
     passed = time.monotonic() - stopped
     assert second.returncode == 0 and second.stdout == "wrote\n", second
-    # It had renewed at most a third of its lease before it was stopped.
+    # The last renewal was at most a third of the lease before the holder was paused.
     assert passed > lease * 0.6, f"the lock was taken away after {passed:.1f} s"
 
     awake.touch()
@@ -181,8 +182,8 @@ def test_a_client_that_stands_still_loses_its_lock_only_after_its_lease(cluster,
         assert client.get("data").text == "second"
 
 
-# A process that holds a lock, writes, sleeps through its lease, and writes when it wakes up:
-# nothing in it looks at the clock, nor does its fence, which is but a name and a number.
+# A process that takes a lock, writes, is paused until its lease expires, and writes again. It never
+# checks the clock, and its fence is only a name and a number.
 SLEEPER = r"""
 import pathlib, sys, time
 sys.path.insert(0, sys.argv[1])
@@ -227,10 +228,10 @@ def test_a_write_of_a_holder_that_slept_is_refused(cluster, tmp_path):
     assert len(said.splitlines()) == 2, said
 
 
-# ---- a node that stands still, and a cluster that is gone ----------------------------------------
+# ---- a paused node, and a cluster that is down ---------------------------------------------------
 
 def waiter_of(cluster, waits_at):
-    """Nodes to name, the one that is to stand still first."""
+    """Returns the node addresses, starting with the node that will be paused."""
     others = [node for node in cluster.nodes.values() if node is not waits_at]
     return [f"127.0.0.1:{node.http}" for node in [waits_at, *others]]
 
@@ -242,7 +243,7 @@ def holder_of(node, name):
 
 @pytest.mark.parametrize("kind", ["command line", "python"])
 def test_who_waits_at_a_node_that_stands_still_hears_of_the_grant(cluster, kind):
-    """Its owner is kept alive through the other nodes, so the lock would be nobody else's."""
+    """Other nodes renew the owner's lease, so a missed grant would block the lock forever."""
     still = cluster.followers(1)[0]
     nodes = waiter_of(cluster, still)
     got = []
@@ -276,7 +277,7 @@ def test_who_waits_at_a_node_that_stands_still_hears_of_the_grant(cluster, kind)
 
 
 def test_a_wait_outlives_one_node_after_the_other(cluster):
-    """`timeout` is that of a call; a wait goes on as long as it was to, and the lease does."""
+    """`timeout` limits a single call. The wait and the lease continue across calls."""
     timeout, got = 4.0, []
     first, second = cluster.followers(1)
     nodes = nodes_of(cluster)
@@ -299,7 +300,7 @@ def test_a_wait_outlives_one_node_after_the_other(cluster):
 
 
 def take_turns(kind, node, proxy):
-    """Four clients, each of which needs the same lock several times."""
+    """Runs four clients, each of which takes the same lock several times."""
     if kind == "cpp":
         program = pathlib.Path(BINARY).parent / "clients/cpp/examples/example-remote_locks"
         subprocess.run([program, "-", proxy.address], check=True, timeout=120)
@@ -312,7 +313,7 @@ def take_turns(kind, node, proxy):
 
     def by_python():
         with quorate.LockSession(proxy.address) as session:
-            # What the session holds needs two pages, the second of which is empty.
+            # Listing the session's locks takes two pages, and the second is empty.
             session.acquire("with turns " + session.owner)
             for _ in range(5):
                 with session.acquire("turns", wait=100):
@@ -328,9 +329,9 @@ def take_turns(kind, node, proxy):
 
 @pytest.mark.parametrize("kind", ["command line", "python", "cpp"])
 def test_waits_that_last_longer_than_their_keys_are_granted_once(cluster, kind):
-    """A lock that was granted twice would stay with its owner, and the others would not get it."""
+    """A lock granted twice would never be fully released, and the others would starve."""
     node = cluster.nodes[1]
-    # The turns of the example in C++ are short, and on a quick machine nobody would wait.
+    # The C++ example holds the lock so briefly that on a fast machine no client would wait.
     with (ForgetfulRedisProxy(node, at_once=0.005, keeps=0.02) if kind == "cpp"
           else ForgetfulProxy(node)) as proxy:
         take_turns(kind, node, proxy)
@@ -392,8 +393,8 @@ def test_when_the_cluster_is_gone_for_longer_than_the_lease_nothing_of_the_comma
     beat, script = tmp_path / "beat", tmp_path / "job.sh"
     worker = tmp_path / "worker.sh"
     worker.write_text(WORKER.format(beat=beat))
-    # The worker is the script's child, and deaf to a request to end; another is left to itself, in
-    # a session of its own.
+    # One worker is a child of the script and ignores SIGTERM. The other is detached in its own
+    # session.
     script.write_text(f"(trap '' TERM; sh {worker}) & setsid sh {worker} & wait")
     process = subprocess.Popen([BINARY, "lock", "whole", "--lease", "2s", "--grace", "1s", "--node",
                                 ",".join(nodes_of(cluster)), "--", "sh", str(script)],

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Waits for locks on the command line, whose nodes stop or whose answers are late."""
+"""Waiting for locks on the command line while nodes stop or responses are delayed."""
 import os
 import signal
 import subprocess
@@ -74,8 +74,8 @@ class LateAnswers(Proxy):
 
 
 def test_a_command_that_is_ended_during_its_grant_holds_nothing(cluster):
-    """Its owner lives on, in the command around it. The command says good-bye for a second at most,
-    and a slow cluster may not hear it: then that is tried again."""
+    """The owner stays alive in the outer command. The inner command tries to cancel for at most a
+    second, which a slow cluster may miss. In that case the test tries again."""
     with quorate.LockSession(nodes_of(cluster), owner="outer", lease=60) as outer:
         outer.acquire("kept")
         for turn in range(20):

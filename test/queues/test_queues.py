@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Queues from outside: by Redis clients, over HTTP, from Python; nodes die, and workers sleep."""
+"""Black-box tests of queues over Redis, HTTP and Python, with killed nodes and paused workers."""
 import json
 import os
 import signal
@@ -17,7 +17,7 @@ from locking import PACKAGE, nodes_of, quorate
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    """One cluster for the tests that break nothing; each uses names of its own."""
+    """One cluster, shared by the tests that inject no failures. Each test uses its own names."""
     with Cluster(tmp_path_factory.mktemp("queues") / "cluster", settings=STEADY) as made:
         yield made.start().wait_settled()
 
@@ -128,7 +128,7 @@ def test_the_command_line_works_as_its_help_says(shared):
     assert late.returncode == 1 and "stale" in late.stderr
     assert run("consume", "cli", "--ack").stdout == "a\n"
     assert run("ls", "cli").stdout.split()[-6:-1] == ["cli", "1", "0", "0", "0"]
-    # An empty value is what a variable of the shell gives that is not set.
+    # An unset shell variable expands to an empty value.
     assert "--id is empty" in run("produce", "cli", "x", "--id", "").stderr
     assert run("set", "cli", "--paused", "yes").stdout == "changed\n"
     empty = run("consume", "cli")
@@ -169,7 +169,7 @@ def test_partitions_share_the_load_and_keep_the_order_of_each_key(shared):
                 seen[int(key)].append(int(number))
             queue.ack(*(message.receipt for message in messages))
         assert all(numbers == list(range(each)) for numbers in seen.values()), seen
-        # Who waits hears of a message in any of them.
+        # A waiting consumer is woken by a message in any partition.
         got = []
         waiter = threading.Thread(target=lambda: got.extend(queue.receive(wait=60)))
         waiter.start()
@@ -186,10 +186,10 @@ def test_partitions_share_the_load_and_keep_the_order_of_each_key(shared):
     assert run("produce", "parts", "x").stdout == "sent 1\n", "a new queue has one partition"
 
 
-# ---- what was taken stays taken ------------------------------------------------------------------
+# ---- no message is lost --------------------------------------------------------------------------
 
 class Load:
-    """Producers and consumers until stop(); complaints() tells what should not have been."""
+    """Runs producers and consumers until stop(). complaints() returns the violations."""
 
     def __init__(self, cluster, producers=4, consumers=4):
         self._cluster, self._stop, self._guard = cluster, threading.Event(), threading.Lock()
@@ -231,7 +231,7 @@ class Load:
             message.ack()
             self.done.append(message.text)
         except quorate.LeaseLost:
-            pass  # somebody else has it, or it was done and the answer lost
+            pass  # redelivered, or already acknowledged with a lost response
 
     def stop(self):
         self._stop.set()
@@ -278,7 +278,7 @@ def test_a_cluster_that_is_killed_whole_keeps_its_messages(cluster):
 
 
 def test_a_long_queue_lies_in_files_and_survives_a_kill(tmp_path):
-    total, filler = 9_000, "x" * 10_000  # more than a node keeps of them in memory
+    total, filler = 9_000, "x" * 10_000  # enough to spill to disk
     with Cluster(tmp_path / "cluster", count=1) as cluster:
         node = cluster.start().running()[0]
         with queue_of(cluster, "long", timeout=60) as queue:
@@ -297,13 +297,13 @@ def test_a_long_queue_lies_in_files_and_survives_a_kill(tmp_path):
                 queue.ack(*(message.receipt for message in messages))
             assert seen == total
             assert queue.ack(*(message.receipt for message in held)) == []
-        # A snapshot that is being written still reads them.
+        # A snapshot in progress may still be reading the spill files.
         cluster.wait(lambda: "files are left" if list((node.data / "spill").iterdir()) else "")
 
 
-# ---- workers that sleep --------------------------------------------------------------------------
+# ---- paused workers ------------------------------------------------------------------------------
 
-# Holds a lock, takes a message, sleeps through its lease, and acknowledges when it wakes up.
+# Takes a lock and a message, is paused until the lock's lease expires, and then acknowledges.
 SLEEPER = r"""
 import pathlib, sys, time
 sys.path.insert(0, sys.argv[1])
@@ -326,7 +326,7 @@ with quorate.LockSession(sys.argv[2], lease=2, timeout=60) as session:
 
 
 def test_an_acknowledgement_of_a_holder_that_slept_is_refused(cluster, tmp_path):
-    """Its receipt is still good: it is the lock that it has lost."""
+    """The receipt is still valid. The acknowledgement fails because the lock was lost."""
     script, awake = tmp_path / "sleeper.py", tmp_path / "awake"
     script.write_text(SLEEPER)
     nodes = ",".join(nodes_of(cluster))

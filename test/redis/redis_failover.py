@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A job framework works while its servers are killed and paused, and each job is accounted for."""
+"""Runs a job framework while its servers are killed and paused, and accounts for every job."""
 import collections
 import re
 import subprocess
@@ -12,8 +12,8 @@ from redis_servers import connect, wait
 WORKERS = 2
 FAULT_SECONDS = 5
 FEEDING_SECONDS = 8  # for each fault, which begins after a quarter of this time
-# A missing job is lost if no key names it, and no job has run for longer than a hold lasts.
-# If a key names it, its framework gets more time: asynq needs two minutes to take a job back.
+# A missing job is lost if no key mentions it, and no job has run for LOST_AFTER seconds (longer
+# than a redelivery takes). If a key mentions it, wait longer: asynq recovers a job in two minutes.
 LOST_AFTER, STUCK_AFTER = 20, 130
 READERS = {b"string": ["GET"], b"hash": ["HGETALL"], b"set": ["SMEMBERS"],
            b"list": ["LRANGE", 0, -1], b"zset": ["ZRANGE", 0, -1]}
@@ -22,8 +22,8 @@ Outcome = collections.namedtuple("Outcome", "acknowledged lost stuck twice resta
 
 
 class Producer:
-    """Gives names to the process that enqueues, at a steady rate, until `goal` were acknowledged.
-    A job that was refused may run or not, and another one takes its place."""
+    """Feeds job names to the enqueuing process at a steady rate, until `goal` are acknowledged. A
+    job whose enqueue failed may or may not run, and is replaced by a new one."""
 
     def __init__(self, program, ports, per_second):
         self.process = program.start("produce", ports, stdin=subprocess.PIPE,
@@ -69,7 +69,7 @@ def connections_to(port):
 
 
 def harm(servers, number):
-    """Clients stay at a node that no longer leads, so the named one need not be the busiest."""
+    """Clients stay connected to a former leader, so the named master may not be the busiest."""
     victim = (named_server if number % 4 < 2 else busiest_server)(servers)
     begin, end = (victim.pause, victim.resume) if number % 2 else (victim.kill, victim.start)
     begin()
@@ -78,7 +78,7 @@ def harm(servers, number):
 
 
 def stored_jobs(servers):
-    """Streams are left out: they have events and results, and no job that could still run."""
+    """Returns the jobs in any key. Streams are skipped: they hold only events and results."""
     client, found = connect(named_server(servers).resp), set()
     for key in client.scan_iter(count=1_000):
         if reader := READERS.get(client.type(key)):

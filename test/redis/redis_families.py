@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """The commands of src/redis/plain for redis_random.py, which explains the templates.
 
-The steps avoid the known differences: keys with an empty name, strings over 8 MiB, times behind the
-year 9999, sums that binary numbers round, the count that Redis caches in a HyperLogLog, and zero
-bytes in SORT ALPHA, where Redis ends a text. A SET whose time has passed sends no event "new".
+The steps avoid the known differences from Redis: empty key names, strings over 8 MiB, times after
+the year 9999, floating-point rounding of sums, the cardinality that Redis caches in a HyperLogLog,
+and NUL bytes in SORT ALPHA. Also, a SET with an expiry in the past sends no event "new".
 """
 import itertools
 
@@ -13,7 +13,7 @@ MOST = 2**63 - 1
 # ---- judges -------------------------------------------------------------------------------------
 
 def alike(view):
-    """The judge of lists of replies that are equal in this view."""
+    """Returns a judge that compares the replies after transforming them with `view`."""
     return lambda ours, theirs: view(*ours) == view(*theirs)
 
 
@@ -28,7 +28,7 @@ def unordered(ours, theirs):
 
 
 def near(most):
-    """The judge of times that were read at different moments."""
+    """Returns a judge that allows times to differ by `most`, as they are not read together."""
     return lambda ours, theirs: all(a == b or min(a, b) > 0 and abs(a - b) <= most
                                     for a, b in zip(ours, theirs))
 
@@ -38,7 +38,7 @@ def flat(reply):
 
 
 def drawing(width, may_repeat):
-    """The judge of a step that reads all elements, and then draws some."""
+    """Returns a judge for a step that reads all elements, and then a random sample."""
     def view(everything, drawn):
         if isinstance(drawn, str) or drawn in (None, []):
             return drawn
@@ -60,7 +60,7 @@ def page(width):
 
 
 pairs = alike(lambda reply: in_order(reply, 2))
-# Redis keeps an order, and a smaller form, only as long as a key has never been large.
+# Redis preserves the order and the compact encoding only while a key has never been large.
 anything = alike(lambda *replies: None)
 
 # ---- words --------------------------------------------------------------------------------------
@@ -70,7 +70,7 @@ CROWD = [b"%d" % number for number in range(2500)]  # too many for a sparse Hype
 
 
 def seconds(chance):
-    """Times that are hours apart, so that the moment of a command decides nothing."""
+    """Returns times that are hours apart, so that the timing of a command does not matter."""
     if chance.random() < 0.15:
         return chance.choice([0, -1, "x", "1.5", MOST, -MOST, -MOST - 1])
     return (next(SERIAL) * 7919 % 99991 + 1) * 10_000

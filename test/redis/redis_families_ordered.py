@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Random commands on lists, sorted sets, places and streams, for redis_random.py."""
+"""Random list, sorted set, geo and stream commands for redis_random.py."""
 from redis_random import COMMON
 
 GREATEST = 2**64 - 1
@@ -19,7 +19,7 @@ def counted_keys(chance):
 
 # ---- lists --------------------------------------------------------------------------------------
 
-# A blocking command follows a push, so that it does not wait.
+# Each blocking command follows a push, so that it does not block.
 LISTS = ({**NUMBERS, "element": ["a", "b", "c", "d", "", "1", "x" * 300], "keys": counted_keys,
           "side": ["LEFT", "RIGHT", "left"]}, [
     *["( LPUSH | RPUSH ) key element ..."] * 5,
@@ -40,7 +40,7 @@ LISTS = ({**NUMBERS, "element": ["a", "b", "c", "d", "", "1", "x" * 300], "keys"
     "LTRIM key ( index index | 1 -1 | 0 -2 | 0 40 )",
     *["LINSERT key ( BEFORE | AFTER ) element element"] * 4,
     "LREM key index element",
-    # Redis overflows for the least rank.
+    # Redis overflows on the smallest 64-bit rank.
     "! LPOS key element [ ( RANK ( count | -2 | 'x ) | COUNT count | MAXLEN count ) ... ]",
 ])
 
@@ -62,14 +62,14 @@ def weighted_keys(chance):
 
 
 def same_scan(ours, theirs):
-    """Redis writes whole scores of small sets with all their digits."""
+    """Compares scores as numbers: in small sets, Redis prints all digits of integer scores."""
     def page(reply):
         return reply[0], sorted(zip(reply[1][::2], map(float, reply[1][1::2])))
     return page(ours[0]) == page(theirs[0])
 
 
 def same_sample(ours, theirs):
-    """The replies are those of ZRANGE with all scores, and of ZRANDMEMBER."""
+    """The step's replies are those of ZRANGE WITHSCORES and ZRANDMEMBER."""
     def words(reply):
         return [word for each in reply for word in words(each)] if isinstance(reply, list) \
             else [reply]
@@ -128,7 +128,7 @@ LARGE_SORTED_SETS = ({
     ("! ZSCAN key 0 MATCH *7 COUNT 10000", same_scan),
 ])
 
-# A range of names is only defined where all scores are equal, so these have their own keys.
+# Lexicographic ranges are defined only if all scores are equal, so these use separate keys.
 NAMES = ["", "a", "a\0", "aa", "ab", "b", "ba", "c", "d", "e", "\xff"]
 RANGES_OF_NAMES = ({
     **NUMBERS, "key": ["names1", "names2"], "member": NAMES,
@@ -141,11 +141,11 @@ RANGES_OF_NAMES = ({
     "( ZLEXCOUNT | ZREMRANGEBYLEX ) key bound bound",
 ])
 
-# ---- places -------------------------------------------------------------------------------------
+# ---- geo ----------------------------------------------------------------------------------------
 
 
 def place(chance):
-    """Most are close to a town, to the date line, or to an edge of the map."""
+    """Returns coordinates, mostly near a town, the date line or the limits of the map."""
     longitude, latitude = chance.choice(((13, 38), (13, 38), (180, -70), (-180, -70), (0, 0),
                                          (40, 84), (-100, -85)))
     spread = chance.choice((0.01, 1, 1, 30))
@@ -188,7 +188,7 @@ def entry_id(chance):
 
 
 def timeless(reply):
-    """Hides the clock, and the size of Redis's tree. Idle times stand beside other numbers."""
+    """Masks timestamps, idle times and radix tree sizes, which differ between the servers."""
     if not isinstance(reply, list):
         return "time" if isinstance(reply, int) and 10**12 < reply < 10**13 else reply
     hidden = (b"idle", b"radix-tree-keys", b"radix-tree-nodes")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The programs in redis_programs/: how each is fetched and started, and how its flow is judged."""
+"""Fetches and starts the programs in redis_programs/, and checks their basic flows."""
 import collections
 import contextlib
 import fcntl
@@ -21,7 +21,7 @@ SUPERVISOR = ('trap "kill -KILL 0" TERM; '
 
 
 def cached(name, files, *commands):
-    """A folder in which these commands have run once, on copies of these files."""
+    """Returns a cached folder in which these commands have run once on copies of these files."""
     recipe = repr([[(SOURCES / file).read_bytes() for file in files], commands])
     folder = CACHE / f"{name}-{hashlib.sha256(recipe.encode()).hexdigest()[:12]}"
     folder.mkdir(parents=True, exist_ok=True)
@@ -64,7 +64,7 @@ def redisson():
     return ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{jars}/*", SOURCES / "WithRedisson.java"]
 
 
-# Each value fetches what is missing, and returns the command.
+# Each value is a function that installs missing dependencies and returns the command.
 FRAMEWORKS = {
     "celery": python("with_celery.py"),
     "bullmq": node("with_bullmq.js"),
@@ -85,7 +85,7 @@ LIBRARIES = {
 
 
 class Program(contextlib.ExitStack):
-    """The processes of one program, and the files that they write. None outlives this context."""
+    """The processes of one program and their output files. Leaving the context ends them all."""
 
     def __init__(self, command, directory, **environment):
         super().__init__()
@@ -126,7 +126,7 @@ def end_group(process):
 
 
 def flow_complaint(command, ports, directory, has_jobs=True):
-    """What went wrong, or "". A worker uses another node than the program that gives it jobs."""
+    """Returns the problem, or "". The worker and the producer connect to different nodes."""
     with Program(command, directory) as program:
         if has_jobs:
             program.supervise_worker(ports[1:])

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The test suites of programs for Redis, each on one Redis and on three nodes.
+"""Runs the test suites of Redis applications, each on one Redis and on three nodes.
 
-They expect port 6379, and flush what they find there. So each run has a network of its own:
+The suites expect port 6379 and flush that server, so each run gets its own network namespace:
 
     unshare --map-root-user --net python redis_own_suites.py NAME Redis|Quorate FOLDER [OPTION...]
 
@@ -82,13 +82,13 @@ SUITES = {
 
 
 def explained(name):
-    """The tests of a suite that differences.txt lists."""
+    """Returns the tests of a suite that differences.txt lists as known differences."""
     lines = (SOURCES / "differences.txt").read_text().splitlines()
     return {line.split(" ", 1)[1] for line in lines if line.startswith(f"{name} ")}
 
 
 def verdicts_on(server, name, scratch):
-    SUITES[name].prepare()  # while there is a network
+    SUITES[name].prepare()  # before the network is isolated
     folder = scratch / server
     folder.mkdir()
     subprocess.run(["setpriv", "--pdeathsig", "KILL", "unshare", "--map-root-user", "--net",

@@ -18,9 +18,9 @@ and a judge. In a template,
     ! a           is never damaged. Other steps of one command sometimes lose a word, or get a wrong
                   one. That must not make them wait, or depend on the time
 
-Replies must have the same bytes, unless the step has a judge. That gets the two lists of parsed
-replies, ours first, and returns whether they agree. Strings are bytes; arrays, sets and maps are
-flat lists; null is None; the rest are integers, or texts such as "+OK" and ",1.5".
+Replies must be byte-identical, unless the step has a judge. A judge is a function that takes the
+two lists of parsed replies, ours first, and returns whether they agree. Strings are parsed as
+bytes; arrays, sets and maps as flat lists; null as None; the rest as integers, or texts like "+OK".
 """
 import argparse
 import collections
@@ -45,7 +45,7 @@ PIPELINES_PER_CHECK = 10
 DAMAGED = 0.08
 WRONG_WORDS = (b"x", b"-1", b"0", b"1.5", b"01", b"+1", b" 1", b"-0", b"9223372036854775808",
                b"-9223372036854775808", b"\xff\r\n")
-# Redis's SORT fails if an earlier command has left ERANGE in errno. This one changes nothing else.
+# Redis's SORT fails if an earlier command left ERANGE in errno. This no-op command resets errno.
 CLEAR_ERRNO = b"ZADD none XX 1.5 a".split()
 COMMON = {"key": ["k1", "k2", "k3", "k4", "k5", "k6"], "db": list(DATABASES)}
 
@@ -69,7 +69,7 @@ class Step:
                       for part in template.removeprefix("!").split(" ; ")]
 
     def compile(self, tokens):
-        """Returns a function that appends words. It takes the tokens up to a closing bracket."""
+        """Consumes tokens up to a closing bracket, and returns a function that appends words."""
         choices = [[]]
         while tokens and (token := tokens.popleft()) not in ("]", ")"):
             if token == "|":
@@ -114,7 +114,7 @@ class Step:
             at = chance.randrange(1, len(words))
             wrong = chance.choice(WRONG_WORDS)
             words[at:at + 1] = chance.choice(([], [words[at]] * 2, [wrong], [words[at], wrong]))
-            words[:] = [word or b"x" for word in words]  # Quorate has no key with an empty name
+            words[:] = [word or b"x" for word in words]  # Quorate rejects empty keys
         return [CLEAR_ERRNO, *commands] if commands[0][0].startswith(b"SORT") else commands
 
 
@@ -139,7 +139,7 @@ def load_families():
 # ---- the protocol -------------------------------------------------------------------------------
 
 def end_of(data, at):
-    """Where the reply that begins here ends, or 0 if it is incomplete."""
+    """Returns the end offset of the reply that starts at `at`, or 0 if it is incomplete."""
     missing = 1
     while missing:
         end = data.find(b"\r\n", at)
@@ -206,7 +206,7 @@ class Connection:
 
 class Comparison:
     def __init__(self, ports, seed, names=None, with_events=True):
-        """The ports are those of Quorate and of Redis. All their keys are deleted."""
+        """`ports` has the ports of Quorate and of Redis. Both servers are flushed."""
         families, self.contents = load_families()
         self.families = [families[name] for name in names or families]
         self.chance = random.Random(seed)
@@ -229,7 +229,7 @@ class Comparison:
         return self.compared
 
     def run_round(self):
-        """A round stays with a few families, so that their keys can grow."""
+        """A round uses only a few families, so that their keys can grow."""
         chance = self.chance
         steps = sum(chance.choices(self.families, k=chance.choice((1, 2, 2, 5))), [])
         protocol = chance.choice((2, 3))
@@ -251,13 +251,13 @@ class Comparison:
         self.send_lines(last, *(["FLUSHALL"] if chance.random() < 0.3 else []))
 
     def send(self, groups):
-        """A group is whether it is a transaction, and its steps as pairs of commands and judge."""
+        """Each group is (is_atomic, steps), and each step is (commands, judge)."""
         commands = []
         for is_atomic, steps in groups:
             inner = [words for step, _ in steps for words in step]
             commands += [[b"MULTI"], *inner, [b"EXEC"]] if is_atomic else inner
         data = encoded(commands)
-        # A server may stop reading until its replies have been taken.
+        # Send from threads: a server may stop reading until its replies are read.
         senders = [threading.Thread(target=server.socket.sendall, args=(data,), daemon=True)
                    for server in self.servers]
         for sender in senders:
@@ -316,7 +316,7 @@ class Comparison:
             server.ask("PUBLISH __keyevent@end end")
             events = iter(listener.receive, encoded(
                 [[b"pmessage", b"__keyevent@*", b"__keyevent@end", b"end"]]))
-            # Redis stores a key whose time has passed, and then lets it expire.
+            # Redis stores a key with an expiry in the past, and then expires it.
             lists.append([event for event in events if b"__:expired\r" not in event])
         if lists and lists[0] != lists[1]:
             at = next(at for at, (a, b) in enumerate(zip(*(each + [b""] for each in lists)))
@@ -339,7 +339,7 @@ class Comparison:
 
 @contextlib.contextmanager
 def real_redis(directory):
-    """Yields its port. Debian's redis-tools has the server under the name of its checker."""
+    """Yields a Redis's port. In Debian's redis-tools, redis-check-rdb is also the server."""
     port = free_port()
     words = ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", "",
              "--dir", str(directory)]

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Servers for programs: three nodes, one Redis, or Redis with a replica and Sentinel.
+"""Server setups for applications: three nodes, one Redis, or Redis with a replica and Sentinel.
 
-Each is a context. `ports` are for plain clients, `sentinels` for those that ask, and `servers` can
-be killed, started, paused and resumed.
+Each is a context manager. `ports` are for plain clients, and `sentinels` for Sentinel clients. The
+`servers` can be killed, started, paused and resumed.
 """
 import contextlib
 import pathlib
@@ -98,7 +98,7 @@ class OneRedis:
 
 
 class ReplicatedRedis:
-    """Both servers sync each write to the disk, and no Sentinel is ever harmed."""
+    """Both servers sync every write to disk. The Sentinels are never killed or paused."""
     name = "Redis"
 
     def __init__(self, directory):

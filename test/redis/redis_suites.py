@@ -55,7 +55,7 @@ def failover(name, scratch, arguments):
         lost = outcome.lost
         row(name, server, arguments.faults, len(outcome.acknowledged), len(lost),
             len(outcome.stuck), len(outcome.twice), outcome.restarts)
-        # At each fault, a worker may leave behind the few jobs that it has just taken.
+        # At each fault, a worker may abandon the few jobs that it has just taken.
         if server == "Quorate" and (lost or len(outcome.stuck) > 10 * arguments.faults):
             complaint = f"lost: {sorted(lost)[:20]}, stuck: {sorted(outcome.stuck)[:20]}"
     return complaint
@@ -74,7 +74,7 @@ def tests(name, scratch, _):
                      for test in unexplained)
 
 
-# `run` prints the rows of a program, and returns what is wrong or "".
+# `run` prints the rows of a program, and returns the problem or "".
 Part = collections.namedtuple("Part", "run programs columns")
 PARTS = {
     "flows": Part(flow, PROGRAMS, ["flow on Redis", "on Quorate"]),

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs Redis's own tests of types, keys, transactions, scripts and messages on three nodes.
 
-The tests come with Debian's source package of Redis. Each must pass, or stand with its reason in
-redis_tcl_differences.txt. A test that is listed there is not run, because some would wait for ever.
+The tests come from Debian's source package of Redis. Each must pass, or be listed with a reason in
+redis_tcl_differences.txt. Listed tests are skipped, because some of them would hang.
 """
 import argparse
 import os
@@ -25,7 +25,7 @@ SECONDS_WITHOUT_PROGRESS = 300
 
 
 def fetch_tests():
-    """Uses the machine's own sources of packages, without changing its configuration."""
+    """Downloads from the machine's APT mirrors, without changing its APT configuration."""
     place = CACHE / "quorate/redis-source"
     if not list(place.glob("redis-7*/tests")):
         (place / "lists/partial").mkdir(parents=True, exist_ok=True)
@@ -79,8 +79,8 @@ def main():
             Cluster(folder, settings={**STEADY, "cluster.partitions": 1}) as cluster:
         cluster.start().wait_settled()
         for number, unit in enumerate(arguments.units or UNITS):
-            node = cluster.nodes[1 + number % 3]  # leader and followers take turns
-            if unit == "tracking":  # it allows no invalidation late, or without need
+            node = cluster.nodes[1 + number % 3]  # alternate between leader and followers
+            if unit == "tracking":  # it tolerates no late or spurious invalidation
                 node = cluster.leader(1)
             ok, known, failures = run_unit(source, unit, node.resp, skipped)
             print(f"{unit:22}{ok:5} passed {known:4} known differences {len(failures):4} failed",

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Programs that know one plain Redis, on a cluster as it is by default: its keys need no {tag}."""
+"""Clients of a standalone Redis work on a default cluster, without a {tag} in their keys."""
 import asyncio
 
 import aiocache
@@ -22,7 +22,7 @@ def shared(tmp_path_factory):
 
 @pytest.fixture(params=[1, 2, 3], ids=["node1", "node2", "node3"])
 def port(shared, request):
-    """Each node takes every command, whether it leads the keys or not."""
+    """Every node accepts every command, whether it is the leader or not."""
     port = shared.nodes[request.param].resp
     redis.Redis(port=port).flushall()
     return port

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Redis's own tools and redis-py, unchanged, against a cluster; also while nodes are killed."""
+"""Runs Redis's own tools and redis-py against a cluster, also while nodes are killed."""
 import socket
 import subprocess
 import threading
@@ -17,14 +17,14 @@ from cluster import GROUPS, STEADY, Cluster
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    """One cluster for the tests that break nothing."""
+    """One cluster, shared by the tests that inject no failures."""
     with Cluster(tmp_path_factory.mktemp("redis") / "cluster", settings=STEADY) as made:
         yield made.start().wait_settled()
 
 
 @pytest.fixture
 def node(shared):
-    """The tests share the keys, and each begins with none."""
+    """The tests share a keyspace, so it is flushed before each."""
     first = shared.nodes[1]
     plain(first).flushall()
     return first
@@ -83,7 +83,7 @@ def test_a_pipeline_through_any_node_does_what_it_says(shared):
             *done, refused, value = said[6 * n:6 * n + 6]
             assert done == [True, 2 * n, True, len(f"{2 * n}x")] and value == f"{2 * n}x", n
             assert "not an integer" in str(refused)
-        # As a person types them: words that are views of nothing that lasts.
+        # Quoted inline arguments are unescaped into temporary buffers, which must not dangle.
         commands = "".join(f"SET 'typed {number} {n}' \"value {n}\"\r\n" for n in range(3_000))
         assert "errors: 0, replies: 3000" in cli(node, "--pipe", stdin=commands)
         for n in range(0, 3_000, 7):
@@ -93,7 +93,7 @@ def test_a_pipeline_through_any_node_does_what_it_says(shared):
 
 
 def test_connections_that_close_during_their_exec_harm_nobody(node):
-    """Another client kills a crowd while its transactions are in the log."""
+    """One client kills many connections while their transactions are in the log."""
     killer = plain(node)
     for turn in range(40):
         crowd = [socket.create_connection(("127.0.0.1", node.resp)) for _ in range(25)]
@@ -106,7 +106,7 @@ def test_connections_that_close_during_their_exec_harm_nobody(node):
     assert killer.ping() and node.running
 
 
-# MSET takes keys of one group, so the tool's random keys have to carry its tags of a cluster.
+# The keys of an MSET must be in one group, so the tool must add cluster hash tags to its keys.
 @pytest.mark.parametrize("more", [["-t", "ping,set,get,incr", "-r", "1000"],
                                   ["-t", "set,get", "-P", "16", "-r", "1000"],
                                   ["-t", "set,get,mset", "-3"],
@@ -165,7 +165,7 @@ def test_redis_py_pipelines_and_transactions(client):
     for number in range(200):
         pipe.set(f"p:{number}", number).get(f"p:{number}")
     assert pipe.execute() == [x for n in range(200) for x in (True, str(n))]
-    pipe = client.pipeline(transaction=False)  # it is written whole before a reply is read
+    pipe = client.pipeline(transaction=False)  # sent completely before any reply is read
     value = "x" * 10_000
     for number in range(3_000):
         pipe.set(f"p:{number}", value).get(f"p:{number}")
@@ -229,7 +229,7 @@ def forwarded(cluster):
 
 
 def test_the_slot_map_names_who_serves(tmp_path):
-    """At the ends of every range too: 12 groups share the slots unevenly."""
+    """Checks the ends of every slot range too, because 12 groups divide the slots unevenly."""
     with Cluster(tmp_path / "uneven", settings={**STEADY, "cluster.groups": 12,
                                                 "cluster.partitions": 12}) as cluster:
         cluster.start().wait_settled()
@@ -254,7 +254,7 @@ def test_the_slot_map_names_who_serves(tmp_path):
 # ---- while nodes are killed ---------------------------------------------------------------------
 
 class Counters:
-    """Threads that count in keys of their own. What was answered counts; what was not may count."""
+    """Threads that increment their own keys. Acknowledged increments must count; others may."""
 
     KEYS = 8
 
@@ -287,7 +287,7 @@ class Counters:
                 except redis.ResponseError as error:
                     if str(error).startswith("UNKNOWN"):
                         self.unknown[number] += 1
-                    elif not str(error).startswith(("BUSY", "TIMEOUT")):   # these: nothing either
+                    elif not str(error).startswith(("BUSY", "TIMEOUT")):   # also not executed
                         self.unexpected.append(str(error))
                 except (redis.RedisError, redis.exceptions.RedisClusterException):
                     self.unknown[number] += 1
@@ -308,7 +308,7 @@ class Counters:
 
 
 def leader_besides(cluster, survivor):
-    """Leaders move back to where they are preferred within seconds."""
+    """Polls, because leadership returns to the preferred node within seconds."""
     found = []
 
     def look():
@@ -321,7 +321,7 @@ def leader_besides(cluster, survivor):
 
 @pytest.mark.parametrize("kind", ["plain", "cluster"])
 def test_counting_goes_on_while_leaders_are_killed(cluster, rounds, kind):
-    never = Retry(ConstantBackoff(0), 0)   # a client that repeats an INCR by itself counts twice
+    never = Retry(ConstantBackoff(0), 0)   # automatic retries could count an INCR twice
     survivor = cluster.nodes[1]
 
     def connect():
@@ -337,7 +337,7 @@ def test_counting_goes_on_while_leaders_are_killed(cluster, rounds, kind):
             counters.wait_for_more()
             victim.start()
             counters.wait_for_more()
-            # Not "healthy": under load the replicas are never all at the same entry.
+            # Do not wait for "healthy": under load, the replicas are never all at the same index.
             cluster.wait(lambda: "" if victim.ready() else "the killed node is not back")
     cluster.wait_healthy()
     counters.verify(plain(survivor))
@@ -347,7 +347,7 @@ def test_counting_goes_on_while_leaders_are_killed(cluster, rounds, kind):
 
 @pytest.mark.parametrize("kind", ["plain", "cluster"])
 def test_planned_moves_of_leaders_are_not_seen_by_clients(steady, rounds, kind):
-    """Each command is answered as if nothing had happened, once, and in its connection's order."""
+    """Each command succeeds, exactly once and in the order of its connection."""
     cluster = steady.wait_settled()
 
     def connect():
@@ -369,7 +369,7 @@ def test_planned_moves_of_leaders_are_not_seen_by_clients(steady, rounds, kind):
 
 
 def move(cluster, group):
-    """A leader to any other node; a complaint if it was on its way already."""
+    """Transfers a group's leadership. Returns an error text if a transfer was in progress."""
     leader = cluster.leader(group)
     target = next(n for n in cluster.running() if n is not leader)
     answer = leader.client(30).post("/cluster/transfer", {"group": group, "to": target.number})
@@ -377,7 +377,7 @@ def move(cluster, group):
 
 
 class Orderly(threading.Thread):
-    """Writes pipelines of appends to one key; each answer tells what its order was."""
+    """Sends pipelined appends to one key. Each reply reveals the order of execution."""
 
     DEPTH = 8
 
@@ -391,7 +391,7 @@ class Orderly(threading.Thread):
             with self.connect() as client:
                 while not self._ends.is_set():
                     self._write(client)
-        except Exception as error:   # whatever it is, a client saw it
+        except Exception as error:   # any error that a client sees fails the test
             self.error = repr(error)
 
     def _write(self, client):

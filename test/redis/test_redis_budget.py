@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The budget of an entry of the log: small requests that ask for hours of work or gigabytes of
-memory get TOOLARGE and change nothing, and large ordinary commands still fit.
+"""Tests the budget of a log entry. Small requests that would need hours of work or gigabytes of
+memory fail with TOOLARGE and change nothing, while large ordinary commands still fit.
 
 Each test prints the processor time and the memory that its command took (pytest -s)."""
 import contextlib
@@ -204,6 +204,6 @@ def test_ten_million_elements_or_keys_can_be_deleted(single):
     with measured(node, "DEL"):
         assert client.delete("l") == 1
     fill(client, ["MSET"], lambda n: (n, 1), 10 * MILLION)
-    with measured(node, "FLUSHALL", timed=False):  # it takes many entries
+    with measured(node, "FLUSHALL", timed=False):  # spans many log entries
         assert client.flushall()
     assert client.dbsize() == 0

@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Clients of Redis in other languages, as their registries have them: what they do on a cluster of
-ours, and that their counting stays right while a leader is killed under them. A client whose
-toolchain is not on this machine, or whose registry does not answer, is skipped, and the skip says
-what is missing.
+"""Runs published Redis clients in other languages against a cluster, and checks that their counters
+stay correct while a leader is killed. A client is skipped, with the reason, if its toolchain is not
+installed or its package registry is unreachable.
 """
 import os
 import pathlib
@@ -15,21 +14,21 @@ from cluster import GROUPS, Cluster
 
 HERE = pathlib.Path(__file__).resolve().parent
 SOURCES = HERE / "redis_clients"
-# What was fetched and built stays for the next run.
+# Downloads and build results are cached here between runs.
 BUILT = pathlib.Path(os.environ.get("QUORATE_CLIENTS") or HERE.parents[1] / "build/redis_clients")
 FETCH_WITHIN = 90
 FETCH_TRIES = 2
-# Where toolchains put themselves that a plain PATH does not have.
+# Common toolchain locations that may be missing from PATH.
 TOOLS = os.pathsep.join([os.environ.get("PATH", ""), "/usr/local/go/bin", "/usr/lib/go/bin",
                          "/snap/bin", "/opt/maven/bin", "/usr/local/bin"])
 ENVIRONMENT = {**os.environ, "PATH": TOOLS}
 BUILD_WITHIN = 170
-# Why a client could not be had: asked once in a run, not once in a test.
+# Caches why a client could not be downloaded, so that each download is tried once per run.
 UNREACHED = {}
 
 
 def fetch(name, command, place):
-    """Asks a registry. One that does not answer says nothing about this product: a skip."""
+    """Downloads from a package registry. Skips the test if the registry is unreachable."""
     why = ""
     for _ in range(FETCH_TRIES):
         try:
@@ -45,7 +44,7 @@ def fetch(name, command, place):
 
 
 def made(name, tools, fetching, building=()):
-    """A copy of the client's sources, with what it needs fetched and itself built, once."""
+    """Returns a cached copy of the client's sources, built and with its dependencies."""
     missing = [tool for tool in tools if shutil.which(tool, path=TOOLS) is None]
     if missing:
         pytest.skip(f"not on this machine: {', '.join(missing)}")
@@ -123,7 +122,7 @@ def test_it_counts_right_while_a_leader_is_killed(client, cluster):
     victim.kill()
     cluster.wait(lambda: "" if cluster.leader(1).running else "no leader")
     victim.start()
-    # Not "healthy": under load the replicas are never all at the same entry.
+    # Do not wait for "healthy": under load, the replicas are never all at the same index.
     cluster.wait(lambda: "" if victim.ready() else "the killed node is not back")
     process.stdin.write("\n")
     said, _ = process.communicate(timeout=120)

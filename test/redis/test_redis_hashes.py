@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Hashes, and odd words to the other commands, by redis-py: a cluster and Redis itself are asked
-the same, and answer the same."""
+"""Sends the same commands to a cluster and to Redis with redis-py, and compares the responses.
+Covers hashes, and unusual arguments of other commands."""
 import random
 import shutil
 import subprocess
@@ -23,8 +23,8 @@ def cluster(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def redis_port(tmp_path_factory):
-    # One program is the server and its checkers, by the name that it is called by. Debian's
-    # redis-tools has it, so that no server need be installed, which would also be started.
+    # redis-check-rdb is the same binary as the server, and argv[0] selects the mode. Debian's
+    # redis-tools has it, so we need not install redis-server, which would start a service.
     program = shutil.which("redis-check-rdb")
     port = free_port()
     words = ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", "",
@@ -45,7 +45,7 @@ def redis_port(tmp_path_factory):
 
 @pytest.fixture(params=[2, 3], ids=["resp2", "resp3"])
 def pair(cluster, redis_port, request):
-    """Ours, at a node that leads a part of the keys only, and Redis; both empty."""
+    """Clients of Quorate (at a node that leads only some keys) and of Redis, both flushed."""
     options = {"protocol": request.param, "socket_timeout": 20}
     with redis.Redis(port=cluster.nodes[2].resp, **options) as ours, \
             redis.Redis(port=redis_port, **options) as theirs:
@@ -66,8 +66,8 @@ def same(pair, *lines):
     for line in lines:
         words = line.split(" ") if isinstance(line, str) else line
         ours, theirs = (said(client, words) for client in pair)
-        # Seconds that are left are rounded: two that were asked one after the other differ once
-        # half a second has passed.
+        # TTL is rounded to seconds, so two consecutive calls can differ when they straddle a
+        # rounding boundary.
         if words[0] == "TTL" and min(ours, theirs) > 0:
             assert abs(ours - theirs) <= int(time.monotonic() - begun + 0.5), words
         else:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A job framework runs unchanged. `./dev suites redis` has all the others, and failovers."""
+"""Runs one job framework unchanged. `./dev suites redis` runs the others, and failovers."""
 import socket
 import sys
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Subscribers, client tracking and SENTINEL on three nodes; also while nodes are killed."""
+"""Tests pub/sub, client tracking and SENTINEL on three nodes, also while nodes are killed."""
 import json
 import re
 import socket
@@ -18,7 +18,7 @@ ROOT = "r" * 48
 
 
 class Link:
-    """A connection that shows each reply and push, in its order. An error is a text with "-"."""
+    """A raw connection that returns replies and pushes in order. Errors start with "-"."""
 
     def __init__(self, node, *commands):
         self.socket = socket.create_connection(("127.0.0.1", node.resp), 60)
@@ -59,7 +59,7 @@ class Link:
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    """Four partitions, for the tests that break nothing."""
+    """A cluster with four partitions, shared by the tests that inject no failures."""
     with Cluster(tmp_path_factory.mktemp("messages") / "cluster", settings=STEADY) as made:
         yield made.start().wait_settled()
 
@@ -69,7 +69,7 @@ def until(cluster, link, command, expected):
 
 
 def home_leader(cluster):
-    """The leader of the default keyspace, once all nodes name it; and the other nodes."""
+    """Returns the default keyspace's leader, once all nodes agree on it, and the other nodes."""
     links = [Link(node) for node in cluster.running()]
     ports = set()
 
@@ -271,7 +271,7 @@ def test_a_node_without_a_replica_delivers_too(directory, keep):
 @pytest.mark.soak
 def test_idle_subscribers_write_no_log_and_those_of_a_silent_node_are_forgotten(steady):
     steady.wait_settled()
-    time.sleep(11)  # the leaders are older than the silence that they allow
+    time.sleep(11)  # make the leaders older than their timeout for silent nodes
     links = [Link(node, "subscribe idle") for node in steady.nodes.values()]
     sender = Link(steady.nodes[1])
 
@@ -322,7 +322,7 @@ def test_an_invalidation_reaches_a_client_whose_command_begins_to_block(shared):
 
 
 def test_a_cache_that_obeys_invalidations_is_never_left_stale(shared):
-    """The read and the write race; the value that the client holds in the end must be the last."""
+    """A read races with a write. The client's cache must end up with the last value."""
     writer = Link(shared.nodes[1])
     readers = [Link(node, "hello 3", "client tracking on") for node in shared.nodes.values()]
     for number in range(40):
@@ -332,7 +332,7 @@ def test_a_cache_that_obeys_invalidations_is_never_left_stale(shared):
         assert writer.read() == "OK"
         for reader in readers:
             while isinstance(value := reader.read(), list):
-                pass  # an invalidation of the round before
+                pass  # an invalidation from the previous round
             if value != str(number):
                 assert reader.read() == ["invalidate", ["raced"]]
 
@@ -428,7 +428,7 @@ def test_clients_of_sentinel_leave_a_dead_node(directory, keep, the_last_leads):
         _, _, old, _, new = watcher.read()[2].split()
         assert int(old) == leader.resp and int(new) in [node.resp for node in others]
         assert client.get("kept") == b"1"
-        # Without a majority a node names nobody, even if it has led a quiet group.
+        # Without a majority, a node reports no master, even if it was the leader of an idle group.
         leader, (follower,) = home_leader(cluster)
         last, victim = (leader, follower) if the_last_leads else (follower, leader)
         time.sleep(2 if the_last_leads else 0)

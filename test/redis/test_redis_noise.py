@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Every command that a node lists, with words that make no sense, in any order, in pipelines and
-transactions, from clients that leave at any moment. No node may stop."""
+"""Fuzzes every command that a node lists, with random arguments, in pipelines and transactions,
+from clients that disconnect at random. No node may crash."""
 import contextlib
 import random
 import socket
@@ -15,7 +15,7 @@ WORDS = [b"k1", b"k2", b"{k1}x", b"0", b"0", b"1", b"1", b"2", b"-1", b"100", b"
 
 
 def commands_of(port):
-    """The first words and the arity of each command and subcommand."""
+    """Returns the name and the arity of each command and subcommand."""
     connection = Connection(port)
     with connection.socket:
         listed = connection.ask("COMMAND")
@@ -23,7 +23,7 @@ def commands_of(port):
 
 
 def noise(chance, commands):
-    """A few commands are chosen often, so that they meet each other."""
+    """Favours a few commands, so that they interact with each other."""
     favourites = chance.sample(commands, 4)
     sent = []
     for _ in range(12):

@@ -18,6 +18,6 @@ def ports(tmp_path_factory):
 
 @pytest.mark.parametrize("family", [*load_families()[0], "all"])
 def test_random_commands_agree_with_redis(ports, family, rounds):
-    """The gate runs one round of each family, which has about a thousand commands."""
+    """CI runs one round of each family, which is about a thousand commands."""
     names = None if family == "all" else [family]
     Comparison(ports, random.getrandbits(32), names).run(rounds(50_000))

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Each row of each bench works in its smallest size, and a bench fails if it measures nothing.
+"""Every benchmark row runs at its smallest size, and a benchmark fails if it measures nothing.
 
-No test here looks at a figure or at its verdict.
+These tests do not check the measured values or their targets.
 """
 import concurrent.futures
 import json
@@ -22,7 +22,7 @@ import results  # noqa: E402
 
 # These peers start slowly. If Redis or etcd is not installed, a row still loads our server.
 NOT_RUN = {"queue_rabbitmq_x", "queue_nats_x", "queue_locust_p99"}
-# A server that responds to LPUSH as it is told, and stores nothing.
+# A fake server that gives a configured response to LPUSH, and stores nothing.
 FALSE_REDIS = """#!{python}
 import socketserver, sys
 RESPONSES = {{b"LPUSH": {response!r}, b"LLEN": b":0", b"GET": b"$100\\r\\n" + b"x" * 100}}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What deploy/ names must be there: metrics, configuration keys, flags; what it starts, start."""
+"""The metrics, settings and flags that deploy/ uses exist, and its configurations are valid."""
 import configparser
 import json
 import os
@@ -19,7 +19,7 @@ METRIC = re.compile(r"\bquorate_[a-z0-9_]+")
 
 
 def metrics_of(cluster):
-    """After one request of each kind, so that every series is there."""
+    """Returns the metric names, after one request of each kind has created every series."""
     client = cluster.nodes[1].client()
     client.put("/v1/kv/a", b"1")
     client.get("/v1/kv/a")
@@ -42,9 +42,9 @@ def test_dashboard_and_alerts_name_metrics_that_exist(directory):
     assert len(named) >= 15
     with Cluster(directory, count=1) as cluster:
         known = metrics_of(cluster.start())
-    known.add("quorate_tls_certificate_days")  # where there is TLS: test_security.py
+    known.add("quorate_tls_certificate_days")  # only with TLS: test_security.py
     known.add("quorate_node_retries_total")  # after the first failure
-    known.add("quorate_groups_exposed")  # while there are any: test_zones.py
+    known.add("quorate_groups_exposed")  # only while a group is exposed: test_zones.py
     assert not named - known, named - known
 
 
@@ -64,7 +64,7 @@ def test_each_alert_says_what_to_do():
 # ---- systemd ------------------------------------------------------------------------------------
 
 def check(environment, *arguments):
-    """What quorate config check says, in this environment alone."""
+    """Runs `quorate config check` with only these environment variables."""
     return subprocess.run([BINARY, "config", "check", *arguments], capture_output=True, text=True,
                           timeout=30, env={"PATH": os.environ["PATH"], **environment})
 
@@ -87,7 +87,7 @@ def test_the_example_of_a_configuration_is_right(tmp_path):
     assert done.returncode == 0, done.stderr
     shown = subprocess.run([BINARY, "config", "show", str(config)], capture_output=True, text=True,
                            timeout=30, check=True).stdout
-    assert 'listen = "0.0.0.0:7001"' in shown  # Redis clients get in from other machines too
+    assert 'listen = "0.0.0.0:7001"' in shown  # reachable from other machines
     token.chmod(0o644)
     (certs / "node-1.key").unlink()
     done = check({}, "--config", str(config))
@@ -104,7 +104,7 @@ def test_the_unit_starts_what_is_there(tmp_path):
     program, *words = shlex.split(unit["Service"]["ExecStart"])
     assert program == "/usr/bin/quorate"
     assert words[-2:] == ["--config", "/etc/quorate/quorate.conf"]
-    # Its end would not count for RestartPreventExitStatus: wrong settings would be tried for ever.
+    # RestartPreventExitStatus ignores ExecStartPre, so invalid settings would restart forever.
     assert "ExecStartPre" not in unit["Service"]
     if shutil.which("systemd-analyze"):
         path = tmp_path / "quorate.service"
@@ -117,7 +117,7 @@ def test_the_unit_starts_what_is_there(tmp_path):
 # ---- containers ---------------------------------------------------------------------------------
 
 def image():
-    """Variables and ports of the image."""
+    """Returns the environment variables and exposed ports of the image."""
     text = (DEPLOY / "container/Containerfile").read_text().replace("\\\n", " ")
     variables = dict(word.split("=", 1) for line in re.findall(r"^ENV (.*)$", text, re.M)
                      for word in shlex.split(line))
@@ -133,7 +133,7 @@ def port_of(variables, listener):
 
 
 def test_the_image_is_built_from_the_sources_alone():
-    """A CMake cache of the same tree would stop the build, and secrets would end in a layer."""
+    """A copied CMake cache would break the build, and secrets would end up in an image layer."""
     ignored = (DEPLOY.parent / ".dockerignore").read_text().splitlines()
     assert {".git", "build", "data", "deploy/compose/certs"} <= set(ignored)
 
@@ -172,7 +172,7 @@ def test_kubernetes_takes_the_manifests():
 
 
 def secrets(path, numbers):
-    """What the comments of the files have one make: certificates without the authority's key."""
+    """Creates the files that the deployment comments ask for: certificates without the CA key."""
     subprocess.run([BINARY, "certs", "node", *map(str, numbers), "--dir", str(path)], check=True,
                    timeout=30, capture_output=True)
     (path / "ca.key").unlink()
@@ -197,7 +197,7 @@ def test_compose_is_open_with_a_warning_and_closed_by_its_comments(tmp_path):
 
 
 def test_the_comments_of_compose_put_the_certificates_where_it_looks(tmp_path):
-    """They are followed word by word, from the root of a tree."""
+    """Runs the commands in the comments verbatim, from the root of a repository."""
     text = (DEPLOY / "compose/compose.yaml").read_text()
     begin = text.index("#   cd deploy/compose")
     lines = text[begin:].split("\n# Redis")[0].splitlines()
@@ -218,14 +218,14 @@ def test_the_comments_of_compose_put_the_certificates_where_it_looks(tmp_path):
 
 @pytest.mark.parametrize("number", [1, 2, 3, 4])
 def test_a_pod_starts_a_node_that_clients_reach(number, tmp_path):
-    """The pod's script, run by sh, up to the server."""
+    """Runs the pod's startup script with a stub in place of the server."""
     services = {each["metadata"]["name"]: each["spec"] for each in manifests()
                 if each["kind"] == "Service"}
     pods = next(each for each in manifests() if each["kind"] == "StatefulSet")["spec"]
     assert pods["serviceName"] in services
     pod = pods["template"]["spec"]
     container = pod["containers"][0]
-    assert pod["enableServiceLinks"] is False  # else the service quorate sets QUORATE_PORT
+    assert pod["enableServiceLinks"] is False  # or Kubernetes would set QUORATE_PORT
     program = tmp_path / "quorate"
     program.write_text("#!/bin/sh\nenv\n")
     program.chmod(0o755)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a release consists of. That it works on a bare Debian: tools/package_test."""
+"""Checks the contents of the release files. tools/package_test runs them on a minimal Debian."""
 import os
 import pathlib
 import re

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the test suites of other projects by `quorate test` and by their own tools, and compares
-the exit codes, and the verdicts test by test: on this machine, on two workers that do not see the
-folder, and while nodes and workers are killed. It prints one row for each suite.
+"""Runs other projects' test suites with `quorate test` and with their own tools, and compares the
+exit codes and each test's verdict: locally, on two workers that cannot see the folder, and while
+nodes and workers are killed. It prints one row for each suite.
 
     ./dev suites                    all of them; builds some, which takes minutes
     ./dev suites jansson attrs      only these
@@ -47,7 +47,7 @@ def pytest_collectreport(report):
 
 
 def run(*words, cwd=None, code=0, **environment):
-    """Returns the ended process. With `code` None any exit code will do."""
+    """Returns the completed process. If `code` is None, any exit code is accepted."""
     done = subprocess.run([str(word) for word in words], cwd=cwd, text=True, check=False,
                           capture_output=True, env={**os.environ, **environment})
     if code is not None and done.returncode != code:
@@ -56,7 +56,7 @@ def run(*words, cwd=None, code=0, **environment):
 
 
 def debian_source(package):
-    """Unpacks it below SUITES. APT needs a line of the type deb-src."""
+    """Unpacks a Debian source package below SUITES. APT needs a deb-src line."""
     found = [path for path in SUITES.glob(f"{package}-*") if path.is_dir()]
     if not found:
         run("apt-get", "source", "-qq", package, cwd=SUITES)
@@ -146,7 +146,7 @@ def unpack(archive, folder, *ignored):
 
 
 class PytestSuite:
-    """Each has an environment of its own, since pytest loads every plugin that is installed."""
+    """Each suite has its own virtualenv, because pytest loads every installed plugin."""
     tool = "pytest"
 
     def __init__(self, package, *arguments, needs=()):
@@ -196,7 +196,7 @@ class GoSuite:
             unpack(pathlib.Path(found["Dir"]), self.folder)
 
     def verdicts_alone(self, scratch):
-        """Reads the text for people, which is not what Quorate reads."""
+        """Parses the human-readable output, to be independent of the format that Quorate reads."""
         done = run(*self.other_tool(), "-v", cwd=self.folder, code=None)
         names, verdicts, tests = {"PASS": "passed", "FAIL": "failed", "SKIP": "skipped"}, {}, []
         for line in done.stdout.splitlines():
@@ -241,7 +241,7 @@ class CargoSuite:
 
 
 class NpmSuite:
-    """A package that comes with its tests. Its own tools are replaced by what the tests need."""
+    """An npm package that ships its tests. Only the tools that the tests need are installed."""
 
     def __init__(self, package, tool, *arguments, needs, settings=None):
         self.package, self.tool, self.arguments = package, tool, arguments
@@ -353,7 +353,7 @@ ALL = {
 
 
 def verdicts(results):
-    """As far as every tool knows them."""
+    """Reduces the outcomes to those that every tool can distinguish."""
     coarse = {"crashed": "failed", "timed out": "failed", "unexpected pass": "passed"}
     return {name: coarse.get(each["outcome"], each["outcome"]) for name, each in results.items()}
 
@@ -433,11 +433,11 @@ def measure(words, folder, environment):
 
 
 def race(name, suite, times, scratch):
-    """Prints the median times of `quorate test` and of the usual tool, which run by turns."""
+    """Prints the median times of `quorate test` and of the usual tool, run alternately."""
     slots = ["--slots", "2"] if suite.tool in ("ctest", "gtest", "pytest", "list") else []
     ours = [BINARY, "test", suite.words[0], "--local", *slots, *suite.words[1:]]
     environment = {"XDG_CACHE_HOME": str(scratch / "cache")}
-    # The first turn fills the caches, and teaches both tools how long the tests take.
+    # The first round warms the caches, and lets both tools record the test durations.
     turns = [[measure(words, suite.folder, environment) for words in (ours, suite.other_tool())]
              for _ in range(times + 1)][1:]
     row = f"| {name} |"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""quorate test on the workers of a cluster: the verdicts of a single machine, whoever is killed."""
+"""`quorate test` on workers gives the verdicts of a local run, even if processes are killed."""
 import json
 import os
 import random
@@ -155,7 +155,7 @@ def test_the_whole_output_stays_on_the_worker(project):
     results = project.run("list", "tests", code=1)
     assert "bytes left out" in results["seq 100000; exit 1"]["output"]
     del project.environment["QUORATE_NODES"]  # the run knows its cluster
-    project.fleet.wait_for_workers()  # one whose lease was over for a moment has no address
+    project.fleet.wait_for_workers()  # a worker whose lease briefly expired has no address
     whole = project.call("output", "seq 100000; exit 1").stdout
     assert whole == "".join(f"{number}\n" for number in range(1, 100001))
 
@@ -188,7 +188,7 @@ def test_nothing_is_submitted_after_a_batch_was_refused(project):
 
 @pytest.fixture
 def distant(shared, tmp_path):
-    """A project whose folder does not exist for its workers."""
+    """A project whose folder is hidden from its workers."""
     if os.geteuid() != 0:
         pytest.skip("only root can hide a folder from the workers")
     hidden = tmp_path / "hidden"
@@ -215,7 +215,7 @@ grep one link && test $(wc -c < large) = 9000000
 test ! -e ignored
 echo two >> data && test $(wc -l < data) = 2
 """)
-    for _ in range(2):  # the second time, the workers have the contents
+    for _ in range(2):  # the second time, the workers have cached the files
         results = distant.run("list", "tests", code=1)
         assert [name for name, result in results.items() if result["outcome"] != "passed"] == [
             "tool/check.sh 1 2"]
@@ -317,11 +317,11 @@ def test_an_interrupt_ends_a_command_whose_cluster_is_gone(directory, tmp_path, 
 
 
 def run_while_processes_die(project, words, fleet, seed, pace=(0.5, 2.0, 1_000)):
-    """The results, and how often a node or a worker was killed and started again.
+    """Returns the results, and how often a node or a worker was killed and restarted.
 
     The kernel ends a node with the thread that started it, so the tests run on another thread.
     On a busy machine, pytest may take longer to start than the pause between two kills. So the next
-    kill waits until another task has ended. `pace`: the limits of the pause, and the most kills.
+    kill waits until another task has ended. `pace` is (shortest pause, longest pause, most kills).
     """
     shortest, longest, most = pace
     chance, kills, results, ended = random.Random(seed), 0, {}, 0
@@ -359,7 +359,7 @@ def test_nothing_is_lost_or_counts_twice_while_processes_die(directory, tmp_path
         with Fleet(cluster, tmp_path, 3) as fleet:
             results, kills = run_while_processes_die(project, words, fleet, count, pace)
             assert outcomes(results) == expected
-            assert kills >= (4 if is_full else 2)  # of nodes and workers, by turns
+            assert kills >= (4 if is_full else 2)  # nodes and workers, alternately
             cluster.wait_healthy()
             done = project.call("audit")
             assert done.returncode == 0, done.stdout + done.stderr

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The test suite of another project has the verdicts of one machine, whoever is killed."""
+"""Another project's test suite has the same verdicts as locally, even if processes are killed."""
 import pathlib
 import subprocess
 import sys
@@ -15,7 +15,7 @@ from workers import Fleet, nodes_of
 
 SUITES = pathlib.Path(__file__).resolve().parents[2] / "build/suites"
 ATTRS = "attrs-26.1.0"
-# Random tests with few examples take half the time; with a deadline, they fail on a busy machine.
+# Fewer Hypothesis examples halve the run time. Its deadline would fail tests on a busy machine.
 PROFILE = """from hypothesis import settings
 settings.register_profile("quick", max_examples=5, deadline=None)
 """
@@ -23,7 +23,7 @@ settings.register_profile("quick", max_examples=5, deadline=None)
 
 @pytest.fixture
 def attrs(tmp_path):
-    """The sources of attrs, with 1,386 tests. They are kept for later runs."""
+    """The sources of attrs, with 1,386 tests. The download is cached."""
     pytest.importorskip("hypothesis")
     archive = SUITES / f"{ATTRS}.tar.gz"
     if not archive.exists():

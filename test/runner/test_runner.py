@@ -75,7 +75,7 @@ def test_cases_that_ctest_discovered_share_a_process(project, program):
     project.write("build/CTestTestfile.cmake", tests)
     results = project.run("ctest", "build", code=1)
     expected = {name: each for name, each in VERDICTS.items() if "DISABLED" not in name}
-    # ctest looks at the exit code of each test alone, and exit(0) is a success for it.
+    # ctest checks only the exit code of each test, so exit(0) counts as a pass.
     assert outcomes(results) == {**expected, "suite.exits": "passed"}
 
 

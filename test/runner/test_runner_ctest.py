@@ -8,7 +8,7 @@ import pytest
 from runner import Project, outcomes
 from stopwatch import Stopwatch
 
-# Name, shell command, properties, what we say, what ctest says.
+# Each row has a name, a shell command, properties, our verdict and ctest's verdict.
 ROWS = [
     ("passes", "true", "", "passed", "Passed"),
     ("fails", "exit 3", "", "failed", "Failed"),

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Common plugins of pytest have the effect that they have with `pytest -n 2`.
+"""Common pytest plugins have the same effect as with `pytest -n 2`.
 
-The plugins have an environment of their own, because they would change all other tests.
+The plugins are in a separate virtualenv, because they would affect all other tests.
 """
 import html
 import json

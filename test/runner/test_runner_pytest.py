@@ -203,7 +203,7 @@ def test_a_long_file_is_divided_and_new_tests_run(project):
     slow = "import time\n" + "".join(f"def test_{n}(): time.sleep(0.2)\n" for n in range(6))
     project.write("test_slow.py", slow)
     assert len(project.run("pytest", *PYTHON, "-n2", code=0)) == 6
-    # No test ends before two processes have begun one, however long the second takes to start.
+    # No test ends until two processes have started one, however slowly the second starts.
     project.write("conftest.py", """
 import glob, os, time
 def pytest_runtest_setup():

@@ -17,8 +17,8 @@ TESTS = r"""{"name": "suite.passes", "command": "true"}
 {"name": "<&\">", "command": "true"}
 """
 
-# What both the schema of Jenkins (junit-10) and that of Surefire allow: for each element the
-# attributes that it must and may have, its children in their order, and whether it has text.
+# The intersection of the Jenkins (junit-10) and Surefire schemas. For each element: required
+# attributes, optional attributes, children in order, and whether it may have text.
 ATTEMPT = ({"type"}, {"message"}, ["stackTrace", "system-out", "system-err"], False)
 ELEMENTS = {
     "testsuite": ({"name", "tests", "failures", "errors", "skipped"}, {"time", "group"},

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""quorate test pytest is never greener than pytest: the whole session, plugins, and whole files."""
+"""`quorate test pytest` must fail whenever pytest fails: sessions, plugins and whole files."""
 import os
 import subprocess
 import sys
@@ -12,7 +12,7 @@ from workers import Fleet, nodes_of
 
 PYTEST = ("pytest", "--python", sys.executable, "-n1")
 
-# A plugin that works as pytest-cov does: the workers measure, and the controller judges.
+# A plugin that works like pytest-cov: the workers measure, and the controller checks the total.
 COUNTING = """
 import pytest
 seen = []
@@ -55,7 +55,7 @@ def node(tmp_path_factory):
 
 @pytest.fixture
 def remote(project, node, tmp_path):
-    """The project on two workers. If this user can hide its folder, they do not see it."""
+    """The project on two workers. Its folder is hidden from them if this user can do that."""
     project.environment["QUORATE_NODES"] = nodes_of(node)
     fleet = Fleet(node, tmp_path, 2, "--cpu", "1")
     for worker in fleet.workers:
@@ -118,7 +118,7 @@ def test_after(): pass
 
 
 def test_a_session_runs_again_if_its_worker_is_lost(remote, tmp_path):
-    """The test has passed. Then its worker dies while the session ends."""
+    """The test passes, and then its worker dies during the teardown of the session."""
     remote.write("conftest.py", f"""
 import os, pytest
 @pytest.fixture(scope="session")
@@ -166,7 +166,7 @@ def test_files_are_imported_first_and_stay_together(anywhere):
     anywhere.write("test_d.py", WITH_PROCESS_ID + "def test_it(process):\n"
                                 "    assert {'test_a', 'test_e'} < set(os.sys.modules)\n")
     anywhere.write("test_e.py", "")
-    for _ in range(2):  # the second run knows the times
+    for _ in range(2):  # the second run uses the recorded durations
         assert list(outcomes(anywhere.run(*PYTEST, "-n2", code=0)).values()) == ["passed"] * 5
 
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""quorate test go, cargo, jest and vitest, and the reports of `list`: never greener than the tool.
+"""`quorate test` go, cargo, jest, vitest and list must fail whenever the tool itself fails.
 
-In the gate, scripts replay what the tools once wrote. The soak uses the tools themselves.
+In CI, scripts replay recorded output of the tools. The soak tests use the real tools.
 """
 import json
 import os
@@ -207,7 +207,7 @@ def test_no_element_of_junit_hides_a_failure(project):
         </testcase></testcase><j:testcase name="c"><j:failure/></j:testcase>
         <group><testcase name="d"><result><Error/></result></testcase></group></testsuite>""")
     write_list(project, x={"command": "rm -f out.xml; cp -p in out.xml", "junit": "out.xml"})
-    for _ in range(2):  # the second report has the time of the first
+    for _ in range(2):  # the second report has the same mtime as the first
         assert outcomes(project.run("list", "tests", code=1)) == {
             f"x::{name}": "failed" for name in "abcd"}
 
@@ -403,7 +403,7 @@ def test_files_that_tests_make_come_back(remote, tmp_path):
     assert remote.call("list", "tests", "--collect", "../*").returncode == 2
 
 
-# ---- the tools themselves -----------------------------------------------------------------------
+# ---- the real tools -----------------------------------------------------------------------------
 
 @pytest.fixture(scope="module")
 def node_modules(tmp_path_factory):

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Small projects in which much goes wrong, and the verdicts that `quorate test` must give.
+"""Small projects with many kinds of failures, and the verdicts that `quorate test` must give.
 
-The folder `recorded` has what their tools wrote, with /project for the project's folder.
+The folder `recorded` has the output of their tools, with the project's path replaced by /project.
 """
 
 GO_TEST = 'package p\nimport ("os"; "testing"; "time")\nvar _, _ = os.Exit, time.Sleep\n'

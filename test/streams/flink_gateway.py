@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The REST API of Flink's SQL gateway, as its documentation has it, without a Flink behind it."""
+"""A fake of the REST API of Flink's SQL gateway, written from its documentation."""
 import http.server
 import json
 import re
@@ -14,8 +14,8 @@ class Gateway:
         self.settings = {}
         self.jobs = []  # id, name, state
         self.results = {}
-        self.refuses = None  # a text: statements with it fail
-        self.loses = None  # a text: the next statement with it runs, and nobody gets a response
+        self.refuses = None  # statements that contain this text fail
+        self.loses = None  # the next statement with this text runs, but its response is dropped
         self.is_away = False
         self.session = 1
         gateway = self
@@ -54,7 +54,7 @@ class Gateway:
         self.is_away = True
 
     def come_back(self):
-        """As another process, which does not know the sessions of the first one."""
+        """Simulates a restart, after which the old sessions are unknown."""
         self.session += 1
         self.is_away = False
 

@@ -19,10 +19,10 @@ if importlib.util.find_spec("kafka"):
     from kafka.errors import KafkaError
 
 HERE = pathlib.Path(__file__).resolve().parent
-# What was fetched stays for the next run.
+# Downloads are cached here between runs.
 FETCHED = pathlib.Path(os.environ.get("QUORATE_KAFKA") or HERE.parents[1] / "build/kafka")
 FETCH_WITHIN = 170
-START_WITHIN = 240  # a bound, not an expectation: Java takes a minute on a very busy machine
+START_WITHIN = 240  # seconds; Java can take a minute to start on a very busy machine
 POM = """<project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>quorate.test</groupId><artifactId>kafka</artifactId><version>1</version>
@@ -52,12 +52,12 @@ group.initial.rebalance.delay.ms=0
 broker.session.timeout.ms=2000
 broker.heartbeat.interval.ms=200
 """
-# The default is half a minute after some tries.
+# By default, the reconnect backoff grows to 30 s.
 PATIENCE = {"reconnect_backoff_max_ms": 500}
 
 
 def jars():
-    """Where the broker is; a registry that does not answer says nothing about this product."""
+    """Returns the location of the broker's jars. Skips the test if they cannot be downloaded."""
     missing = [tool for tool in ("java", "mvn") if shutil.which(tool) is None]
     if missing:
         pytest.skip(f"not on this machine: {', '.join(missing)}")
@@ -124,11 +124,11 @@ class Broker:
         admin.close()
 
     def producer(self):
-        """One that sends each message once, however often the broker is killed."""
+        """Returns an idempotent producer, which sends no duplicates when the broker is killed."""
         return KafkaProducer(bootstrap_servers=self.address, enable_idempotence=True, **PATIENCE)
 
     def read(self, topic, isolation="read_committed"):
-        """All that is in the topic now, as (key, value)."""
+        """Returns all current messages of the topic as (key, value)."""
         consumer = KafkaConsumer(bootstrap_servers=self.address, isolation_level=isolation,
                                  enable_auto_commit=False)
         parts = [TopicPartition(topic, part) for part in consumer.partitions_for_topic(topic)]

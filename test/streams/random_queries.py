@@ -5,8 +5,8 @@ A query is a chain of steps. Each step is written twice: as a view or CTE for th
 as a table in SQLite, where times are milliseconds. All steps have the integers k and v, and some of
 the columns t, window_start, window_end, old_start and old_end.
 
-The events of a and b are out of order, but never late. Some of those of `tardy` are, and SQLite
-leaves them out. The table `changing` has upserts and deletions.
+The events of a and b are out of order, but never late. Some events of `tardy` are late, and the
+SQLite query omits them. The table `changing` has upserts and deletions.
 
 The events come from generators, or from queues with partitions. A queue does not end, so its last
 messages have a much later time, and a view leaves them out.
@@ -22,7 +22,7 @@ ROWS_MAX = 200  # a larger step is not joined or windowed again
 LAST_KEY = 99
 WINDOW = ["window_start", "window_end"]
 
-# `is_timely`: t is still an event time, which a session needs.
+# `is_timely`: t is still an event time, as session windows require.
 Step = collections.namedtuple("Step", "name times is_timely", defaults=[False])
 
 
@@ -105,7 +105,7 @@ class Events:
                 f"  values = '{k},\n  {v},\n  epoch_ms({t})');\n")
 
     def batches(self, events):
-        """They go to the partitions in turn, so with large ones a partition is far behind."""
+        """Batches are assigned round-robin, so large batches make a partition lag."""
         cuts = sorted(self.chance.sample(range(1, EVENTS), self.chance.choice([1, 3, 10, 29])))
         batches = [events[begin:end] for begin, end in zip([0, *cuts], [*cuts, EVENTS])]
         batches += [[(LAST_KEY, 0, events[0][2] + 3_600_000)]] * self.partitions
@@ -178,7 +178,7 @@ class RandomQuery:
         return self.chance.choice(["v > 2", "k <> 1", "k IS NULL OR v % 2 = 0", *by_time])
 
     def order(self, step, first):
-        """Rows that are equal in this order are equal."""
+        """Returns a total order: rows that tie in it are identical."""
         return listed(f"{one} NULLS LAST" for one in [first, "v", "k", *step.times])
 
     def late(self):
@@ -236,7 +236,7 @@ class RandomQuery:
             f"sum(v) OVER ({times} RANGE {{}} PRECEDING)", f"row_number() OVER ({rows})",
             f"count(v) OVER ({times} RANGE BETWEEN {{}} PRECEDING AND CURRENT ROW)",
             "sum(v) OVER (PARTITION BY k)"], k=self.chance.choice([1, 1, 2]))
-        # With two functions, equal rows could be in another order for each.
+        # Two window functions could order tied rows differently.
         calls = calls[:1] + [call for call in calls[1:] if rows not in call]
         text = f"SELECT k, CAST({' + '.join(calls)} AS BIGINT) AS v, t FROM {step.name}"
         return self.add(text.replace("{}", interval(2500)), ["t"], text.replace("{}", "2500"))
@@ -283,7 +283,7 @@ class RandomQuery:
         return self.chance.choice([self.tumble, self.hop, self.over])(step)
 
     def window(self, step, call, begin, end, rows="{}"):
-        """The columns of an earlier window get other names, or are replaced."""
+        """The columns of an earlier window are renamed or replaced."""
         old = []
         if set(WINDOW) <= set(step.times) and self.chance.random() < 0.7:
             old = ["old_start", "old_end"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""As much of S3 as checkpoints use, in memory. It checks each signature, by AWS's description."""
+"""An in-memory fake of the part of S3 that checkpoints use. It verifies request signatures."""
 import hashlib
 import hmac
 import http.server
@@ -12,7 +12,7 @@ KEY_ID, SECRET, REGION = "AKIDEXAMPLE", "wJalrXUtnFEMI/K7MDENG", "eu-central-1"
 
 
 def signature(method, path, query, headers, body):
-    """Of the request that came, with the secret that both sides know."""
+    """Computes the expected AWS Signature Version 4 of a request."""
     digest = hashlib.sha256(body).hexdigest()
     time, signed = headers["x-amz-date"], "host;x-amz-content-sha256;x-amz-date"
     canonical = "\n".join([method, path, query, f"host:{headers['host']}",
@@ -32,7 +32,7 @@ class Store:
     def __init__(self):
         self.objects = {}
         self.written = 0
-        self.page = 1000  # objects that a list returns at most
+        self.page = 1000  # maximum number of objects per listing
         self.lock = threading.Lock()
         store = self
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Kills workers, leaders and the Kafka broker while a job reads and writes topics under load, and
-compares what a foreign client reads with what a run without faults would have written.
+compares what a third-party client reads with what a run without faults would have written.
 
     ./dev kills                 100 kills, some ten minutes
     ./dev kills --count 1000    more of them; --seed N: other moments
@@ -23,7 +23,7 @@ from cluster import Cluster
 from kafka_broker import Broker
 from test_stream_cluster import Workers, quorate, status
 
-# The windows go to both kinds of sinks whose rows must not come twice. `parallel` changes once.
+# The windows go to both kinds of exactly-once sinks. `parallel` changes once during the run.
 JOB = """
 CREATE TABLE bid (id BIGINT, auction BIGINT, price BIGINT, date_time TIMESTAMP)
   WITH (connector = 'kafka', brokers = '{brokers}', watermark = 'date_time');
@@ -40,13 +40,13 @@ INSERT INTO hot_queue SELECT auction, epoch(window_end)::BIGINT, count(*), sum(p
 """
 START = 1767225600  # 2026-01-01
 PARTITIONS = 2
-# Of four kills in a row. The rows of a checkpoint are sent again if a worker dies before the next
-# one, which is when most of them die.
+# The victims, in rotation. A checkpoint's rows are sent again if a worker dies before the next
+# checkpoint, and most kills fall into that interval.
 TURNS = ("worker", "leader", "worker", "broker")
 
 
 class Load(threading.Thread):
-    """Bids at a steady rate, until stop(); then one that closes all windows."""
+    """Produces bids at a steady rate until stop(), and then a last bid that closes all windows."""
 
     def __init__(self, broker):
         super().__init__(daemon=True)
@@ -76,7 +76,7 @@ class Load(threading.Thread):
         self.producer.close()
 
     def expected(self):
-        """The rows of each table, as a run without faults writes them."""
+        """Returns the rows of each table that a run without faults would write."""
         dear = [(number, price) for number, _, price in self.bids if price % 3 == 0]
         windows = collections.defaultdict(list)
         for number, second, price in self.bids:
@@ -86,7 +86,7 @@ class Load(threading.Thread):
 
 
 class Found:
-    """The rows of each table, as foreign clients read them."""
+    """The rows of each table, as third-party clients read them."""
 
     def __init__(self, cluster, broker):
         self.cluster, self.broker = cluster, broker
@@ -109,12 +109,12 @@ def say(text):
 
 
 def difference(rows, others):
-    """The rows that `others` lack, each as often as it is missing."""
+    """Returns the multiset difference `rows` - `others`."""
     return list((collections.Counter(rows) - collections.Counter(others)).elements())
 
 
 def kill_worker(cluster, workers, chance):
-    """The one that runs the job, once it has taken a checkpoint: then something is on its way."""
+    """Kills the job's worker after its next checkpoint, so that output is in flight."""
     first = status(cluster, "bids").get("checkpoint", 0)
     deadline = time.monotonic() + 60
     while True:
@@ -133,7 +133,7 @@ def kill_worker(cluster, workers, chance):
 
 
 def kill_leader(cluster):
-    """That of the group which knows the job."""
+    """Kills the leader of the group that stores the job."""
     answer = cluster.running()[0].client().get("/jobs/bids/status")
     leader = cluster.leader(int(answer.headers["Quorate-Group"]))
     leader.kill()
@@ -143,13 +143,13 @@ def kill_leader(cluster):
 
 
 def run_under_kills(directory, cluster, broker, kills, seed=26):
-    """Returns one line for each table whose rows are not as they should be, and the numbers."""
+    """Returns one line for each table with wrong rows, and the counts."""
     for topic in ("bid", "dear", "hot"):
         broker.create(topic, PARTITIONS)
     (directory / "bids.sql").write_text(JOB.format(brokers=broker.address))
     killed, chance = collections.Counter(), random.Random(seed)
     with redis.Redis(port=cluster.running()[0].resp) as client:
-        # As if each worker was replaced after minutes: the queue has forgotten the ids of messages.
+        # Make the queue forget message ids, as if each worker were replaced only after minutes.
         client.execute_command("QUEUE.SET", "hot_queue", "REMEMBER", 1)
     with Workers(cluster, directory) as workers:
         workers.start()
@@ -183,7 +183,7 @@ def run_under_kills(directory, cluster, broker, kills, seed=26):
             time.sleep(0.5)
             now = found.read()
         say("the last row is out")
-        time.sleep(1)  # for rows too many
+        time.sleep(1)  # give duplicate rows time to appear
         now = found.read()
         seen = status(cluster, "bids")
     faults = []

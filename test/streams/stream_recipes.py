@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The tasks that the Flink SQL cookbook (31) and the SQL tests of Arroyo (30) solve, written for a
-shop. Each has its statements; a second text is for the batch run, where it needs other ones."""
+"""The recipes of the Flink SQL cookbook (31) and of Arroyo's SQL tests (30), adapted to a shop's
+schema. A recipe has a second text if the batch run needs different statements."""
 
 MINUTE = "tumble(orders, t, INTERVAL 1 MINUTE)"
 SLIDING = "hop(orders, t, INTERVAL 20 SECOND, INTERVAL 1 MINUTE)"
@@ -22,7 +22,7 @@ def buyers(condition):
             f"WHERE {condition} GROUP BY ALL)")
 
 
-# None: the engine cannot do it.
+# None means that the engine does not support the recipe.
 COOKBOOK = {
     "window by arrival": (
         "SELECT sum(n) FROM (SELECT count(DISTINCT id) AS n "

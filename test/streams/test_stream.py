@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""SQL over streams: `quorate stream run`, with the guide and other engines as judges."""
+"""Compares the output of `quorate stream run` with the guide and with other SQL engines."""
 import json
 import os
 import pathlib
@@ -61,7 +61,7 @@ def oracle(bids, query):
     return sorted(database.execute(query).fetchall())
 
 
-# Each as this engine has it, and as SQLite does over all rows at once.
+# Each query is written for the stream engine, and as a batch query for SQLite.
 QUERIES = {
     "q0": ("SELECT auction, bidder, price FROM bid", "SELECT auction, bidder, price FROM bid"),
     "q1": ("SELECT auction, (0.908 * price)::DOUBLE FROM bid",
@@ -96,7 +96,7 @@ def test_the_first_window_is_written_while_the_input_is_open(tmp_path, bids):
         assert job.stdout.readline() == '{"count_star()":1}\n'
 
 
-# The same for operators that hold rows back.
+# More such pairs, for operators that buffer rows.
 MORE = {
     "session": ("""SELECT bidder, count(*), sum(price)
                    FROM session(bid, date_time, INTERVAL 6 SECOND, bidder)
@@ -117,7 +117,7 @@ MORE = {
 @pytest.mark.parametrize("name", MORE)
 def test_sessions_and_joins_give_what_another_engine_gives(name, tmp_path, bids, lines):
     ours, theirs = MORE[name]
-    # What is kept for longer than the join looks back makes no difference.
+    # Keeping rows for longer than the join's time range must not change the result.
     table = BID.replace("watermark =", "keep = '10 seconds', watermark =")
     assert rows(run(tmp_path, table + ours, lines)) == oracle(bids, theirs)
 

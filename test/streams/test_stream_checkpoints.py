@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`quorate stream run --checkpoints`, killed at any moment, writes what an undisturbed run does."""
+"""With --checkpoints, killing a job at any time does not change its output."""
 import contextlib
 import pathlib
 import random
@@ -69,7 +69,7 @@ def start(directory, *options):
 
 
 def wait_for_checkpoint(state, job):
-    """Until there is one that was not there."""
+    """Blocks until a new checkpoint appears."""
     before = set(state.glob("checkpoint-*"))
     deadline = time.monotonic() + 60
     while job.poll() is None and set(state.glob("checkpoint-*")) <= before:
@@ -82,7 +82,7 @@ def outputs(directory):
 
 
 def kill_again_and_again(place, events, threads, kills_max):
-    """Returns how often. Each time the job goes on with another number of threads."""
+    """Returns the number of kills. The job resumes with a different number of threads each time."""
     prepare(place / "whole", events)
     undisturbed = start(place / "whole")
     assert undisturbed.wait(300) == 0, undisturbed.stderr.read()
@@ -96,7 +96,7 @@ def kill_again_and_again(place, events, threads, kills_max):
     while kills < kills_max:
         job = start(killed, "--checkpoints", "state", "--interval", "20",
                     "--parallel", str(1 + kills % threads))
-        if kills % 4 != 0:  # otherwise it may be killed before it gets on
+        if kills % 4 != 0:  # otherwise, kill it even before it makes progress
             wait_for_checkpoint(killed / "state", job)
         try:
             code = job.wait(chance.uniform(0, 0.1))
@@ -111,7 +111,7 @@ def kill_again_and_again(place, events, threads, kills_max):
     found = outputs(killed)
     for name in OUTPUTS:
         assert found[name] == expected[name], name
-    # It has ended, and a restart changes nothing.
+    # The job has finished, so a restart changes nothing.
     again = start(killed, "--checkpoints", "state")
     assert again.wait(120) == 0 and outputs(killed) == expected
     return kills
@@ -123,7 +123,7 @@ def kill_again_and_again(place, events, threads, kills_max):
 def test_a_job_that_is_killed_again_and_again_writes_each_row_once(tmp_path, threads, events,
                                                                    kills):
     while kill_again_and_again(tmp_path / str(events), events, threads, kills) < kills // 2:
-        events *= 2  # a quick machine had done all of them before
+        events *= 2  # the job finished too early on a fast machine
 
 
 def test_checkpoints_are_refused_where_they_would_lie(tmp_path):
@@ -154,7 +154,7 @@ def test_a_script_may_change_as_far_as_the_state_fits(tmp_path):
     total = "INSERT INTO sum SELECT sum(a) FROM t;"
     assert go_on(total + "INSERT INTO big SELECT a FROM t WHERE a > 7;").returncode == 0
     assert (tmp_path / "big").read_text() == '{"a":8}\n{"a":9}\n'
-    # A filter keeps nothing, so it may change. What has ended stays as it is.
+    # A filter is stateless, so it may change. Finished output stays unchanged.
     changed = go_on(total + "INSERT INTO big SELECT a FROM t WHERE a > 4;")
     assert changed.returncode == 0, changed.stderr
     assert (tmp_path / "big").read_text() == '{"a":8}\n{"a":9}\n'

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Jobs of a cluster: submitted, read with a Redis client, and right whoever is killed."""
+"""Submits jobs to a cluster, kills processes, and checks the results with a Redis client."""
 import json
 import pathlib
 import random
@@ -38,7 +38,7 @@ CREATE TABLE dear (auction BIGINT, price BIGINT) WITH (connector = 'file', path 
 
 
 def undisturbed(directory, events):
-    """What one process writes that nobody disturbs."""
+    """Returns the output of a local run without failures."""
     script = directory / "local.sql"
     script.write_text(SOURCE.format(events=events, rate=0) + LOCAL_TABLES + QUERY)
     subprocess.run([BINARY, "stream", "run", script], cwd=directory, check=True, timeout=120)
@@ -98,7 +98,7 @@ def wait_for(cluster, job, state, within=120):
 
 
 def read_results(cluster):
-    """With a stock client for Redis Cluster."""
+    """Reads the results with a standard Redis Cluster client."""
     node = cluster.running()[0]
     with redis.RedisCluster(host="127.0.0.1", port=node.resp, decode_responses=True) as client:
         keys = list(client.scan_iter("hot:*", count=1000))
@@ -163,7 +163,7 @@ def test_jobs_are_seen_cancelled_and_continued(tmp_path, directory, keep):
         assert again.returncode == 0, again.stderr
         assert wait_until(lambda: status(cluster, "slow").get("rows")) >= rows, "it began anew"
         quorate(cluster, "cancel", "slow")
-        # A script that is wrong fails at once, and says where, even if only the worker reads it.
+        # An invalid script fails immediately with its position, even if only the worker checks it.
         assert quorate(cluster, "submit", str(tmp_path / "wrong.sql"), "--no-check").returncode == 0
         wait_until(lambda: status(cluster, "wrong")["state"] == "failed")
         assert "SELEC" in status(cluster, "wrong")["error"]
@@ -192,7 +192,7 @@ EFFECT = "COPY (SELECT 1) TO 'made_by_the_check.csv';\n"
     (ELSEWHERE, None),
     (EFFECT + "INSERT INTO whatever SELECT 1;", None)])
 def test_submit_refuses_a_script_that_is_wrong(tmp_path, script, error):
-    """There is no cluster, so a script that passes the check fails in another way."""
+    """There is no cluster, so a script that passed the check would fail with another error."""
     (tmp_path / "job.sql").write_text(script)
     done = subprocess.run([BINARY, "stream", "submit", "job.sql", "--node", "127.0.0.1:1",
                            "--timeout", "500ms"],
@@ -221,7 +221,7 @@ def test_submit_names_queries_that_never_give_a_row(tmp_path):
 
 
 def test_a_second_run_is_not_taken_for_a_repetition_of_the_first(tmp_path, directory, keep):
-    """A queue knows for minutes which messages it has."""
+    """A queue deduplicates message ids for several minutes."""
     job = tmp_path / "job.sql"
     job.write_text("""
         CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n', rows = 50);
@@ -253,7 +253,7 @@ def test_a_full_queue_holds_up_a_job(tmp_path, directory, keep, seconds):
             running = subprocess.Popen([BINARY, "stream", "run", "--cluster",
                                         f"127.0.0.1:{node.resp}", "--checkpoints",
                                         tmp_path / "state", job])
-            time.sleep(seconds)  # 15 are longer than a client repeats a call
+            time.sleep(seconds)  # 15 s is longer than a client retries a call
             found = []
             deadline = time.monotonic() + 60
             while len(found) < 200 and time.monotonic() < deadline:

@@ -19,7 +19,7 @@ from test_stream_cluster import Workers, quorate, wait_for, wait_until
 
 sys.path.insert(0, str(ROOT / "clients/python"))
 
-from quorate import Client, Queue  # noqa: E402  (it is found by the line above)
+from quorate import Client, Queue  # noqa: E402  (the path must be set first)
 
 pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
 
@@ -165,7 +165,7 @@ def test_a_job_does_not_continue_in_another_file(tmp_path):
 # ---- changing tables ----------------------------------------------------------------------------
 
 def change_events(count):
-    """Triggers of SQLite record random changes. Returns the events, and the table at the end."""
+    """Records random changes with SQLite triggers. Returns the events and the final table."""
     database, chance = sqlite3.connect(":memory:"), random.Random(count)
     database.execute("CREATE TABLE t (id, shop, amount, PRIMARY KEY (id, shop))")
     database.execute("CREATE TABLE log (event)")
@@ -187,7 +187,7 @@ def change_events(count):
 
 
 def upserts_of(events):
-    """(key, row), where a deletion has no row."""
+    """Converts the events to (key, row) pairs. A deletion has no row."""
     for event in events:
         old, new = [row and {"id": row["id"], "shop": row["shop"]}
                     for row in (event["before"], event["after"])]
@@ -232,7 +232,7 @@ def test_a_change_without_a_row_is_refused(tmp_path, line, said):
 
 @pytest.mark.parametrize("before", [1, 2046, 2047])
 def test_an_update_is_skipped_as_a_whole(tmp_path, before):
-    """It is two rows, which may stand at the end of a batch."""
+    """An update consists of two rows, which may be at the end of a batch."""
     def row(number, amount=1):
         return {"id": number, "shop": "a", "amount": amount}
     events = [{"op": "c", "after": row(n)} for n in range(before)]
@@ -274,7 +274,7 @@ def numbers_in(directory, form):
     ("parquet", 1, 5), ("json", 2, 2), ("csv", 1, 0),
     pytest.param("parquet", 2, 150, marks=pytest.mark.soak)])
 def test_each_row_is_in_one_file_whenever_the_job_is_killed(tmp_path, form, parallel, kills):
-    """A reader takes the files away at once. Windows by arrival time count each row once, too."""
+    """A reader removes the files immediately. Arrival-time windows also count each row once."""
     count, chance = 1000 * (kills + 1), random.Random(kills)
     script = f"""
         CREATE TABLE t (n BIGINT, t AS (_arrival)) WITH (connector = 'generator', values = 'n',

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Jobs when something around them goes wrong: sinks without room, suspended workers, lost files."""
+"""Stream jobs with full sinks, suspended workers and lost files."""
 import datetime
 import pathlib
 import signal
@@ -14,9 +14,9 @@ from test_stream_cluster import (QUERY, SOURCE, TABLES, Workers, pytestmark, quo
                                  undisturbed, wait_for, wait_until)
 from test_stream_jobs import produce, submit
 
-assert pytestmark  # the same reason to skip
+assert pytestmark  # imported to skip under the same condition
 
-# As many keys as rows, so that the state is some megabytes.
+# Each row has its own key, so that the state grows to several megabytes.
 MANY = """
 CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n', rows = 300000,
                                       rows_per_second = 50000);
@@ -26,7 +26,7 @@ INSERT INTO total SELECT count(*), sum(n) FROM (SELECT n, count(*) FROM numbers 
 
 
 def processes_of(worker):
-    """The worker and the processes of its jobs."""
+    """Returns the pids of the worker and of its jobs."""
     children = pathlib.Path(f"/proc/{worker.pid}/task/{worker.pid}/children").read_text().split()
     return [worker.pid, *map(int, children)]
 
@@ -50,7 +50,7 @@ def test_a_keyspace_without_room_holds_up_a_job(tmp_path, directory, keep, secon
             INSERT INTO out SELECT n FROM numbers;""", "--failures-max", "1")
         seen = wait_until(lambda: (now := status(cluster, "numbers")).get("error") and now)
         assert "quota" in seen["error"] and "table out" in seen["error"], seen
-        time.sleep(seconds)  # in 12, it tries again some times
+        time.sleep(seconds)  # 12 s is enough for several retries
         seen = status(cluster, "numbers")
         assert seen["state"] in ("waiting", "running") and seen["failures"] == 0, seen
         subprocess.run([*change, "none"], check=True, timeout=60)
@@ -99,7 +99,7 @@ def test_a_suspended_attempt_does_not_touch_the_file_of_the_next_one(tmp_path, d
             workers.start()
             wait_until(lambda at=attempt: status(cluster, "bids").get("attempt", 0) > at)
             time.sleep(0.5)
-            # Only the job wakes up. Its worker, which would kill it, does not.
+            # Resume only the job. Its worker would kill it, so the worker stays suspended.
             suspended.append(pids)
             send(pids[1:], signal.SIGCONT.value)
         wait_for(cluster, "bids", "finished")
@@ -127,7 +127,7 @@ def test_checkpoints_of_a_removed_job_are_deleted(tmp_path, directory, keep):
 
 
 def test_clusters_that_share_a_place_leave_the_files_of_each_other_alone(tmp_path, directory, keep):
-    """Both have a job of the same name, whose files a restart needs."""
+    """Both clusters have a job with the same name, and need its files for a restart."""
     place = tmp_path / "checkpoints"
     (tmp_path / "other").mkdir()
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers, \
@@ -137,7 +137,7 @@ def test_clusters_that_share_a_place_leave_the_files_of_each_other_alone(tmp_pat
             its.start("--checkpoints", str(place))
             submit(one, tmp_path, "many", MANY)
             wait_until(lambda at=one: status(at, "many").get("checkpoint", 0) > 4)
-        others.running[0].kill()  # another one continues its job below
+        others.running[0].kill()  # another worker resumes its job below
         assert quorate(cluster, "cancel", "many").returncode == 0
         assert quorate(cluster, "remove", "many").returncode == 0
         wait_until(lambda: len(list(place.glob("default/many/*"))) == 1)
@@ -160,7 +160,7 @@ def test_a_job_submitted_anew_leaves_no_files_behind(tmp_path, directory, keep):
         assert quorate(cluster, "cancel", "many").returncode == 0
         submit(cluster, tmp_path, "many", MANY, "--from", "many")
         wait_for(cluster, "many", "finished")
-        time.sleep(11)  # a worker looks every ten seconds
+        time.sleep(11)  # a worker checks every ten seconds
         assert list(first.glob("*-part")), "the savepoint needs them"
         assert quorate(cluster, "savepoint", "many", "--drop", savepoint).returncode == 0
         wait_until(lambda: not first.exists())
@@ -184,7 +184,7 @@ def test_a_job_waits_for_the_files_of_its_checkpoint(tmp_path, directory, keep):
         assert seen["state"] in ("waiting", "running"), seen
         for path in [path for path in away.rglob("*") if path.is_file()]:
             back = place / path.relative_to(away)
-            back.parent.mkdir(parents=True, exist_ok=True)  # an attempt may have made it meanwhile
+            back.parent.mkdir(parents=True, exist_ok=True)  # an attempt may have recreated it
             path.rename(back)
         wait_for(cluster, "many", "finished")
         with redis.Redis(port=cluster.running()[0].resp, decode_responses=True) as client:
@@ -192,7 +192,7 @@ def test_a_job_waits_for_the_files_of_its_checkpoint(tmp_path, directory, keep):
         keep(cluster)
 
 
-# A busy job reads the partitions one after the other, so that one may be some seconds ahead.
+# A busy job reads the partitions one after the other, so one may be a few seconds ahead.
 CLICKS = """
 CREATE TABLE clicks (seen TIMESTAMP)
   WITH (connector = 'queue', watermark = 'seen - INTERVAL 10 SECOND');
@@ -204,7 +204,7 @@ START = datetime.datetime(2026, 1, 1, tzinfo=datetime.timezone.utc)
 
 
 def clicks(begin, end):
-    """Fifty in each second of event time."""
+    """Returns fifty clicks per second of event time."""
     return [{"seen": (START + datetime.timedelta(milliseconds=20 * number)).strftime("%F %T.%f")}
             for number in range(begin, end)]
 
@@ -225,23 +225,23 @@ def wait_until_taken(client, count):
 @pytest.mark.parametrize("partitions", [pytest.param(1, marks=pytest.mark.soak), 2])
 def test_a_suspended_attempt_takes_no_messages_from_the_next_one(tmp_path, directory, keep,
                                                                  partitions):
-    """They would come back to that one after their windows were closed."""
+    """Such messages would be redelivered to the next attempt after their windows have closed."""
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers, \
             redis.Redis(port=cluster.running()[0].resp, protocol=3,
                         decode_responses=True) as client:
         workers.start()
         submit(cluster, tmp_path, "clicks", CLICKS, "--interval", "8s")
         wait_until(lambda: status(cluster, "clicks")["state"] == "running")
-        time.sleep(3)  # the job reads the queue again and again, also while it is created
+        time.sleep(3)  # the job polls the queue, even while it is being created
         client.execute_command("QUEUE.SET", "clicks", "PARTITIONS", partitions)
         produce(client, "clicks", clicks(0, 1_000))
-        # Only at the next checkpoint, after eight seconds, the job would see that it is unwanted.
+        # The job would learn that it was replaced only at its next checkpoint, after 8 s.
         wait_until(lambda: status(cluster, "clicks").get("checkpoint"))
         pids = processes_of(workers.running[-1])
         send(pids, signal.SIGSTOP.value)
         workers.start()
         wait_until(lambda: status(cluster, "clicks").get("attempt", 0) >= 2)
-        # Only the job wakes up. Its worker, which would kill it, does not.
+        # Resume only the job. Its worker would kill it, so the worker stays suspended.
         send(pids[1:], signal.SIGCONT.value)
         produce(client, "clicks", clicks(1_000, 6_000))
         expect_all_counted(client, 6_000)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A real Apache Flink runs a job, and the cluster follows it. The bench fetches Flink."""
+"""A real Apache Flink runs a job, and the cluster tracks it. The stream benchmark fetches Flink."""
 import json
 import pathlib
 import sys
@@ -14,7 +14,7 @@ from test_stream_jobs import FLINK, submit
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "bench/streams"))
 import flink  # noqa: E402  pylint: disable=wrong-import-position
 
-assert pytestmark  # the same reason to skip
+assert pytestmark  # imported to skip under the same condition
 
 
 @pytest.mark.soak

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What people do with jobs: rescale them, change them, watch them, and let Flink run them."""
+"""Operations on stream jobs: rescaling, changing, monitoring, and running them on Flink."""
 import collections
 import datetime
 import json
@@ -17,7 +17,7 @@ from s3_store import Store
 from test_stream_cluster import (QUERY, SOURCE, TABLES, Workers, pytestmark, quorate, read_results,
                                  status, undisturbed, wait_for, wait_until)
 
-assert pytestmark  # the same reason to skip
+assert pytestmark  # imported to skip under the same condition
 
 
 def submit(cluster, directory, name, script, *options):
@@ -27,7 +27,7 @@ def submit(cluster, directory, name, script, *options):
 
 
 def kill_one(workers):
-    """The one that runs the job, perhaps; another one takes its place."""
+    """Kills the oldest worker, which may be running the job, and starts a replacement."""
     victim = workers.running.pop(0)
     victim.kill()
     victim.wait()
@@ -97,7 +97,7 @@ def test_a_job_goes_on_with_a_changed_script(tmp_path, directory, keep):
 
 
 def test_a_table_can_be_a_keyspace(tmp_path, directory, keep):
-    """Its writes have the same fence as those to the default one, and no kill loses a row."""
+    """Writes are fenced as in the default keyspace, and no kill loses a row."""
     script = """
       CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n', rows = 4000,
                                             rows_per_second = 1000);
@@ -131,7 +131,7 @@ def test_a_table_can_be_a_keyspace(tmp_path, directory, keep):
 
 
 def test_large_state_lies_in_s3(tmp_path, directory, keep):
-    """A key for each row, so that the state is some megabytes; each worker is killed once."""
+    """Each row has its own key, so the state is several megabytes. Each worker is killed once."""
     script = """
       CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n', rows = 200000,
                                             rows_per_second = 30000);
@@ -169,7 +169,7 @@ def test_large_state_lies_in_s3(tmp_path, directory, keep):
 
 @pytest.mark.parametrize("threads", [1, 3])
 def test_a_job_that_is_far_behind_needs_no_place_for_its_rows(tmp_path, directory, keep, threads):
-    """They are a part of its checkpoints, for which the log of the cluster has little room."""
+    """Unsent output rows are part of a checkpoint, which must fit into the cluster's log."""
     rows = 300_000
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
         workers.start()
@@ -198,7 +198,7 @@ INSERT INTO pages SELECT page, sum(price)::BIGINT, count(*), window_end
 
 @pytest.mark.soak
 def test_a_savepoint_keeps_the_files_that_it_needs(tmp_path, directory, keep):
-    """Another job begins with it when the first one has written many checkpoints since."""
+    """A second job starts from the savepoint after the first has written many more checkpoints."""
     script = """
       CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n % 150000',
                                             rows = 900000, rows_per_second = 50000);
@@ -238,7 +238,7 @@ def test_flink_runs_a_job_and_the_cluster_follows_it(tmp_path, directory, keep):
                 "FROM TABLE(hop(TABLE visits, DESCRIPTOR(seen), INTERVAL '5' SECOND, "
                 "INTERVAL '10' second)) "
                 "GROUP BY page, window_end, window_start") in " ".join(query.split())
-        # Another worker follows the same job.
+        # Another worker takes over tracking the same Flink job.
         kill_one(workers)
         wait_until(lambda: status(cluster, "pages")["attempt"] >= 2)
         flink.end()
@@ -250,7 +250,7 @@ def test_flink_runs_a_job_and_the_cluster_follows_it(tmp_path, directory, keep):
         assert quorate(cluster, "cancel", "pages").returncode == 0
         wait_until(lambda: flink.jobs[-1][2] == "CANCELED")
 
-        # The cluster's job is another one soon after it was cancelled, or none.
+        # Soon after the cancellation, the cluster's job is replaced or removed.
         for commands in (["cancel"], ["cancel", "remove"]):
             submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
             wait_until(lambda: status(cluster, "pages").get("checkpoint"))
@@ -260,7 +260,7 @@ def test_flink_runs_a_job_and_the_cluster_follows_it(tmp_path, directory, keep):
         wait_until(lambda: status(cluster, "pages").get("checkpoint"))
         wait_until(lambda: [job[2] for job in flink.jobs[2:]] == ["CANCELED"] * 2 + ["RUNNING"])
 
-        # Nobody was there when this one was cancelled.
+        # This job is cancelled while no worker is running.
         for worker in workers.running:
             worker.kill()
             worker.wait()
@@ -272,7 +272,7 @@ def test_flink_runs_a_job_and_the_cluster_follows_it(tmp_path, directory, keep):
         wait_until(lambda: status(cluster, "pages").get("checkpoint"))
         assert [job[2] for job in flink.jobs[4:]] == ["CANCELED", "RUNNING"], flink.jobs
 
-        # Flink has started the job of an attempt that was lost, too.
+        # Flink has also started a job for an attempt that was lost.
         flink.jobs.append(("f" * 32, flink.jobs[-1][1], "RUNNING"))
         wait_until(lambda: flink.jobs[-1][2] == "CANCELED")
         assert [job[2] for job in flink.jobs[4:]] == ["CANCELED", "RUNNING", "CANCELED"]
@@ -300,7 +300,7 @@ def test_jobs_in_flink_outlive_an_outage_of_the_gateway(tmp_path, directory, kee
             submit(cluster, tmp_path, job, FLINK, "--runner", f"flink={flink.url}")
             wait_until(lambda at=job: status(cluster, at).get("checkpoint"))
         flink.go_away()
-        kill_one(workers)  # the next one has to wait for the gateway, too
+        kill_one(workers)  # its replacement must also wait for the gateway
         time.sleep(seconds)
         for job in ("first", "second"):
             seen = status(cluster, job)
@@ -323,7 +323,7 @@ def test_jobs_are_measured(tmp_path, directory, keep):
 
         def metrics():
             return client.get("/jobs/slow/metrics").json()
-        # After a pause of the machine, the job makes up for it first.
+        # After a pause of the machine, the rate is higher until the job has caught up.
         wait_until(lambda: 500 < metrics()["rows_per_second"] < 2000)
         assert metrics()["rows"] > 0
         text = client.get("/metrics").body.decode()
@@ -384,7 +384,7 @@ def test_a_busy_source_does_not_hold_up_a_queue_that_was_empty(tmp_path, directo
         client = redis.Redis(port=cluster.running()[0].resp, decode_responses=True)
         wait_until(lambda: client.get("seen:many"))
         for word in ("one", "two"):
-            time.sleep(0.5)  # the queue was found empty
+            time.sleep(0.5)  # let the job find the queue empty
             client.execute_command("QUEUE.PRODUCE", "words", json.dumps(
                 {"word": word, "seen": "2026-01-01 00:00:00"}))
             wait_until(lambda at=word: client.get(f"seen:{at}"))
@@ -401,9 +401,9 @@ def produce(client, queue, rows):
 
 
 def test_each_message_of_a_queue_counts_once(tmp_path, directory, keep):
-    """Messages come while workers are killed. The results go into a queue with partitions.
+    """Messages arrive while workers are killed. The results go into a partitioned queue.
 
-    That queue remembers no ids of messages, as if each outage had lasted for minutes.
+    That queue does not remember message ids, as if each outage had lasted for minutes.
     """
     script = """
       CREATE TABLE clicks (page BIGINT, number BIGINT, seen TIMESTAMP)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Topics of Kafka as sources and sinks: a real broker, and a foreign client as the judge."""
+"""Kafka topics as sources and sinks, with a real broker, checked by a third-party client."""
 import collections
 import json
 import subprocess
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build str
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory):
-    """One for all tests, because Java starts slowly. Each has topics of its own."""
+    """One broker for all tests, because Java starts slowly. Each test uses its own topics."""
     with Broker(tmp_path_factory.mktemp("broker") / "kafka") as started:
         yield started
 
@@ -45,7 +45,7 @@ def test_rows_go_into_a_topic_and_come_out_of_it(tmp_path, broker):
 
     broker.create("visits", 3)
     producer = broker.producer()
-    for i in range(6000):  # of each partition in order, but one is far behind another
+    for i in range(6000):  # each partition is in order, but one lags far behind
         seen = f"2026-01-01 {i // 3600:02}:{i // 60 % 60:02}:{i % 60:02}"
         producer.send("visits", json.dumps({"page": i % 5, "seen": seen}).encode(),
                       partition=i // 2000)
@@ -84,7 +84,7 @@ def test_a_topic_that_does_not_exist_is_named(tmp_path, broker):
 
 @pytest.mark.soak
 def test_each_row_is_there_once_whoever_is_killed(tmp_path, directory, keep, broker):
-    """`./dev kills` does so for longer."""
+    """`./dev kills` is a longer version of this test."""
     with Cluster(directory) as cluster:
         faults, seen = run_under_kills(tmp_path, cluster.start(), broker, 160 if LONG else 8)
         assert not faults, faults
@@ -114,7 +114,7 @@ def test_the_parts_of_a_message_are_columns(tmp_path, broker):
 
 @pytest.mark.soak
 def test_tombstones_delete_rows(tmp_path, broker):
-    """The events of deletions are left out, as after a compaction."""
+    """The delete events are omitted, as after a log compaction."""
     events, table = change_events(3000)
     producer = broker.producer()
     for topic, option in (("plain", "changes = 'upsert'"), ("events", "format = 'debezium'")):

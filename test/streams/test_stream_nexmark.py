@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The queries of the Nexmark benchmark: each gives what SQLite gives over the same events."""
+"""Each query of the Nexmark benchmark gives the same rows as SQLite on the same events."""
 import json
 import pathlib
 import re
@@ -96,7 +96,7 @@ def milliseconds(text):
 
 
 def stamp(time):
-    """As JSON has it: without zeros at the end."""
+    """Formats a time like the engine's JSON output, without trailing zeros."""
     seconds, rest = divmod(time - START, 1000)
     text = f"2026-01-01 {seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}"
     if time < START:
@@ -112,7 +112,7 @@ def channel_id(channel, url):
 
 @pytest.fixture(scope="module")
 def auctions(tmp_path_factory):
-    """All events in SQLite, as the generator gives them."""
+    """A SQLite database with all events of the generator."""
     directory = tmp_path_factory.mktemp("nexmark")
     database = sqlite3.connect(":memory:")
     database.create_function("stamp", 1, stamp)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Queries that are hard to plan: each gives the right rows, or is refused."""
+"""Queries that are hard to plan must give the right rows, or be rejected."""
 import json
 import os
 import pathlib
@@ -35,7 +35,7 @@ def run(directory, script, *options):
 
 
 def is_live(directory, script):
-    """True if it gives final rows before the input ends."""
+    """Returns whether the script emits final rows before its input ends."""
     steps = engine(directory, script, "explain").stdout
     return "(when the input ends)" not in steps and "(its rows update)" not in steps
 
@@ -45,8 +45,8 @@ TEN = "tumble(a, t, INTERVAL 10 SECOND)"
 HOP = "hop(a, t, INTERVAL 10 SECOND, INTERVAL {} SECOND)"
 BIG = f"WITH c AS (SELECT n, t, window_end AS big FROM {TEN}) "
 OVER_BIG = "tumble(c, t, INTERVAL 5 SECOND)"
-# The session of the key 0 lasts from second 0 to 18. That of the key 1 begins with it and ends
-# at once.
+# The session of key 0 lasts from second 0 to 18. The session of key 1 starts at the same time, and
+# ends immediately.
 SESSIONS = ("WITH c AS (SELECT 0 AS k, t FROM a WHERE n < 19 UNION ALL "
             "SELECT 1, t FROM a WHERE n = 0), "
             "s AS (FROM session(c, t, INTERVAL 2 SECOND, k)) ")
@@ -144,7 +144,7 @@ def test_an_as_of_join_keeps_the_newest_row_of_each_key(tmp_path):
 
 
 def test_a_join_does_not_forget_the_partners_of_rows_that_wait_in_an_earlier_join(tmp_path):
-    """The first join is slow and rests for long, and the second one is fast."""
+    """The first join is slow and has long pauses, while the second is fast."""
     script = table("n, epoch_ms(n)", 30_000, "keep = '1 second'") + """
         SELECT count(*) FROM a x JOIN a y ON x.n % 5 = y.n % 5 AND x.t - y.t = INTERVAL 0 SECOND
           JOIN (FROM a WHERE n % 100 = 0) z ON y.t = z.t"""
@@ -214,7 +214,7 @@ def test_a_generator_continues_at_another_rate(tmp_path):
     ("SELECT count(*) FROM clicks", False),
     ("SELECT n FROM clicks JOIN (SELECT max(n) AS n FROM a) USING (n)", False)])
 def test_submit_refuses_a_query_that_never_gives_a_row(tmp_path, query, is_refused):
-    """There is no cluster, so a script that passes the check fails in another way."""
+    """There is no cluster, so a script that passes the check fails with another error."""
     (tmp_path / "job.sql").write_text(table() + f"""\
         CREATE TABLE clicks (n BIGINT, t TIMESTAMP) WITH (connector = 'queue', watermark = 't');
         CREATE TABLE counts (n BIGINT) WITH (connector = 'keys');
@@ -228,7 +228,7 @@ def test_submit_refuses_a_query_that_never_gives_a_row(tmp_path, query, is_refus
 
 @pytest.mark.parametrize("batches", [3, 12])
 def test_a_backlog_in_a_queue_with_partitions_is_not_late(tmp_path, directory, keep, batches):
-    """Batches go to the four partitions in turn, so three of them leave one partition empty."""
+    """Batches go round-robin to four partitions, so three batches leave one partition empty."""
     size = 1000
     (tmp_path / "job.sql").write_text("""
         CREATE TABLE clicks (t TIMESTAMP)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Functions in Python within stream jobs, and jobs that the Python client builds."""
+"""Python functions in stream jobs, and jobs built with the Python client."""
 import collections
 import ctypes
 import datetime
@@ -21,7 +21,7 @@ from test_stream_cluster import Workers, quorate, status, wait_for, wait_until
 
 sys.path.insert(0, str(ROOT / "clients/python"))
 
-from quorate import streams  # noqa: E402  (it is found by the line above)
+from quorate import streams  # noqa: E402  (the path must be set first)
 
 pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
 
@@ -35,7 +35,7 @@ def function(head, body, options=""):
             f"import os, sys, time\ndef {name}(x):\n    {body}\n$$;\n")
 
 
-# A value for each n, and what Python must get for n = 1.
+# For each type: a SQL expression of n, and the value that Python must receive for n = 1.
 TYPES = {
     "a BOOLEAN": ("n % 2 = 1", "True"),
     "b TINYINT": ("-(n % 129)", "-1"),
@@ -60,7 +60,7 @@ TYPES = {
 
 
 def test_values_of_all_types_reach_python_and_come_back(tmp_path):
-    """DuckDB compares them. The filter leaves vectors with gaps."""
+    """DuckDB compares the values. The filter produces vectors with gaps."""
     whole = f"STRUCT({', '.join(TYPES)})"
     values = ", ".join(
         f"{head[0]}: CASE WHEN n % {i + 5} <> 4 THEN ({value})::{head[2:]} END"
@@ -153,7 +153,7 @@ def page_views():
 
 
 def results_of(name):
-    """What the example must give, by plain Python."""
+    """Computes the expected results of an example in plain Python."""
     groups = collections.defaultdict(list)
     for view in page_views():
         url, minute = urllib.parse.urlsplit(view["url"]), view["at"].replace(second=0)
@@ -270,7 +270,7 @@ def test_the_builder_refuses_what_it_cannot_copy(tmp_path):
 
 @pytest.fixture(scope="module")
 def fleet(tmp_path_factory):
-    """A worker of the default pool allows Python, and one of the pool `plain` does not."""
+    """The worker of the default pool allows Python, and that of the pool `plain` does not."""
     directory = tmp_path_factory.mktemp("fleet")
     with Cluster(directory / "cluster", settings=STEADY) as cluster, \
             Workers(cluster.start(), directory) as workers, pytest.MonkeyPatch.context() as patch:

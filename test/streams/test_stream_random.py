@@ -29,10 +29,10 @@ pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build str
 QUERIES_PER_JOB = 20
 REFUSALS = re.compile(r"job\.sql:(\d+):\d+: (a (window|session) goes by the event time|"
                       "this window needs a stream|this query cannot follow a changing table)")
-# `submit` refuses these, and `run` says so at its start.
+# `submit` rejects these queries, and `run` warns about them at startup.
 SILENT = re.compile(r"job\.sql:(\d+):\d+: this query gives rows only when its input ends")
-# At a low rate of rows per second, time advances between single rows. At a high one they are a
-# backlog, and without a rate the tables are complete. With partitions, the sources are queues.
+# At a low row rate, time advances between single rows. At a high rate, the rows form a backlog.
+# Without a rate, the tables are complete from the start. With partitions, the sources are queues.
 Mode = collections.namedtuple("Mode", "rate threads kills partitions", defaults=[1, 0, 0])
 BACKLOG = 1_000_000
 CHEAP = [Mode(BACKLOG), Mode(0), Mode(BACKLOG, partitions=4)]
@@ -42,7 +42,7 @@ MODES = KINDS + CHEAP * 3 + [Mode(BACKLOG)] * 4
 
 
 def current_rows(lines):
-    """Applies a change log. Fails if it takes back a row that is not there."""
+    """Applies a changelog. Fails if it retracts a row that does not exist."""
     rows = collections.Counter()
     for line in lines:
         row = json.loads(line)
@@ -71,7 +71,7 @@ class Job:
     def __init__(self, directory, seed, node):
         self.directory, self.seed, self.node = directory, seed, node
         self.mode = mode = MODES[seed % len(MODES)]
-        # Threads and partitions see time a little later.
+        # With several threads or partitions, the watermark lags, so lateness is not exact.
         self.events = Events(seed, mode.rate, mode.threads == 1 and not mode.partitions,
                              mode.partitions)
         self.queries = [RandomQuery(self.events, f"result_{n}") for n in range(QUERIES_PER_JOB)]
@@ -83,7 +83,7 @@ class Job:
         (directory / "changes.json").write_text(self.events.changes)
 
     def check(self):
-        """Fails if a query crashes or gives wrong rows. Returns those that were not refused."""
+        """Fails if a query crashes or gives wrong rows. Returns the accepted queries."""
         with redis.Redis(port=self.node.resp) as client:
             for queue in self.events.queues:
                 client.execute_command("QUEUE.SET", queue, "PARTITIONS", self.mode.partitions)
@@ -134,8 +134,8 @@ class Job:
             return job.wait(300) and ((self.directory / "errors").read_text() or "it has crashed")
 
     def follow(self, job, client):
-        """A job with queues does not end. Returns whether it still runs when its rows have been
-        right for a while, or should have been long ago."""
+        """A job that reads queues never ends. Waits until its rows have been correct for a while,
+        or until a timeout, and returns whether the job is still running."""
         def runs_until(is_done):
             end = time.monotonic() + 120
             while job.poll() is None and not is_done() and time.monotonic() < end:

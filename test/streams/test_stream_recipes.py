@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Well-known tasks of stream processing give their rows while the input is still open. The judge is
-DuckDB, which runs each over ordinary tables."""
+"""Well-known stream processing recipes must emit their rows while the input is still open. The
+expected rows come from DuckDB, which runs each recipe on ordinary tables."""
 import json
 import os
 import random
@@ -10,7 +10,7 @@ import time
 from stream_recipes import ARROYO, COOKBOOK
 from test_stream_random import ENGINE, current_rows, pytestmark
 
-assert pytestmark  # the same reason to skip
+assert pytestmark  # imported to skip under the same condition
 
 COLUMNS = ("kind VARCHAR, id BIGINT, customer BIGINT, item VARCHAR, amount BIGINT, note VARCHAR, "
            "tags VARCHAR[], t TIMESTAMP")
@@ -43,8 +43,8 @@ def lines_of(rows):
 
 
 def make_events():
-    """Five minutes, a little out of order. The last event closes all windows, and the one after it
-    is late."""
+    """Five minutes of slightly out-of-order events. The second-to-last closes all windows, and the
+    last is late."""
     events = []
     for tick in range(600):
         kind = random.choice(["order"] * 3 + ["payment", "price"])
@@ -72,7 +72,7 @@ def make_changes():
 
 
 def script_of(recipes, prefix, version):
-    """Each row is written as one text."""
+    """Returns a script that writes each result row as one string."""
     script = ""
     for number, recipe in enumerate(recipes.values()):
         *views, query = (recipe if isinstance(recipe, str) else recipe[version]).split(";")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Results that update: how they reach their sinks, when they forget, and what is refused."""
+"""Updating results: how they reach their sinks, when their state expires, and what is rejected."""
 import collections
 import contextlib
 import json
@@ -17,7 +17,7 @@ from test_stream_jobs import kill_one, produce, submit
 from test_stream_plans import FIVE, HOP, engine, run, table
 from test_stream_random import current_rows
 
-assert pytestmark  # the same reason to skip
+assert pytestmark  # imported to skip under the same condition
 
 ORDERS = ("CREATE TABLE orders (who VARCHAR, n BIGINT, t TIMESTAMP) "
           "WITH (connector = 'stdin', timestamps = 's', watermark = 't'{});\n")
@@ -25,7 +25,7 @@ ORDERS = ("CREATE TABLE orders (who VARCHAR, n BIGINT, t TIMESTAMP) "
 
 @contextlib.contextmanager
 def conversation(directory, script):
-    """Yields a function that sends orders, and returns so many lines of the output."""
+    """Yields a function that sends orders, and returns a given number of output lines."""
     (directory / "job.sql").write_text(script)
     with subprocess.Popen(["timeout", "120", ENGINE, "run", "job.sql"], cwd=directory, text=True,
                           stdin=subprocess.PIPE, stdout=subprocess.PIPE) as job:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs of tasks from outside: workers are processes, and they, nodes and connections die."""
+"""Black-box tests of task runs, with failures of worker processes, nodes and connections."""
 import json
 import multiprocessing
 import os
@@ -15,9 +15,9 @@ from cluster import BINARY, STEADY, Cluster
 from locking import PACKAGE, nodes_of, quorate
 from proxy import Proxy
 
-from quorate import aio  # found by locking  # isort: skip
+from quorate import aio  # locking sets the path  # isort: skip
 
-# A worker process. Each call of a function leaves a line in the file `calls`.
+# A worker process. Each function call appends a line to the file `calls`.
 WORKER = r"""
 import pathlib, signal, sys, time
 sys.path.insert(0, sys.argv[1])
@@ -95,7 +95,7 @@ def handles_sigterm(process):
 
 
 class Workers:
-    """Processes; those that are killed are started again by replace()."""
+    """A set of worker processes. replace() restarts those that were killed."""
 
     def __init__(self, cluster, directory, count):
         self.calls = pathlib.Path(directory) / "calls"
@@ -126,7 +126,7 @@ class Workers:
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    """One cluster for the tests that break nothing; each uses names of its own."""
+    """One cluster, shared by the tests that inject no failures. Each test uses its own names."""
     with Cluster(tmp_path_factory.mktemp("tasks") / "cluster", settings=STEADY) as made:
         yield made.start().wait_settled()
 
@@ -150,7 +150,7 @@ def run_cli(cluster, *words, **options):
 
 
 def test_a_function_may_fail_in_any_way(shared, workers):
-    """It ends its own task, and neither the worker nor the results of others."""
+    """A failure affects only its own task, not the worker or the results of other tasks."""
     with tasks_of(shared) as tasks:
         run = tasks.run("ways-to-fail")
         run.submit(*[leave.of()] * 10, misname.of(), double.of(21), last=True)
@@ -246,7 +246,7 @@ def test_the_command_line_works_as_its_help_says(shared):
 
 
 def test_events_resume_at_any_node(shared):
-    """Server-sent events: a client that reconnects sees each end once."""
+    """A client that reconnects to the server-sent events sees each completion once."""
     clients = [node.client(30) for node in shared.running()]
     clients[0].call("PUT", "/v1/workers/sse", json.dumps({"cpu": 9, "pool": "sse"}))
     clients[0].post("/v1/runs/sse/tasks", {
@@ -315,10 +315,10 @@ def test_the_paths_of_older_coordinators(shared):
     client.close()
 
 
-# ---- what was submitted ends once ----------------------------------------------------------------
+# ---- each task completes exactly once ------------------------------------------------------------
 
 def test_killed_leaders_and_workers_lose_no_task(cluster, directory, rounds):
-    """Each task has one verdict, by the attempt that counts, whoever dies meanwhile."""
+    """Each task has exactly one result, from its valid attempt, whichever process is killed."""
     workers, count = Workers(cluster, directory, 3), 50 * rounds(3)
     group = int(cluster.running()[0].client(10).insist(
         "PUT", "/v1/runs/load", "{}").headers["Quorate-Group"])
@@ -397,7 +397,7 @@ def test_a_worker_ends_although_nobody_takes_its_last_result(shared, trouble):
 
 
 class LostTasks(Proxy):
-    """After `loses` is set, responses that have tasks do not come."""
+    """Drops the responses that contain tasks, once `loses` is set."""
 
     def __init__(self, node):
         super().__init__(node)
@@ -408,7 +408,7 @@ class LostTasks(Proxy):
         answer = response.read()
         if self.loses.is_set() and json.loads(answer or "{}").get("tasks"):
             self.lost.set()
-            client.rfile.read()  # until the worker goes
+            client.rfile.read()  # until the worker disconnects
         else:
             client.answer(response.status, answer)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""quorate worker and quorate exec: commands that run on another machine as if they ran here."""
+"""`quorate worker` and `quorate exec`: remote commands behave like local ones."""
 import contextlib
 import json
 import os
@@ -110,7 +110,7 @@ def test_an_interrupt_ends_the_command(fleet, tmp_path, timed):
 
 
 class Unheard(Proxy):
-    """Submissions arrive, and for some seconds nobody hears so."""
+    """Forwards submissions, but withholds their responses for a few seconds."""
     begun = None
 
     def pass_on(self, client, body, headers):
@@ -167,7 +167,7 @@ def test_ctest_starts_its_tests_by_it(fleet, tmp_path):
 
 @pytest.fixture(name="nextest")
 def nextest_program():
-    """That of this machine, or one from conda-forge, which stays for the next run."""
+    """Returns the installed cargo-nextest, or a cached download from conda-forge."""
     if installed := shutil.which("cargo-nextest"):
         return installed
     if missing := [tool for tool in ("cargo", "micromamba") if not shutil.which(tool)]:
@@ -180,7 +180,7 @@ def nextest_program():
             done = subprocess.run(command, capture_output=True, text=True, timeout=170, check=False)
         except subprocess.TimeoutExpired:
             pytest.skip("micromamba fetched nothing in time")
-        if done.returncode != 0:  # a registry says nothing about this product
+        if done.returncode != 0:  # a failed download is not a failure of Quorate
             pytest.skip(f"micromamba could not fetch cargo-nextest: {done.stderr.strip()[-300:]}")
     return fetched / "bin/cargo-nextest"
 
@@ -203,7 +203,7 @@ def test_nextest_runs_its_tests_by_it(fleet, nextest, tmp_path):
 
 
 def test_tasks_of_any_client(fleet, tmp_path):
-    """The guide shows them with curl."""
+    """Uses the requests that the guide shows with curl."""
     tasks = [{"name": "1", "payload": json.dumps({"command": ["sh", "-c", "echo $0", "one"]})},
              {"name": "2", "payload": json.dumps({"command": "pwd && exit 3",
                                                   "folder": str(tmp_path)})},
@@ -261,7 +261,7 @@ def test_a_worker_that_is_told_to_stop_finishes_its_tasks(shared, tmp_path):
 
 
 def environment_of(pid):
-    """Empty if the process has ended meanwhile."""
+    """Returns the environment of a process, or "" if it has exited."""
     try:
         return pathlib.Path(f"/proc/{pid}/environ").read_text(errors="replace")
     except OSError:
@@ -288,14 +288,14 @@ def test_idle_connections_do_not_keep_clients_from_the_output(shared, tmp_path):
         host, port = fleet.get("/v1/workers?pool=idle")["workers"][0]["address"].split(":")
         for _ in range(100):
             idle.enter_context(socket.create_connection((host, port)))
-        done = fleet.exec("--pool", "idle", "--", "seq", "300000")  # too much for the cluster
+        done = fleet.exec("--pool", "idle", "--", "seq", "300000")  # too large to store
     assert done.stdout.split() == [str(number) for number in range(1, 300_001)]
 
 
 def test_nothing_survives_a_killed_worker_and_its_task_runs_elsewhere(fleet, tmp_path):
     mark = f"{tmp_path}/life"
-    # A process with a session of its own, which no signal to the group of the command reaches. The
-    # first command ends only with its worker.
+    # The script starts a process in its own session, so signals to the command's process group miss
+    # it. The first command runs until its worker dies.
     script = (f"setsid sh -c 'sleep 1000; : {mark}' & echo $QUORATE_WORKER; "
               f"mkdir {tmp_path}/first 2>/dev/null && sleep 1000; echo end")
     running = fleet.start_exec("--", "sh", "-c", script)
@@ -312,7 +312,7 @@ def test_nothing_survives_a_killed_worker_and_its_task_runs_elsewhere(fleet, tmp
 
 
 def test_the_rest_of_an_output_comes_from_the_cluster_when_the_worker_is_gone(fleet):
-    """Nobody reads the output of the client, so most of it is still on the worker at its end."""
+    """The client's output is not read, so most of it is still on the worker when that dies."""
     ended = fleet.ended_tasks()
     running = fleet.start_exec("--", "seq", "3000000")
     assert os.read(running.stdout.fileno(), 2) == b"1\n"
@@ -334,7 +334,7 @@ def test_a_worker_that_is_told_to_stop_delivers_the_output_first(fleet):
     wait_until(lambda: fleet.ended_tasks() > ended, "the command does not end")
     for worker in fleet.workers:
         worker.process.send_signal(signal.SIGTERM)
-    read = []  # a little at a time: the worker hangs up on a reader that stands still for long
+    read = []  # read slowly but steadily: the worker disconnects a stalled reader
 
     def have_left():
         read.append(os.read(running.stdout.fileno(), 1 << 16).decode())
@@ -358,7 +358,7 @@ def test_an_output_that_the_worker_has_cut_comes_from_the_cluster(shared, tmp_pa
 
 
 def test_a_result_survives_the_death_of_its_worker(shared, tmp_path):
-    """The cluster is away when the task ends. The worker is killed, and reports it afterwards."""
+    """The cluster is down when the task ends. The worker is killed, and reports after restart."""
     with Fleet(shared, tmp_path, 1, "--lease", "60s") as fleet:
         count, away = tmp_path / "count", tmp_path / "away"
         running = fleet.start_exec("--", "sh", "-c", f"echo x >> {count}; echo go; "

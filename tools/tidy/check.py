@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""All rules over one tree."""
+"""Runs all rules on a source tree."""
 from tidy import (comments, cpp, formatting, joined, layers, names, purity, references, services,
                   sizes, words)
 from tidy.tree import all_files
 
 
 def inspect(root):
-    """Sorted findings, and the number of files that were looked at."""
+    """Returns the sorted findings, and the number of files checked."""
     files = [file for file in all_files(root) if _is_ours(file)]
     table = layers.Table(_text_of(files, layers.TABLE_FILE))
     findings = list(table.findings)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Comments are sentences: a block begins with what it speaks of, not with "Of" or "Who"."""
+"""A comment block must begin with its subject, not with a word such as "Of" or "Who"."""
 import re
 
 HEADLESS = re.compile(
@@ -9,7 +9,7 @@ COMMENT = re.compile(r"\s*//\s?(.*)")
 
 
 def check_file(file):
-    """A comment behind code may be a note, such as "of the last poll"."""
+    """Trailing comments are exempt: they may be fragments, such as "of the last poll"."""
     if not file.is_cpp:
         return
     before = None

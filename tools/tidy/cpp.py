@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Just enough C++: tokens without comments, strings and directives; scopes; functions.
+"""A minimal C++ scanner: tokens (without comments, strings and directives), scopes and functions.
 
-This is no compiler. It knows the shapes that STYLE.md allows and errs towards silence on others.
+It recognises only the constructs that STYLE.md allows, and tends to ignore others.
 """
 import bisect
 import dataclasses
@@ -44,7 +44,7 @@ class Function:
 
 
 def tokens_of(text):
-    """Code tokens; only the first branch of an #if counts, so that braces stay balanced."""
+    """Returns the code tokens. Only the first branch of an #if is kept, so that braces balance."""
     starts = [0] + [match.end() for match in re.finditer("\n", text)]
     tokens, hidden = [], []
     for match in TOKEN.finditer(text):
@@ -68,7 +68,7 @@ def _follow_directive(directive, hidden):
 
 
 def without_comments(text):
-    """The text with comments, strings and characters blanked; lines and columns stay."""
+    """Blanks out comments, strings and character literals, preserving lines and columns."""
     def blank(match):
         if match.lastgroup in ("comment", "raw", "mark", "string", "char"):
             return re.sub(r"[^\n]", " ", match.group())
@@ -97,7 +97,7 @@ class _Scanner:
         return sorted(self._found, key=lambda function: function.first_line)
 
     def _scan_space(self, begin, end):
-        """Declarations between two positions: each ends in ';' or in a body."""
+        """Scans the declarations in [begin, end). Each ends with ';' or with a body."""
         start = at = begin
         while at < end:
             text = self._tokens[at].text
@@ -118,7 +118,7 @@ class _Scanner:
         return at == start + 1 and self._tokens[start].text in ("public", "private", "protected")
 
     def _open_in_space(self, start, at):
-        """Handles the brace at `at`; returns where to go on, and whether the statement ended."""
+        """Handles the brace at `at`. Returns the next position, and whether a statement ended."""
         close = self._match[at]
         head = [token.text for token in self._tokens[start:at]]
         parameters = self._parameter_list(start, at)
@@ -164,7 +164,7 @@ class _Scanner:
                                         self._count(parameters), 0))
 
     def _parameter_list(self, start, end):
-        """Position of the '(' that opens the parameters of the function declared here."""
+        """Returns the position of the '(' that opens the declared function's parameters."""
         at = start
         while at < end:
             text = self._tokens[at].text
@@ -198,7 +198,7 @@ class _Scanner:
         return at + 1
 
     def _count(self, opening):
-        """Parameters between the parentheses: commas outside any bracket, plus one."""
+        """Counts the parameters: one more than the commas outside nested brackets."""
         close = self._match[opening]
         inside = [token.text for token in self._tokens[opening + 1:close]]
         if not inside or inside == ["void"]:
@@ -210,7 +210,7 @@ class _Scanner:
         return commas + 1
 
     def _scan_body(self, begin, end, depth, outer):
-        """Deepest nesting between two positions of a body of the kind `outer` at `depth`."""
+        """Returns the deepest nesting in [begin, end), a body of kind `outer` at `depth`."""
         deepest = depth
         at = begin
         while at < end:
@@ -254,7 +254,7 @@ class _Scanner:
         return "block"
 
     def _kind_after_word(self, at):
-        """A local type, a lambda with a trailing return type, or a value such as Point{1, 2}."""
+        """Classifies a brace: local type, lambda with a return type, or value like P{1, 2}."""
         position = at - 1
         while position > 0 and self._tokens[position].text not in (";", "{", "}", "("):
             text = self._tokens[position].text
@@ -272,7 +272,7 @@ class _Scanner:
 
 
 def _matching(tokens):
-    """Position of the other bracket of each pair; an open end matches the last token."""
+    """Maps each bracket's position to its partner's. An unclosed one maps to the last token."""
     match, stack = {}, []
     for at, token in enumerate(tokens):
         if token.text in OPEN:
@@ -289,7 +289,7 @@ def _matching(tokens):
 
 
 def _skip_template(words):
-    """The words of a declaration without `template <...>` and attributes in front."""
+    """Strips the leading `template <...>` and attributes from the words of a declaration."""
     while words[:1] == ["template"]:
         depth = 0
         for at, word in enumerate(words):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""C++ files are as clang-format leaves them. Its releases differ, so the release is fixed."""
+"""C++ files must be formatted by clang-format. Its version is pinned, because versions differ."""
 import concurrent.futures
 import os
 import re

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The sources of a folder are compiled as one, and must mean the same as when compiled alone.
+"""A folder is compiled as a unity build, which must not change the meaning of its sources.
 
 The compiler reports two definitions of one name. It does not report that a name in the unnamed
 namespace of one source overloads a function of the next source, or hides a name of a header there.
@@ -18,7 +18,7 @@ Name = collections.namedtuple("Name", "space word line is_private")
 
 
 def _names(file):
-    """The types, constants and functions of a file that are no members of a class."""
+    """Yields the types, constants and functions that a file declares outside classes."""
     space, is_private = "", False
     code = cpp.without_comments(file.text).split("\n")
     for number, (line, whole) in enumerate(zip(code, file.lines), 1):

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Arrows point down only: each #include is compared with the layer table of ARCHITECTURE.md.
+"""Checks each #include against the layer table of ARCHITECTURE.md.
 
-A layer is a folder that a row names, together with its subfolders that no row names.
+A layer is a folder with a row in the table, plus its subfolders that have no row of their own.
 cmake/layers.cmake reads the same table.
 """
 import dataclasses
@@ -48,7 +48,7 @@ class Table:
                     Finding(TABLE_FILE, row.line, "layers", f"{folder} has a row already"))
 
     def find(self, folder):
-        """The layer of a folder and its row; both are None if it has none."""
+        """Returns the layer of a folder and its row, or (None, None)."""
         while folder:
             for name in (folder, _pattern_of(folder)):
                 if name in self.rows:
@@ -81,9 +81,9 @@ def check_file(file, table):
 
 
 def check_own_headers(files):
-    """A source includes its own header before all others.
+    """A source must include its own header first.
 
-    So that compiling x.cc shows that x.h compiles alone; the target `headers` has the others.
+    Compiling x.cc then proves that x.h is self-contained. The target `headers` checks the rest.
     """
     headers = {file.path for file in files if file.is_header}
     for file in files:

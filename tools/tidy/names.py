@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How files open, what things are called, and links that lead somewhere."""
+"""Checks file openings, names and links."""
 import functools
 import pathlib
 import re
@@ -19,7 +19,7 @@ UNFINISHED = re.compile(r"\b(?:TO" "DO|FIX" "ME|XX" "X|HA" "CK)\\b")
 MUTANT = re.compile(r"\bMUTANT\((\w+)\)")
 MUTANT_ROW = re.compile(r"^\s*\{\"(\w+)\",", re.M)
 READ_MESSAGE = re.compile(r"[.>]message\(\)\)?(?: [=!]= |\.(?:find|starts_with|ends_with)\()")
-# These run or call other programs, whose errors are only texts.
+# These call other programs, whose errors can only be recognised by their text.
 MEETS_OTHERS = re.compile(
     r"clients/|bench/|programs/(worker|runner|stream)/|src/cli/|.*/cli[^/]*$")
 MUTANT_TABLE = "programs/sim/mutants.cc"
@@ -39,7 +39,7 @@ def check_file(file, root):
 
 
 def check_twins(files):
-    """A type has one definition in its namespace. The linker would silently use one for both."""
+    """A type must be defined only once in its namespace; the linker would silently merge two."""
     first = {}
     for file in files:
         if not file.is_cpp or file.path.endswith("_test.cc"):
@@ -60,7 +60,7 @@ def _same_lines(match):
 
 
 def check_indexes(files):
-    """The README of a folder of docs/ leads to every page in it."""
+    """The README of each folder in docs/ must link to every page of that folder."""
     pages = {file.path: file for file in files if file.suffix == ".md"}
     for path, page in sorted(pages.items()):
         folder = path.rsplit("/", 1)[0]
@@ -71,7 +71,7 @@ def check_indexes(files):
 
 
 def check_mutants(files):
-    """Each deliberate bug has a row that says which plan catches it, and each row a bug."""
+    """Each MUTANT must have a row in the simulator's table of mutants, and vice versa."""
     table = next((file for file in files if file.path == MUTANT_TABLE), None)
     if table is None:
         return
@@ -143,7 +143,7 @@ def _check_links(file, root):
 
 @functools.cache
 def _headings(page):
-    """The names by which links can refer to the headings of a page."""
+    """Returns the anchors of the headings of a page."""
     text = re.sub(r"^```.*?^```", "", page.read_text(encoding="utf-8"), flags=re.M | re.S)
     titles = (LINK_TEXT.sub(r"\1", title) for title in re.findall(r"^#+ +(.*)$", text, re.M))
     return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}

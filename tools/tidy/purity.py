@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Pure folders are poor: no clock, thread, file, socket, chance, global, or order by accident."""
+"""Pure folders must be deterministic: no clock, thread, I/O, randomness, global or hash order."""
 import re
 
 from tidy import cpp
@@ -23,7 +23,7 @@ UNORDERED = re.compile(r"\bunordered_(?:multi)?(?:map|set)\s*<")
 
 
 def check_file(file, table, pair_text):
-    """`pair_text` is the code of x.h and x.cc together: a member is iterated in the other file."""
+    """`pair_text` is x.h plus x.cc, since a member declared in one is iterated in the other."""
     _, row = table.find(file.folder)
     if row is None or not row.pure or not file.is_cpp:
         return
@@ -49,7 +49,7 @@ def _check_includes(file):
 
 
 def _unordered_names(code):
-    """Names of variables, and of aliases' variables, that are unordered containers."""
+    """Returns the variables that are unordered containers, directly or through a type alias."""
     names, aliases = set(), set()
     for match in UNORDERED.finditer(code):
         end = _end_of_angles(code, match.end())

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Nothing refers to what is gone, and nothing stays that nobody refers to."""
+"""Finds references to files that do not exist, and functions that are never used."""
 import collections
 import re
 
@@ -13,7 +13,7 @@ FUNCTION = re.compile(r"^ *(?:\[\[nodiscard\]\] )?(?!return\b|else\b|co_|new\b)"
 
 
 def check_file_names(files):
-    """A file that a comment in C++ names exists. Any end of its path will do."""
+    """A file that a C++ comment names must exist. Any suffix of its path is accepted."""
     ends = {"/".join(file.path.split("/")[at:])
             for file in files for at in range(file.path.count("/") + 1)}
     for file in files:
@@ -25,7 +25,7 @@ def check_file_names(files):
 
 
 def check_unused(files):
-    """A function that a header declares is named somewhere besides its definition."""
+    """A function that a header declares must be used somewhere besides its definition."""
     code = {file: cpp.without_comments(file.text) for file in files if file.is_cpp}
     uses = collections.Counter(word for text in code.values() for word in WORD.findall(text))
     defined = collections.Counter(

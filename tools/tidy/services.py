@@ -1,18 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Generic code names no service: it loops over the list of services (server/all_services.h).
+"""Generic code must not name a service, but loop over the list in server/all_services.h.
 
 A file names a service if it includes its headers, or uses its number or its namespace.
 """
 import re
 
-# Its enumeration ServiceId numbers all services.
+# This header defines ServiceId, which numbers all services.
 NUMBERS = "src/state/machine.h"
 # These folders name no service at all.
 GENERIC = ("src/verb/", "src/node/", "src/listener/", "src/http/", "src/resp/protocol/",
            "src/cli/", "programs/sim/world/")
-# In the server, a file may name the service whose name it has, and these files may name any.
+# A server file may name the service that it is named after. These files may name any service.
 LISTS = ("src/server/all_", "src/server/assembly.")
-# (service, place): why the server's code there needs this service.
+# Maps (service, place) to the reason why the server's code there needs that service.
 FOUNDATIONS = {
     ("kv", "src/server/key_groups."): "it tells the API of keys where they are",
     ("kv", "src/server/node_caches."): "a cache region holds the keys of a keyspace",

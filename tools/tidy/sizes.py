@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Hard stops on size; STYLE.md says why each number."""
+"""Checks the size limits of STYLE.md."""
 import ast
 
 from tidy import cpp

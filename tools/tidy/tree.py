@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The files of the tree as values: where each lies, what kind it is, its text."""
+"""Lists the files of the source tree, with the path, kind and text of each."""
 import dataclasses
 import functools
 import os
@@ -11,7 +11,7 @@ SKIPPED_PREFIXES = ("cmake-build-",)
 
 @dataclasses.dataclass(frozen=True, order=True)
 class Finding:
-    """One broken rule, printed as a compiler prints an error."""
+    """One rule violation, printed in the format of a compiler error."""
 
     path: str
     line: int
@@ -51,14 +51,14 @@ class File:
 
     @property
     def is_test(self):
-        """Only a test file may include what the table's last column lists."""
+        """Only test files may include the folders in the table's column "tests also"."""
         return self.is_cpp and self.stem.endswith("_test") or (
             self.suffix == ".py" and (self.stem.endswith("_test") or self.stem.startswith("test_"))
         )
 
     @property
     def is_bench(self):
-        """A micro bench beside the code: an executable of its own, in no library."""
+        """A microbenchmark is a separate executable, and not part of its folder's library."""
         return self.suffix == ".cc" and self.stem.endswith("_bench")
 
     @property
@@ -89,7 +89,7 @@ def layer_of(directory):
 
 
 def all_files(root):
-    """Every file of the tree in order of path, without what is built, generated or fetched."""
+    """Returns all files sorted by path, except built, generated and downloaded ones."""
     found = []
     for directory, folders, names in os.walk(root):
         folders[:] = [f for f in folders

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Identifiers use the standard technical term, and a condition is written as a condition."""
+"""Identifiers must use standard technical terms, and `?:` must not replace an `if` statement."""
 import functools
 import re
 
@@ -31,11 +31,11 @@ RETIRED = {
     "anew": "again, reset",
 }
 INSTEAD = {word: terms for words, terms in RETIRED.items() for word in words.split("|")}
-# The same words as standard terms.
+# Standard phrases that contain a retired word, and are allowed.
 STANDARD = re.compile(r"(?:^|_)(?:look(?:s|ed)?_(?:up|like)|at_most|roll_(?:back|over))(?=_|$)")
 STANDARD_IN = {
     "fault": re.compile(r"programs/sim/|bench/"),  # an injected failure
-    # An edge of the graph of waits.
+    # An edge of the wait-for graph.
     "edge": re.compile(r"src/service/lock/|programs/sim/workloads/|.*/(busy_locks|limits)\."),
 }
 # A test is named by a sentence, and a mutant by its row in the simulator's table.

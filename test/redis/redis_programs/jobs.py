@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the Python programs share. README.md describes the modes of a program."""
+"""Shared code of the Python programs. README.md describes the modes of a program."""
 import os
 import pathlib
 import sys

@@ -9,7 +9,7 @@ queue = Queue(connection=jobs.connect())
 
 
 def work():
-    if jobs.SENTINELS:  # a process for each of 10,000 jobs would take most of the time
+    if jobs.SENTINELS:  # forking for each of 10,000 jobs would dominate the run time
         SimpleWorker([queue], connection=queue.connection).work(logging_level="WARNING")
     else:
         Worker([queue], connection=queue.connection).work(with_scheduler=True)
