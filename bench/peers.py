@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Downloads current versions of Redis and etcd once, and prints their folders as a PATH.
+"""Downloads current versions of Redis, Valkey and etcd once, and prints their folders as a PATH.
 
 Debian 12 has only Redis 7.0 and etcd 3.4. If a download tool is missing, the benches use the server
 that is in PATH, and print its version.
@@ -13,13 +13,15 @@ import sys
 
 CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache",
                      "quorate/peers")
-VERSIONS = {"redis": "8.8.0", "etcd": "3.6.18"}
+VERSIONS = {"redis": "8.8.0", "valkey": "9.1.0", "etcd": "3.6.18"}
 ETCD = "go.etcd.io/etcd/server/v3"
 # The required tool, and the command that installs the program into bin/. `go install` rejects
 # etcd's module, because it has replace directives.
 RECIPES = {
     "redis": ("micromamba", "micromamba create -q -y -p ./env -c conda-forge redis-server={0} && "
                             "mkdir bin && ln -s ../env/bin/redis-server bin/"),
+    "valkey": ("micromamba", "micromamba create -q -y -p ./env -c conda-forge valkey-server={0} && "
+                             "mkdir bin && ln -s ../env/bin/valkey-server bin/"),
     "etcd": ("go", f"go mod init peer && go get {ETCD}@v{{0}} && go build -o bin/etcd {ETCD}"),
 }
 

@@ -91,14 +91,17 @@ class Node:
     def running(self):
         return self.process is not None and self.process.poll() is None
 
+    def command(self):
+        return [BINARY, "server", "--config", str(self.directory / "quorate.conf")]
+
     def start(self):
         assert not self.running
         # The kernel kills the node if the test dies. Each wrapper calls exec, so the pid stays the
         # same.
-        command = ["setpriv", "--pdeathsig", "KILL", *self.wrapper, BINARY, "server", "--config",
-                   str(self.directory / "quorate.conf")]
+        command = ["setpriv", "--pdeathsig", "KILL", *self.wrapper, *self.command()]
         if self.namespace:
-            command = ["ip", "netns", "exec", self.namespace] + command
+            # `ip netns exec` would also copy the mounts, and so keep every file system in use.
+            command = ["nsenter", f"--net=/run/netns/{self.namespace}", *command]
         environment = {k: v for k, v in os.environ.items() if not k.startswith("QUORATE_")}
         environment.update(self.environment)
         with open(self.log, "ab") as log:

@@ -8,6 +8,7 @@ packets are dropped silently. Cutting both directions makes a partition.
 A client connects from inside the namespace of its node, so it reaches that node over loopback
 regardless of any partition.
 """
+import contextlib
 import ctypes
 import itertools
 import os
@@ -33,22 +34,26 @@ def _enter(descriptor):
         raise OSError(ctypes.get_errno(), "setns")
 
 
-def open_socket_in(namespace):
-    """Returns a function like socket.create_connection() that connects from inside a namespace.
+@contextlib.contextmanager
+def inside(namespace):
+    """Moves the calling thread into a namespace. A socket stays in the one that created it."""
+    # Open this first: the path always refers to the thread's current namespace.
+    home = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
+    there = os.open(f"/run/netns/{namespace}", os.O_RDONLY)
+    try:
+        _enter(there)
+        yield
+    finally:
+        _enter(home)
+        os.close(there)
+        os.close(home)
 
-    The calling thread enters the namespace briefly. A socket stays in the one that created it.
-    """
+
+def open_socket_in(namespace):
+    """Returns a function like socket.create_connection() that connects from inside a namespace."""
     def connect(address, timeout):
-        # Open this first: the path always refers to the thread's current namespace.
-        home = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
-        there = os.open(f"/run/netns/{namespace}", os.O_RDONLY)
-        try:
-            _enter(there)
+        with inside(namespace):
             return socket.create_connection(address, timeout)
-        finally:
-            _enter(home)
-            os.close(there)
-            os.close(home)
     return connect
 
 
