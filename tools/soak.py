@@ -43,6 +43,8 @@ PARTS = {
                  UNIT_TEST, "./dev test --soak {}"),
     "kills": Part("a streaming job while its workers, leaders and broker are killed",
                   "./dev kills --count 25 --seed {seed}"),
+    "verify": Part("power cuts, damaged files and other faults, judged by Porcupine",
+                   "./dev verify --minutes 3"),
     "black-box": Part("the black-box tests with the mark soak: loads, Kafka and other peers",
                       "./dev pytest --soak",
                       r"^(?:FAILED|ERROR) (test/.*?)(?: - .*)?$", "./dev pytest --soak {}"),

@@ -1,0 +1,188 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The systems that ./dev verify tests, and their disks."""
+import contextlib
+import fcntl
+import os
+import pathlib
+import struct
+import subprocess
+import time
+
+import redis
+
+import machine
+from cluster import Cluster, Node
+from network import inside
+from redis_servers import SETTINGS
+from verify_clients import OPTIONS, Clients
+
+IMAGE_BYTES = 1 << 30  # sparse
+# FS_IOC_SHUTDOWN with the flag NOLOGFLUSH, which xfstests uses to simulate a crash.
+SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, struct.pack("I", 2)
+UNMOUNTED_WITHIN = 60
+# The smallest sizes that a node accepts, so that it often starts a segment and takes a snapshot.
+SMALL_FILES = {"storage.segment_bytes": "1MiB", "storage.snapshot_log_bytes": "1MiB",
+               "storage.snapshot_state_percent": 10}
+
+
+class Defect(Exception):
+    """The system has crashed, is stuck, or has replicas that differ."""
+
+
+def run(*command):
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        raise OSError(f"{command[0]}: {' '.join(done.stderr.split())}")
+
+
+class Disk:
+    """A file system in an image, mounted through a loop device. The kernel frees the device when
+    the file system is unmounted, at the latest with the mount namespace."""
+
+    def __init__(self, path, filesystem):
+        self.path, self.image = path, path.with_suffix(".img")
+        self.path.mkdir()
+        with open(self.image, "wb") as image:
+            image.truncate(IMAGE_BYTES)
+        run(f"mkfs.{filesystem}", "-q", self.image)
+        self.mount()
+
+    def mount(self):
+        run("mount", "-o", "loop", self.image, self.path)
+        self._root = os.open(self.path, os.O_RDONLY)
+        device = os.fstat(self._root).st_dev
+        self._backing = pathlib.Path(
+            f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/loop/backing_file")
+        if not self._is_attached():  # shut_down() must never reach another file system
+            raise OSError(f"{self.path} is not on {self.image}")
+
+    def shut_down(self):
+        """Stops the file system at once. Data and metadata that it has not written are lost."""
+        fcntl.ioctl(self._root, SHUTDOWN, NO_LOG_FLUSH)
+
+    def unmount(self):
+        """Also waits for the loop device. As long as that exists, a new mount would get the stopped
+        file system again."""
+        os.close(self._root)
+        deadline = time.monotonic() + UNMOUNTED_WITHIN
+        while self._is_attached():
+            if time.monotonic() > deadline:
+                raise OSError(f"{self.path} is still in use")
+            with contextlib.suppress(OSError):  # io_uring closes its files after the process ends
+                if self._is_mounted():
+                    run("umount", self.path)
+            time.sleep(0.005)
+
+    def _is_mounted(self):
+        return f" {self.path} " in pathlib.Path("/proc/self/mounts").read_text()
+
+    def _is_attached(self):
+        try:
+            return self._backing.read_text().strip() == str(self.image)
+        except OSError:
+            return False
+
+
+class Quorate(Cluster):
+    workloads = tuple(Clients.PAUSES)
+    outage_seconds = (0.1, 1.2)  # from shorter than an election to several elections
+
+    def __init__(self, directory, settings, network, data):
+        super().__init__(directory, 3, {**SETTINGS, **SMALL_FILES, **settings}, network, data)
+        shim = machine.build(directory)
+        self.machines = {node: machine.Machine(node, shim) for node in self.nodes.values()}
+
+    @staticmethod
+    def connect(node):
+        return redis.Redis("127.0.0.1", node.resp, **OPTIONS)
+
+    def complaint(self, voters=None, reached=None):
+        for node in self.nodes.values():
+            if not node.running:
+                raise Defect(f"node {node.number} has ended with code {node.process.returncode}")
+        found = super().complaint(voters, reached)
+        if "unequal state" in found:
+            raise Defect(found)
+        return found
+
+    def wait_whole(self, within):
+        self.wait_caught_up(within)
+
+    def engine(self):
+        """Returns the I/O engine that the processes really use."""
+        links = []
+        for path in pathlib.Path(f"/proc/{self.nodes[1].process.pid}/fd").iterdir():
+            with contextlib.suppress(FileNotFoundError):
+                links.append(os.readlink(path))
+        return "uring" if "anon_inode:[io_uring]" in links else "plain"
+
+
+class ValkeyProcess(Node):
+    def __init__(self, number, directory, network, data=None):
+        super().__init__(number, directory, network.host(number), network.namespace(number), data)
+        self.options = []
+
+    def write_configuration(self, lines):
+        self.data.mkdir(exist_ok=True)
+        common = [f"port {self.resp}", f"bind {self.host}", "protected-mode no", f"dir {self.data}"]
+        (self.directory / "valkey.conf").write_text("\n".join([*common, *lines, ""]))
+
+    def command(self):
+        return ["valkey-server", str(self.directory / "valkey.conf"), *self.options]
+
+    def ask(self, *command):
+        with inside(self.namespace), redis.Redis(self.host, self.resp, **OPTIONS) as client:
+            return client.execute_command(*command)
+
+
+class Valkey:
+    """A primary and two replicas, with a Sentinel on each machine. The Sentinels and the
+    configuration files are harmed only by partitions."""
+    workloads = ("lists",)
+    outage_seconds = (0.1, 5.0)  # from shorter than a failover to longer than one
+    SAFE = ['save ""', "appendonly yes", "appendfsync always", "min-replicas-to-write 1",
+            "min-replicas-max-lag 1", "repl-diskless-sync-delay 0"]
+
+    def __init__(self, directory, _settings, network, data):
+        self.nodes = {n: ValkeyProcess(n, directory, network, data[n]) for n in (1, 2, 3)}
+        self.sentinels = [ValkeyProcess(n, directory / "sentinels", network) for n in self.nodes]
+        self.machines = {}
+        first = f"{self.nodes[1].host} {self.nodes[1].resp}"
+        for number, node in self.nodes.items():
+            node.write_configuration(self.SAFE + [f"replicaof {first}"] * (number > 1))
+        for sentinel in self.sentinels:
+            sentinel.options = ["--sentinel"]
+            sentinel.write_configuration([f"sentinel monitor main {first} 2",
+                                          "sentinel down-after-milliseconds main 2000",
+                                          "sentinel failover-timeout main 10000"])
+
+    def start(self):
+        for process in [*self.nodes.values(), *self.sentinels]:
+            process.start()
+
+    def connect(self, node):
+        local = self.sentinels[node.number - 1]
+        sentinel = redis.Sentinel([(local.host, local.resp)], sentinel_kwargs=OPTIONS)
+        return sentinel.master_for("main", **OPTIONS)
+
+    def leader(self):
+        port = self.sentinels[0].ask("SENTINEL MASTER", "main")["port"]
+        return next(node for node in self.nodes.values() if node.resp == port)
+
+    def wait_whole(self, within):
+        Cluster.wait(self, self._complaint, within)
+
+    def _complaint(self):
+        try:
+            primary = self.leader()
+            views = [sentinel.ask("SENTINEL MASTER", "main") for sentinel in self.sentinels]
+            roles = {node: node.ask("INFO", "replication") for node in self.nodes.values()}
+        except redis.RedisError as error:
+            return str(error)
+        if any((view["flags"], view["port"], view["num-slaves"], view["num-other-sentinels"])
+               != ("master", primary.resp, 2, 2) for view in views):
+            return "the Sentinels do not agree"
+        if roles.pop(primary).get("min_slaves_good_slaves") != 2 or any(
+                role.get("master_link_status") != "up" for role in roles.values()):
+            return "a replica does not follow the primary"
+        return ""
