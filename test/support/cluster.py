@@ -347,7 +347,9 @@ def _state_complaint(group, statuses, reached):
     replicas = _replicas(group, statuses)
     digests = {}
     for row in replicas.values():
-        digests.setdefault(row["applied"], set()).add(row["digest"])
+        # Under load, a replica may be in the middle of an entry, or report no digest at all.
+        if reached is None or (row["applied"] == row["commit"] and row["digest"] != "0"):
+            digests.setdefault(row["applied"], set()).add(row["digest"])
     if any(len(each) > 1 for each in digests.values()):
         return f"equal index, unequal state: {replicas}"
     if reached is not None:

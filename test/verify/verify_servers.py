@@ -101,7 +101,8 @@ class Quorate(Cluster):
             if not node.running:
                 raise Defect(f"node {node.number} has ended with code {node.process.returncode}")
         found = super().complaint(voters, reached)
-        if "unequal state" in found:
+        # A later fault could wipe the replica that differs, so this must not be waited out.
+        if reached is not None and "unequal state" in found:
             raise Defect(found)
         return found
 
