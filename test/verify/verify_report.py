@@ -182,10 +182,10 @@ class Report:
                             for each in self.total.of_fault(fault) if "seconds_to_recover" in each]
                            for fault in faults],
                           tick_labels=faults, orientation="horizontal", whis=(0, 100),
-                          label="median; the box has the quartiles, the line the whole range")
+                          label="median; box: quartiles; line: whole range")
             times.legend(loc="upper center", bbox_to_anchor=(0.45, -0.15), frameon=False)
         times.set(xscale="log", title="Recovery of Quorate",
-                  xlabel="seconds from the end of a fault until all replicas have caught up")
+                  xlabel="seconds until all replicas have caught up")
         for axis in (losses.xaxis, losses.yaxis, times.xaxis):
             axis.set_major_formatter("{x:,g}")
         figure.savefig(path, metadata={"Date": None})
