@@ -518,7 +518,9 @@ Status Recovery::replay_segment(size_t i) {
       end_at(i, "batch " + std::to_string(expected_) + " was never synced and is not whole");
     }
   }
-  if (!ended_ && loaded_.bytes.size() < ahead) {
+  // A crash never shortens a preallocated file. So this is damage even if the last batch that is
+  // left looks like a torn write.
+  if (loaded_.bytes.size() < ahead) {
     note_damage(files_[i].name + " is shorter than it was made");
     replay_.lose_batches(expected_);
     out_.groups_unknown = true;

@@ -25,7 +25,7 @@ def to_nothing(_):
 
 @pytest.mark.parametrize("length_of", [
     between_batches,
-    pytest.param(inside_a_batch, marks=UNDETECTED),
+    inside_a_batch,
     pytest.param(to_nothing, marks=UNDETECTED),
 ])
 def test_truncation_on_one_node_loses_no_write(directory, length_of):
