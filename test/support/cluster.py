@@ -91,14 +91,17 @@ class Node:
     def running(self):
         return self.process is not None and self.process.poll() is None
 
+    def command(self):
+        return [BINARY, "server", "--config", str(self.directory / "quorate.conf")]
+
     def start(self):
         assert not self.running
         # The kernel kills the node if the test dies. Each wrapper calls exec, so the pid stays the
         # same.
-        command = ["setpriv", "--pdeathsig", "KILL", *self.wrapper, BINARY, "server", "--config",
-                   str(self.directory / "quorate.conf")]
+        command = ["setpriv", "--pdeathsig", "KILL", *self.wrapper, *self.command()]
         if self.namespace:
-            command = ["ip", "netns", "exec", self.namespace] + command
+            # `ip netns exec` would also copy the mounts, and so keep every file system in use.
+            command = ["nsenter", f"--net=/run/netns/{self.namespace}", *command]
         environment = {k: v for k, v in os.environ.items() if not k.startswith("QUORATE_")}
         environment.update(self.environment)
         with open(self.log, "ab") as log:
@@ -344,7 +347,9 @@ def _state_complaint(group, statuses, reached):
     replicas = _replicas(group, statuses)
     digests = {}
     for row in replicas.values():
-        digests.setdefault(row["applied"], set()).add(row["digest"])
+        # Under load, a replica may be in the middle of an entry, or report no digest at all.
+        if reached is None or (row["applied"] == row["commit"] and row["digest"] != "0"):
+            digests.setdefault(row["applied"], set()).add(row["digest"])
     if any(len(each) > 1 for each in digests.values()):
         return f"equal index, unequal state: {replicas}"
     if reached is not None:
