@@ -51,9 +51,9 @@ TEST(wal_crash, a_write_torn_at_every_byte_is_cut_and_nothing_else_is) {
   ASSERT_TRUE(log.flush().ok());
   const auto after = log.disk.image();
   const std::string& file = after.at(log.path);
-  const uint64_t begin = before.at(log.path).size();
+  const Span last = batches_of(log.disk, log.path).back();
   size_t kept = 0;
-  for (uint64_t cut = begin; cut <= file.size(); ++cut) {
+  for (uint64_t cut = last.begin; cut <= last.end; ++cut) {
     auto image = before;
     image[log.path] = file.substr(0, cut) + std::string(file.size() - cut, '\0');
     log.crash(Crash::kLose);
@@ -192,7 +192,7 @@ TEST(wal_crash, a_segment_cut_at_every_byte_loses_nothing_silently) {
   ASSERT_TRUE(log.flush().ok());
   ASSERT_NE("wal/" + log.newest(), log.path);
   const auto image = log.disk.image();
-  const uint64_t size = image.at(log.path).size();
+  const uint64_t size = batches_of(log.disk, log.path).back().end;
   for (uint64_t cut = 0; cut < size; cut += cut < 1000 ? 1 : 13) {
     log.crash(Crash::kLose);
     log.disk.restore(image);
@@ -227,6 +227,57 @@ TEST(wal_crash, a_file_shorter_than_it_was_made_makes_every_tail_suspect) {
   ASSERT_NE(log.group(1), nullptr);
   EXPECT_TRUE(log.group(1)->tail_suspect);
   EXPECT_TRUE(log.groups_unknown);
+}
+
+// Acknowledges entries up to number 5 of group 1 in the newest segment, and returns its path.
+std::string write_into_a_new_segment(Written& log, size_t spares, size_t bytes_to_roll) {
+  log.options.spare_segments = spares;
+  log.restart();
+  log.mark();  // lets the log create its spares
+  if (bytes_to_roll == 0) {
+    log.restart();
+  }
+  log.append(1, 5, {std::string(bytes_to_roll, 'f')});
+  EXPECT_TRUE(log.flush().ok());
+  log.crash(Crash::kLose);
+  std::string newest;
+  for (const auto& [path, bytes] : log.disk.image()) {
+    newest = path.starts_with("wal/segment-") ? path : newest;
+  }
+  return newest;
+}
+
+// The segment is a spare or a new file. It begins with a restart, with a batch that does not fit
+// into the one before, or with a batch that is larger than a segment.
+TEST(wal_crash, a_truncated_deleted_or_zeroed_newest_segment_makes_every_tail_suspect) {
+  for (const auto& [spares, bytes_to_roll] :
+       {std::pair<size_t, size_t>{0, 0}, {1, 0}, {0, 65'200}, {1, 65'200}, {1, 70'000}}) {
+    Written log;
+    const std::string path = write_into_a_new_segment(log, spares, bytes_to_roll);
+    const auto image = log.disk.image();
+    const std::string& bytes = image.at(path);
+    const uint64_t end = batches_of(log.disk, path).back().end;
+    std::vector<std::optional<std::string>> remains = {std::nullopt, std::string(bytes.size(), 0)};
+    for (uint64_t cut = 0; cut < end; cut += cut < 400 ? 7 : 2'003) {
+      remains.emplace_back(bytes.substr(0, cut));
+    }
+    for (const std::optional<std::string>& left : remains) {
+      SCOPED_TRACE(path + " " + (left.has_value() ? std::to_string(left->size()) : "deleted"));
+      auto damaged = image;
+      damaged.erase(path);
+      if (left.has_value()) {
+        damaged[path] = *left;
+      }
+      log.crash(Crash::kLose);
+      log.disk.restore(damaged);
+      for (int start = 0; start < 2; ++start, log.crash(Crash::kLose)) {
+        log.open();
+        ASSERT_TRUE(log.opened.ok()) << log.opened.to_string();
+        ASSERT_TRUE(log.damages > 0 || start > 0) << log.notes;
+        ASSERT_TRUE(log.group(1)->tail_suspect && log.group(2)->tail_suspect) << log.notes;
+      }
+    }
+  }
 }
 
 TEST(wal_crash, suspicion_ends_only_when_the_owner_vouches) {

@@ -56,6 +56,11 @@ TEST(wal_dump, says_what_is_damaged_wherever_a_bit_flips) {
   SegmentBytes segment;
   segment.number = 1;
   segment.bytes = read_file(kGolden + "/" + segment_name(1));
+  uint64_t end = 0;
+  while (const auto batch = next_batch(segment, 0, end)) {
+    end = batch->end();
+  }
+  segment.bytes.resize(end);  // zeros follow
   ASSERT_FALSE(segment.bytes.empty());
   for (size_t byte = 0; byte < segment.bytes.size(); ++byte) {
     SegmentBytes flipped = segment;

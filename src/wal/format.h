@@ -46,7 +46,7 @@ struct BatchHeader {
   uint64_t durable = 0;  // every batch through this one was synced when this was written
   uint32_t segment = 0;
   uint32_t oldest = 0;  // segments before this one are not needed any more
-  uint32_t ahead = 0;   // the size of the segment's file when the segment was started
+  uint32_t ahead = 0;   // the size of the segment's file, which a crash cannot reduce
   uint32_t directory_bytes = 0;
   uint32_t payload_bytes = 0;
   uint32_t items = 0;

@@ -27,7 +27,7 @@ struct Freed : LogFixture {
     mark();
     crash(Crash::kLose);
   }
-  std::string oldest() const { return disk.image().begin()->first; }
+  std::string oldest() const { return disk.image().lower_bound("wal/segment-")->first; }
 };
 
 TEST(wal_crash, what_the_log_began_with_is_missed_when_it_cannot_be_read) {
@@ -114,7 +114,7 @@ TEST(wal_crash, no_lost_batch_makes_a_committed_entry_one_of_another_term) {
 TEST(wal_crash, the_oldest_segment_is_noticed_when_it_is_missing) {
   Freed log;
   auto image = log.disk.image();
-  image.erase(image.begin());
+  image.erase(log.oldest());
   log.disk.restore(image);
   log.open();
   ASSERT_TRUE(log.opened.ok());

@@ -226,6 +226,7 @@ Status Log::begin(const Recovered& recovered) {
     }
   }
   segments_.adopt_spares(recovered.spares);
+  segments_.adopt_newest(recovered.newest);
   RETURN_IF_ERROR(segments_.begin(recovered.next_segment, recovered.next_batch));
   begun_ = true;
   // The opening batch marks the end of the log, whatever comes after that place in the file.
@@ -558,13 +559,14 @@ Result<std::vector<std::string_view>> Log::launch() {
   const uint64_t bytes = flying_->batch.bytes();
   RETURN_IF_ERROR(make_place(bytes));
   Segment& segment = segments_.newest();
+  RETURN_IF_ERROR(segments_.extend_newest(std::max(options_.segment_bytes, segment.end + bytes)));
   ASSERT(segment.first_batch + segment.places.size() == flying_->batch.number());
   BatchHeader header;
   header.log = log_;
   header.durable = durable_;
   header.segment = segment.number;
   header.oldest = flying_->oldest;
-  header.ahead = segment.ahead;
+  header.ahead = segment.size;
   header.depth = depth(*flying_);
   auto pieces = flying_->batch.seal(header);
   segment.places.push_back(
@@ -631,10 +633,13 @@ Status Log::write_opening() {
   } while (dirty());
   RETURN_IF_ERROR(segments_.newest().file->sync_now());
   durable_ = written_;
-  return Status::success();
+  return segments_.record_newest();
 }
 
 void Log::on_written(Status status, bool synced) {
+  if (status.ok() && synced) {
+    status = segments_.record_newest();
+  }
   if (!status.ok()) {
     fail(std::move(status));
     return;

@@ -298,6 +298,7 @@ class Recovery {
     RETURN_IF_ERROR(find_evidence());
     if (out_.log == 0) {
       RETURN_IF_ERROR(check_unborn());
+      check_newest();
       return std::move(out_);
     }
     drop_freed();
@@ -307,6 +308,7 @@ class Recovery {
     if (!ended_ && expected_ <= durable_) {
       lose(durable_, "the end of the log");
     }
+    check_newest();
     finish();
     return std::move(out_);
   }
@@ -315,6 +317,7 @@ class Recovery {
   Status list();
   Status find_evidence();
   Status check_unborn();
+  void check_newest();
   void drop_freed();
   Result<SegmentBytes*> load(size_t i);
   uint64_t first_number(size_t i);
@@ -340,6 +343,7 @@ class Recovery {
   uint64_t durable_ = 0;
   uint64_t expected_ = 0;  // the number of the next batch; 0: not known yet
   bool ended_ = false;
+  bool has_newest_ = false;  // a batch was found in the segment that the file `newest` names
 };
 
 Status Recovery::list() {
@@ -348,6 +352,8 @@ Status Recovery::list() {
   for (std::string& name : *names) {
     if (const uint32_t number = segment_number(name); number != 0) {
       files_.push_back({number, std::move(name)});
+    } else if (const uint32_t newest = newest_number(name); newest != 0) {
+      out_.newest = std::max(out_.newest, newest);
     } else {
       out_.spares.push_back(std::move(name));
     }
@@ -443,6 +449,21 @@ Status Recovery::check_unborn() {
   return Status::success();
 }
 
+// Notices that the newest segment was deleted, zeroed or cut before the end of its first header.
+void Recovery::check_newest() {
+  // The file `newest` lags behind if the log was not synced, and may then name a freed segment.
+  if (out_.newest == 0 || has_newest_ || (out_.log != 0 && out_.newest < out_.oldest)) {
+    return;
+  }
+  note_damage(segment_name(out_.newest) + " was synced, but is missing or empty");
+  replay_.lose_batches(expected_);
+  out_.groups_unknown = true;
+  if (out_.log != 0) {
+    // Its number is not reused, so that the evidence stays until the log has recorded the loss.
+    out_.next_segment = std::max(out_.next_segment, out_.newest + 1);
+  }
+}
+
 void Recovery::drop_freed() {
   while (!files_.empty() && files_.front().number < out_.oldest) {
     out_.garbage.push_back(files_.front().name);
@@ -496,6 +517,7 @@ Status Recovery::replay_segment(size_t i) {
   uint32_t ahead = 0;
   while (!ended_) {
     const auto found = next_batch(loaded_, out_.log, segment.end);
+    has_newest_ = has_newest_ || (found && segment.number == out_.newest);
     // Batches with numbers that the next segment also has are a tail that an earlier recovery cut
     // off.
     if (!found || found->header.number >= next_first) {

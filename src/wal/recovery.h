@@ -44,6 +44,7 @@ struct Recovered {
   uint64_t durable = 0;  // known to be durable; later batches must be synced again
   uint32_t next_segment = 1;
   uint32_t oldest = 1;
+  uint32_t newest = 0;       // the number of the file `newest`; 0: there is none
   uint64_t needed_from = 0;  // the first batch of segment `oldest`; 0: unknown
   std::vector<Segment> segments;
   std::vector<std::string> garbage;  // files to remove: freed long ago, or beyond the end

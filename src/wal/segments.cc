@@ -13,6 +13,7 @@ namespace {
 
 constexpr std::string_view kSegmentPrefix = "segment-";
 constexpr std::string_view kSparePrefix = "spare-";
+constexpr std::string_view kNewestPrefix = "newest-";
 constexpr std::string_view kFillingSuffix = ".new";
 // One piece of a spare segment: it costs the disk less than twice a small flush.
 constexpr size_t kPieceBytes = env::File::kZeroBytesMax;
@@ -45,6 +46,8 @@ std::string segment_name(uint32_t number) {
 }
 
 uint32_t segment_number(const std::string& name) { return number_in(name, kSegmentPrefix); }
+
+uint32_t newest_number(const std::string& name) { return number_in(name, kNewestPrefix); }
 
 Segments::Segments(env::Disk& disk, env::Clock& clock, env::Timer& timer, const Options& options)
     : disk_(disk), clock_(clock), timer_(timer), options_(options) {}
@@ -79,11 +82,35 @@ Status Segments::begin(uint32_t number, uint64_t first_batch) {
   segment.first_batch = first_batch;
   const auto size = segment.file->size();
   RETURN_IF_ERROR(size);
-  segment.ahead = static_cast<uint32_t>(std::min<uint64_t>(*size, UINT32_MAX));
+  segment.size = segment.ahead = static_cast<uint32_t>(std::min<uint64_t>(*size, UINT32_MAX));
   RETURN_IF_ERROR(disk_.sync_directory(options_.directory));
   segments_.push_back(std::move(segment));
   prepare();
   return Status::success();
+}
+
+Status Segments::extend_newest(uint64_t bytes) {
+  Segment& segment = newest();
+  if (segment.size < bytes) {
+    RETURN_IF_ERROR(segment.file->truncate(bytes));
+    RETURN_IF_ERROR(segment.file->sync_now());
+    segment.size = static_cast<uint32_t>(bytes);
+  }
+  return Status::success();
+}
+
+Status Segments::record_newest() {
+  const uint32_t number = newest().number;
+  if (recorded_newest_ == number) {
+    return Status::success();
+  }
+  const std::string prefix = path(std::string(kNewestPrefix));
+  const std::string target = prefix + std::to_string(number);
+  RETURN_IF_ERROR(recorded_newest_ == 0
+                      ? disk_.open(target, env::OpenMode::kCreate).status()
+                      : disk_.rename(prefix + std::to_string(recorded_newest_), target));
+  recorded_newest_ = number;
+  return disk_.sync_directory(options_.directory);
 }
 
 Result<std::unique_ptr<env::File>> Segments::take_spare(const std::string& target) {

@@ -4,6 +4,7 @@
 //   segment-<number>     in use; numbers grow by one and are never used twice
 //   spare-<n>            preallocated with zeros, or a freed segment, ready for reuse
 //   spare-<n>.new        being preallocated; deleted after a crash
+//   newest-<number>      empty; says that this segment has a durable batch
 //
 // The log is a queue: batches are added to the newest segment, and only the oldest one is removed.
 // So a record of a change (an entry replaced, a group removed) always outlives the records that it
@@ -14,7 +15,13 @@
 // files as it needed at its peak, and then no longer has to preallocate.
 //
 // A spare is preallocated in pieces with pauses, so that no flush waits for all of it. Without a
-// spare, the log appends to a new file, which is slower but correct.
+// spare, the log writes into a new, sparse file, which is slower but correct.
+//
+// No later segment shows where the newest one ended. So recovery needs other evidence to tell a
+// truncated or deleted file from a log that ends there:
+//
+//   1. A segment has its final size durably before its first batch, whose header records it.
+//   2. Before a synced batch is acknowledged, the file `newest` has the number of its segment.
 #pragma once
 
 #include <cstdint>
@@ -45,7 +52,8 @@ struct Segment {
   uint64_t first_batch = 0;
   std::vector<Place> places;      // one per batch from first_batch on; zeros if lost
   uint64_t end = 0;               // where the next batch goes
-  uint32_t ahead = 0;             // the file's size when the segment was started
+  uint32_t size = 0;              // of the file
+  uint32_t ahead = 0;             // the preallocated part of it
   PinnedGroup* pinned = nullptr;  // list of the groups whose oldest needed record is here
   size_t pinned_by_entries = 0;   // how many of them need an entry, not just their state
 };
@@ -53,6 +61,8 @@ struct Segment {
 [[nodiscard]] std::string segment_name(uint32_t number);
 // The number in a segment's name, or 0 for any other name.
 [[nodiscard]] uint32_t segment_number(const std::string& name);
+// The number in the name of the file `newest`, or 0 for any other name.
+[[nodiscard]] uint32_t newest_number(const std::string& name);
 
 class Segments {
  public:
@@ -62,8 +72,13 @@ class Segments {
   // Adds the segments and spare files that recovery found in the directory.
   void adopt(Segment segment) { segments_.push_back(std::move(segment)); }
   void adopt_spares(const std::vector<std::string>& names);
+  void adopt_newest(uint32_t number) { recorded_newest_ = number; }
   // Makes the next segment; its name is durable afterwards.
   [[nodiscard]] Status begin(uint32_t number, uint64_t first_batch);
+  // Gives the newest segment at least this size, durably. Blocks if the file is shorter.
+  [[nodiscard]] Status extend_newest(uint64_t bytes);
+  // Must be called after each sync of the newest segment. Blocks the first time.
+  [[nodiscard]] Status record_newest();
   // Frees the segments before `number`.
   void free_before(uint32_t number);
   // Removes the spare files that a new log would not have.
@@ -101,6 +116,7 @@ class Segments {
   // one each time that the log becomes shorter.
   size_t needed_ = 0;
   uint32_t next_spare_ = 1;
+  uint32_t recorded_newest_ = 0;  // the number of the file `newest`; 0 if there is none
   // The spare segment that is being filled.
   std::unique_ptr<env::File> filling_;
   uint32_t filling_number_ = 0;

@@ -48,7 +48,7 @@ TEST(wal, a_sector_that_cannot_be_read_costs_only_the_entries_in_it) {
               std::string(3'000, 'd')});
   ASSERT_TRUE(log.flush().ok());
   log.restart();
-  log.disk.names().begin()->second->bad_sectors = {1};
+  log.disk.node("wal/segment-0000000001").bad_sectors = {1};
   EXPECT_EQ(log.contents(1), "1:a*3000 2:? 3:? 4:d*3000");
 }
 
@@ -58,7 +58,7 @@ TEST(wal, an_entry_that_no_other_node_has_is_not_lost_while_the_disk_refuses_it)
   log.append(1, 1, {"a", std::string(10'000, 'b')});
   ASSERT_TRUE(log.flush().ok());
   log.restart();
-  std::set<uint64_t>& bad = log.disk.names().begin()->second->bad_sectors;
+  std::set<uint64_t>& bad = log.disk.node("wal/segment-0000000001").bad_sectors;
   for (const std::set<uint64_t>& sectors :
        {std::set<uint64_t>{1}, std::set<uint64_t>{0, 1, 2, 3}}) {
     bad = sectors;

@@ -7,8 +7,6 @@ import pytest
 from redis_servers import Nodes, connect, wait
 
 WRITES = 100
-UNDETECTED = pytest.mark.xfail(strict=True, raises=AssertionError,
-                               reason="a known defect, which docs/verify.md describes")
 
 
 def between_batches(content):
@@ -23,11 +21,7 @@ def to_nothing(_):
     return 0
 
 
-@pytest.mark.parametrize("length_of", [
-    between_batches,
-    inside_a_batch,
-    pytest.param(to_nothing, marks=UNDETECTED),
-])
+@pytest.mark.parametrize("length_of", [between_batches, inside_a_batch, to_nothing])
 def test_truncation_on_one_node_loses_no_write(directory, length_of):
     with Nodes(directory, settings={}) as nodes:
         intact, damaged, lagging = nodes.servers
