@@ -74,6 +74,12 @@ groups:
         annotations:
           summary: "p95 of Redis clients' commands at {{ $labels.instance }} is over 100 ms"
           action: "As for slow writes; which command, tells the dashboard of the store."
+      - alert: QuorateLongCommand
+        expr: quorate_node_long_command_ms > 2000
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.command }} has blocked group {{ $labels.group }} at {{ $labels.instance }} for {{ $value }} ms"
+          action: "quorate cluster status and the lines long_command of the log name its client. Make that client send smaller commands."
       - alert: QuorateSlowDisk
         expr: |
           histogram_quantile(0.99, sum by (le, instance)

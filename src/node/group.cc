@@ -26,6 +26,18 @@ constexpr size_t kEntryCost = 512;
 // The bytes of a payload that are prefetched. A longer one keeps the processor busy by itself.
 constexpr size_t kPayloadAheadBytes = 128;
 
+// Returns an empty command if the entry has none at this position.
+state::BatchCommand command_at(const raft::Entry& entry, uint32_t position) {
+  state::BatchReader reader(entry.payload.view());
+  state::BatchCommand command;
+  for (uint32_t at = 0; reader.next(command); ++at) {
+    if (at == position) {
+      return command;
+    }
+  }
+  return {};
+}
+
 }  // namespace
 
 Group::Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaState state,
@@ -314,6 +326,19 @@ GroupView Group::view() const {
     view.peers = raft().peers();
   }
   return view;
+}
+
+std::optional<PausedCommand> Group::paused_command() const {
+  if (!state_.is_occupied()) {
+    return std::nullopt;
+  }
+  const Speculation* const speculation = writes_.speculation();
+  if (speculation != nullptr && !speculation->is_over()) {
+    return PausedCommand{state_.occupied_since(), speculation->command()};
+  }
+  const raft::Entry* const entry = log_.find(applied().next());
+  ASSERT(entry != nullptr, "apply() keeps the entry of a paused command");
+  return PausedCommand{state_.occupied_since(), command_at(*entry, state_.next_command())};
 }
 
 // ---- applying -----------------------------------------------------------------------------------

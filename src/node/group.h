@@ -57,6 +57,12 @@ struct GroupView {
   std::vector<raft::PeerView> peers;  // on the leader only
 };
 
+// A command that has occupied its group for more than one turn.
+struct PausedCommand {
+  Instant since;
+  state::BatchCommand command;  // its body is valid until the next turn
+};
+
 // StateCheck: followers compare their state with their leader's, about once a second.
 //
 // Equal logs produce equal states, so the check finds nothing in a healthy cluster. It detects
@@ -211,6 +217,7 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   [[nodiscard]] bool leads() const { return log_.leads(); }
   [[nodiscard]] Index applied() const { return state_.applied(); }
   [[nodiscard]] GroupView view() const;
+  [[nodiscard]] std::optional<PausedCommand> paused_command() const;
 
  private:
   void step_from(NodeId from, raft::Message message, Instant now);

@@ -22,6 +22,7 @@ bool Slices::carry_out(state::LongWork& work) {
       return true;
     }
     if (!fiber_->start(*this)) {
+      paused_since_ = context_.clock.now();
       return false;
     }
   }

@@ -77,6 +77,8 @@ class Slices final : public state::Pace, private state::Yielder, private Fiber::
   void stop();
 
   [[nodiscard]] bool is_paused() const { return fiber_ != nullptr; }
+  // The time at which the paused work first paused. REQUIRES: is_paused().
+  [[nodiscard]] Instant paused_since() const { return paused_since_; }
 
  private:
   void run() override { work_->run(this); }
@@ -84,6 +86,7 @@ class Slices final : public state::Pace, private state::Yielder, private Fiber::
 
   Context& context_;
   Instant end_;
+  Instant paused_since_;
   uint32_t yield_points_ = 0;  // in this slice
   bool is_stopping_ = false;
   state::LongWork* work_ = nullptr;
@@ -172,6 +175,9 @@ class GroupState {
   [[nodiscard]] bool is_rebuilding() const { return is_rebuilding_; }
   [[nodiscard]] bool is_whole() const { return !is_halted_ && !is_rebuilding_; }
   [[nodiscard]] bool is_occupied() const { return slices_.is_paused(); }
+  [[nodiscard]] Instant occupied_since() const { return slices_.paused_since(); }
+  // The position in the next entry of the command that is paused, or that is applied next.
+  [[nodiscard]] uint32_t next_command() const { return in_entry_; }
   // Some commands of the next entry are applied already.
   [[nodiscard]] bool is_in_entry() const { return in_entry_ != 0; }
   [[nodiscard]] bool is_between_entries() const { return !is_in_entry() && !is_occupied(); }

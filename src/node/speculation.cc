@@ -90,6 +90,7 @@ state::SpeculationResult Speculation::speculate(const state::BatchCommand& comma
   state::ApplyContext apply_context = subject_.apply_context;
   apply_context.yielder = this;
   state::SpeculationResult result;
+  command_ = command;
   machine_.speculate(command, apply_context, result);
   return result;
 }

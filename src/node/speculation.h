@@ -58,6 +58,8 @@ class Speculation final : public state::LongWork, private state::Yielder {
   [[nodiscard]] Term term() const { return subject_.term; }
   [[nodiscard]] bool is_cancelled() const { return is_cancelled_; }
   [[nodiscard]] bool is_over() const { return is_over_; }
+  // The command that is running, or that ran last.
+  [[nodiscard]] const state::BatchCommand& command() const { return command_; }
 
   // The results, valid once is_over(). The entry may be empty.
   [[nodiscard]] std::vector<std::string> take_answers() { return std::move(answers_); }
@@ -84,6 +86,7 @@ class Speculation final : public state::LongWork, private state::Yielder {
   Counters& counters_;
   state::Yielder* pauses_ = nullptr;
   Instant begun_;
+  state::BatchCommand command_;
   Instant command_ends_ = Instant::never();  // never() if no speculative command runs
   bool is_stopped_ = false;                  // the running command must abort
   bool is_cancelled_ = false;

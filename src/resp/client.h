@@ -7,6 +7,7 @@
 // Writes to different groups may become visible in any order, as in Redis Cluster.
 #pragma once
 
+#include <algorithm>
 #include <memory>
 #include <optional>
 #include <set>
@@ -74,6 +75,12 @@ class Client final : public Session {
   [[nodiscard]] kv::KeyspaceId database() const { return scope_.database(); }
   [[nodiscard]] uint64_t commands() const { return commands_; }
   [[nodiscard]] std::string_view last_command() const;
+  // True if the client waits for the group to execute a Run with exactly these encoded commands.
+  [[nodiscard]] bool awaits(GroupId group, std::string_view commands) const {
+    return std::ranges::any_of(pipelines_, [&](const std::unique_ptr<Pipeline>& pipeline) {
+      return pipeline->group() == group && pipeline->awaits(commands);
+    });
+  }
   // RESET.
   void reset();
   // Ends subscriptions and tracking.

@@ -73,6 +73,10 @@ class Pipeline {
                               uint16_t slot) const;
   [[nodiscard]] bool is_idle() const { return state_ == State::kIdle && next_.tickets.empty(); }
   [[nodiscard]] GroupId group() const { return group_; }
+  // True if the Run in flight has exactly these encoded commands.
+  [[nodiscard]] bool awaits(std::string_view commands) const {
+    return state_ == State::kSent && sent_.commands == commands;
+  }
 
  private:
   enum class State : uint8_t { kIdle, kSent, kPaused };

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <cinttypes>
 #include <cstdio>
+#include <iterator>
 #include <memory>
 #include <set>
 #include <utility>
@@ -274,7 +275,19 @@ http::ClusterStatus NodeAdmin::status() {
     status.leader_zones = known->settings.leader_zones;
     add_warnings(*known, status);
   }
+  add_long_commands(status);
   return status;
+}
+
+// Each node reports its own, because only the node of a client knows that client.
+void NodeAdmin::add_long_commands(http::ClusterStatus& status) const {
+  std::ranges::move(parts_.long_commands.sentences(), std::back_inserter(status.warnings));
+  for (const http::NodeStatus& node : status.nodes) {
+    const NodeSample* const said = view_ == nullptr ? nullptr : view_->of(node.id);
+    if (said != nullptr && node.alive && node.id != status.node) {
+      std::ranges::copy(said->long_commands, std::back_inserter(status.warnings));
+    }
+  }
 }
 
 void NodeAdmin::add_warnings(const meta::Map& known, http::ClusterStatus& status) const {
@@ -709,6 +722,7 @@ const Metrics& NodeAdmin::metrics() {
   shown_ = Metrics();
   shown_.merge(metrics);
   parts_.services.collect_objects(shown_);
+  parts_.long_commands.collect(shown_);
   for (const Hazard& hazard : find_hazards(status())) {
     shown_
         .gauge("quorate_groups_exposed", "Groups that would stop if this zone or host failed.",

@@ -22,6 +22,7 @@
 #include "server/config.h"
 #include "server/console/cluster_view.h"
 #include "server/console/sampler.h"
+#include "server/long_commands.h"
 #include "server/services.h"
 
 namespace quorate::server {
@@ -73,6 +74,7 @@ class NodeAdmin final : public http::Admin {
     node::Placement& placement;
     Services& services;
     Metrics& metrics;
+    const LongCommands& long_commands;
   };
   explicit NodeAdmin(const Parts& parts);
 
@@ -112,6 +114,7 @@ class NodeAdmin final : public http::Admin {
   // Why the peer is not ready, according to a report received after `since`. Empty if it is ready.
   [[nodiscard]] std::string unready(NodeId peer, Instant since) const;
   void add_warnings(const meta::Map& known, http::ClusterStatus& status) const;
+  void add_long_commands(http::ClusterStatus& status) const;
   [[nodiscard]] bool is_lease_short() const;
   // Null while this node has no replica of the meta group, or the cluster is not bootstrapped.
   [[nodiscard]] const meta::Map* map() const { return parts_.placement.map(); }

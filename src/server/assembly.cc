@@ -26,6 +26,7 @@
 #include "server/all_services.h"
 #include "server/console/console.h"
 #include "server/kv_work.h"
+#include "server/long_commands.h"
 #include "server/memory_watch.h"
 #include "server/node_caches.h"
 #include "server/processes.h"
@@ -233,17 +234,18 @@ Status Assembly::open_node() {
   key_groups_ = std::make_unique<KeyGroups>(*node_, *kv_);
   memory_ = std::make_unique<MemoryWatch>(MemoryWatch::Parts{*node_, metrics_, log_},
                                           memory_limit(config_), options_.owns_heap);
+  long_commands_ = std::make_unique<LongCommands>(*node_, log_);
   keyspaces_ = std::make_unique<kv::Keyspaces>(*kv_, *node_);
   services_ = std::make_unique<Services>(*node_, node_->clock(), *loop_);
   admin_ = std::make_unique<NodeAdmin>(NodeAdmin::Parts{config_, clock_, *loop_, *disk_, *net_,
                                                         *packing_, *node_, *placement_, *services_,
-                                                        metrics_});
+                                                        metrics_, *long_commands_});
   caches_ = std::make_unique<NodeCaches>(services_->of<service::cache::Verbs>(), *node_,
                                          RedisLink::World{loop_->context(), *loop_, clock_},
                                          [this] { return live_peers(admin_->status()); });
-  console_ = std::make_unique<Console>(
-      Sampler::Parts{clock_, *disk_, *node_, admin_->lag(), metrics_, router_, kVersion}, *loop_,
-      *admin_, services_->apis());
+  console_ = std::make_unique<Console>(Sampler::Parts{clock_, *disk_, *node_, admin_->lag(),
+                                                      *long_commands_, metrics_, router_, kVersion},
+                                       *loop_, *admin_, services_->apis());
   admin_->set_view(console_->view());
   log_.info("open", {{"node", config_.node},
                      {"data", config_.data},
@@ -407,6 +409,7 @@ void Assembly::watch() {
     chronicle_.observe(node_->counters(), node_->retries(), now);
   }
   memory_->poll(now);
+  long_commands_->poll(now, resp_ == nullptr ? nullptr : &resp_->server());
   loop_->start(now + kWatchInterval, [this] { watch(); });
 }
 

@@ -40,6 +40,7 @@ namespace quorate::server {
 
 class Audit;
 class Console;
+class LongCommands;
 class MemoryWatch;
 class NodeAccess;
 class NodeAdmin;
@@ -134,6 +135,7 @@ class Assembly {
   state::Registry registry_;
   std::unique_ptr<node::Node> node_;
   std::unique_ptr<MemoryWatch> memory_;
+  std::unique_ptr<LongCommands> long_commands_;
   std::unique_ptr<node::Placement> placement_;
   std::unique_ptr<Services> services_;
   std::unique_ptr<NodeCaches> caches_;

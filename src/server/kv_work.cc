@@ -11,6 +11,7 @@
 #include "node/pacer.h"
 #include "redis/command.h"
 #include "state/decimal.h"
+#include "state/routing.h"
 #include "verb/bytes.h"
 
 namespace quorate::server {
@@ -160,7 +161,59 @@ uint64_t read_by(std::string_view query, const state::Hosted& machine, Stamp now
   return state == nullptr || !decoded.ok() ? 0 : std::visit(Read(*state, now), *decoded);
 }
 
+// ---- names --------------------------------------------------------------------------------------
+
+// The name of a pipeline or transaction lists at most this many different commands.
+constexpr size_t kNamesMax = 5;
+
+std::optional<kv::Run> redis_run_in(const state::BatchCommand& command) {
+  if (command.service != state::ServiceId::kKv) {
+    return std::nullopt;
+  }
+  const Result<kv::Command> decoded =
+      kv::decode_command(state::without_stand_in(state::without_routing(command.body)));
+  if (!decoded.ok()) {
+    return std::nullopt;
+  }
+  const auto* const fenced = std::get_if<kv::Fenced>(&*decoded);
+  const kv::Run* const run =
+      fenced == nullptr ? std::get_if<kv::Run>(&*decoded) : std::get_if<kv::Run>(&fenced->op);
+  return run == nullptr ? std::nullopt : std::optional(*run);
+}
+
+std::string name_of_run(const kv::Run& run) {
+  if (run.kind == kv::Run::Kind::kEffects) {
+    return "effects of a script";
+  }
+  std::vector<std::string_view> names;
+  if (run.kind == kv::Run::Kind::kAtomic) {
+    names.push_back("multi");
+  }
+  std::vector<std::string_view> words;
+  for (Reader reader(run.commands);
+       names.size() < kNamesMax && redis::read_command(reader, words);) {
+    // The name comes from the command table, so that no bytes of a client reach the log.
+    const redis::Command* const command = redis::find_command(words.front());
+    if (command != nullptr && std::ranges::find(names, command->name) == names.end()) {
+      names.push_back(command->name);
+    }
+  }
+  std::string text;
+  for (const std::string_view name : names) {
+    text.append(text.empty() ? "" : " ").append(name);
+  }
+  return text;
+}
+
 }  // namespace
+
+std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& command) {
+  const std::optional<kv::Run> run = redis_run_in(command);
+  if (!run.has_value()) {
+    return std::nullopt;
+  }
+  return RedisCommands{name_of_run(*run), run->commands};
+}
 
 node::Costs kv_costs() {
   return {state::ServiceId::kKv, may_copy, copied_by, may_read_much, is_search, read_by};

@@ -9,7 +9,7 @@
 namespace quorate::server {
 namespace {
 
-constexpr uint8_t kSampleVersion = 3;
+constexpr uint8_t kSampleVersion = 4;
 
 void encode_histogram(const Histogram& histogram, Writer& writer) {
   if (histogram.count() == 0) {
@@ -111,6 +111,10 @@ std::string encode(const NodeSample& sample) {
   writer.varint(sample.memory_bytes);
   writer.varint(static_cast<uint64_t>(sample.sync.micros()));
   writer.bytes(sample.unready);
+  writer.varint(sample.long_commands.size());
+  for (const std::string& sentence : sample.long_commands) {
+    writer.bytes(sentence);
+  }
   writer.varint(sample.services.size());
   for (const ServiceSample& service : sample.services) {
     encode_service(service, writer);
@@ -143,6 +147,9 @@ Result<NodeSample> decode_sample(std::string_view bytes) {
   sample.sync =
       Duration::micros(static_cast<int64_t>(std::min<uint64_t>(reader.varint(), INT32_MAX)));
   sample.unready = std::string(reader.bytes());
+  for (uint64_t left = reader.count(1); left > 0; --left) {
+    sample.long_commands.emplace_back(reader.bytes());
+  }
   for (uint64_t left = reader.count(4); left > 0; --left) {
     decode_service(reader, sample.services.emplace_back());
   }

@@ -22,6 +22,7 @@
 #include "os/disk.h"
 #include "server/console/event_watch.h"
 #include "server/console/sample.h"
+#include "server/long_commands.h"
 
 namespace quorate::server {
 
@@ -126,6 +127,7 @@ class Sampler {
     const os::Disk& disk;
     node::Node& node;
     const LagWatch& lag;
+    const LongCommands& long_commands;
     const Metrics& metrics;
     const http::Router& router;
     std::string_view version;

@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+// LongCommands: finds the commands that have occupied a group of this node for a long time, so that
+// the log, the metrics and `quorate cluster status` can name them.
+//
+// The log entry of a command does not identify its client. So the client is known only if it is
+// connected to the Redis port of this node, and still waits for the reply.
+#pragma once
+
+#include <map>
+#include <string>
+#include <vector>
+
+#include "base/metrics.h"
+#include "node/node.h"
+#include "server/log.h"
+
+namespace quorate::resp {
+class Server;
+}
+
+namespace quorate::server {
+
+// Returns a name for the operator, such as "zunionstore" or "multi copy del". It contains no keys
+// or values.
+[[nodiscard]] std::string name_of_command(const state::BatchCommand& command);
+
+class LongCommands {
+ public:
+  // Shorter commands are not reported.
+  static constexpr Duration kAgeMin = Duration::millis(500);
+
+  // Both must outlive this object.
+  LongCommands(const node::Node& node, const Log& log) : node_(node), log_(log) {}
+
+  // Logs each long command when it is found, and again when it has ended. Should be called several
+  // times a second. `clients` is null if the node has no Redis port.
+  void poll(Instant now, const resp::Server* clients);
+
+  // These describe the long commands that the last poll() found.
+  [[nodiscard]] std::vector<std::string> sentences() const;
+  void collect(Metrics& metrics) const;
+
+ private:
+  struct Command {
+    Instant since;
+    std::string name;
+    std::string client = {};  // "host:port"; empty if unknown
+    std::string user = {};    // empty if unknown, or if access control is off
+  };
+
+  void add(GroupId group, const node::PausedCommand& paused, const resp::Server* clients);
+
+  const node::Node& node_;
+  const Log& log_;
+  std::map<GroupId, Command> commands_;
+  Instant polled_at_;
+  uint64_t pauses_seen_ = 0;
+};
+
+}  // namespace quorate::server
