@@ -261,5 +261,5 @@ groups:
         expr: quorate_node_groups_halted > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} cannot apply the log of a group"
-          action: "It runs an older release than the other nodes. Upgrade it."
+          summary: "{{ $labels.instance }} has halted a group, because it cannot apply its log"
+          action: "quorate cluster status has the reason. If a command crashes the node, see 'A group is halted' in docs/operations/failures.md. If its release is too old, upgrade it."

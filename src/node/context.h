@@ -4,6 +4,7 @@
 
 #include <cstdint>
 #include <map>
+#include <optional>
 #include <string_view>
 #include <vector>
 
@@ -49,7 +50,7 @@ struct Counters {
   uint64_t snapshots_installed = 0;
   uint64_t log_reads = 0;
   uint64_t holes_found = 0;
-  uint64_t halts = 0;              // replicas that could not apply what a newer release had written
+  uint64_t halts = 0;              // see GroupState::is_halted()
   uint64_t start_damages = 0;      // places in log and snapshots that recovery found damaged
   uint64_t replicas_diverged = 0;  // replaced because the leader lacked committed entries
   uint64_t states_unequal = 0;     // digests that matched the leader's and then differed
@@ -98,6 +99,7 @@ struct Context {
   raft::Ready ready;
   std::vector<wal::Record> records;
   Fibers fibers;
+  std::optional<GroupId> applies_suspect;  // see crash_guard.h
   // The time that immediate reads took in this turn. Beyond a limit, further reads wait for the
   // next turns, so that a client that reads much does not block the node.
   Duration reads_took;

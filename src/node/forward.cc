@@ -558,7 +558,7 @@ void Repeater::send(uint32_t number) {
   auto counts = [this, alive = alive_, number, attempt] {
     return *alive && slots_[number].attempt == attempt;
   };
-  if (leader == self_.node) {
+  if (leader == self_.node || leader.none()) {  // without a leader, a halted replica refuses it
     slot.target = leader;
     request.done = [this, number, counts](const Status& status, std::string_view answer,
                                           const state::Origin& origin) {

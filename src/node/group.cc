@@ -49,6 +49,7 @@ Group::Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaSt
       requests_(wiring.requests),
       log_(id, birth, options, std::move(state.log), wiring.log),
       state_(id, context_, std::move(state.machine), {log_.raft().applied(), state.stamp}),
+      guard_(id, context_, log_.raft().last_index()),
       gate_(wiring.make_gate(*this)),
       expiry_(state_),
       queries_(context_, requests_, {{turns_, *this}, log_, state_, *gate_}),
@@ -219,7 +220,8 @@ Instant Group::next_tick(Instant now) const {
 // The WAL reports UINT64_MAX bytes for a group that must take a snapshot to free a segment.
 bool Group::wants_ticks() const {
   return !raft().quiet() || pending() != 0 || (leads() && expiry_.has_next()) ||
-         gate_->wants_ticks() || storage_.wal().bytes_of(id()) == UINT64_MAX;
+         gate_->wants_ticks() || taker_.is_requested() ||
+         storage_.wal().bytes_of(id()) == UINT64_MAX;
 }
 
 // ---- the turn -----------------------------------------------------------------------------------
@@ -383,6 +385,10 @@ bool Group::apply(Instant now) {
   bool has_read = false;
   bool has_more = false;
   while (applied() < log_.commit() && !has_more) {
+    if (guard_.watches(applied().next()) && guard_.must_wait(applied().next())) {
+      has_more = true;
+      break;
+    }
     const raft::Entry* entry = log_.find(applied().next());
     if (entry == nullptr) {
       has_more = std::exchange(has_read, true);  // at most one disk read per turn
@@ -435,14 +441,24 @@ bool Group::apply(Instant now) {
 
 // False if the entry halted the replica, or was applied only in part.
 bool Group::apply_entry(const raft::Entry& entry) {
-  state_.begin_entry(entry);
-  state::AnswerSink* const proposers = writes_.begin_entry(entry);
-  if (const Status status = state_.apply(entry, proposers); !status.ok()) {
-    halt("entry " + std::to_string(entry.index.value()) + ": " + status.message());
-  }
-  if (applied() != entry.index) {
+  const bool is_watched = guard_.watches(entry.index) && entry.kind == raft::EntryKind::kCommand;
+  if (is_watched && state_.is_between_entries() && guard_.must_halt(entry.index)) {
+    halt_after_crashes(entry);
     return false;
   }
+  state_.begin_entry(entry);
+  state::AnswerSink* const proposers = writes_.begin_entry(entry);
+  const Status status =
+      is_watched ? apply_watched(entry, proposers) : state_.apply(entry, proposers);
+  if (!status.ok()) {
+    halt("entry " + std::to_string(entry.index.value()) + ": " + status.message());
+    return false;
+  }
+  if (applied() != entry.index) {
+    guard_.on_pause(entry.index, context_.now);
+    return false;
+  }
+  guard_.on_applied();
   ++context_.counters.entries_applied;
   expiry_.on_entry();
   compare_state();
@@ -452,11 +468,48 @@ bool Group::apply_entry(const raft::Entry& entry) {
   return true;
 }
 
-// Entries and snapshots have checksums, so one that cannot be decoded was written by a newer
-// release. A replica that skipped it would diverge from the others permanently.
+// Only single commands are skipped. The earlier commands of the entry may have been acknowledged
+// before the crash, so they must be applied.
+Status Group::apply_watched(const raft::Entry& entry, state::AnswerSink* proposers) {
+  while (!state_.is_occupied() && guard_.skips(entry.index, state_.next_command())) {
+    state_.skip_command();
+    taker_.request();  // so that a future replica gets the state instead of this entry
+  }
+  guard_.record(entry.index, state_.next_command());
+  state_.slices().set_stepping(guard_.must_step(entry.index));
+  const Status status = state_.apply(entry, proposers);
+  state_.slices().set_stepping(false);
+  return status;
+}
+
+void Group::halt_after_crashes(const raft::Entry& entry) {
+  const CrashFile::Record& record = guard_.crashes();
+  std::string why = "the node crashed " + std::to_string(record.crashes) +
+                    " times while it applied command " +
+                    CommandId{id(), entry.index, record.command}.text();
+  if (context_.options.name_of_command != nullptr) {
+    why += " (" + context_.options.name_of_command(command_at(entry, record.command)) + ")";
+  }
+  halt(why);
+  guard_.on_halt(context_.now);
+}
+
+// The replica halted before it began the entry, so its state is intact.
+bool Group::retry_after_crashes(Instant now) {
+  if (!guard_.begin_retry(now)) {
+    return false;
+  }
+  state_.set_halted(false);
+  log_.raft().reinstate();
+  wake(now);
+  return true;
+}
+
+// A replica that went on without an entry or a snapshot would diverge from the others permanently.
 void Group::halt(const std::string& why) {
   stop_work();
-  state_.set_halted();
+  state_.set_halted(true);
+  guard_.cancel_retry();
   ++context_.counters.halts;
   writes_.proposals().finish();
   log_.raft().retire(context_.clock.now());
@@ -470,6 +523,7 @@ void Group::halt(const std::string& why) {
 
 void Group::stop_work() {
   state_.stop();
+  guard_.stop_recording();
   writes_.forget_speculation();
   log_.drop_replay();
 }

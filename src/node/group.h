@@ -23,6 +23,7 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "node/cache_gate.h"
+#include "node/crash_guard.h"
 #include "node/expiry.h"
 #include "node/group_log.h"
 #include "node/group_state.h"
@@ -174,6 +175,8 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   void on_link(NodeId peer, bool up, Instant now);
   // See GroupState::is_halted(). `why` is a message for the operator.
   void halt(const std::string& why);
+  // Resumes a replica that has halted because of crashes, if its retry is due. Returns true if so.
+  [[nodiscard]] bool retry_after_crashes(Instant now);
   // Fails all waiting requests. Called before the replica is destroyed.
   void abandon();
 
@@ -211,6 +214,7 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   [[nodiscard]] Queries& queries() { return queries_; }
   [[nodiscard]] CacheGate& cache_gate() { return *gate_; }
   [[nodiscard]] const GroupState& state() const { return state_; }
+  [[nodiscard]] const CrashGuard& crash_guard() const { return guard_; }
   [[nodiscard]] GroupId id() const { return log_.id(); }
   [[nodiscard]] const raft::Node& raft() const { return log_.raft(); }
   [[nodiscard]] const state::GroupMachine& machine() const { return state_.machine(); }
@@ -226,6 +230,8 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   void handle(raft::Ready& ready, Instant now);
   [[nodiscard]] bool apply(Instant now);
   [[nodiscard]] bool apply_entry(const raft::Entry& entry);
+  [[nodiscard]] Status apply_watched(const raft::Entry& entry, state::AnswerSink* proposers);
+  void halt_after_crashes(const raft::Entry& entry);
   void compare_state();
   void stop_work() override;
   void on_restored(const raft::SnapshotMeta& meta, Stamp stamp, const Status& restored) override;
@@ -240,6 +246,7 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   Requests& requests_;
   GroupLog log_;
   GroupState state_;
+  CrashGuard guard_;
   const std::unique_ptr<CacheGate> gate_;
   Expiry expiry_;
   Queries queries_;

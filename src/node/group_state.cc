@@ -41,7 +41,7 @@ void Slices::stop() {
 
 bool Slices::maybe_yield() {
   if (!is_stopping_ && fiber_ != nullptr &&
-      (++yield_points_ >= context_.options.yield_points_per_turn || !may_go_on())) {
+      (++yield_points_ >= context_.options.yield_points_per_turn || !has_time())) {
     ++context_.counters.pauses;
     fiber_->pause();
   }

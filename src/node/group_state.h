@@ -69,7 +69,9 @@ class Slices final : public state::Pace, private state::Yielder, private Fiber::
     end_ = now + kLength;
     yield_points_ = 0;
   }
-  bool may_go_on() override { return context_.clock.now() < end_; }
+  bool may_go_on() override { return !is_stepping_ && has_time(); }
+  // While this is set, a slice ends after each command.
+  void set_stepping(bool is_stepping) { is_stepping_ = is_stepping; }
   // Starts or resumes `work`, and returns true if it has finished. When resumed work finishes, the
   // slice ends too, so that reads get a turn before the next pause.
   bool carry_out(state::LongWork& work) override;
@@ -83,12 +85,14 @@ class Slices final : public state::Pace, private state::Yielder, private Fiber::
  private:
   void run() override { work_->run(this); }
   bool maybe_yield() override;
+  [[nodiscard]] bool has_time() const { return context_.clock.now() < end_; }
 
   Context& context_;
   Instant end_;
   Instant paused_since_;
   uint32_t yield_points_ = 0;  // in this slice
   bool is_stopping_ = false;
+  bool is_stepping_ = false;
   state::LongWork* work_ = nullptr;
   std::unique_ptr<Fiber> fiber_;  // the fiber on which work_ runs
 };
@@ -129,6 +133,8 @@ class GroupState {
     }
     return status;
   }
+  // Leaves out the command at next_command(). REQUIRES: !is_occupied().
+  void skip_command() { ++in_entry_; }
   // The time of the group continues from the newest stamp, which this replica has learned `now`.
   void learn_time(Instant now) { time_.learn(stamp_, now); }
   // The machine was restored from a snapshot.
@@ -146,7 +152,7 @@ class GroupState {
   [[nodiscard]] Duration replay_time() const { return replay_time_; }
   void add_replay_time(Duration took) { replay_time_ = replay_time_ + took; }
   void forget_replay_time() { replay_time_ = Duration(); }
-  void set_halted() { is_halted_ = true; }
+  void set_halted(bool is_halted) { is_halted_ = is_halted; }
   void set_rebuilding(bool is_rebuilding) { is_rebuilding_ = is_rebuilding; }
   [[nodiscard]] Slices& slices() { return slices_; }
   [[nodiscard]] state::GroupMachine& machine() { return *machine_; }
@@ -167,8 +173,8 @@ class GroupState {
     return {id_, applied_, staleness, context_.options.id};
   }
   // True if a committed entry or a snapshot cannot be decoded, usually because a newer release
-  // wrote it. The replica then applies nothing, serves nothing and does not lead, until the process
-  // restarts with a release that can decode it. It still votes and stores the log, so the group
+  // wrote it, or if an entry keeps crashing the node (crash_guard.h). The replica then applies
+  // nothing, serves nothing and does not lead. It still votes and stores the log, so the group
   // keeps its majority.
   [[nodiscard]] bool is_halted() const { return is_halted_; }
   // A snapshot is replacing the machine, which is incomplete meanwhile.

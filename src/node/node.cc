@@ -31,6 +31,9 @@ Result<std::unique_ptr<Node>> Node::open(const World& world, const Options& opti
     return Status(Code::kInvalidArgument,
                   "the default keyspace cannot have more partitions than there are groups");
   }
+  if (options.crash_file != nullptr) {
+    options.crash_file->on_start(options.boot);
+  }
   std::unique_ptr<Node> node(new Node(world, options));
   RETURN_IF_ERROR(recover(world, {node->context_, node->storage_, node->replicas_, node->founding_,
                                   node->turns_, node->ticks_}));
@@ -69,7 +72,12 @@ Node::Node(const World& world, Options settings)
 }
 
 // Waiting callers are notified while all parts exist, because their callbacks may use the node.
-Node::~Node() { shut_down(); }
+Node::~Node() {
+  shut_down();
+  if (options_.crash_file != nullptr) {
+    options_.crash_file->on_clean_stop();
+  }
+}
 
 void Node::shut_down() {
   *alive_ = false;
@@ -226,6 +234,7 @@ void Node::beat() {
     replicas_.give_up_leadership();
   }
   founding_.tick(context_.now);
+  replicas_.retry_halted();
   replicas_.send_state_marks();
   storage_.save_time();
   caching_.renew_leases();

@@ -13,6 +13,7 @@
 #include "coherence/lines.h"
 #include "coherence/rules.h"
 #include "raft/types.h"
+#include "state/batch.h"
 #include "state/machine.h"
 #include "wal/wal.h"
 
@@ -57,6 +58,22 @@ struct Costs {
   Test may_read_much;
   Test is_search;    // true if read_by() has to scan a range
   Estimate read_by;  // size of the values in a query's response
+};
+
+struct CrashFile;
+
+// Identifies a command in the log of a group.
+struct CommandId {
+  GroupId group;
+  Index index;
+  uint32_t position = 0;  // in its entry, from zero
+
+  // "GROUP-INDEX-POSITION"
+  [[nodiscard]] std::string text() const {
+    return std::to_string(group.value()) + "-" + std::to_string(index.value()) + "-" +
+           std::to_string(position);
+  }
+  bool operator==(const CommandId&) const = default;
 };
 
 struct Options {
@@ -107,6 +124,12 @@ struct Options {
   // Identifies the current boot of the machine, and so the epoch of its monotonic clock. 0 if
   // unknown.
   uint64_t boot = 0;
+  // If this is null, crashes are not counted (crash_guard.h). It must outlive the node.
+  CrashFile* crash_file = nullptr;
+  // Commands that are not applied. All replicas of a group must skip the same ones.
+  std::vector<CommandId> skipped;
+  // Names a command in messages for the operator. May be null.
+  std::string (*name_of_command)(const state::BatchCommand& command) = nullptr;
 };
 
 }  // namespace quorate::node

@@ -28,6 +28,9 @@ constexpr int kHeadStart = 4;
 
 constexpr Duration kMarksEvery = Duration::seconds(1);
 
+// If a group has no leader for this many election timeouts, its other replicas are halted or down.
+constexpr int kTakeOverTimeouts = 4;
+
 // Long enough that a client that polls the node's status notices that a replica lost data.
 constexpr Duration kReplacedShown = Duration::seconds(10);
 
@@ -260,6 +263,28 @@ void Replicas::replace_diverged() {
       parts_.outboxes.send(id, *farewell);
     }
   }
+}
+
+void Replicas::retry_halted() {
+  std::erase_if(halted_, [this](const auto& halted) {
+    return find(halted.first)->retry_after_crashes(context_.now);
+  });
+}
+
+Status Replicas::check_not_halted(GroupId id) const {
+  const auto leaderless = leaderless_.find(id);
+  if (leaderless == leaderless_.end()) {
+    return Status::success();
+  }
+  const Instant since = std::max(leaderless->second, find(id)->crash_guard().halted_at());
+  if (since == Instant::never() ||
+      context_.now - since < context_.options.raft.election_timeout_max * kTakeOverTimeouts) {
+    return Status::success();
+  }
+  return Status(Code::kInternal,
+                "group " + std::to_string(id.value()) +
+                    " is halted, because one of its commands crashes the nodes; an operator must "
+                    "act: see 'quorate cluster status'");
 }
 
 std::vector<GroupId> Replicas::replaced() const {

@@ -88,7 +88,8 @@ class Replicas final : public Founding::Site, public Group::Owner {
   void retime(Group& group);
   // Called at the start of a turn, when no group is running.
   void replace_diverged();
-  // Both are called once per heartbeat interval.
+  // These are called once per heartbeat interval.
+  void retry_halted();
   void send_state_marks();
   void trust_recovered();
 
@@ -119,6 +120,9 @@ class Replicas final : public Founding::Site, public Group::Owner {
   }
   // The groups whose local replica is halted, with the reason.
   [[nodiscard]] const std::map<GroupId, std::string>& halted() const { return halted_; }
+  // Returns an error for the group's clients if the local replica has halted because of crashes,
+  // and no other replica has taken over.
+  [[nodiscard]] Status check_not_halted(GroupId id) const;
   // The local groups without a known leader, and since when. The time is zero if they never had
   // one.
   [[nodiscard]] const std::map<GroupId, Instant>& leaderless() const { return leaderless_; }

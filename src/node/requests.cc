@@ -148,10 +148,17 @@ state::ReadMode Requests::mode_of(GroupId id, state::ServiceId service,
 
 bool Requests::serve_here(Forwarded& request) {
   Group* const here = replicas_.find(request.group);
-  // A halted replica has no current state to answer from.
-  if (here == nullptr || !failure_.ok() || here->state().is_halted() ||
-      founding_.awaits_founders()) {
+  if (here == nullptr || !failure_.ok() || founding_.awaits_founders()) {
     return false;
+  }
+  // A halted replica has no current state to answer from. The request goes to the leader, or fails
+  // at once if waiting for a leader is pointless.
+  if (here->state().is_halted()) {
+    const Status status = replicas_.check_not_halted(request.group);
+    if (!status.ok()) {
+      std::exchange(request.done, {})(status, {}, {request.group, {}, {}, context_.options.id});
+    }
+    return !status.ok();
   }
   if (request.kind == ForwardKind::kHomeRead || request.kind == ForwardKind::kChange) {
     return here->leads() && here->cache_gate().serve_from_memory(request);

@@ -53,7 +53,10 @@ void SnapshotTaker::tick(Instant now) {
   if (busy() || state_.is_rebuilding() || state_.is_halted() || state_.applied() < log_.commit()) {
     return;
   }
-  if (hole_stays(now)) {
+  if (is_requested_ && state_.applied() < log_.raft().first_index()) {
+    is_requested_ = false;  // the newest snapshot has the current state
+  }
+  if (hole_stays(now) || (is_requested_ && !releasable_.has_value())) {
     start();
     return;
   }
@@ -101,6 +104,7 @@ void SnapshotTaker::start() {
       !storage_.begin_snapshot()) {
     return;
   }
+  is_requested_ = false;
   Index last = state_.applied();
   if (MUTANT(apply_twice_after_snapshot) && last > log_.raft().first_index()) {
     last = last.previous();

@@ -52,6 +52,9 @@ class SnapshotTaker : private SnapshotJob {
   [[nodiscard]] bool busy() const { return source_ != nullptr; }
   // Starts a snapshot, unless this node is already writing one for any group.
   void start();
+  // Makes tick() take a snapshot as soon as it can, however short the log is.
+  void request() { is_requested_ = true; }
+  [[nodiscard]] bool is_requested() const { return is_requested_; }
   // Aborts the snapshot in progress, because the machine is about to be replaced.
   void abandon() { stop(); }
   // Compacts the log if possible, and starts a snapshot if one is due.
@@ -71,6 +74,7 @@ class SnapshotTaker : private SnapshotJob {
   [[nodiscard]] uint64_t state_bytes() const;
 
   Instant hole_seen_ = Instant::never();  // when an applied entry was found unreadable
+  bool is_requested_ = false;
   SnapshotSender& sender_;
   raft::SnapshotMeta meta_;
   std::unique_ptr<state::SnapshotSource> source_;

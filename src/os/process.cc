@@ -74,6 +74,27 @@ bool HeapSweep::step() {
   return true;
 }
 
+Result<std::unique_ptr<MappedFile>> MappedFile::open(const std::string& path, size_t bytes) {
+  const int descriptor = ::open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+  if (descriptor < 0) {
+    return failure_of("open " + path, errno);
+  }
+  // Without allocated blocks, a store would raise SIGBUS on a full disk.
+  int error = ::posix_fallocate(descriptor, 0, static_cast<off_t>(bytes));
+  void* data = MAP_FAILED;
+  if (error == 0) {
+    data = ::mmap(nullptr, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, descriptor, 0);
+    error = errno;
+  }
+  ::close(descriptor);
+  if (data == MAP_FAILED) {
+    return failure_of("map " + path, error);
+  }
+  return std::unique_ptr<MappedFile>(new MappedFile(data, bytes));
+}
+
+MappedFile::~MappedFile() { ::munmap(data_, bytes_); }
+
 namespace {
 
 constexpr size_t kProbeFileBytes = 1024 * 1024;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The resources of this process and machine: memory limits, heap tuning, sync latency, disk space
-// and usage statistics.
+// The resources of this process and machine: memory limits, heap tuning, mapped files, sync
+// latency, disk space and usage statistics.
 #pragma once
 
 #include <cstddef>
@@ -43,6 +43,26 @@ class HeapSweep {
  private:
   std::vector<std::unique_ptr<char[]>> blocks_;
   size_t block_bytes_ = 1024 * 1024;
+};
+
+// A file that is mapped into memory. Stores to it need no system call, and survive the death of the
+// process.
+class MappedFile {
+ public:
+  // Creates the file if it is missing, and extends it with zeros to `bytes`.
+  [[nodiscard]] static Result<std::unique_ptr<MappedFile>> open(const std::string& path,
+                                                                size_t bytes);
+  ~MappedFile();
+  MappedFile(const MappedFile&) = delete;
+  MappedFile& operator=(const MappedFile&) = delete;
+
+  [[nodiscard]] void* data() const { return data_; }
+
+ private:
+  MappedFile(void* data, size_t bytes) : data_(data), bytes_(bytes) {}
+
+  void* const data_;
+  const size_t bytes_;
 };
 
 // The sync latency of a disk, which is the baseline for the latency of every durable operation.

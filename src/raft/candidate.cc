@@ -86,6 +86,10 @@ void Node::Core::campaign() {
     return;
   }
   arm_election();
+  // If all replicas are retired, no election would ever show that the leader is gone.
+  if (retired && !heard_leader() && !known_leader().none()) {
+    become_follower(term, NodeId());
+  }
   if (!may_stand()) {
     return;
   }

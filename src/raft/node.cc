@@ -566,6 +566,11 @@ void Node::retire(Instant now) {
   core_->retire();
 }
 
+void Node::reinstate() {
+  ++core_->changes;
+  core_->retired = false;
+}
+
 void Node::on_trusted() {
   ASSERT(!core_->suspect, "a suspect replica must stay marked as suspect on disk");
   ++core_->changes;

@@ -97,9 +97,10 @@ class Node {
   // or below the applied index remain, the owner can make a snapshot, without any peers.
   void on_hole(const Hole& hole, Instant now);
   // The owner cannot apply the log any more. The replica still votes and stores entries, but a
-  // leader steps down, and the replica does not stand for election again until its process
-  // restarts.
+  // leader steps down, and the replica does not stand for election until reinstate().
   void retire(Instant now);
+  // Undoes retire().
+  void reinstate();
   // The owner has recorded durably that this replica is no longer suspect.
   // REQUIRES: !suspect().
   void on_trusted();

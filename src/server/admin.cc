@@ -395,8 +395,11 @@ bool NodeAdmin::ready(std::string& why) {
   }
   if (!parts_.node.replicas().halted().empty()) {
     const auto& [group, reason] = *parts_.node.replicas().halted().begin();
-    why = "this release cannot apply the log of group " + std::to_string(group.value()) + " (" +
-          reason + "); start the node with the release that the other nodes run";
+    const bool has_crashed =
+        parts_.node.group(group)->crash_guard().halted_at() != Instant::never();
+    why = "group " + std::to_string(group.value()) + " is halted on this node: " + reason +
+          (has_crashed ? "; see 'A group is halted' in docs/operations/failures.md"
+                       : "; start the node with the release that the other nodes run");
     return false;
   }
   if (serves(why)) {
@@ -709,7 +712,7 @@ const Metrics& NodeAdmin::metrics() {
       .set(leaderless);
   metrics
       .gauge("quorate_node_groups_halted",
-             "Replicas here that cannot apply their log: it was written by a newer release.")
+             "Replicas here whose log crashes the node, or was written by a newer release.")
       .set(static_cast<int64_t>(parts_.node.replicas().halted().size()));
   metrics
       .gauge("quorate_node_lag_entries_max", "Largest follower lag in groups led here, in entries.")

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <fstream>
 #include <iterator>
+#include <sstream>
 #include <string>
 
 #include "base/hash.h"
@@ -15,7 +16,6 @@
 #include "http/bind_page.h"
 #include "http/docs_page.h"
 #include "kv/api/http.h"
-#include "os/process.h"
 #include "server/access/audit.h"
 #include "server/access/gate.h"
 #include "server/access/node_access.h"
@@ -98,6 +98,25 @@ std::vector<node::Peer> initial_nodes(const Config& config) {
                      config.http_advertise.value_or(config.http_listen).text(), ""});
   }
   return peers;
+}
+
+// The operator creates the file "skip-GROUP-INDEX-POSITION" in the data directory to skip a
+// command.
+constexpr std::string_view kSkipPrefix = "skip-";
+
+Result<node::CommandId> command_to_skip(const std::string& file_name) {
+  const std::string text = file_name.substr(kSkipPrefix.size());
+  uint32_t group = 0;
+  uint64_t index = 0;
+  uint32_t position = 0;
+  char dash = 0;
+  std::istringstream(text) >> group >> dash >> index >> dash >> position;
+  const node::CommandId command{GroupId(group), Index(index), position};
+  if (command.text() != text) {
+    return Status(Code::kInvalidArgument, "the data directory has a file " + file_name +
+                                              ", whose name must be skip-GROUP-INDEX-POSITION");
+  }
+  return command;
 }
 
 }  // namespace
@@ -195,6 +214,29 @@ bool Assembly::is_in_other_zone(NodeId peer) const {
   return node != nullptr && node->site.zone != config_.zone;
 }
 
+Status Assembly::prepare_crash_guard(node::Options& options) {
+  options.name_of_command = name_of_command;
+  const Result<std::vector<std::string>> names = disk_->list("");
+  RETURN_IF_ERROR(names);
+  for (const std::string& name : *names) {
+    if (name.starts_with(kSkipPrefix)) {
+      const Result<node::CommandId> command = command_to_skip(name);
+      RETURN_IF_ERROR(command);
+      options.skipped.push_back(*command);
+      log_.warning("recovery", {{"note", "command " + command->text() + " is skipped"}});
+    }
+  }
+  Result<std::unique_ptr<os::MappedFile>> file =
+      os::MappedFile::open(config_.data + "/crashes", sizeof(node::CrashFile));
+  if (!file.ok()) {  // the node is still useful, for example to free a full disk
+    log_.warning("recovery", {{"note", "crashes are not counted: " + file.status().message()}});
+    return Status::success();
+  }
+  crash_file_ = std::move(*file);
+  options.crash_file = static_cast<node::CrashFile*>(crash_file_->data());
+  return Status::success();
+}
+
 Status Assembly::open_node() {
   const Instant begun = clock_.now();
   loop_ = std::make_unique<os::Loop>(os::Loop::Options{config_.loop_spin});
@@ -213,6 +255,7 @@ Status Assembly::open_node() {
   options.boot = boot_number();
   options.program = kVersion;
   options.cache.shared = options_.shared_cache;
+  RETURN_IF_ERROR(prepare_crash_guard(options));
   Result<std::unique_ptr<node::Node>> opened_node =
       node::Node::open({clock_, *loop_, *disk_, *packing_, registry_}, options);
   RETURN_IF_ERROR(opened_node);
@@ -399,6 +442,7 @@ void Assembly::watch() {
     diverged_told_ = diverged;
     log_.error("diverged", {{"replicas", diverged}, {"why", why}});
   }
+  chronicle_.observe_halts(node_->replicas().halted());
   const Instant now = clock_.now();
   if (now >= lag_at_) {
     lag_at_ = now + kLagInterval;

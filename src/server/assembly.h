@@ -27,6 +27,7 @@
 #include "os/disk.h"
 #include "os/loop.h"
 #include "os/net.h"
+#include "os/process.h"
 #include "resp/frontend.h"
 #include "rpc/packing_net.h"
 #include "server/chronicle.h"
@@ -104,6 +105,7 @@ class Assembly {
 
   [[nodiscard]] Status open_net();
   [[nodiscard]] bool is_in_other_zone(NodeId peer) const;
+  [[nodiscard]] Status prepare_crash_guard(node::Options& options);
   [[nodiscard]] Status open_node();
   [[nodiscard]] Status check_cluster(uint64_t cluster) const;
   [[nodiscard]] Status open_access();
@@ -133,6 +135,7 @@ class Assembly {
   std::unique_ptr<rpc::PackingNet> packing_;  // wraps net_ with compression
   std::unique_ptr<node::SpillFiles> spill_;
   state::Registry registry_;
+  std::unique_ptr<os::MappedFile> crash_file_;
   std::unique_ptr<node::Node> node_;
   std::unique_ptr<MemoryWatch> memory_;
   std::unique_ptr<LongCommands> long_commands_;

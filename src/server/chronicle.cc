@@ -80,6 +80,9 @@ void Chronicle::observe(const node::Counters& counters, const node::Retries& ret
     log_.info("rebuild", {{"replicas", snapshots_installed_ - before},
                           {"what", "replaced by the snapshots of their leaders"}});
   }
+  if (std::exchange(states_unequal_, counters.states_unequal) != counters.states_unequal) {
+    log_.error("diverged", {{"why", "the state of a replica differs from that of its leader"}});
+  }
   for (const auto& [work, kind] : retries.kinds) {
     Told& told = retries_[work];
     if (told.count != kind.count && now >= told.again) {
@@ -89,6 +92,20 @@ void Chronicle::observe(const node::Counters& counters, const node::Retries& ret
       told = {kind.count, now + kBetweenRetries};
     }
   }
+}
+
+void Chronicle::observe_halts(const std::map<GroupId, std::string>& halted) {
+  for (const auto& [group, why] : halted) {
+    if (!halted_.contains(group)) {
+      log_.error("halted", {{"group", group.value()}, {"why", why}});
+    }
+  }
+  for (const auto& [group, why] : halted_) {
+    if (!halted.contains(group)) {
+      log_.warning("resumed", {{"group", group.value()}});
+    }
+  }
+  halted_ = halted;
 }
 
 }  // namespace quorate::server

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Chronicle: logs changes in the cluster as this node sees them: peers that die or return,
-// membership, leaders, installed snapshots, and failed background work.
+// membership, leaders, installed snapshots, halted replicas, and failed background work.
 //
 // It compares each status with the previous one, so a change that is undone in between is not
 // logged.
@@ -27,6 +27,8 @@ class Chronicle {
 
   void observe(const http::ClusterStatus& status);
   void observe(const node::Counters& counters, const node::Retries& retries, Instant now);
+  // `halted` has the reason for each replica that is halted.
+  void observe_halts(const std::map<GroupId, std::string>& halted);
 
  private:
   struct Peer {
@@ -48,6 +50,8 @@ class Chronicle {
   std::map<std::string, int> warnings_;  // consecutive polls that showed each
   std::map<std::string_view, Told> retries_;
   uint64_t snapshots_installed_ = 0;
+  uint64_t states_unequal_ = 0;
+  std::map<GroupId, std::string> halted_;
 };
 
 }  // namespace quorate::server

@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A long command is named while it runs."""
+"""A long command is named while it runs. If nodes keep dying in it, they halt its group, and the
+procedures of docs/operations/failures.md get that group running again."""
 import contextlib
 import re
+import shutil
 import socket
 import subprocess
 
@@ -87,3 +89,93 @@ def test_a_long_script_is_named(three):
     with sent(leader, b'EVAL "while true do end" 0\r\n') as address:
         wait_for_line(three, leader, f"client={address} ")
     assert " long_command group=1 command=eval " in leader.log_text()
+
+
+def crash_twice(cluster, nodes):
+    """Kills the nodes twice in the same command, as the kernel would if memory ran out. Returns the
+    number of the command."""
+    first = nodes[0]
+    client_of(first).set("before", "kept")
+    command = long_command(first)
+    cluster.wait_healthy()
+    lengths = [len(node.log_text()) for node in nodes]
+    with sent(first, command):
+        for _ in range(2):
+            for node, length in zip(nodes, lengths):
+                wait_for_line(cluster, node, " long_command group=1 ", length)
+            for node in nodes:
+                node.kill()
+            lengths = [len(node.log_text()) for node in nodes]
+            for node in nodes:
+                node.start()
+    for node in nodes:
+        wait_for_line(cluster, node, " halted group=1 ")
+    return re.search(r"crashed 2 times while it applied command (\S+) \(zunionstore\)",
+                     first.log_text())[1]
+
+
+def restart(nodes):
+    for node in nodes:
+        assert node.stop() == 0
+        node.start()
+
+
+def test_a_halted_group_says_so_and_runs_again_without_the_command(three):
+    nodes = list(three.nodes.values())
+    number = crash_twice(three, nodes)
+    for node in nodes:
+        for command in ("GET", "before"), ("SET", "after", 1):
+            with pytest.raises(redis.ResponseError, match="INTERNAL group 1 is halted"):
+                client_of(node).execute_command(*command)
+        assert "quorate_node_groups_halted 1\n" in metrics_of(node)
+    assert "group 1 is halted on this node" in cluster_status(nodes[0])
+    locks = [nodes[0].client(30).post("/v1/locks/lock/acquire", f'{{"owner":"a","domain":{n}}}')
+             for n in range(12)]
+    assert {answer.status for answer in locks} == {200, 500}, "the other groups must serve"
+    for node in nodes:
+        (node.data / f"skip-{number}").touch()
+    restart(nodes)
+    three.wait_healthy()
+    client = client_of(nodes[0])
+    assert client.get("before") == b"kept" and not client.exists("union")
+    # A replica without the file must not meet the command again.
+    three.wait(lambda: "" if all("snapshots_taken_total 0" not in metrics_of(node) for node in nodes)
+               else "a node has no snapshot")
+    rebuild(three, three.followers()[0])
+    assert not any("diverged" in node.log_text() for node in nodes)
+
+
+def rebuild(cluster, node):
+    assert node.stop() == 0
+    shutil.rmtree(node.data)
+    node.start()
+    cluster.wait_healthy(120)
+
+
+def test_a_restart_retries_the_command(directory, keep):
+    with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
+        node = cluster.start().nodes[1]
+        crash_twice(cluster, [node])
+        length = len(node.log_text())
+        restart([node])
+        wait_for_line(cluster, node, " long_command_ended ", length)
+        cluster.wait_healthy()
+        assert client_of(node).zcard("union") == 20_000
+        keep(cluster)
+
+
+def test_a_single_halted_replica_forwards_requests_and_can_be_rebuilt(three):
+    node = three.followers()[0]
+    crash_twice(three, [node])
+    wait_for_line(three, three.leader(), " long_command_ended ")
+    assert client_of(node).zcard("union") == 20_000
+    rebuild(three, node)
+
+
+@pytest.mark.soak
+def test_replicas_that_skip_different_commands_do_not_differ_silently(three):
+    node = three.followers()[0]
+    (node.data / f"skip-{crash_twice(three, [node])}").touch()
+    restart([node])
+    wait_for_line(three, node, " diverged ")
+    three.wait_healthy(120)

@@ -1,0 +1,127 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/crash_guard.h"
+
+#include <algorithm>
+
+namespace quorate::node {
+namespace {
+
+constexpr uint32_t kCrashesToHalt = 2;
+
+CrashFile::Record* crash_record_of(GroupId id, CrashFile* file) {
+  return file == nullptr || id.value() >= file->groups.size() ? nullptr : &file->groups[id.value()];
+}
+
+}  // namespace
+
+// Unused records are only read, so that their pages stay clean.
+void CrashFile::on_start(uint64_t current_boot) {
+  for (Record& record : groups) {
+    if (record.running == 0 && record.suspect == 0) {
+      continue;
+    }
+    if (boot != current_boot) {
+      record = {};  // after a power cut, the file shows some arbitrary earlier state
+    } else if (record.running != 0) {
+      if (record.running != record.suspect) {
+        record = {.running = 0, .suspect = record.running, .command = 0, .crashes = 0};
+      }
+      record.running = 0;
+      ++record.crashes;
+    }
+  }
+  boot = current_boot;
+}
+
+void CrashFile::on_clean_stop() {
+  for (Record& record : groups) {
+    if (record.crashes >= kCrashesToHalt) {
+      record.crashes = kCrashesToHalt - 1;
+    }
+  }
+}
+
+CrashGuard::CrashGuard(GroupId id, Context& context, Index last)
+    : id_(id), context_(context), record_(crash_record_of(id, context.options.crash_file)) {
+  if (record_ != nullptr) {
+    // A follower may apply an entry before it is durable, so the suspect may be beyond the log.
+    watched_until_ = std::max(last, Index(record_->suspect));
+  }
+  for (const CommandId& skipped : context.options.skipped) {
+    if (skipped.group == id) {
+      watched_until_ = std::max(watched_until_, skipped.index);
+    }
+  }
+}
+
+bool CrashGuard::must_wait(Index index) const {
+  return is_suspect(index) && context_.applies_suspect.value_or(id_) != id_;
+}
+
+bool CrashGuard::must_halt(Index index) const {
+  return is_suspect(index) && record_->crashes >= kCrashesToHalt && !is_retrying_ &&
+         !skips(index, record_->command);
+}
+
+bool CrashGuard::skips(Index index, uint32_t command) const {
+  const std::vector<CommandId>& skipped = context_.options.skipped;
+  return std::ranges::find(skipped, CommandId{id_, index, command}) != skipped.end();
+}
+
+bool CrashGuard::must_step(Index index) const {
+  return is_suspect(index) ||
+         std::ranges::any_of(context_.options.skipped, [&](const CommandId& skipped) {
+           return skipped.group == id_ && skipped.index == index;
+         });
+}
+
+void CrashGuard::record(Index index, uint32_t command) {
+  if (record_ == nullptr) {
+    return;
+  }
+  progress_ = Progress::kRecorded;
+  record_->running = index.value();
+  if (is_suspect(index)) {
+    record_->command = command;
+    context_.applies_suspect = id_;
+  }
+}
+
+void CrashGuard::on_pause(Index index, Instant now) {
+  if (progress_ == Progress::kNone) {
+    progress_ = Progress::kPaused;
+    paused_at_ = now;
+  } else if (progress_ == Progress::kPaused && now - paused_at_ >= kLongEntry) {
+    record(index, 0);
+  }
+}
+
+void CrashGuard::end_entry() {
+  if (progress_ == Progress::kRecorded && record_->running == record_->suspect) {
+    *record_ = {};
+    is_retrying_ = false;
+  }
+  stop_recording();
+}
+
+void CrashGuard::stop_recording() {
+  if (progress_ == Progress::kRecorded) {
+    record_->running = 0;
+  }
+  progress_ = Progress::kNone;
+  if (context_.applies_suspect == id_) {
+    context_.applies_suspect.reset();
+  }
+}
+
+bool CrashGuard::begin_retry(Instant now) {
+  if (halted_at_ == Instant::never() || record_->crashes != kCrashesToHalt ||
+      now - halted_at_ < kRetryAfter) {
+    return false;
+  }
+  halted_at_ = Instant::never();
+  is_retrying_ = true;
+  return true;
+}
+
+}  // namespace quorate::node

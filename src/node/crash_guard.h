@@ -1,0 +1,111 @@
+// SPDX-License-Identifier: Apache-2.0
+// CrashGuard: keeps one committed entry from crashing a node at every start.
+//
+// The guard records in the CrashFile which entry its group is applying. If the next process finds
+// such a record, it counts a crash for that entry, which is then the group's suspect.
+//
+//   crashes   at the suspect entry, the replica
+//   1         applies it one command at a time, and while no other group applies its own suspect.
+//             So the next crash is attributed to the right group and the right command.
+//   2         halts. Both crashes may have been kills of a healthy node, so it retries once, after
+//             kRetryAfter.
+//   3         halts until the process is stopped cleanly, which allows one more attempt.
+//
+// A store to a mapped file may block on the disk. So only two kinds of entry are recorded: those
+// that were in the log at the start of the process, and those that have been running for
+// kLongEntry. An entry that crashes a process at once is therefore first recorded by the next
+// process.
+#pragma once
+
+#include <array>
+#include <cstdint>
+
+#include "base/hash.h"
+#include "base/ids.h"
+#include "base/time.h"
+#include "node/context.h"
+
+namespace quorate::node {
+
+// The layout of a file that is mapped into memory and never synced, so it survives the death of the
+// process but not that of the machine. All zeros is a valid state. See docs/formats/directory.md.
+struct CrashFile {
+  struct Record {
+    uint64_t running;  // the index of the entry that is being applied, or zero
+    uint64_t suspect;  // the index of the entry that was being applied at the last crash, or zero
+    uint32_t command;  // the position in the suspect of the command that was started last
+    uint32_t crashes;  // consecutive crashes at the suspect
+  };
+
+  // Counts the crash of the previous process, if it had one. `current_boot` is Options::boot.
+  void on_start(uint64_t current_boot);
+  void on_clean_stop();
+
+  uint64_t boot;
+  std::array<Record, kSlots + 1> groups;
+};
+
+class CrashGuard {
+ public:
+  static constexpr Duration kLongEntry = Duration::millis(100);
+  static constexpr Duration kRetryAfter = Duration::seconds(60);
+
+  // `last` is the end of the replica's log.
+  CrashGuard(GroupId id, Context& context, Index last);
+  ~CrashGuard() { stop_recording(); }
+  CrashGuard(const CrashGuard&) = delete;
+  CrashGuard& operator=(const CrashGuard&) = delete;
+
+  // False for an ordinary entry, which needs only on_pause() and on_applied().
+  [[nodiscard]] bool watches(Index index) const { return index <= watched_until_; }
+
+  // ---- before each part of a watched entry ------------------------------------------------------
+  // True while another group applies its suspect.
+  [[nodiscard]] bool must_wait(Index index) const;
+  [[nodiscard]] bool must_halt(Index index) const;
+  // True if the operator has asked to skip this command (Options::skipped).
+  [[nodiscard]] bool skips(Index index, uint32_t command) const;
+  // True if the entry must be applied one command at a time.
+  [[nodiscard]] bool must_step(Index index) const;
+  void record(Index index, uint32_t command);
+
+  // ---- after each part of any entry -------------------------------------------------------------
+  void on_pause(Index index, Instant now);
+  void on_applied() {
+    if (progress_ != Progress::kNone) [[unlikely]] {
+      end_entry();
+    }
+  }
+  // The entry is abandoned, for example because a snapshot replaces the state.
+  void stop_recording();
+
+  // ---- the halt ---------------------------------------------------------------------------------
+  void on_halt(Instant now) { halted_at_ = now; }
+  // The replica has halted for another reason, which a retry would not remove.
+  void cancel_retry() { halted_at_ = Instant::never(); }
+  // Returns true if the halted replica should apply its suspect again now.
+  [[nodiscard]] bool begin_retry(Instant now);
+  // When the replica halted because of crashes, or never() if it is not halted for that reason.
+  [[nodiscard]] Instant halted_at() const { return halted_at_; }
+  // REQUIRES: must_halt() for some entry.
+  [[nodiscard]] const CrashFile::Record& crashes() const { return *record_; }
+
+ private:
+  enum class Progress : uint8_t { kNone, kPaused, kRecorded };
+
+  [[nodiscard]] bool is_suspect(Index index) const {
+    return record_ != nullptr && record_->suspect == index.value();
+  }
+  void end_entry();
+
+  Index watched_until_;
+  Progress progress_ = Progress::kNone;  // of the next entry
+  bool is_retrying_ = false;
+  const GroupId id_;
+  Context& context_;
+  CrashFile::Record* const record_;  // null if the node has no CrashFile
+  Instant paused_at_;                // the first pause of the next entry
+  Instant halted_at_ = Instant::never();
+};
+
+}  // namespace quorate::node
