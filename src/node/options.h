@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -130,6 +131,9 @@ struct Options {
   std::vector<CommandId> skipped;
   // Names a command in messages for the operator. May be null.
   std::string (*name_of_command)(const state::BatchCommand& command) = nullptr;
+  // Called often while Node::open() blocks. `step` is a literal; `done` of `total` is its progress.
+  using Progress = std::function<void(std::string_view step, uint64_t done, uint64_t total)>;
+  Progress on_progress = [](std::string_view, uint64_t, uint64_t) {};
 };
 
 }  // namespace quorate::node

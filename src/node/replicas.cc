@@ -621,12 +621,15 @@ class Loader {
   Replicas& replicas_;
   Founding& founding_;
   Turns& turns_;
+  uint64_t snapshot_bytes_ = 0;  // of all groups
+  uint64_t restored_bytes_ = 0;
 };
 
 Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
   std::map<GroupId, wal::SnapshotInfo> snapshots;
   for (wal::SnapshotInfo& info : storage_.snapshots().list()) {
     const GroupId group = info.group;
+    snapshot_bytes_ += info.bytes;
     snapshots[group] = std::move(info);
   }
   for (const wal::RecoveredGroup& log : recovered) {
@@ -760,6 +763,7 @@ Status Loader::restore_machine(GroupId id, state::GroupMachine& machine, Stamp& 
   machine.restore_begin();
   uint64_t offset = 0;
   while (true) {
+    options_.on_progress("loading snapshots", restored_bytes_, snapshot_bytes_);
     const Result<std::string> piece = (*reader)->read(offset, kPieceBytes);
     RETURN_IF_ERROR(piece);
     if (piece->empty()) {
@@ -775,6 +779,7 @@ Status Loader::restore_machine(GroupId id, state::GroupMachine& machine, Stamp& 
     }
     RETURN_IF_ERROR(explained(machine.restore_piece(rest), id, disk_, options_.program));
     offset += piece->size();
+    restored_bytes_ += piece->size();
   }
 }
 
@@ -798,6 +803,13 @@ Status recover(const World& world, const RecoveryParts& parts) {
     }
     return is_alone;
   };
+  const Options::Progress& on_progress = parts.context.options.on_progress;
+  wal_options.on_progress = [&on_progress](size_t done, size_t segments) {
+    on_progress("reading the log", done, segments);
+  };
+  if (storage.identity().established) {
+    on_progress("checking snapshots", 0, 1);
+  }
   Result<wal::Wal::Opened> opened = storage.open_log(world.clock, wal_options);
   RETURN_IF_ERROR(opened);
   parts.replicas.make_room(storage.identity().groups);

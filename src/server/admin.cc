@@ -31,12 +31,11 @@ void CatchUp::doubt(const std::vector<GroupId>& groups, Instant due) {
 }
 
 size_t CatchUp::behind(Instant now) {
-  // A leader is always up to date, and no quorum needs a learner.
+  // No quorum needs a learner.
   std::erase_if(doubts_, [this](const auto& each) {
     const auto& [id, doubt] = each;
     const node::Group* const here = std::as_const(node_).group(id);
-    return here == nullptr || here->leads() ||
-           meta::contains(here->raft().config().learners, node_.id()) ||
+    return here == nullptr || meta::contains(here->raft().config().learners, node_.id()) ||
            (doubt.target.has_value() && here->applied() >= *doubt.target);
   });
   size_t count = 0;
@@ -70,6 +69,8 @@ namespace {
 
 // Long enough for several elections, so that a normal failover is not reported as an outage.
 constexpr Duration kLeaderlessGrace = Duration::seconds(2);
+// Requests time out if they wait this long for their group.
+constexpr Duration kBlockedMax = Duration::seconds(10);
 constexpr Duration kTransferTimeout = Duration::seconds(2);
 
 std::string name_of(raft::Role role) {
@@ -123,6 +124,15 @@ void add_replica(const node::Group& group, NodeId self, http::GroupStatus& statu
       status.peers.push_back(peer_status(peer, view.last));
     }
   }
+}
+
+uint64_t entries_to_apply(const node::Node& node) {
+  uint64_t entries = 0;
+  for (const GroupId id : node.group_ids()) {
+    const node::Group& group = *node.group(id);
+    entries += std::max(group.raft().commit(), group.applied()) - group.applied();
+  }
+  return entries;
 }
 
 Result<http::Changed> changed_of(const meta::Answer& answer) {
@@ -402,6 +412,11 @@ bool NodeAdmin::ready(std::string& why) {
                        : "; start the node with the release that the other nodes run");
     return false;
   }
+  if (const Duration age = parts_.long_commands.age_max(); age >= kBlockedMax) {
+    why =
+        "a command has been blocking its group for " + std::to_string(age.millis() / 1'000) + " s";
+    return false;
+  }
   if (serves(why)) {
     return true;
   }
@@ -471,13 +486,18 @@ bool NodeAdmin::is_level(const meta::Map& known, std::string& why) {
   }
   is_rebuilt_ = lacking == 0;
   lacking = std::max(lacking, catch_up_.behind(now));
-  if (lacking != 0) {
+  if (lacking == 0) {
+    return true;
+  }
+  if (const uint64_t entries = entries_to_apply(parts_.node); is_rebuilt_ && entries != 0) {
+    why = "this node is still replaying its log (entries left: " + std::to_string(entries) + ")";
+  } else {
     why = "this node is still receiving the data of " + std::to_string(lacking) + " of its " +
           std::to_string(std::max(lacking, parts_.node.group_ids().size())) + " groups (" +
           std::to_string(parts_.net.counters().bytes_received >> 20) +
           " MiB since its start); do not stop another node";
   }
-  return lacking == 0;
+  return false;
 }
 
 // ---- administrative commands -------------------------------------------------------------------

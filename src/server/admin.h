@@ -30,8 +30,9 @@ namespace quorate::server {
 // CatchUp: checks whether the local replicas have caught up with their leaders. A replica that lags
 // far behind can vote, but cannot help its group commit new entries.
 //
-// A follower does not know the leader's position. So the node sends an empty read to each leader,
-// and waits until the local replica has applied the index in the response.
+// The node sends an empty read to the leader of each group, and waits until the local replica has
+// applied the index in the response. This also holds for the groups that it leads itself: a leader
+// that is still replaying its log answers no request.
 
 class CatchUp {
  public:

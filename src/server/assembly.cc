@@ -53,6 +53,7 @@ uint64_t boot_number() {
 constexpr Duration kWatchInterval = Duration::millis(50);
 constexpr Duration kLagInterval = Duration::seconds(1);
 constexpr Duration kUnreadyTimeout = Duration::seconds(3);
+constexpr Duration kProgressInterval = Duration::seconds(2);
 constexpr Duration kRefusalInterval = Duration::seconds(30);
 constexpr Duration kAuditSyncInterval = Duration::seconds(1);
 // How long a shutdown waits for other nodes to take over this node's leaderships. The rest of the
@@ -98,6 +99,17 @@ std::vector<node::Peer> initial_nodes(const Config& config) {
                      config.http_advertise.value_or(config.http_listen).text(), ""});
   }
   return peers;
+}
+
+// Logs the beginning of each step of a start, and then its progress every few seconds.
+node::Options::Progress progress_logger(const Log& log, const env::Clock& clock) {
+  return [&log, &clock, last_step = std::string_view(), next_at = Instant()](
+             std::string_view step, uint64_t done, uint64_t total) mutable {
+    if (std::exchange(last_step, step) != step || clock.now() >= next_at) {
+      next_at = clock.now() + kProgressInterval;
+      log.info("loading", {{"step", step}, {"percent", done * 100 / std::max<uint64_t>(total, 1)}});
+    }
+  };
 }
 
 // The operator creates the file "skip-GROUP-INDEX-POSITION" in the data directory to skip a
@@ -255,6 +267,7 @@ Status Assembly::open_node() {
   options.boot = boot_number();
   options.program = kVersion;
   options.cache.shared = options_.shared_cache;
+  options.on_progress = progress_logger(log_, clock_);
   RETURN_IF_ERROR(prepare_crash_guard(options));
   Result<std::unique_ptr<node::Node>> opened_node =
       node::Node::open({clock_, *loop_, *disk_, *packing_, registry_}, options);

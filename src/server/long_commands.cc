@@ -89,6 +89,14 @@ std::vector<std::string> LongCommands::sentences() const {
   return all;
 }
 
+Duration LongCommands::age_max() const {
+  Duration age;
+  for (const auto& [group, command] : commands_) {
+    age = std::max(age, polled_at_ - command.since);
+  }
+  return age;
+}
+
 void LongCommands::collect(Metrics& metrics) const {
   for (const auto& [group, command] : commands_) {
     metrics

@@ -38,6 +38,7 @@ class LongCommands {
 
   // These describe the long commands that the last poll() found.
   [[nodiscard]] std::vector<std::string> sentences() const;
+  [[nodiscard]] Duration age_max() const;
   void collect(Metrics& metrics) const;
 
  private:

@@ -302,6 +302,9 @@ class Recovery {
     }
     drop_freed();
     for (size_t i = 0; i < files_.size() && !ended_; ++i) {
+      if (options_.on_progress) {
+        options_.on_progress(i, files_.size());
+      }
       RETURN_IF_ERROR(replay_segment(i));
     }
     if (!ended_ && expected_ <= durable_) {

@@ -89,6 +89,8 @@ struct Options {
   // not declared lost, because a later read may succeed. `found` is what recovery knows about the
   // group, and is null after the start.
   std::function<bool(GroupId, const RecoveredGroup* found)> is_alone;
+  // Called during recovery, before each segment is read. May be empty.
+  std::function<void(size_t done, size_t segments)> on_progress;
 };
 
 struct Stats {

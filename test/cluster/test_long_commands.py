@@ -13,8 +13,11 @@ import redis
 from cluster import BINARY, STEADY, Cluster
 
 ONE_PARTITION = {**STEADY, "cluster.partitions": 1}
-# Long enough for the nodes to report the command, and for the test to react.
-SECONDS = 3
+# Long enough for a node to report the command, and for the test to react.
+SECONDS = 1.2
+MEMBERS = 500
+STARTED = " long_command group=1 command=zunionstore "
+ENDED = " long_command_ended group=1 command=zunionstore "
 
 
 @pytest.fixture
@@ -28,18 +31,20 @@ def client_of(node):
     return redis.Redis(port=node.resp, socket_timeout=120)
 
 
-def long_command(node):
-    """Stores a sorted set, and returns a write that takes about SECONDS on this machine."""
+def long_command(node, seconds=SECONDS):
+    """Stores a sorted set, and returns a write that takes about this much processor time."""
     client = client_of(node)
-    client.zadd("z", {f"member-{number}": number for number in range(20_000)})
+    client.zadd("z", {f"member-{number}": number for number in range(MEMBERS)})
     copies, took = 1, 0
-    while took < SECONDS / 30:
+    while took < 0.05:
         copies *= 2
         begun = processor_seconds(node)
-        client.zunionstore("probe", ["z"] * copies)
+        # As a transaction, the probe has another name in the log.
+        client.pipeline().zunionstore("probe", ["z"] * copies).execute()
         took = processor_seconds(node) - begun
-    copies = int(copies * SECONDS / took)
-    return f"ZUNIONSTORE union {copies}{' z' * copies}\r\n".encode()
+    copies = int(copies * seconds / took)
+    words = ["ZUNIONSTORE", "union", copies] + ["z"] * copies
+    return b"".join(redis.Connection().pack_command(*words))
 
 
 def processor_seconds(node):
@@ -63,6 +68,10 @@ def metrics_of(node):
     return node.client(30).get("/metrics").body.decode()
 
 
+def links_down(node):
+    return re.search(r"^quorate_net_links_down_total (\d+)", metrics_of(node), re.M)[1]
+
+
 def cluster_status(node):
     return subprocess.run([BINARY, "cluster", "status", "--node", f"127.0.0.1:{node.http}"],
                           capture_output=True, text=True, timeout=60, check=False).stdout
@@ -70,18 +79,18 @@ def cluster_status(node):
 
 def test_a_long_command_and_its_client_are_named(three):
     own, other = three.followers()
-    with sent(own, long_command(own)) as address:
-        wait_for_line(three, own, " long_command group=1 command=zunionstore ")
+    before = links_down(own)
+    with sent(own, long_command(own, 2 * SECONDS)) as address:
+        wait_for_line(three, own, STARTED)
         assert re.search(rf'^quorate_node_long_command_ms{{group="1",command="zunionstore",'
                          rf'client="{address}",user=""}} \d{{3,}}$', metrics_of(own), re.M)
         assert re.search(rf"age_ms=\d{{3,}} client={address} ", own.log_text())
         named = re.compile(rf"Node {own.number} has been running 'zunionstore' in group 1 for "
                            rf"\d+ ms, for the client {address}")
         three.wait(lambda: "" if named.search(cluster_status(other)) else "it is not in the status")
-        wait_for_line(three, own, " long_command_ended group=1 ")
+        wait_for_line(three, own, ENDED)
     three.wait(lambda: "still shown" if "long_command_ms" in metrics_of(own) else "")
-    links_down = re.findall(r"^quorate_net_links_down_total (\d+)", metrics_of(own), re.M)
-    assert links_down == ["0"], "a long command must not break the links between nodes"
+    assert links_down(own) == before, "a long command must not break the links between nodes"
 
 
 def test_a_long_script_is_named(three):
@@ -89,6 +98,32 @@ def test_a_long_script_is_named(three):
     with sent(leader, b'EVAL "while true do end" 0\r\n') as address:
         wait_for_line(three, leader, f"client={address} ")
     assert " long_command group=1 command=eval " in leader.log_text()
+
+
+def test_a_leader_is_not_ready_while_it_replays_its_log(directory, keep):
+    with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
+        node = cluster.start().nodes[1]
+        with sent(node, long_command(node)):
+            wait_for_line(cluster, node, STARTED)
+            node.kill()
+        length = len(node.log_text())
+        node.start()
+        reasons = set()
+
+        def look():
+            status = node.status()
+            reasons.add(status and status["ready_why"])
+            if status and status["ready"]:
+                assert status["groups"][1]["applied"] == status["groups"][1]["last"]
+                return ""
+            return "it is not ready"
+        cluster.wait(look, 120)
+        assert any("still replaying its log (entries left: " in (why or "") for why in reasons)
+        assert ' loading step="reading the log" percent=0' in node.log_text()[length:]
+        cluster.wait(lambda: "no snapshot" if "snapshots_taken_total 0" in metrics_of(node) else "")
+        restart([node])
+        wait_for_line(cluster, node, ' loading step="loading snapshots" ')
+        keep(cluster)
 
 
 def crash_twice(cluster, nodes):
@@ -102,7 +137,7 @@ def crash_twice(cluster, nodes):
     with sent(first, command):
         for _ in range(2):
             for node, length in zip(nodes, lengths):
-                wait_for_line(cluster, node, " long_command group=1 ", length)
+                wait_for_line(cluster, node, STARTED, length)
             for node in nodes:
                 node.kill()
             lengths = [len(node.log_text()) for node in nodes]
@@ -129,7 +164,7 @@ def test_a_halted_group_says_so_and_runs_again_without_the_command(three):
                 client_of(node).execute_command(*command)
         assert "quorate_node_groups_halted 1\n" in metrics_of(node)
     assert "group 1 is halted on this node" in cluster_status(nodes[0])
-    locks = [nodes[0].client(30).post("/v1/locks/lock/acquire", f'{{"owner":"a","domain":{n}}}')
+    locks = [nodes[0].client(30).post(f"/v1/locks/lock/acquire?domain={n}", {"owner": "a"})
              for n in range(12)]
     assert {answer.status for answer in locks} == {200, 500}, "the other groups must serve"
     for node in nodes:
@@ -139,8 +174,9 @@ def test_a_halted_group_says_so_and_runs_again_without_the_command(three):
     client = client_of(nodes[0])
     assert client.get("before") == b"kept" and not client.exists("union")
     # A replica without the file must not meet the command again.
-    three.wait(lambda: "" if all("snapshots_taken_total 0" not in metrics_of(node) for node in nodes)
-               else "a node has no snapshot")
+    for node in nodes:
+        three.wait(lambda: "" if node.status()["groups"][1]["first"] > int(number.split("-")[1])
+                   else "the command is still in the log")
     rebuild(three, three.followers()[0])
     assert not any("diverged" in node.log_text() for node in nodes)
 
@@ -158,17 +194,17 @@ def test_a_restart_retries_the_command(directory, keep):
         crash_twice(cluster, [node])
         length = len(node.log_text())
         restart([node])
-        wait_for_line(cluster, node, " long_command_ended ", length)
+        wait_for_line(cluster, node, ENDED, length)
         cluster.wait_healthy()
-        assert client_of(node).zcard("union") == 20_000
+        assert client_of(node).zcard("union") == MEMBERS
         keep(cluster)
 
 
 def test_a_single_halted_replica_forwards_requests_and_can_be_rebuilt(three):
     node = three.followers()[0]
     crash_twice(three, [node])
-    wait_for_line(three, three.leader(), " long_command_ended ")
-    assert client_of(node).zcard("union") == 20_000
+    wait_for_line(three, three.leader(), ENDED)
+    assert client_of(node).zcard("union") == MEMBERS
     rebuild(three, node)
 
 
