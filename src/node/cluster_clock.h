@@ -37,6 +37,7 @@ namespace quorate::node {
 class ClusterClock final : public env::Clock {
  public:
   static constexpr Duration kAgreed = Duration::millis(100);
+  static constexpr size_t kReadingBytes = 3 * sizeof(uint64_t);
 
   explicit ClusterClock(const env::Clock& machine) : machine_(machine), steady_(machine) {}
 

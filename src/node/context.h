@@ -55,7 +55,8 @@ struct Counters {
   uint64_t replicas_diverged = 0;  // replaced because the leader lacked committed entries
   uint64_t states_unequal = 0;     // digests that matched the leader's and then differed
   uint64_t flush_failures = 0;
-  uint64_t stalls = 0;  // ticks skipped because the process had stalled
+  uint64_t slow_disk_transfers = 0;  // leaderships given to a node with a faster disk
+  uint64_t stalls = 0;               // ticks skipped because the process had stalled
 };
 
 // Failures of background work that is retried. No client sees these errors, so the server reports

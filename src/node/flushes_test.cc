@@ -37,5 +37,20 @@ TEST(flushes, a_slow_flush_is_not_waited_for_and_a_very_slow_one_hangs) {
   EXPECT_TRUE(flushes.hangs(Instant() + Flushes::kHangs, any));
 }
 
+TEST(flush_times, only_many_recent_slow_flushes_make_a_disk_slow) {
+  FlushTimes times;
+  const Instant now = Instant() + Duration::seconds(1);
+  for (size_t count = 0; count < FlushTimes::kSamples; ++count) {
+    EXPECT_EQ(times.typical(now), Duration());
+    times.add(Duration::millis(1), now);
+  }
+  for (size_t count = 0; count <= FlushTimes::kSamples / 2; ++count) {
+    EXPECT_EQ(times.typical(now), Duration::millis(1));
+    times.add(Duration::millis(100), now);
+  }
+  EXPECT_EQ(times.typical(now), Duration::millis(100));
+  EXPECT_EQ(times.typical(now + FlushTimes::kWindow * 2), Duration());
+}
+
 }  // namespace
 }  // namespace quorate::node

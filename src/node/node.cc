@@ -158,6 +158,8 @@ void Node::send_out() {
 
 // `has_groups` is true if this node had founded its groups when the flush began.
 void Node::flushed(const Status& status, bool has_groups) {
+  context_.now = context_.clock.now();
+  flush_times_.add(flushes_.age(context_.now), context_.now);
   flushes_.end();
   if (!status.ok()) {
     ++context_.counters.flush_failures;
@@ -172,8 +174,8 @@ void Node::flushed(const Status& status, bool has_groups) {
     if (const Status stored = storage_.establish(); !stored.ok()) {
       return storage_.fail(stored);
     }
+    context_.now = context_.clock.now();
   }
-  context_.now = context_.clock.now();
   const std::vector<Flushes::Waiting>& covered = flushes_.covered().groups;
   std::span<const raft::Message> messages = flushes_.covered().messages;
   for (size_t i = 0; i < covered.size(); ++i) {
@@ -221,6 +223,8 @@ void Node::beat() {
       peers_.note_partners(each.raft().config(), each.raft().leader(), each.leads());
     });
   }
+  peers_.own_report().flush_time = flush_times_.typical(context_.now);
+  peers_.own_report().is_behind = replicas_.check_behind();
   peers_.send_heartbeats(founding_.stage(), founding_.has_lived());
   turns_.release_held();
   // A leader with a hung disk still sends heartbeats, so its followers do not depose it, and it
@@ -233,6 +237,7 @@ void Node::beat() {
   if (flushes_.hangs(context_.now, is_behind)) {
     replicas_.give_up_leadership();
   }
+  replicas_.leave_slow_disk();
   founding_.tick(context_.now);
   replicas_.retry_halted();
   replicas_.send_state_marks();

@@ -146,6 +146,7 @@ class Node final : public state::Proposer,
   Peers peers_;
   Ticks ticks_;
   Flushes flushes_;
+  FlushTimes flush_times_;
   Listeners listeners_;
   Turns turns_;
   Requests requests_;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/peers.h"
 
+#include "base/codec.h"
 #include "raft/config_change.h"
 
 namespace quorate::node {
@@ -28,6 +29,7 @@ bool Peers::remove(NodeId peer) {
   liveness_.forget(peer);
   distances_.forget(peer);
   partners_.erase(peer);
+  reports_.erase(peer);
   context_.clock.forget(peer);
   return true;
 }
@@ -59,6 +61,10 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
   outbox.add(peer, GroupId(), rpc::ItemKind::kHeartbeat, [this](std::string& out) {
     liveness_.write_beat(out);
     context_.clock.write_reading(out);
+    Writer writer(out);
+    writer.u32(
+        static_cast<uint32_t>(std::min<int64_t>(own_report_.flush_time.micros(), INT32_MAX)));
+    writer.boolean(own_report_.is_behind);
   });
   const bool is_frequent = is_partner(peer, has_lived);
   if (is_frequent) {
@@ -79,10 +85,30 @@ bool Peers::on_heartbeat(NodeId from, std::string_view bytes, bool has_lived) {
     greet(from, has_lived);
   } else if (bytes.size() > rpc::Liveness::kBeatBytes && contains(from)) {
     context_.clock.on_reading(from, bytes.substr(rpc::Liveness::kBeatBytes), context_.now);
+    on_report(from, bytes);
   }
   const rpc::Heard heard = liveness_.on_beat(from, bytes, context_.now);
   context_.counters.messages_bad += heard == rpc::Heard::kMalformed ? 1 : 0;
   return heard == rpc::Heard::kReturned || heard == rpc::Heard::kRestarted;
+}
+
+void Peers::on_report(NodeId from, std::string_view heartbeat) {
+  Reader reader(heartbeat);
+  (void)reader.raw(rpc::Liveness::kBeatBytes + ClusterClock::kReadingBytes);
+  NodeReport report;
+  report.flush_time = Duration::micros(reader.u32());
+  report.is_behind = reader.boolean();
+  if (reader.ok()) {
+    reports_[from] = report;
+  }
+}
+
+NodeReport Peers::report_of(NodeId node) const {
+  if (node == context_.options.id) {
+    return own_report_;
+  }
+  const auto found = reports_.find(node);
+  return found == reports_.end() ? NodeReport() : found->second;
 }
 
 bool Peers::on_timing(NodeId from, std::string_view bytes) {

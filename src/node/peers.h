@@ -80,6 +80,19 @@ class PeerOutboxes {
   rpc::Outbox express_;
 };
 
+// A node reports these facts about itself in each heartbeat.
+struct NodeReport {
+  Duration flush_time;     // see FlushTimes::typical(); zero if unknown
+  bool is_behind = false;  // a replica is still replaying its log, or is halted
+
+  // True if this node's disk delays writes noticeably, and the other's is `factor` times faster.
+  [[nodiscard]] bool is_slower_than(const NodeReport& other, int64_t factor) const {
+    constexpr Duration kNoticeable = Duration::millis(10);
+    return other.flush_time > Duration() &&
+           flush_time >= std::max(other.flush_time, kNoticeable) * factor;
+  }
+};
+
 class Peers {
  public:
   // With at most this many peers, all of them are partners.
@@ -104,6 +117,8 @@ class Peers {
   // Until its cluster has lived, a node treats all peers as partners, because it waits for every
   // founder. `stage` is Founding::stage(), which is sent with each heartbeat.
   void send_heartbeats(std::string_view stage, bool has_lived);
+  // This node's report for the next heartbeats.
+  [[nodiscard]] NodeReport& own_report() { return own_report_; }
   // Sends one heartbeat, in order with the messages that follow.
   void greet(NodeId peer, bool has_lived) { add_heartbeat(outboxes_.ordered(), peer, has_lived); }
   // True if the peer has come back or restarted.
@@ -131,6 +146,8 @@ class Peers {
   // True if this node was removed from the cluster.
   [[nodiscard]] bool is_removed() const { return is_removed_; }
   [[nodiscard]] const rpc::Distances& distances() const { return distances_; }
+  // The last report of a node, even if it has been silent since.
+  [[nodiscard]] NodeReport report_of(NodeId node) const;
   // The highest format level that all members of a group support, according to their heartbeats.
   [[nodiscard]] uint8_t level_of(const raft::Config& members) const;
   [[nodiscard]] raft::Timing timing_of(const raft::Config& members, bool leads) const;
@@ -141,6 +158,7 @@ class Peers {
   }
   [[nodiscard]] bool is_partner(NodeId peer, bool has_lived) const;
   void add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived);
+  void on_report(NodeId from, std::string_view heartbeat);
 
   Context& context_;
   PeerOutboxes& outboxes_;
@@ -151,6 +169,8 @@ class Peers {
   bool is_removed_ = false;
   rpc::Liveness liveness_;
   rpc::Distances distances_;
+  NodeReport own_report_;
+  std::map<NodeId, NodeReport> reports_;
   std::map<NodeId, Instant> partners_;  // peers that get frequent heartbeats, and until when
   Instant greet_all_at_;                // next heartbeat to the non-partners
   Instant search_at_;

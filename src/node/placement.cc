@@ -360,8 +360,13 @@ void Placement::balance(const meta::Map& map) {
     }
     ++at;
     balanced_last_ = id;
-    if (arriving_.contains(wanted->preferred)) {
-      continue;  // that node is busy receiving snapshots and would be a slow leader
+    // A node would be a slow leader while it receives snapshots or replays its log, or if its disk
+    // is slow. The factor is below the one at which it would give the leadership back.
+    constexpr int64_t kSlowerFactor = 2;
+    const NodeReport report = node_.peers().report_of(wanted->preferred);
+    if (arriving_.contains(wanted->preferred) || report.is_behind ||
+        report.is_slower_than(node_.peers().report_of(node_.id()), kSlowerFactor)) {
+      continue;
     }
     if (const auto led = led_.find(id); led == led_.end() || now_ >= led->second.balance_at) {
       moves += attend(*wanted, true) ? 1 : 0;

@@ -28,6 +28,11 @@ constexpr int kHeadStart = 4;
 
 constexpr Duration kMarksEvery = Duration::seconds(1);
 
+// A node gives up its leaderships if its flushes have been this many times slower than those of a
+// peer for this long. The delay lets the reports catch up if all disks become slow together.
+constexpr int64_t kSlowDiskFactor = 4;
+constexpr Duration kSlowDiskLasts = Duration::seconds(1);
+
 // If a group has no leader for this many election timeouts, its other replicas are halted or down.
 constexpr int kTakeOverTimeouts = 4;
 
@@ -72,6 +77,7 @@ void Replicas::destroy(GroupId id) {
   slot.group.reset();
   leaderless_.erase(id);
   halted_.erase(id);
+  replaying_.erase(id);
   parts_.host.on_destroyed(id, std::move(reads));
   parts_.storage.wal().remove_group(id);
   parts_.storage.snapshots().remove_group(id);
@@ -97,6 +103,7 @@ Group& Replicas::add(GroupId id, ReplicaState state) {
   }
   retime(*slot.group);
   leaderless_[id] = Instant();
+  replaying_[id] = slot.group->raft().last_index();
   parts_.ticks.activate(*slot.group);
   return *slot.group;
 }
@@ -406,23 +413,64 @@ void Replicas::retime(Group& group) {
 }
 
 // The follower with the longest log can take over soonest.
-void Replicas::give_up_leadership() {
-  for (Slot& slot : slots_) {
-    if (slot.group == nullptr || !slot.group->leads()) {
-      continue;
-    }
-    const std::vector<raft::PeerView> peers = slot.group->raft().peers();
-    const raft::PeerView* best = nullptr;
-    for (const raft::PeerView& peer : peers) {
-      const bool able = peer.active && !peer.learner && peer.node != context_.options.id;
-      if (able && (best == nullptr || best->match < peer.match)) {
-        best = &peer;
-      }
-    }
-    if (best != nullptr) {
-      (void)slot.group->transfer_at_once(best->node);
+template <class IsSuitable>
+NodeId Replicas::successor_in(const Group& group, const IsSuitable& is_suitable) const {
+  std::optional<raft::PeerView> best;
+  for (const raft::PeerView& peer : group.raft().peers()) {
+    const bool able = peer.active && !peer.learner && peer.node != context_.options.id;
+    if (able && is_suitable(peer) && (!best.has_value() || best->match < peer.match)) {
+      best = peer;
     }
   }
+  return best.has_value() ? best->node : NodeId();
+}
+
+void Replicas::give_up_leadership() {
+  for_each([this](Group& group) {
+    const NodeId successor = successor_in(group, [](const raft::PeerView&) { return true; });
+    if (!successor.none()) {
+      (void)group.transfer_at_once(successor);
+    }
+  });
+}
+
+// The proposals of a leader wait for its own flushes, so its disk slows down every write of its
+// groups. The comparison is relative: if all disks are slow, no leader moves.
+void Replicas::leave_slow_disk() {
+  const NodeReport own = parts_.peers.report_of(context_.options.id);
+  const auto is_faster = [&](NodeId peer) {
+    const NodeReport other = parts_.peers.report_of(peer);
+    return own.is_slower_than(other, kSlowDiskFactor) && !other.is_behind;
+  };
+  if (std::ranges::none_of(parts_.peers.all(), is_faster)) {
+    slow_disk_transfer_at_ = Instant::never();
+    return;
+  }
+  slow_disk_transfer_at_ = std::min(slow_disk_transfer_at_, context_.now + kSlowDiskLasts);
+  if (context_.now < slow_disk_transfer_at_) {
+    return;
+  }
+  slow_disk_transfer_at_ = Instant::never();
+  for_each([&](Group& group) {
+    const NodeId successor = successor_in(
+        group, [&](const raft::PeerView& peer) { return !peer.doubted && is_faster(peer.node); });
+    if (!successor.none() && group.transfer(successor).ok()) {
+      ++context_.counters.slow_disk_transfers;
+    }
+  });
+}
+
+// A replica may never reach the end of its recovered log, because a leader may truncate it.
+bool Replicas::check_behind() {
+  std::erase_if(replaying_, [this](const auto& replaying) {
+    const Group& group = *find(replaying.first);
+    return group.applied() >= replaying.second ||
+           (group.applied() >= group.raft().commit() && !group.raft().leader().none());
+  });
+  return !halted_.empty() || std::ranges::any_of(replaying_, [this](const auto& replaying) {
+    const Group& group = *find(replaying.first);
+    return group.applied() < group.raft().commit();
+  });
 }
 
 // ---- views --------------------------------------------------------------------------------------

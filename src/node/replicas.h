@@ -90,6 +90,9 @@ class Replicas final : public Founding::Site, public Group::Owner {
   void replace_diverged();
   // These are called once per heartbeat interval.
   void retry_halted();
+  void leave_slow_disk();
+  // True until every replica has applied the log that it had at startup, and while one is halted.
+  [[nodiscard]] bool check_behind();
   void send_state_marks();
   void trust_recovered();
 
@@ -151,6 +154,9 @@ class Replicas final : public Founding::Site, public Group::Owner {
   [[nodiscard]] bool join() override;
 
   void found_group(GroupId id, const std::vector<NodeId>& voters, NodeId leader);
+  // The voter with the longest log among those that `is_suitable` accepts, or none.
+  template <class IsSuitable>
+  [[nodiscard]] NodeId successor_in(const Group& group, const IsSuitable& is_suitable) const;
   [[nodiscard]] raft::Options raft_options(GroupId id) const;
 
   Context& context_;
@@ -163,7 +169,9 @@ class Replicas final : public Founding::Site, public Group::Owner {
   std::map<GroupId, Instant> leaderless_;
   std::map<GroupId, Instant> replaced_;  // the time of the last replacement
   std::map<GroupId, std::string> halted_;
-  Instant marks_at_;  // when the state marks are due again
+  Instant marks_at_;                    // when the state marks are due again
+  std::map<GroupId, Index> replaying_;  // the end of the log with which each replica was created
+  Instant slow_disk_transfer_at_ = Instant::never();  // never() unless the disk is too slow
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 

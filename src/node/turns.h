@@ -16,6 +16,7 @@
 #pragma once
 
 #include <algorithm>
+#include <array>
 #include <cstdint>
 #include <iterator>
 #include <map>
@@ -88,6 +89,8 @@ class Flushes {
 
   [[nodiscard]] const Flush& covered() const { return covered_; }
   [[nodiscard]] bool is_under_way() const { return began_.has_value(); }
+  // How long the flush in progress has taken; zero if there is none.
+  [[nodiscard]] Duration age(Instant now) const { return now - began_.value_or(now); }
   // True if a group waits for the next flush.
   [[nodiscard]] bool is_wanted() const { return !next_.groups.empty(); }
   [[nodiscard]] bool is_worth_waiting_for(Instant now) const {
@@ -105,6 +108,38 @@ class Flushes {
   Flush next_;
   Flush covered_;
   std::optional<Instant> began_;  // start of the flush in progress
+};
+
+// FlushTimes: how long the recent flushes of the log took. The class is pure.
+
+class FlushTimes {
+ public:
+  static constexpr size_t kSamples = 15;
+  // Older flushes say nothing about the disk's present speed.
+  static constexpr Duration kWindow = Duration::seconds(15);
+
+  void add(Duration took, Instant now) {
+    samples_[next_] = {took, now};
+    next_ = (next_ + 1) % kSamples;
+  }
+  // The median, so that a few stalls do not count. Zero if there were too few recent flushes.
+  [[nodiscard]] Duration typical(Instant now) const {
+    if (samples_[next_].at == Instant::never() || now - samples_[next_].at > kWindow) {
+      return {};
+    }
+    std::array<Sample, kSamples> sorted = samples_;
+    std::ranges::nth_element(sorted, sorted.begin() + kSamples / 2, {}, &Sample::took);
+    return std::max(sorted[kSamples / 2].took, Duration::micros(1));
+  }
+
+ private:
+  struct Sample {
+    Duration took;
+    Instant at = Instant::never();
+  };
+
+  std::array<Sample, kSamples> samples_;
+  size_t next_ = 0;  // the oldest sample
 };
 
 // Listeners: the parts of the program that are notified when a group has applied entries, when its

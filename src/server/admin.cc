@@ -615,6 +615,8 @@ void NodeAdmin::collect() {
               node.forwarded);
   set_counter(metrics, "quorate_node_leader_changes_total",
               "Leader changes seen by local replicas.", node.leader_changes);
+  set_counter(metrics, "quorate_node_slow_disk_transfers_total",
+              "Leaderships given to a node whose disk is much faster.", node.slow_disk_transfers);
   set_counter(metrics, "quorate_node_snapshots_taken_total", "Snapshots taken.",
               node.snapshots_taken);
   set_counter(metrics, "quorate_node_snapshots_installed_total",

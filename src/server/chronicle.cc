@@ -83,6 +83,12 @@ void Chronicle::observe(const node::Counters& counters, const node::Retries& ret
   if (std::exchange(states_unequal_, counters.states_unequal) != counters.states_unequal) {
     log_.error("diverged", {{"why", "the state of a replica differs from that of its leader"}});
   }
+  if (const uint64_t before = std::exchange(slow_disk_transfers_, counters.slow_disk_transfers);
+      before != slow_disk_transfers_) {
+    log_.warning("slow_disk",
+                 {{"groups", slow_disk_transfers_ - before},
+                  {"what", "their leaders move to nodes whose disks sync much faster"}});
+  }
   for (const auto& [work, kind] : retries.kinds) {
     Told& told = retries_[work];
     if (told.count != kind.count && now >= told.again) {

@@ -51,6 +51,7 @@ class Chronicle {
   std::map<std::string_view, Told> retries_;
   uint64_t snapshots_installed_ = 0;
   uint64_t states_unequal_ = 0;
+  uint64_t slow_disk_transfers_ = 0;
   std::map<GroupId, std::string> halted_;
 };
 

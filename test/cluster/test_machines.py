@@ -4,11 +4,12 @@ import time
 
 import pytest
 
-from cluster import Cluster
+from cluster import STEADY, Cluster
 from load import Load
 from machine import Machine, build
 
 HOUR = 3600
+TRANSFERS = "quorate_node_slow_disk_transfers_total"
 
 on_both_engines = pytest.mark.parametrize("machines", ["uring", "plain"], indirect=True)
 
@@ -29,10 +30,13 @@ def ttl_ms(client, key):
     return answer.json().get("ttl_ms") if answer.ok else None
 
 
+def metric(node, name):
+    text = node.client(30).get("/metrics").body.decode()
+    return next(int(line.split()[1]) for line in text.splitlines() if line.startswith(name + " "))
+
+
 def behind_ms(node):
-    text = node.client().get("/metrics").body.decode()
-    return next(int(line.split()[1]) for line in text.splitlines()
-                if line.startswith("quorate_node_clock_behind_ms "))
+    return metric(node, "quorate_node_clock_behind_ms")
 
 
 class Lifetime:
@@ -116,6 +120,38 @@ def test_a_disk_whose_syncs_take_a_tenth_of_a_second(machines, who):
     load.verify()
 
 
+@pytest.mark.parametrize("engine", ["uring", "plain"])
+def test_a_leader_with_a_slow_disk_hands_over(directory, keep, engine):
+    with Cluster(directory, settings={**STEADY, "storage.engine": engine}) as cluster:
+        shim = build(directory)
+        of = {node.number: Machine(node, shim) for node in cluster.nodes.values()}
+        check_hand_over(cluster.start(), of)
+        keep(cluster)
+
+
+def check_hand_over(cluster, of):
+    slow = cluster.leader()
+    client = cluster.followers()[0].client(30)
+
+    def look():
+        took = []
+        for number in range(20):  # enough keys to reach every group
+            begun = time.monotonic()
+            client.insist("PUT", f"/v1/kv/key-{number}", "x")
+            took.append(time.monotonic() - begun)
+        led = [group["id"] for group in slow.status(30)["groups"] if group.get("role") == "leader"]
+        late = sorted(took)[-3]
+        return f"it leads {led}, and writes take {late:.3f} s" if led or late > 0.05 else ""
+    of[slow.number].make_syncs_take(0.1)
+    cluster.wait(look)
+    transfers = metric(slow, TRANSFERS)
+    assert transfers > 0
+    end = time.monotonic() + 5  # longer than balancing waits before it moves a leader back
+    while time.monotonic() < end:
+        look()
+    assert metric(slow, TRANSFERS) == transfers and " slow_disk groups=" in slow.log_text()
+
+
 @on_both_engines
 def test_all_disks_slow_at_once(machines):
     cluster, of = machines
@@ -123,8 +159,9 @@ def test_all_disks_slow_at_once(machines):
         load.wait_acknowledged(20)
         for machine in of.values():
             machine.make_syncs_take(0.05)
-        load.wait_acknowledged(20)
+        load.wait_acknowledged(100)
         assert put_takes(cluster) >= 0.05, "the engine's syncs are not as slow as they should be"
+        assert not any(metric(node, TRANSFERS) for node in cluster.nodes.values())
         for machine in of.values():
             machine.make_syncs_take(0)
         load.wait_acknowledged(50)
