@@ -217,7 +217,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} has little room for the next snapshot"
-          action: "A node whose disk is full ends. Free some space, or enlarge the disk. Never delete files in the data directory."
+          action: "Writes that add data will soon be refused. Free some space, or enlarge the disk. Never delete files in the data directory."
+      - alert: QuorateDiskFull
+        expr: quorate_disk_free_bytes < quorate_disk_reserve_bytes
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes that add data, because its disk is nearly full"
+          action: "Delete keys, or enlarge the disk. Reads, deletions and backups still work: docs/guide/sizing.md."
       - alert: QuorateBacklog
         expr: sum(quorate_queue_waiting_messages) > 100000 and deriv(sum(quorate_queue_waiting_messages)[15m:1m]) > 0
         for: 15m

@@ -53,7 +53,8 @@ constexpr std::array<ReasonRow, 14> kReasons = {{
     {Reason::kNotUnique, "not_unique", Code::kAlreadyExists,
      "another key has this value, and the index is unique"},
     {Reason::kShortOfMemory, "short_of_memory", Code::kResourceExhausted,
-     "this node is short of memory and takes no writes that need more; delete data, or try later"},
+     "this node is short of memory or disk space, and refuses writes that need more; delete data, "
+     "or try later"},
     {Reason::kOverloaded, "overloaded", Code::kResourceExhausted,
      "the group has too much to write at once; try again"},
     {Reason::kSettingsChanged, "settings_changed", Code::kUnavailable,

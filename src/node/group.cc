@@ -160,6 +160,11 @@ void Group::wake(Instant now) {
   turns_.mark_dirty(*this);
 }
 
+void Group::request_snapshot() {
+  taker_.request();
+  turns_.mark_dirty(*this);
+}
+
 void Group::go_on() {
   if (gate_->take_waiting()) {
     turns_.mark_dirty(*this);

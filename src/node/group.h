@@ -177,6 +177,8 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   void halt(const std::string& why);
   // Resumes a replica that has halted because of crashes, if its retry is due. Returns true if so.
   [[nodiscard]] bool retry_after_crashes(Instant now);
+  // Takes a snapshot soon, so that the log before it can be dropped.
+  void request_snapshot();
   // Fails all waiting requests. Called before the replica is destroyed.
   void abandon();
 

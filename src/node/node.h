@@ -74,14 +74,17 @@ class Node final : public state::Proposer,
   [[nodiscard]] state::LocalRead read_if_leader(GroupId id, state::ServiceId service) override;
   [[nodiscard]] Duration round_trip() const override { return peers_.distances().farthest(); }
   [[nodiscard]] bool is_short_of_memory(state::ServiceId service) const override {
-    return short_of_memory_[static_cast<size_t>(service)];
+    return (short_of_memory_ | short_of_disk_)[static_cast<size_t>(service)];
   }
   [[nodiscard]] uint32_t groups() const override { return identity().groups; }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override;
 
-  // The services that must reject commands that need more memory.
+  // The services that must reject commands that make the state larger, for either reason.
   using ServiceSet = std::bitset<state::kServicesMax>;
   void set_short_of_memory(ServiceSet services) { short_of_memory_ = services; }
+  void set_short_of_disk(ServiceSet services) { short_of_disk_ = services; }
+  // Tells the peers whether this node's own disk is nearly full.
+  void report_short_of_disk(bool is_short) { peers_.own_report().is_short_of_disk = is_short; }
 
   // ---- other nodes ------------------------------------------------------------------------------
   void on_frame(NodeId from, std::string_view frame) override;
@@ -153,6 +156,7 @@ class Node final : public state::Proposer,
   NodeCache cache_;
   Caching& caching_;  // owned by cache_
   ServiceSet short_of_memory_;
+  ServiceSet short_of_disk_;
   std::vector<rpc::Item> items_;  // scratch space for the frame being read
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };

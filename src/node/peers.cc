@@ -65,6 +65,7 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
     writer.u32(
         static_cast<uint32_t>(std::min<int64_t>(own_report_.flush_time.micros(), INT32_MAX)));
     writer.boolean(own_report_.is_behind);
+    writer.boolean(own_report_.is_short_of_disk);
   });
   const bool is_frequent = is_partner(peer, has_lived);
   if (is_frequent) {
@@ -98,6 +99,7 @@ void Peers::on_report(NodeId from, std::string_view heartbeat) {
   NodeReport report;
   report.flush_time = Duration::micros(reader.u32());
   report.is_behind = reader.boolean();
+  report.is_short_of_disk = reader.boolean();
   if (reader.ok()) {
     reports_[from] = report;
   }

@@ -84,6 +84,7 @@ class PeerOutboxes {
 struct NodeReport {
   Duration flush_time;     // see FlushTimes::typical(); zero if unknown
   bool is_behind = false;  // a replica is still replaying its log, or is halted
+  bool is_short_of_disk = false;
 
   // True if this node's disk delays writes noticeably, and the other's is `factor` times faster.
   [[nodiscard]] bool is_slower_than(const NodeReport& other, int64_t factor) const {

@@ -314,6 +314,12 @@ void NodeAdmin::add_warnings(const meta::Map& known, http::ClusterStatus& status
                                 " is dead, and will not be replaced: " + may.message() + ".");
     }
   }
+  for (const meta::Node& node : known.nodes) {
+    if (parts_.node.peers().report_of(node.id).is_short_of_disk) {
+      status.warnings.push_back("The disk of node " + std::to_string(node.id.value()) +
+                                " is nearly full, so writes that add data are refused there.");
+    }
+  }
   if (is_lease_short()) {
     status.warnings.push_back(
         "The lease of " + std::to_string(parts_.config.lease.millis()) +
@@ -622,7 +628,6 @@ void NodeAdmin::collect() {
   set_counter(metrics, "quorate_node_snapshots_installed_total",
               "Snapshots received and installed.", node.snapshots_installed);
   collect_damage();
-  collect_room();
   collect_layout();
   const wal::Stats wal = parts_.node.storage().wal().stats();
   set_counter(metrics, "quorate_wal_flushes_total", "Writes of the log.", wal.flushes);
@@ -670,15 +675,6 @@ void NodeAdmin::collect_damage() {
   }
   metrics.gauge("quorate_node_start_damages", "Damaged regions on disk found at startup.")
       .set(static_cast<int64_t>(node.start_damages));
-}
-
-void NodeAdmin::collect_room() {
-  if (const Result<os::DiskSpace> space = os::disk_space(parts_.config.data); space.ok()) {
-    set_gauge(parts_.metrics, "quorate_disk_free_bytes",
-              "Free space of the file system with the data directory.", space->free_bytes);
-    set_gauge(parts_.metrics, "quorate_disk_bytes", "Size of the data directory's file system.",
-              space->total_bytes);
-  }
 }
 
 void NodeAdmin::collect_layout() {

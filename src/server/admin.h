@@ -126,7 +126,6 @@ class NodeAdmin final : public http::Admin {
   void command(const meta::Command& command, Done done);
   void collect();
   void collect_damage();
-  void collect_room();
   void collect_layout();
 
   Parts parts_;

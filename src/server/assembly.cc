@@ -25,6 +25,7 @@
 #include "server/all_frontends.h"
 #include "server/all_services.h"
 #include "server/console/console.h"
+#include "server/disk_watch.h"
 #include "server/kv_work.h"
 #include "server/long_commands.h"
 #include "server/memory_watch.h"
@@ -290,6 +291,7 @@ Status Assembly::open_node() {
   key_groups_ = std::make_unique<KeyGroups>(*node_, *kv_);
   memory_ = std::make_unique<MemoryWatch>(MemoryWatch::Parts{*node_, metrics_, log_},
                                           memory_limit(config_), options_.owns_heap);
+  disk_watch_ = std::make_unique<DiskWatch>(DiskWatch::Parts{config_, *node_, metrics_, log_});
   long_commands_ = std::make_unique<LongCommands>(*node_, log_);
   keyspaces_ = std::make_unique<kv::Keyspaces>(*kv_, *node_);
   services_ = std::make_unique<Services>(*node_, node_->clock(), *loop_);
@@ -466,6 +468,7 @@ void Assembly::watch() {
     chronicle_.observe(node_->counters(), node_->retries(), now);
   }
   memory_->poll(now);
+  disk_watch_->poll(now);
   long_commands_->poll(now, resp_ == nullptr ? nullptr : &resp_->server());
   loop_->start(now + kWatchInterval, [this] { watch(); });
 }

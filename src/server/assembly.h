@@ -41,6 +41,7 @@ namespace quorate::server {
 
 class Audit;
 class Console;
+class DiskWatch;
 class LongCommands;
 class MemoryWatch;
 class NodeAccess;
@@ -138,6 +139,7 @@ class Assembly {
   std::unique_ptr<os::MappedFile> crash_file_;
   std::unique_ptr<node::Node> node_;
   std::unique_ptr<MemoryWatch> memory_;
+  std::unique_ptr<DiskWatch> disk_watch_;
   std::unique_ptr<LongCommands> long_commands_;
   std::unique_ptr<node::Placement> placement_;
   std::unique_ptr<Services> services_;

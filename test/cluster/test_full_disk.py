@@ -1,16 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A node with a full disk exits and says why. The others continue, and the node recovers when it is
-restarted with free space."""
-import itertools
+"""A node with a nearly full disk refuses only the writes that add data. A node with a full disk
+exits and says why. The others continue, and the node recovers when it is restarted with free
+space."""
 import os
 import pathlib
 import subprocess
 import time
 
 import pytest
+import redis
 
 from client import Lost, NotSent
-from cluster import Cluster
+from cluster import BINARY, Cluster
 from load import Load
 
 DISK = "24m"
@@ -51,21 +52,25 @@ def fill(place):
     return ballast
 
 
+def start_with_large_value(cluster):
+    cluster.start().nodes[1].client(30).insist("PUT", "/v1/kv/large", bytes(1 << 20))
+
+
 def small_cluster(directory, disks):
     return Cluster(directory, settings={"storage.segment_bytes": "1MiB"},
                    data={number: place / "data" for number, place in disks.items()})
 
 
 def exhaust(cluster, nodes):
-    """Writes more than the logs have preallocated, until the nodes with full disks have exited."""
+    """Writes more than the logs have preallocated, until the nodes with full disks have exited. It
+    overwrites a value, which is not refused."""
     client = cluster.nodes[1].client(5)
-    numbers = itertools.count()
 
     def look():
         if all(not node.running for node in nodes):
             return ""
         try:
-            client.put(f"/v1/kv/large-{next(numbers)}?timeout=1s", bytes(1 << 20))
+            client.put("/v1/kv/large?timeout=1s", bytes(1 << 20))
         except (NotSent, Lost):
             pass  # this node or the majority has exited
         return "they go on with full disks"
@@ -86,7 +91,7 @@ def start_failed(cluster):
 
 def test_a_node_with_a_full_disk_comes_back_when_there_is_room(directory, small_disks, keep):
     with small_cluster(directory, {3: small_disks[2]}) as cluster:
-        cluster.start()
+        start_with_large_value(cluster)
         with Load(cluster) as load:
             load.wait_acknowledged(20)
             ballast = fill(small_disks[2])
@@ -103,7 +108,7 @@ def test_a_node_with_a_full_disk_comes_back_when_there_is_room(directory, small_
 def test_a_cluster_whose_disks_are_all_full_comes_back_when_there_is_room(directory, small_disks,
                                                                           keep):
     with small_cluster(directory, dict(enumerate(small_disks, 1))) as cluster:
-        cluster.start()
+        start_with_large_value(cluster)
         with Load(cluster) as load:
             load.wait_acknowledged(20)
             ballasts = [fill(place) for place in small_disks]
@@ -117,4 +122,43 @@ def test_a_cluster_whose_disks_are_all_full_comes_back_when_there_is_room(direct
             load.wait_acknowledged(20)
         cluster.wait_healthy()
         load.verify()
+        keep(cluster)
+
+
+def is_refused(client, key):
+    try:
+        client.set(key, os.urandom(32 << 10))
+        return False
+    except redis.OutOfMemoryError as error:
+        assert "disk space" in str(error)
+        return True
+
+
+@pytest.mark.parametrize("small", [(1, 2, 3), (2, 3)], ids=["all", "others"])
+def test_nearly_full_disks_refuse_growth_and_serve_the_rest(directory, small_disks, keep, small):
+    with small_cluster(directory, {n: small_disks[n - 1] for n in small}) as cluster:
+        node = cluster.start().nodes[1]
+        client = redis.Redis(port=node.resp, socket_timeout=60)
+        keys = []
+        refusals = 0
+        while refusals < 20:  # the first refusals end when the log has been compacted
+            assert len(keys) < 1000, "more than the disks can hold was accepted"
+            if is_refused(client, f"key-{len(keys)}"):
+                refusals += 1
+                time.sleep(0.1)
+            else:
+                keys.append(f"key-{len(keys)}")
+                refusals = 0
+                time.sleep(0.005)
+        assert "nearly full" in node.log_text()
+        assert any("The disk of node 2 is nearly full" in w for w in node.status()["warnings"])
+        for _ in range(400):  # more than the reserve, so the log must be compacted meanwhile
+            client.set(keys[0], os.urandom(32 << 10))
+            time.sleep(0.01)
+        assert all(len(client.get(key)) == 32 << 10 for key in keys)
+        subprocess.run([BINARY, "backup", f"{directory}/backup.qb", "--node",
+                        f"127.0.0.1:{node.http}"], check=True, timeout=120)
+        assert sum(client.delete(key) for key in keys) == len(keys)
+        cluster.wait(lambda: "growth is still refused" if is_refused(client, "new") else "")
+        assert all(each.running for each in cluster.nodes.values())
         keep(cluster)

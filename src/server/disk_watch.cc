@@ -1,0 +1,129 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/disk_watch.h"
+
+#include <algorithm>
+
+#include "os/process.h"
+#include "server/all_services.h"
+#include "server/set_metric.h"
+
+namespace quorate::server {
+namespace {
+
+// The writes that may have been accepted before a shortage is noticed.
+constexpr uint64_t kWritesInFlightBytes = 64 * 1024 * 1024;
+// On a small disk, the reserve for the log is at most this fraction.
+constexpr uint64_t kLogReserveParts = 4;
+// A shortage ends when the free space exceeds the reserve by this fraction of it.
+constexpr uint64_t kHysteresisParts = 8;
+
+// A poll visits every group, so its interval grows with their number.
+constexpr Duration kDiskPollPausePerGroup = Duration::micros(250);
+// The pause between two compactions of a log that grows slowly. It increases with the size of the
+// state, so that snapshots write no more than 10 MB/s on average.
+constexpr Duration kCompactionPauseMin = Duration::seconds(1);
+constexpr uint64_t kCompactedBytesPerMilli = 10'000;
+
+}  // namespace
+
+void DiskWatch::poll(Instant now) {
+  if (now < next_poll_at_) {
+    return;
+  }
+  const std::vector<GroupId> groups = parts_.node.group_ids();
+  next_poll_at_ = now + std::min(kDiskPollPausePerGroup * static_cast<int64_t>(groups.size()),
+                                 Duration::seconds(1));
+  const Result<os::DiskSpace> space = os::disk_space(parts_.config.data);
+  if (!space.ok() || space->total_bytes == 0) {  // some file systems do not report their size
+    return;
+  }
+  const uint64_t reserve = reserve_bytes(groups, space->total_bytes);
+  const uint64_t needed = reserve + (shortage_ == Shortage::kHere ? reserve / kHysteresisParts : 0);
+  if (space->free_bytes < needed) {
+    set_shortage(Shortage::kHere, space->free_bytes, reserve);
+    compact_log(groups, space->free_bytes, now);
+  } else {
+    set_shortage(are_peers_short(groups) ? Shortage::kAtPeers : Shortage::kNone, space->free_bytes,
+                 reserve);
+  }
+  Metrics& metrics = parts_.metrics;
+  set_gauge(metrics, "quorate_disk_free_bytes",
+            "Free space of the file system with the data directory.", space->free_bytes);
+  set_gauge(metrics, "quorate_disk_bytes", "Size of the data directory's file system.",
+            space->total_bytes);
+  set_gauge(metrics, "quorate_disk_reserve_bytes",
+            "Free space below which writes that add data are rejected.", reserve);
+}
+
+// The log may preallocate two more segments. A snapshot is complete before the previous one is
+// removed, and a node writes one at a time.
+uint64_t DiskWatch::reserve_bytes(const std::vector<GroupId>& groups, uint64_t disk_bytes) const {
+  uint64_t snapshot = 0;
+  for (const GroupId id : groups) {
+    snapshot = std::max<uint64_t>(snapshot, parts_.node.group(id)->machine().memory_bytes());
+  }
+  // A snapshot also contains the data that is spilled to files.
+  for (const wal::SnapshotInfo& info : parts_.node.storage().snapshots().list()) {
+    snapshot = std::max(snapshot, info.bytes);
+  }
+  const uint64_t log = 2 * parts_.config.segment_bytes + kWritesInFlightBytes;
+  return std::min(log, disk_bytes / kLogReserveParts) + snapshot;
+}
+
+bool DiskWatch::are_peers_short(const std::vector<GroupId>& groups) const {
+  const node::Peers& peers = parts_.node.peers();
+  const auto is_short = [&](NodeId node) {
+    return node != parts_.node.id() && peers.report_of(node).is_short_of_disk;
+  };
+  return std::ranges::any_of(peers.all(), is_short) && std::ranges::any_of(groups, [&](GroupId id) {
+           const std::vector<NodeId>& voters = parts_.node.group(id)->raft().config().voters;
+           const auto count = static_cast<size_t>(std::ranges::count_if(voters, is_short));
+           return count != 0 && 2 * count >= voters.size();
+         });
+}
+
+void DiskWatch::set_shortage(Shortage shortage, uint64_t free_bytes, uint64_t reserve) {
+  if (shortage == shortage_) {
+    return;
+  }
+  shortage_ = shortage;
+  node::Node::ServiceSet refused;
+  for (const verb::ServiceInfo& service : all_services()) {
+    refused.set(static_cast<size_t>(service.id), shortage != Shortage::kNone);
+  }
+  parts_.node.set_short_of_disk(refused);
+  parts_.node.report_short_of_disk(shortage == Shortage::kHere);
+  const char* what = "writes that add data are accepted again";
+  if (shortage == Shortage::kHere) {
+    what = "the disk is nearly full, so writes that add data are refused";
+  } else if (shortage == Shortage::kAtPeers) {
+    what = "the disks of other nodes are nearly full, so writes that add data are refused";
+  }
+  parts_.log.warning("disk", {{"free_bytes", free_bytes}, {"reserve", reserve}, {"what", what}});
+}
+
+// All groups share the segments of the log, so all must take a snapshot before one can be freed.
+// The new snapshots also free the space of deleted data.
+void DiskWatch::compact_log(const std::vector<GroupId>& groups, uint64_t free_bytes, Instant now) {
+  wal::Wal& wal = parts_.node.storage().wal();
+  wal.give_back_spares();
+  const uint64_t written = wal.stats().bytes - written_at_compaction_;
+  if (written == 0 || (written < parts_.config.segment_bytes && now < next_compaction_at_)) {
+    return;
+  }
+  written_at_compaction_ += written;
+  uint64_t state_bytes = 0;
+  for (const GroupId id : groups) {
+    node::Group& group = *parts_.node.group(id);
+    // A snapshot that does not fit would take the last space from the log.
+    if (const uint64_t bytes = group.machine().memory_bytes(); bytes < free_bytes) {
+      state_bytes += bytes;
+      group.request_snapshot();
+    }
+  }
+  next_compaction_at_ =
+      now + kCompactionPauseMin +
+      Duration::millis(static_cast<int64_t>(state_bytes / kCompactedBytesPerMilli));
+}
+
+}  // namespace quorate::server
