@@ -111,6 +111,8 @@ class Node final : public state::Proposer,
   [[nodiscard]] NodeId id() const { return options_.id; }
   [[nodiscard]] const Identity& identity() const { return storage_.identity(); }
   [[nodiscard]] const Status& failure() const { return storage_.failure(); }
+  // How long the flush in progress has taken; zero if there is none.
+  [[nodiscard]] Duration flush_age() const { return flushes_.age(context_.clock.now()); }
   [[nodiscard]] const Counters& counters() const { return context_.counters; }
   [[nodiscard]] const Retries& retries() const { return context_.retries; }
   // Null if this node holds no replica of the group.

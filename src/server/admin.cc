@@ -71,6 +71,8 @@ namespace {
 constexpr Duration kLeaderlessGrace = Duration::seconds(2);
 // Requests time out if they wait this long for their group.
 constexpr Duration kBlockedMax = Duration::seconds(10);
+// A disk that needs this long for one flush of the log is frozen or failing.
+constexpr Duration kDiskHangs = Duration::seconds(3);
 constexpr Duration kTransferTimeout = Duration::seconds(2);
 
 std::string name_of(raft::Role role) {
@@ -392,6 +394,11 @@ bool NodeAdmin::ready(std::string& why) {
   }
   if (stopping_) {
     why = "the node is stopping";
+    return false;
+  }
+  if (const Duration age = parts_.node.flush_age(); age >= kDiskHangs) {
+    why = "the disk of " + parts_.config.data + " has not completed a write for " +
+          std::to_string(age.millis() / 1'000) + " s";
     return false;
   }
   if (parts_.placement.removed()) {

@@ -465,6 +465,7 @@ void Assembly::watch() {
     tell_refusals(now);
     tell_lost_writes();
     chronicle_.observe(admin_->status());
+    chronicle_.observe_clock(clock_);
     chronicle_.observe(node_->counters(), node_->retries(), now);
   }
   memory_->poll(now);

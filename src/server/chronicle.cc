@@ -114,4 +114,21 @@ void Chronicle::observe_halts(const std::map<GroupId, std::string>& halted) {
   halted_ = halted;
 }
 
+void Chronicle::observe_clock(const env::Clock& clock) {
+  constexpr Duration kStepMin = Duration::seconds(1);
+  const Instant now = clock.now();
+  const Duration offset = Duration::micros(clock.wall().micros()) - Duration::nanos(now.nanos());
+  if (clock.now() - now > kStepMin / 10) {
+    return;  // the process was suspended between the two readings
+  }
+  const Duration step = offset - std::exchange(clock_offset_, offset).value_or(offset);
+  if (step >= kStepMin || step <= Duration() - kStepMin) {
+    log_.warning("clock",
+                 {{"step_ms", step.millis()},
+                  {"what",
+                   "the system clock was set. If most nodes agree, the cluster's time follows "
+                   "within eight times the step; until then, absolute expiry times are off"}});
+  }
+}
+
 }  // namespace quorate::server

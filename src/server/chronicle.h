@@ -8,6 +8,7 @@
 
 #include <cstdint>
 #include <map>
+#include <optional>
 #include <string>
 #include <string_view>
 
@@ -29,6 +30,8 @@ class Chronicle {
   void observe(const node::Counters& counters, const node::Retries& retries, Instant now);
   // `halted` has the reason for each replica that is halted.
   void observe_halts(const std::map<GroupId, std::string>& halted);
+  // Logs a step of the system clock since the last call.
+  void observe_clock(const env::Clock& clock);
 
  private:
   struct Peer {
@@ -53,6 +56,7 @@ class Chronicle {
   uint64_t states_unequal_ = 0;
   uint64_t slow_disk_transfers_ = 0;
   std::map<GroupId, std::string> halted_;
+  std::optional<Duration> clock_offset_;  // the system clock minus the monotonic clock
 };
 
 }  // namespace quorate::server

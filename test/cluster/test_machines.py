@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Nodes whose wall clock jumps while they run, and nodes with a slow disk."""
+import re
 import time
 
 import pytest
@@ -167,3 +168,27 @@ def test_all_disks_slow_at_once(machines):
         load.wait_acknowledged(50)
     cluster.wait_healthy()
     load.verify()
+
+
+def test_a_frozen_disk_is_named(machines):
+    cluster, of = machines
+    node = cluster.followers()[0]
+    client = cluster.leader().client(30)
+    named = f"the disk of {node.data} has not completed a write for"
+    # A sync of a disk that has always been fast would block the loop.
+    for seconds in 0.01, 10:
+        of[node.number].make_syncs_take(seconds)
+        for _ in range(5):
+            client.insist("PUT", "/v1/kv/key", "x")
+            time.sleep(0.05)
+    cluster.wait(lambda: "" if named in node.log_text() else "the log does not name the disk", 15)
+    assert named in node.client().get("/readyz").body.decode()
+
+
+def test_a_step_back_of_all_clocks_is_logged(machines):
+    cluster, of = machines
+    for machine in of.values():
+        machine.set_clock_ahead(-HOUR)
+    for node in cluster.nodes.values():
+        cluster.wait(lambda: "" if re.search(r" clock step_ms=-3(599|600)\d{3} ", node.log_text())
+                     else "the step is not logged", 15)
