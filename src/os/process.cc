@@ -12,6 +12,7 @@
 #include <algorithm>
 #include <cerrno>
 #include <cstdio>
+#include <fstream>
 #include <memory>
 #include <utility>
 #include <vector>
@@ -22,20 +23,45 @@
 
 namespace quorate::os {
 
-uint64_t memory_for_process() {
-  uint64_t bytes = static_cast<uint64_t>(::sysconf(_SC_PHYS_PAGES)) *
-                   static_cast<uint64_t>(::sysconf(_SC_PAGESIZE));
-  // The two files are those of cgroup v2 and v1. Inside a container, its own group is the root. The
-  // limit of a service on the host itself is in a subdirectory, and is not looked up.
-  for (const char* const path :
-       {"/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"}) {
-    const std::unique_ptr<std::FILE, int (*)(std::FILE*)> file(std::fopen(path, "r"), &std::fclose);
-    unsigned long long limit = 0;
-    if (file != nullptr && std::fscanf(file.get(), "%llu", &limit) == 1 && limit > 0) {
-      bytes = std::min<uint64_t>(bytes, limit);
+namespace {
+
+// The lowest limit of a control group and its ancestors. A container may see the path of its group
+// on the host although that group is mounted as the root, so missing directories are skipped.
+uint64_t cgroup_limit(const std::string& mount, std::string group, const std::string& file) {
+  uint64_t lowest = UINT64_MAX;
+  while (true) {
+    // The file of version 2 contains "max" if there is no limit.
+    if (uint64_t limit = 0; std::ifstream(mount + group + "/" + file) >> limit && limit > 0) {
+      lowest = std::min(lowest, limit);
+    }
+    const size_t slash = group.rfind('/');
+    if (slash == std::string::npos) {
+      return lowest;
+    }
+    group.resize(slash);
+  }
+}
+
+}  // namespace
+
+uint64_t memory_for_process(const std::string& root) {
+  // A line is "0::PATH" for cgroup v2, and "NUMBER:CONTROLLERS:PATH" for v1.
+  std::string group_v1;
+  std::string group_v2;
+  std::ifstream groups(root + "/proc/self/cgroup");
+  for (std::string line; std::getline(groups, line);) {
+    const std::string path = line.substr(line.find(':', line.find(':') + 1) + 1);
+    if (line.starts_with("0::")) {
+      group_v2 = path;
+    } else if (line.ends_with(":memory:" + path)) {
+      group_v1 = path;
     }
   }
-  return bytes;
+  const uint64_t machine = static_cast<uint64_t>(::sysconf(_SC_PHYS_PAGES)) *
+                           static_cast<uint64_t>(::sysconf(_SC_PAGESIZE));
+  return std::min(
+      {machine, cgroup_limit(root + "/sys/fs/cgroup", group_v2, "memory.max"),
+       cgroup_limit(root + "/sys/fs/cgroup/memory", group_v1, "memory.limit_in_bytes")});
 }
 
 void keep_freed_memory() {

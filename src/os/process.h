@@ -14,8 +14,9 @@
 
 namespace quorate::os {
 
-// The memory of the machine, or less if the control group of its container has a limit.
-[[nodiscard]] uint64_t memory_for_process();
+// The memory of the machine, or less if a control group of this process has a limit, as in a
+// container or under systemd's MemoryMax. `root` is the directory that contains proc/ and sys/.
+[[nodiscard]] uint64_t memory_for_process(const std::string& root = "");
 
 // Stops malloc from returning freed memory to the system. By default it trims the unused end of the
 // heap within a single free(), which blocks the loop for many milliseconds after a million keys
