@@ -68,7 +68,7 @@ groups:
       - alert: QuorateSlowCommands
         expr: |
           histogram_quantile(0.95, sum by (le, instance)
-            (rate(quorate_resp_command_seconds_bucket{command!~"lock.*|queue.consume"}[5m]))) > 0.1
+            (rate(quorate_resp_command_seconds_bucket{command!~"b[lrz].*|xread.*|wait.*|lock.*|queue.consume|(task|stream)[.].*"}[5m]))) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:

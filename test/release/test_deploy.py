@@ -10,6 +10,7 @@ import shutil
 import subprocess
 
 import pytest
+import redis
 import yaml
 
 from cluster import BINARY, Cluster
@@ -277,3 +278,13 @@ def test_containers_set_variables_that_are_known():
                                                            for f in files)))
     assert len(named) > 5
     assert not named - known, named - known
+
+
+def test_the_alert_for_slow_commands_ignores_those_that_block(directory):
+    alerts = (DEPLOY / "prometheus/alerts.yaml").read_text()
+    ignored = re.compile(re.search(r'command_seconds_bucket{command!~"(.*?)"}', alerts)[1])
+    with Cluster(directory, count=1) as cluster:
+        client = redis.Redis(port=cluster.start().nodes[1].resp, socket_timeout=60)
+        blocking = {name for name, row in client.command().items() if "blocking" in row["flags"]}
+    assert "brpop" in blocking and not {name for name in blocking if not ignored.fullmatch(name)}
+    assert not any(ignored.fullmatch(name) for name in ("get", "bitop", "xrange", "watch"))

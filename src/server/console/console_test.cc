@@ -20,8 +20,9 @@ TEST(meter, each_command_belongs_to_a_service_or_to_none) {
   EXPECT_EQ(traffic_of_command("get")->service, ServiceId::kKv);
   EXPECT_EQ(traffic_of_command("lock.release")->service, ServiceId::kLock);
   EXPECT_FALSE(traffic_of_command("lock.release")->waits);
-  for (const char* const each : {"lock.acquire", "lock.acquiremany", "lock.upgrade",
-                                 "queue.consume", "stream.take", "task.take", "task.events"}) {
+  for (const char* const each :
+       {"lock.acquire", "lock.acquiremany", "lock.upgrade", "queue.consume", "stream.take",
+        "task.take", "task.events", "brpop"}) {
     EXPECT_TRUE(traffic_of_command(each)->waits) << each;
   }
   EXPECT_FALSE(traffic_of_command("ping").has_value());

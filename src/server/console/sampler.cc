@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "os/process.h"
+#include "redis/command.h"
 #include "server/all_services.h"
 #include "server/console/services.h"
 #include "verb/schema.h"
@@ -60,7 +61,8 @@ std::optional<Traffic> traffic_of_command(std::string_view command) {
                             (word == "call" || word.starts_with(verb::word_of(verb.verb)));
                    })};
   }
-  return Traffic{ServiceId::kKv};  // all other commands are Redis commands
+  const redis::Command* const known = redis::find_command(first);
+  return Traffic{ServiceId::kKv, known != nullptr && (known->flags & redis::kBlocking) != 0};
 }
 
 Meter::Routes Meter::routes_of(const http::Router& router) {
