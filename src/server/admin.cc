@@ -762,8 +762,9 @@ const Metrics& NodeAdmin::metrics() {
 
 // A process that does not respond is left out, as if it could not be scraped.
 void NodeAdmin::write_all_metrics(UniqueFunction<void(std::string)> done) {
-  const std::vector<NodeId> siblings = siblings_of(parts_.config);
-  if (siblings.empty()) {
+  std::vector<NodeId> siblings = siblings_of(parts_.config);
+  std::erase_if(siblings, [this](NodeId node) { return !parts_.node.peers().is_alive(node); });
+  if (parts_.config.processes == 1) {
     return Admin::write_all_metrics(std::move(done));
   }
   struct Gathering {
@@ -773,6 +774,9 @@ void NodeAdmin::write_all_metrics(UniqueFunction<void(std::string)> done) {
   const auto all =
       std::make_shared<Gathering>(Gathering{{{parts_.node.id(), ""}}, std::move(done)});
   metrics().write(all->texts.front().text);
+  if (siblings.empty()) {
+    return all->done(join_metrics(all->texts));
+  }
   for (const NodeId node : siblings) {
     parts_.node.requests().ask(
         node, std::string(1, static_cast<char>(kAsksForMetrics)), Duration::seconds(2),

@@ -1,21 +1,26 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "server/join.h"
 
-#include <algorithm>
 #include <boost/json/array.hpp>
 #include <boost/json/object.hpp>
 #include <boost/json/parse.hpp>
 #include <boost/json/serialize.hpp>
 #include <charconv>
+#include <chrono>
 #include <filesystem>
+#include <thread>
 
 #include "cli/client/http_client.h"
 #include "server/access/start_files.h"
+#include "server/processes.h"
 
 namespace quorate::server {
 namespace {
 
 namespace json = boost::json;
+
+constexpr int kJoinAttemptsMax = 240;
+constexpr std::chrono::milliseconds kJoinPause(250);
 
 client::Options client_options(const Config& config) {
   client::Options options;
@@ -39,23 +44,24 @@ std::string own_raft_address(const Config& config) {
   return config.raft_advertise.value_or(config.raft_listen).text();
 }
 
-// True if this node is already registered, by an operator or by an interrupted start.
-bool is_announced(const json::object& status, const Config& config) {
+bool has(const json::value& object, std::string_view name, const json::value& value) {
+  const json::value* const found =
+      object.is_object() ? object.get_object().if_contains(name) : nullptr;
+  return found != nullptr && *found == value;
+}
+
+// Returns the row of this node, if it was registered by an operator or by an earlier start.
+const json::value* own_row(const json::object& status, const Config& config) {
   const json::value* const nodes = status.if_contains("nodes");
   if (nodes == nullptr || !nodes->is_array()) {
-    return false;
+    return nullptr;
   }
-  const json::value id = config.node;
-  const json::value raft = json::string(own_raft_address(config));
-  return std::any_of(nodes->get_array().begin(), nodes->get_array().end(),
-                     [&](const json::value& node) {
-                       const auto has = [&node](std::string_view name, const json::value& value) {
-                         const json::value* const found =
-                             node.is_object() ? node.get_object().if_contains(name) : nullptr;
-                         return found != nullptr && *found == value;
-                       };
-                       return has("id", id) && has("raft", raft) && !has("state", "removed");
-                     });
+  for (const json::value& node : nodes->get_array()) {
+    if (has(node, "id", config.node) && has(node, "raft", json::string(own_raft_address(config)))) {
+      return &node;
+    }
+  }
+  return nullptr;
 }
 
 Result<json::object> learn(const client::Answer& answer, Config& config) {
@@ -94,12 +100,23 @@ Result<json::object> learn(const client::Answer& answer, Config& config) {
   return std::move(body.get_object());
 }
 
+Status announce(client::HttpClient& client, const Config& config) {
+  const json::object self = {{"id", config.node},
+                             {"raft", own_raft_address(config)},
+                             {"http", config.http_advertise.value_or(config.http_listen).text()}};
+  // A retry is harmless, because the meta group gives the same address the same id.
+  return client.call({.method = "POST",
+                      .target = "/cluster/nodes",
+                      .body = json::serialize(self),
+                      .idempotent = true});
+}
+
 }  // namespace
 
-Status join_cluster(Config& config, const Log& log) {
+Result<Membership> join_cluster(Config& config, const Log& log) {
   std::error_code ignored;
   if (config.cluster_join.empty() || std::filesystem::exists(config.data + "/wal", ignored)) {
-    return Status::success();
+    return Membership::kMember;
   }
   client::Options options = client_options(config);
   options.on_retry = [&log, said = false](const Status& last, Duration) mutable {
@@ -109,28 +126,36 @@ Status join_cluster(Config& config, const Log& log) {
     }
   };
   client::HttpClient client(std::move(options));
-  const Result<client::Answer> status =
-      client.call({.target = "/cluster/status", .idempotent = true});
-  RETURN_IF_ERROR(status);
-  const Result<json::object> cluster = learn(*status, config);
-  RETURN_IF_ERROR(cluster);
-  if (is_announced(*cluster, config)) {
-    return Status::success();
+  for (int attempt = 1;; ++attempt) {
+    const Result<client::Answer> status =
+        client.call({.target = "/cluster/status", .idempotent = true});
+    RETURN_IF_ERROR(status);
+    const Result<json::object> cluster = learn(*status, config);
+    RETURN_IF_ERROR(cluster);
+    const json::value* const row = own_row(*cluster, config);
+    if (row != nullptr && !has(*row, "state", "removed")) {
+      return Membership::kMember;
+    }
+    // The user does not choose the number of an additional process, and so cannot change it.
+    if (row != nullptr && is_additional_process(config)) {
+      return Membership::kRemoved;
+    }
+    const Status added = announce(client, config);
+    if (added.ok()) {
+      return Membership::kMember;
+    }
+    if (added.code() != Code::kAlreadyExists) {
+      return added;
+    }
+    // A node that is not ready may have an outdated list of members, for example because it has
+    // lost its data together with this one. The existing member may then be this node itself.
+    if (has(*cluster, "ready", true) || attempt == kJoinAttemptsMax) {
+      return added.saying(added.message() +
+                          "; a node that is new to a cluster needs a number and an address that no "
+                          "other has had there");
+    }
+    std::this_thread::sleep_for(kJoinPause);
   }
-  const json::object self = {{"id", config.node},
-                             {"raft", own_raft_address(config)},
-                             {"http", config.http_advertise.value_or(config.http_listen).text()}};
-  // A retry is harmless, because the meta group gives the same address the same id.
-  const Result<client::Answer> added = client.call({.method = "POST",
-                                                    .target = "/cluster/nodes",
-                                                    .body = json::serialize(self),
-                                                    .idempotent = true});
-  if (added.ok() || added.status().code() != Code::kAlreadyExists) {
-    return added;
-  }
-  return Status(Code::kAlreadyExists, added.status().message() +
-                                          "; a node that is new to a cluster needs a number and an "
-                                          "address that no other has had there");
 }
 
 }  // namespace quorate::server

@@ -10,8 +10,11 @@
 
 namespace quorate::server {
 
+// kRemoved is the result for an additional process of a machine that the cluster has removed.
+enum class Membership { kMember, kRemoved };
+
 // Blocks until the node is registered, and fills in the cluster's id and number of groups. It is
 // idempotent, and does nothing if the data directory already has a log.
-[[nodiscard]] Status join_cluster(Config& config, const Log& log);
+[[nodiscard]] Result<Membership> join_cluster(Config& config, const Log& log);
 
 }  // namespace quorate::server

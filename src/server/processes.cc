@@ -184,6 +184,10 @@ Config config_of_process(const Config& machine, uint32_t process) {
   return config;
 }
 
+bool is_additional_process(const Config& process) {
+  return process.processes > 1 && process.node >= limits::kProcessNumberStep;
+}
+
 std::vector<NodeId> siblings_of(const Config& process) {
   std::vector<NodeId> siblings;
   for (uint32_t at = 0; process.processes > 1 && at < process.processes; ++at) {
@@ -196,7 +200,7 @@ std::vector<NodeId> siblings_of(const Config& process) {
 
 void note_removal(const Config& process, const Log& log) {
   const bool has_siblings = process.processes > 1;
-  const bool is_first = has_siblings && process.node < limits::kProcessNumberStep;
+  const bool is_first = has_siblings && !is_additional_process(process);
   log.warning("removed", {{"node", process.node},
                           {"data", process.data},
                           {"what", is_first ? "it ends. Keep its directory: the data of the "
@@ -212,12 +216,12 @@ Status check_process_directories(const Config& machine) {
     const Config config = config_of_process(machine, process);
     if (exists(config.data) && !exists(removal_mark(config))) {
       const std::string node = std::to_string(config.node);
-      return Status(
-          Code::kInvalidArgument,
-          config.data + " belongs to node " + node + ", which needs processes = " +
-              std::to_string(process + 1) + ". To run fewer, first run 'quorate cluster " +
-              "remove " + node + "' and wait until it has ended. If the cluster has " +
-              "already removed it, delete that directory, and do not raise the setting again");
+      return Status(Code::kInvalidArgument,
+                    config.data + " belongs to node " + node +
+                        ", which needs processes = " + std::to_string(process + 1) +
+                        ". To run fewer, first run 'quorate cluster " + "remove " + node +
+                        "' and wait until it has ended. If the cluster has " +
+                        "already removed it, delete that directory");
     }
   }
   return Status::success();

@@ -23,6 +23,8 @@ namespace quorate::server {
 
 // `process` counts from 0.
 [[nodiscard]] Config config_of_process(const Config& machine, uint32_t process);
+// True for every process of a machine but the first.
+[[nodiscard]] bool is_additional_process(const Config& process);
 // The other processes of the machine.
 [[nodiscard]] std::vector<NodeId> siblings_of(const Config& process);
 

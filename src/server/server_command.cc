@@ -144,9 +144,14 @@ int run(Config config, const std::vector<std::string>& doubts) {
   for (const std::string& doubt : doubts) {
     log.warning("config", {{"what", doubt}});
   }
-  if (const Status joined = join_cluster(config, log); !joined.ok()) {
-    log.error("failed", {{"why", "cannot join: " + joined.to_string()}});
-    return exit_code_of(joined);
+  const Result<Membership> joined = join_cluster(config, log);
+  if (!joined.ok()) {
+    log.error("failed", {{"why", "cannot join: " + joined.status().to_string()}});
+    return exit_code_of(joined.status());
+  }
+  if (*joined == Membership::kRemoved) {
+    note_removal(config, log);
+    return kExitStopped;
   }
   Result<std::unique_ptr<Assembly>> opened =
       Assembly::open(config, log, {.ends_by_itself = true, .owns_heap = true});

@@ -3,9 +3,11 @@
 import os
 import pathlib
 import re
+import shutil
 import signal
 import socket
 import subprocess
+import time
 
 import redis
 
@@ -67,6 +69,33 @@ def test_a_process_starts_again_and_a_machine_can_be_lost(directory):
         assert first.log_text().count("starts again in a second") == 2
         stopped = children(first)
         assert first.stop() == 0 and not any(map(runs, stopped))
+
+
+def test_a_machine_that_has_lost_its_data_joins_again(directory):
+    with Cluster(directory, settings={"processes": 2}) as cluster:
+        start_machines(cluster, 2)
+        node = cluster.nodes[3]
+        for _ in range(3):  # the second process races with the first one
+            assert node.stop() == 0
+            shutil.rmtree(node.data)
+            node.start()
+            cluster.wait(lambda: "" if node.ready() or not node.running else "it is not ready")
+            assert "already_exists" not in node.log_text()
+
+
+def test_a_stopped_process_does_not_delay_the_metrics(directory, timed):
+    with Cluster(directory, count=1, settings={"processes": 2}) as cluster:
+        node = cluster.nodes[1]
+        node.start()
+        cluster.wait(lambda: "" if node.ready() else "it is not ready")
+        client = node.client(30)
+        # The connection stays with the process that has accepted it.
+        other = 1002 - client.get("/cluster/status").json()["node"]
+        os.kill(int(re.search(rf" node={other} pid=(\d+)", node.log_text())[1]), signal.SIGSTOP)
+        time.sleep(0.4)  # its heartbeats are overdue, but its link has not timed out yet
+        begun = time.monotonic()
+        assert b"quorate_node_groups{node=" in client.get("/metrics").body
+        assert not timed or time.monotonic() - begun < 0.25
 
 
 def runs(pid):
@@ -131,6 +160,12 @@ def test_there_are_fewer_processes_only_after_one_was_removed(directory):
             start(processes)
             wait_for(3)
         assert node.log_text().count("it was removed, and does not run") == 1
+        assert node.stop() == 0
+        shutil.rmtree(node.data / "process-3")
+        start(4)
+        cluster.wait(lambda: "" if node.log_text().count(" removed node=3001 ") == 2
+                     else "the process has not learned of its removal")
+        wait_for(3)
 
 
 def test_the_certificate_and_token_of_a_machine_serve_all_its_processes(directory, tmp_path):
