@@ -27,5 +27,15 @@ TEST(listeners, an_occupied_group_is_reported_later_and_a_change_waits_for_an_ob
   EXPECT_EQ(listener.seen, "213");
 }
 
+TEST(listeners, the_size_is_reported_in_the_order_of_registration) {
+  Listeners listeners;
+  const int owners[2] = {};
+  std::vector<int> called;
+  listeners.on_size(&owners[1], [&] { called.push_back(1); });
+  listeners.on_size(&owners[0], [&] { called.push_back(0); });
+  listeners.notify_of_size();
+  EXPECT_EQ(called, (std::vector<int>{1, 0}));
+}
+
 }  // namespace
 }  // namespace quorate::node

@@ -19,7 +19,6 @@
 #include <array>
 #include <cstdint>
 #include <iterator>
-#include <map>
 #include <memory>
 #include <optional>
 #include <utility>
@@ -156,11 +155,13 @@ class Listeners {
   // changed. Changes are queued until an observer is set.
   void set_observer(UniqueFunction<void(GroupId)> observer) { observer_ = std::move(observer); }
   // Registers a function that is called when the node learns its cluster's numbers of groups and
-  // partitions. `owner` is the key for forget_size().
+  // partitions, in the order of registration. `owner` is the key for forget_size().
   void on_size(const void* owner, UniqueFunction<void()> changed) {
-    size_listeners_[owner] = std::move(changed);
+    size_listeners_.emplace_back(owner, std::move(changed));
   }
-  void forget_size(const void* owner) { size_listeners_.erase(owner); }
+  void forget_size(const void* owner) {
+    std::erase_if(size_listeners_, [owner](const auto& each) { return each.first == owner; });
+  }
 
   void note_applied(GroupId id) {
     if (!listeners_.empty()) {
@@ -202,7 +203,7 @@ class Listeners {
   std::vector<GroupId> reported_;  // swapped with applied_, to avoid allocations
   UniqueFunction<void(GroupId)> observer_;
   std::vector<GroupId> changed_;
-  std::map<const void*, UniqueFunction<void()>> size_listeners_;
+  std::vector<std::pair<const void*, UniqueFunction<void()>>> size_listeners_;
 };
 
 // Rounds: decides when the groups of a node propose their waiting commands.
