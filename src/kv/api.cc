@@ -247,12 +247,6 @@ template <class Verb>
 void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOptions& options,
                       DoneOf<Verb> done) {
   ASSERT(!parts.empty());
-  if (parts.size() > 1 && !options.session.none()) {
-    done(Status(Code::kInvalidArgument,
-                "a batch over several groups needs an idempotency key, not a session"),
-         {});
-    return;
-  }
   if (parts.size() > 1 && !options.fence.none()) {
     done(Status(Code::kInvalidArgument, kSeveralGroups), {});
     return;

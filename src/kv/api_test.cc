@@ -192,8 +192,7 @@ TEST_F(ApiTest, a_batch_refused_by_all_groups_keeps_its_status) {
   EXPECT_EQ(put_many({}).code(), Code::kInvalidArgument);
 }
 
-TEST_F(ApiTest, what_must_be_atomic_or_in_a_session_stays_in_one_group) {
-  EXPECT_EQ(put_many(many_keys(20), {.session = kOwnSession}).code(), Code::kInvalidArgument);
+TEST_F(ApiTest, what_must_be_atomic_stays_in_one_group) {
   EXPECT_EQ(put_many(many_keys(20), {}, true).code(), Code::kInvalidArgument);
   EXPECT_TRUE(put_many({"{t}a", "{t}b"}, {}, true).ok());
   EXPECT_EQ(put_many({"{t}b", "{t}c"}, {}, true).code(), Code::kAlreadyExists);

@@ -8,6 +8,7 @@
 #include "base/limits.h"
 #include "resp/families.h"
 #include "resp/place.h"
+#include "state/slots.h"
 
 namespace quorate::resp {
 namespace {
@@ -346,7 +347,7 @@ void start_dbsize(Client& client, Arguments, Ticket ticket) {
 void flush(const Place& place, redis::Db db, redis::Db end, const Caller* caller) {
   place.client().context().kv.delete_range(
       {.keyspace = kv::keyspace_of(place.client().keyspace(), db), .is_flush = true},
-      {.caller = caller},
+      {.session = state::kOwnSession, .caller = caller},
       [place, db, end](const Result<kv::Removed>& removed, const state::Origin&) {
         if (!removed.ok()) {
           return place.fail(removed.status());

@@ -4,6 +4,7 @@ import threading
 import time
 
 import pytest
+import redis
 
 from load import Load
 
@@ -60,3 +61,14 @@ def test_all_paused_at_once(cluster):
         load.wait_acknowledged(20)
     cluster.wait_healthy()
     load.verify()
+
+
+def test_flushall_is_repeated_if_the_link_to_the_leader_breaks(steady):
+    leader = steady.leader()
+    client = redis.Redis(port=steady.followers()[0].resp, socket_timeout=60)
+    client.set("key", "value")
+    leader.pause()  # a link that is silent for a second is closed
+    try:
+        assert client.flushall() and client.dbsize() == 0
+    finally:
+        leader.resume()
