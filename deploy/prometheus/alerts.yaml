@@ -68,12 +68,18 @@ groups:
       - alert: QuorateSlowCommands
         expr: |
           histogram_quantile(0.95, sum by (le, instance)
-            (rate(quorate_resp_command_seconds_bucket{command!~"lock.*|queue.consume"}[5m]))) > 0.1
+            (rate(quorate_resp_command_seconds_bucket{command!~"b[lrz].*|xread.*|wait.*|lock.*|queue.consume|(task|stream)[.].*"}[5m]))) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The p95 latency of Redis commands on {{ $labels.instance }} is over 100 ms"
           action: "A slow disk is the usual cause: see QuorateSlowDisk. The dashboard store.json shows the slowest commands."
+      - alert: QuorateLongCommand
+        expr: quorate_node_long_command_ms > 2000
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.command }} has blocked group {{ $labels.group }} at {{ $labels.instance }} for {{ $value }} ms"
+          action: "quorate cluster status and the lines long_command of the log name its client. Make that client send smaller commands."
       - alert: QuorateSlowDisk
         expr: |
           histogram_quantile(0.99, sum by (le, instance)
@@ -211,7 +217,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} has little free space for the next snapshot"
-          action: "A node exits when its disk is full. Free some space, or enlarge the disk. Never delete files in the data directory."
+          action: "Writes that add data will soon be refused. Free some space, or enlarge the disk. Never delete files in the data directory."
+      - alert: QuorateDiskFull
+        expr: quorate_disk_free_bytes < quorate_disk_reserve_bytes
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes that add data, because its disk is nearly full"
+          action: "Delete keys, or enlarge the disk. Reads, deletions and backups still work: docs/guide/sizing.md."
       - alert: QuorateBacklog
         expr: sum(quorate_queue_waiting_messages) > 100000 and deriv(sum(quorate_queue_waiting_messages)[15m:1m]) > 0
         for: 15m
@@ -255,5 +267,5 @@ groups:
         expr: quorate_node_groups_halted > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} cannot apply the log of a group"
-          action: "The node runs an older release than the others. Upgrade it."
+          summary: "{{ $labels.instance }} has halted a group, because it cannot apply its log"
+          action: "quorate cluster status has the reason. If a command crashes the node, see 'A group is halted' in docs/operations/failures.md. If its release is too old, upgrade it."

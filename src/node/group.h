@@ -23,6 +23,7 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "node/cache_gate.h"
+#include "node/crash_guard.h"
 #include "node/expiry.h"
 #include "node/group_log.h"
 #include "node/group_state.h"
@@ -55,6 +56,12 @@ struct GroupView {
   raft::Config config;
   Index config_index;
   std::vector<raft::PeerView> peers;  // on the leader only
+};
+
+// A command that has occupied its group for more than one turn.
+struct PausedCommand {
+  Instant since;
+  state::BatchCommand command;  // its body is valid until the next turn
 };
 
 // StateCheck: followers compare their state with their leader's, about once a second.
@@ -168,6 +175,10 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   void on_link(NodeId peer, bool up, Instant now);
   // See GroupState::is_halted(). `why` is a message for the operator.
   void halt(const std::string& why);
+  // Resumes a replica that has halted because of crashes, if its retry is due. Returns true if so.
+  [[nodiscard]] bool retry_after_crashes(Instant now);
+  // Takes a snapshot soon, so that the log before it can be dropped.
+  void request_snapshot();
   // Fails all waiting requests. Called before the replica is destroyed.
   void abandon();
 
@@ -205,12 +216,14 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   [[nodiscard]] Queries& queries() { return queries_; }
   [[nodiscard]] CacheGate& cache_gate() { return *gate_; }
   [[nodiscard]] const GroupState& state() const { return state_; }
+  [[nodiscard]] const CrashGuard& crash_guard() const { return guard_; }
   [[nodiscard]] GroupId id() const { return log_.id(); }
   [[nodiscard]] const raft::Node& raft() const { return log_.raft(); }
   [[nodiscard]] const state::GroupMachine& machine() const { return state_.machine(); }
   [[nodiscard]] bool leads() const { return log_.leads(); }
   [[nodiscard]] Index applied() const { return state_.applied(); }
   [[nodiscard]] GroupView view() const;
+  [[nodiscard]] std::optional<PausedCommand> paused_command() const;
 
  private:
   void step_from(NodeId from, raft::Message message, Instant now);
@@ -220,6 +233,8 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   void handle(raft::Ready& ready, Instant now);
   [[nodiscard]] bool apply(Instant now);
   [[nodiscard]] bool apply_entry(const raft::Entry& entry);
+  [[nodiscard]] Status apply_watched(const raft::Entry& entry, state::AnswerSink* proposers);
+  void halt_after_crashes(const raft::Entry& entry);
   void compare_state();
   void stop_work() override;
   void on_restored(const raft::SnapshotMeta& meta, Stamp stamp, const Status& restored) override;
@@ -234,6 +249,7 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   Requests& requests_;
   GroupLog log_;
   GroupState state_;
+  CrashGuard guard_;
   const std::unique_ptr<CacheGate> gate_;
   Expiry expiry_;
   Queries queries_;

@@ -31,6 +31,9 @@ Result<std::unique_ptr<Node>> Node::open(const World& world, const Options& opti
     return Status(Code::kInvalidArgument,
                   "the default keyspace cannot have more partitions than there are groups");
   }
+  if (options.crash_file != nullptr) {
+    options.crash_file->on_start(options.boot);
+  }
   std::unique_ptr<Node> node(new Node(world, options));
   RETURN_IF_ERROR(recover(world, {node->context_, node->storage_, node->replicas_, node->founding_,
                                   node->turns_, node->ticks_}));
@@ -69,7 +72,12 @@ Node::Node(const World& world, Options settings)
 }
 
 // Waiting callers are notified while all parts exist, because their callbacks may use the node.
-Node::~Node() { shut_down(); }
+Node::~Node() {
+  shut_down();
+  if (options_.crash_file != nullptr) {
+    options_.crash_file->on_clean_stop();
+  }
+}
 
 void Node::shut_down() {
   *alive_ = false;
@@ -150,6 +158,8 @@ void Node::send_out() {
 
 // `has_groups` is true if this node had founded its groups when the flush began.
 void Node::flushed(const Status& status, bool has_groups) {
+  context_.now = context_.clock.now();
+  flush_times_.add(flushes_.age(context_.now), context_.now);
   flushes_.end();
   if (!status.ok()) {
     ++context_.counters.flush_failures;
@@ -164,8 +174,8 @@ void Node::flushed(const Status& status, bool has_groups) {
     if (const Status stored = storage_.establish(); !stored.ok()) {
       return storage_.fail(stored);
     }
+    context_.now = context_.clock.now();
   }
-  context_.now = context_.clock.now();
   const std::vector<Flushes::Waiting>& covered = flushes_.covered().groups;
   std::span<const raft::Message> messages = flushes_.covered().messages;
   for (size_t i = 0; i < covered.size(); ++i) {
@@ -213,6 +223,8 @@ void Node::beat() {
       peers_.note_partners(each.raft().config(), each.raft().leader(), each.leads());
     });
   }
+  peers_.own_report().flush_time = flush_times_.typical(context_.now);
+  peers_.own_report().is_behind = replicas_.check_behind();
   peers_.send_heartbeats(founding_.stage(), founding_.has_lived());
   turns_.release_held();
   // A leader with a hung disk still sends heartbeats, so its followers do not depose it, and it
@@ -225,7 +237,9 @@ void Node::beat() {
   if (flushes_.hangs(context_.now, is_behind)) {
     replicas_.give_up_leadership();
   }
+  replicas_.leave_slow_disk();
   founding_.tick(context_.now);
+  replicas_.retry_halted();
   replicas_.send_state_marks();
   storage_.save_time();
   caching_.renew_leases();

@@ -28,6 +28,14 @@ constexpr int kHeadStart = 4;
 
 constexpr Duration kMarksEvery = Duration::seconds(1);
 
+// A node gives up its leaderships if its flushes have been this many times slower than those of a
+// peer for this long. The delay lets the reports catch up if all disks become slow together.
+constexpr int64_t kSlowDiskFactor = 4;
+constexpr Duration kSlowDiskLasts = Duration::seconds(1);
+
+// If a group has no leader for this many election timeouts, its other replicas are halted or down.
+constexpr int kTakeOverTimeouts = 4;
+
 // Long enough that a client that polls the node's status notices that a replica lost data.
 constexpr Duration kReplacedShown = Duration::seconds(10);
 
@@ -69,6 +77,7 @@ void Replicas::destroy(GroupId id) {
   slot.group.reset();
   leaderless_.erase(id);
   halted_.erase(id);
+  replaying_.erase(id);
   parts_.host.on_destroyed(id, std::move(reads));
   parts_.storage.wal().remove_group(id);
   parts_.storage.snapshots().remove_group(id);
@@ -94,6 +103,7 @@ Group& Replicas::add(GroupId id, ReplicaState state) {
   }
   retime(*slot.group);
   leaderless_[id] = Instant();
+  replaying_[id] = slot.group->raft().last_index();
   parts_.ticks.activate(*slot.group);
   return *slot.group;
 }
@@ -262,6 +272,28 @@ void Replicas::replace_diverged() {
   }
 }
 
+void Replicas::retry_halted() {
+  std::erase_if(halted_, [this](const auto& halted) {
+    return find(halted.first)->retry_after_crashes(context_.now);
+  });
+}
+
+Status Replicas::check_not_halted(GroupId id) const {
+  const auto leaderless = leaderless_.find(id);
+  if (leaderless == leaderless_.end()) {
+    return Status::success();
+  }
+  const Instant since = std::max(leaderless->second, find(id)->crash_guard().halted_at());
+  if (since == Instant::never() ||
+      context_.now - since < context_.options.raft.election_timeout_max * kTakeOverTimeouts) {
+    return Status::success();
+  }
+  return Status(Code::kInternal,
+                "group " + std::to_string(id.value()) +
+                    " is halted, because one of its commands crashes the nodes; an operator must "
+                    "act: see 'quorate cluster status'");
+}
+
 std::vector<GroupId> Replicas::replaced() const {
   std::vector<GroupId> recent;
   for (const auto& [id, when] : replaced_) {
@@ -381,23 +413,64 @@ void Replicas::retime(Group& group) {
 }
 
 // The follower with the longest log can take over soonest.
-void Replicas::give_up_leadership() {
-  for (Slot& slot : slots_) {
-    if (slot.group == nullptr || !slot.group->leads()) {
-      continue;
-    }
-    const std::vector<raft::PeerView> peers = slot.group->raft().peers();
-    const raft::PeerView* best = nullptr;
-    for (const raft::PeerView& peer : peers) {
-      const bool able = peer.active && !peer.learner && peer.node != context_.options.id;
-      if (able && (best == nullptr || best->match < peer.match)) {
-        best = &peer;
-      }
-    }
-    if (best != nullptr) {
-      (void)slot.group->transfer_at_once(best->node);
+template <class IsSuitable>
+NodeId Replicas::successor_in(const Group& group, const IsSuitable& is_suitable) const {
+  std::optional<raft::PeerView> best;
+  for (const raft::PeerView& peer : group.raft().peers()) {
+    const bool able = peer.active && !peer.learner && peer.node != context_.options.id;
+    if (able && is_suitable(peer) && (!best.has_value() || best->match < peer.match)) {
+      best = peer;
     }
   }
+  return best.has_value() ? best->node : NodeId();
+}
+
+void Replicas::give_up_leadership() {
+  for_each([this](Group& group) {
+    const NodeId successor = successor_in(group, [](const raft::PeerView&) { return true; });
+    if (!successor.none()) {
+      (void)group.transfer_at_once(successor);
+    }
+  });
+}
+
+// The proposals of a leader wait for its own flushes, so its disk slows down every write of its
+// groups. The comparison is relative: if all disks are slow, no leader moves.
+void Replicas::leave_slow_disk() {
+  const NodeReport own = parts_.peers.report_of(context_.options.id);
+  const auto is_faster = [&](NodeId peer) {
+    const NodeReport other = parts_.peers.report_of(peer);
+    return own.is_slower_than(other, kSlowDiskFactor) && !other.is_behind;
+  };
+  if (std::ranges::none_of(parts_.peers.all(), is_faster)) {
+    slow_disk_transfer_at_ = Instant::never();
+    return;
+  }
+  slow_disk_transfer_at_ = std::min(slow_disk_transfer_at_, context_.now + kSlowDiskLasts);
+  if (context_.now < slow_disk_transfer_at_) {
+    return;
+  }
+  slow_disk_transfer_at_ = Instant::never();
+  for_each([&](Group& group) {
+    const NodeId successor = successor_in(
+        group, [&](const raft::PeerView& peer) { return !peer.doubted && is_faster(peer.node); });
+    if (!successor.none() && group.transfer(successor).ok()) {
+      ++context_.counters.slow_disk_transfers;
+    }
+  });
+}
+
+// A replica may never reach the end of its recovered log, because a leader may truncate it.
+bool Replicas::check_behind() {
+  std::erase_if(replaying_, [this](const auto& replaying) {
+    const Group& group = *find(replaying.first);
+    return group.applied() >= replaying.second ||
+           (group.applied() >= group.raft().commit() && !group.raft().leader().none());
+  });
+  return !halted_.empty() || std::ranges::any_of(replaying_, [this](const auto& replaying) {
+    const Group& group = *find(replaying.first);
+    return group.applied() < group.raft().commit();
+  });
 }
 
 // ---- views --------------------------------------------------------------------------------------
@@ -596,12 +669,15 @@ class Loader {
   Replicas& replicas_;
   Founding& founding_;
   Turns& turns_;
+  uint64_t snapshot_bytes_ = 0;  // of all groups
+  uint64_t restored_bytes_ = 0;
 };
 
 Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
   std::map<GroupId, wal::SnapshotInfo> snapshots;
   for (wal::SnapshotInfo& info : storage_.snapshots().list()) {
     const GroupId group = info.group;
+    snapshot_bytes_ += info.bytes;
     snapshots[group] = std::move(info);
   }
   for (const wal::RecoveredGroup& log : recovered) {
@@ -735,6 +811,7 @@ Status Loader::restore_machine(GroupId id, state::GroupMachine& machine, Stamp& 
   machine.restore_begin();
   uint64_t offset = 0;
   while (true) {
+    options_.on_progress("loading snapshots", restored_bytes_, snapshot_bytes_);
     const Result<std::string> piece = (*reader)->read(offset, kPieceBytes);
     RETURN_IF_ERROR(piece);
     if (piece->empty()) {
@@ -750,6 +827,7 @@ Status Loader::restore_machine(GroupId id, state::GroupMachine& machine, Stamp& 
     }
     RETURN_IF_ERROR(explained(machine.restore_piece(rest), id, disk_, options_.program));
     offset += piece->size();
+    restored_bytes_ += piece->size();
   }
 }
 
@@ -773,6 +851,13 @@ Status recover(const World& world, const RecoveryParts& parts) {
     }
     return is_alone;
   };
+  const Options::Progress& on_progress = parts.context.options.on_progress;
+  wal_options.on_progress = [&on_progress](size_t done, size_t segments) {
+    on_progress("reading the log", done, segments);
+  };
+  if (storage.identity().established) {
+    on_progress("checking snapshots", 0, 1);
+  }
   Result<wal::Wal::Opened> opened = storage.open_log(world.clock, wal_options);
   RETURN_IF_ERROR(opened);
   parts.replicas.make_room(storage.identity().groups);

@@ -88,7 +88,11 @@ class Replicas final : public Founding::Site, public Group::Owner {
   void retime(Group& group);
   // Called at the start of a turn, when no group is running.
   void replace_diverged();
-  // Both are called once per heartbeat interval.
+  // These are called once per heartbeat interval.
+  void retry_halted();
+  void leave_slow_disk();
+  // True until every replica has applied the log that it had at startup, and while one is halted.
+  [[nodiscard]] bool check_behind();
   void send_state_marks();
   void trust_recovered();
 
@@ -119,6 +123,9 @@ class Replicas final : public Founding::Site, public Group::Owner {
   }
   // The groups whose local replica is halted, with the reason.
   [[nodiscard]] const std::map<GroupId, std::string>& halted() const { return halted_; }
+  // Returns an error for the group's clients if the local replica has halted because of crashes,
+  // and no other replica has taken over.
+  [[nodiscard]] Status check_not_halted(GroupId id) const;
   // The local groups without a known leader, and since when. The time is zero if they never had
   // one.
   [[nodiscard]] const std::map<GroupId, Instant>& leaderless() const { return leaderless_; }
@@ -147,6 +154,9 @@ class Replicas final : public Founding::Site, public Group::Owner {
   [[nodiscard]] bool join() override;
 
   void found_group(GroupId id, const std::vector<NodeId>& voters, NodeId leader);
+  // The voter with the longest log among those that `is_suitable` accepts, or none.
+  template <class IsSuitable>
+  [[nodiscard]] NodeId successor_in(const Group& group, const IsSuitable& is_suitable) const;
   [[nodiscard]] raft::Options raft_options(GroupId id) const;
 
   Context& context_;
@@ -159,7 +169,9 @@ class Replicas final : public Founding::Site, public Group::Owner {
   std::map<GroupId, Instant> leaderless_;
   std::map<GroupId, Instant> replaced_;  // the time of the last replacement
   std::map<GroupId, std::string> halted_;
-  Instant marks_at_;  // when the state marks are due again
+  Instant marks_at_;                    // when the state marks are due again
+  std::map<GroupId, Index> replaying_;  // the end of the log with which each replica was created
+  Instant slow_disk_transfer_at_ = Instant::never();  // never() unless the disk is too slow
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 

@@ -16,9 +16,9 @@
 #pragma once
 
 #include <algorithm>
+#include <array>
 #include <cstdint>
 #include <iterator>
-#include <map>
 #include <memory>
 #include <optional>
 #include <utility>
@@ -88,6 +88,8 @@ class Flushes {
 
   [[nodiscard]] const Flush& covered() const { return covered_; }
   [[nodiscard]] bool is_under_way() const { return began_.has_value(); }
+  // How long the flush in progress has taken; zero if there is none.
+  [[nodiscard]] Duration age(Instant now) const { return now - began_.value_or(now); }
   // True if a group waits for the next flush.
   [[nodiscard]] bool is_wanted() const { return !next_.groups.empty(); }
   [[nodiscard]] bool is_worth_waiting_for(Instant now) const {
@@ -107,6 +109,38 @@ class Flushes {
   std::optional<Instant> began_;  // start of the flush in progress
 };
 
+// FlushTimes: how long the recent flushes of the log took. The class is pure.
+
+class FlushTimes {
+ public:
+  static constexpr size_t kSamples = 15;
+  // Older flushes say nothing about the disk's present speed.
+  static constexpr Duration kWindow = Duration::seconds(15);
+
+  void add(Duration took, Instant now) {
+    samples_[next_] = {took, now};
+    next_ = (next_ + 1) % kSamples;
+  }
+  // The median, so that a few stalls do not count. Zero if there were too few recent flushes.
+  [[nodiscard]] Duration typical(Instant now) const {
+    if (samples_[next_].at == Instant::never() || now - samples_[next_].at > kWindow) {
+      return {};
+    }
+    std::array<Sample, kSamples> sorted = samples_;
+    std::ranges::nth_element(sorted, sorted.begin() + kSamples / 2, {}, &Sample::took);
+    return std::max(sorted[kSamples / 2].took, Duration::micros(1));
+  }
+
+ private:
+  struct Sample {
+    Duration took;
+    Instant at = Instant::never();
+  };
+
+  std::array<Sample, kSamples> samples_;
+  size_t next_ = 0;  // the oldest sample
+};
+
 // Listeners: the parts of the program that are notified when a group has applied entries, when its
 // role changes, and when the node learns the size of its cluster.
 //
@@ -121,11 +155,13 @@ class Listeners {
   // changed. Changes are queued until an observer is set.
   void set_observer(UniqueFunction<void(GroupId)> observer) { observer_ = std::move(observer); }
   // Registers a function that is called when the node learns its cluster's numbers of groups and
-  // partitions. `owner` is the key for forget_size().
+  // partitions, in the order of registration. `owner` is the key for forget_size().
   void on_size(const void* owner, UniqueFunction<void()> changed) {
-    size_listeners_[owner] = std::move(changed);
+    size_listeners_.emplace_back(owner, std::move(changed));
   }
-  void forget_size(const void* owner) { size_listeners_.erase(owner); }
+  void forget_size(const void* owner) {
+    std::erase_if(size_listeners_, [owner](const auto& each) { return each.first == owner; });
+  }
 
   void note_applied(GroupId id) {
     if (!listeners_.empty()) {
@@ -167,7 +203,7 @@ class Listeners {
   std::vector<GroupId> reported_;  // swapped with applied_, to avoid allocations
   UniqueFunction<void(GroupId)> observer_;
   std::vector<GroupId> changed_;
-  std::map<const void*, UniqueFunction<void()>> size_listeners_;
+  std::vector<std::pair<const void*, UniqueFunction<void()>>> size_listeners_;
 };
 
 // Rounds: decides when the groups of a node propose their waiting commands.

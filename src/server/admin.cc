@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <cinttypes>
 #include <cstdio>
+#include <iterator>
 #include <memory>
 #include <set>
 #include <utility>
@@ -30,12 +31,11 @@ void CatchUp::doubt(const std::vector<GroupId>& groups, Instant due) {
 }
 
 size_t CatchUp::behind(Instant now) {
-  // A leader is always up to date, and no quorum needs a learner.
+  // No quorum needs a learner.
   std::erase_if(doubts_, [this](const auto& each) {
     const auto& [id, doubt] = each;
     const node::Group* const here = std::as_const(node_).group(id);
-    return here == nullptr || here->leads() ||
-           meta::contains(here->raft().config().learners, node_.id()) ||
+    return here == nullptr || meta::contains(here->raft().config().learners, node_.id()) ||
            (doubt.target.has_value() && here->applied() >= *doubt.target);
   });
   size_t count = 0;
@@ -69,6 +69,10 @@ namespace {
 
 // Long enough for several elections, so that a normal failover is not reported as an outage.
 constexpr Duration kLeaderlessGrace = Duration::seconds(2);
+// Requests time out if they wait this long for their group.
+constexpr Duration kBlockedMax = Duration::seconds(10);
+// A disk that needs this long for one flush of the log is frozen or failing.
+constexpr Duration kDiskHangs = Duration::seconds(3);
 constexpr Duration kTransferTimeout = Duration::seconds(2);
 
 std::string name_of(raft::Role role) {
@@ -122,6 +126,15 @@ void add_replica(const node::Group& group, NodeId self, http::GroupStatus& statu
       status.peers.push_back(peer_status(peer, view.last));
     }
   }
+}
+
+uint64_t entries_to_apply(const node::Node& node) {
+  uint64_t entries = 0;
+  for (const GroupId id : node.group_ids()) {
+    const node::Group& group = *node.group(id);
+    entries += std::max(group.raft().commit(), group.applied()) - group.applied();
+  }
+  return entries;
 }
 
 Result<http::Changed> changed_of(const meta::Answer& answer) {
@@ -274,7 +287,19 @@ http::ClusterStatus NodeAdmin::status() {
     status.leader_zones = known->settings.leader_zones;
     add_warnings(*known, status);
   }
+  add_long_commands(status);
   return status;
+}
+
+// Each node reports its own, because only the node of a client knows that client.
+void NodeAdmin::add_long_commands(http::ClusterStatus& status) const {
+  std::ranges::move(parts_.long_commands.sentences(), std::back_inserter(status.warnings));
+  for (const http::NodeStatus& node : status.nodes) {
+    const NodeSample* const said = view_ == nullptr ? nullptr : view_->of(node.id);
+    if (said != nullptr && node.alive && node.id != status.node) {
+      std::ranges::copy(said->long_commands, std::back_inserter(status.warnings));
+    }
+  }
 }
 
 void NodeAdmin::add_warnings(const meta::Map& known, http::ClusterStatus& status) const {
@@ -289,6 +314,12 @@ void NodeAdmin::add_warnings(const meta::Map& known, http::ClusterStatus& status
     if (const Status may = meta::may_evict(known, node.id); !may.ok()) {
       status.warnings.push_back("Node " + std::to_string(node.id.value()) +
                                 " is dead, and will not be replaced: " + may.message() + ".");
+    }
+  }
+  for (const meta::Node& node : known.nodes) {
+    if (parts_.node.peers().report_of(node.id).is_short_of_disk) {
+      status.warnings.push_back("The disk of node " + std::to_string(node.id.value()) +
+                                " is nearly full, so writes that add data are refused there.");
     }
   }
   if (is_lease_short()) {
@@ -365,6 +396,11 @@ bool NodeAdmin::ready(std::string& why) {
     why = "the node is stopping";
     return false;
   }
+  if (const Duration age = parts_.node.flush_age(); age >= kDiskHangs) {
+    why = "the disk of " + parts_.config.data + " has not completed a write for " +
+          std::to_string(age.millis() / 1'000) + " s";
+    return false;
+  }
   if (parts_.placement.removed()) {
     why = "this node was removed from the cluster";
     return false;
@@ -382,8 +418,16 @@ bool NodeAdmin::ready(std::string& why) {
   }
   if (!parts_.node.replicas().halted().empty()) {
     const auto& [group, reason] = *parts_.node.replicas().halted().begin();
-    why = "this release cannot apply the log of group " + std::to_string(group.value()) + " (" +
-          reason + "); start the node with the release that the other nodes run";
+    const bool has_crashed =
+        parts_.node.group(group)->crash_guard().halted_at() != Instant::never();
+    why = "group " + std::to_string(group.value()) + " is halted on this node: " + reason +
+          (has_crashed ? "; see 'A group is halted' in docs/operations/failures.md"
+                       : "; start the node with the release that the other nodes run");
+    return false;
+  }
+  if (const Duration age = parts_.long_commands.age_max(); age >= kBlockedMax) {
+    why =
+        "a command has been blocking its group for " + std::to_string(age.millis() / 1'000) + " s";
     return false;
   }
   if (serves(why)) {
@@ -455,13 +499,18 @@ bool NodeAdmin::is_level(const meta::Map& known, std::string& why) {
   }
   is_rebuilt_ = lacking == 0;
   lacking = std::max(lacking, catch_up_.behind(now));
-  if (lacking != 0) {
+  if (lacking == 0) {
+    return true;
+  }
+  if (const uint64_t entries = entries_to_apply(parts_.node); is_rebuilt_ && entries != 0) {
+    why = "this node is still replaying its log (entries left: " + std::to_string(entries) + ")";
+  } else {
     why = "this node is still receiving the data of " + std::to_string(lacking) + " of its " +
           std::to_string(std::max(lacking, parts_.node.group_ids().size())) + " groups (" +
           std::to_string(parts_.net.counters().bytes_received >> 20) +
           " MiB since its start); do not stop another node";
   }
-  return lacking == 0;
+  return false;
 }
 
 // ---- administrative commands -------------------------------------------------------------------
@@ -579,12 +628,13 @@ void NodeAdmin::collect() {
               node.forwarded);
   set_counter(metrics, "quorate_node_leader_changes_total",
               "Leader changes seen by local replicas.", node.leader_changes);
+  set_counter(metrics, "quorate_node_slow_disk_transfers_total",
+              "Leaderships given to a node whose disk is much faster.", node.slow_disk_transfers);
   set_counter(metrics, "quorate_node_snapshots_taken_total", "Snapshots taken.",
               node.snapshots_taken);
   set_counter(metrics, "quorate_node_snapshots_installed_total",
               "Snapshots received and installed.", node.snapshots_installed);
   collect_damage();
-  collect_room();
   collect_layout();
   const wal::Stats wal = parts_.node.storage().wal().stats();
   set_counter(metrics, "quorate_wal_flushes_total", "Writes of the log.", wal.flushes);
@@ -632,15 +682,6 @@ void NodeAdmin::collect_damage() {
   }
   metrics.gauge("quorate_node_start_damages", "Damaged regions on disk found at startup.")
       .set(static_cast<int64_t>(node.start_damages));
-}
-
-void NodeAdmin::collect_room() {
-  if (const Result<os::DiskSpace> space = os::disk_space(parts_.config.data); space.ok()) {
-    set_gauge(parts_.metrics, "quorate_disk_free_bytes",
-              "Free space of the file system with the data directory.", space->free_bytes);
-    set_gauge(parts_.metrics, "quorate_disk_bytes", "Size of the data directory's file system.",
-              space->total_bytes);
-  }
 }
 
 void NodeAdmin::collect_layout() {
@@ -696,7 +737,7 @@ const Metrics& NodeAdmin::metrics() {
       .set(leaderless);
   metrics
       .gauge("quorate_node_groups_halted",
-             "Replicas here that cannot apply their log: it was written by a newer release.")
+             "Replicas here whose log crashes the node, or was written by a newer release.")
       .set(static_cast<int64_t>(parts_.node.replicas().halted().size()));
   metrics
       .gauge("quorate_node_lag_entries_max", "Largest follower lag in groups led here, in entries.")
@@ -709,6 +750,7 @@ const Metrics& NodeAdmin::metrics() {
   shown_ = Metrics();
   shown_.merge(metrics);
   parts_.services.collect_objects(shown_);
+  parts_.long_commands.collect(shown_);
   for (const Hazard& hazard : find_hazards(status())) {
     shown_
         .gauge("quorate_groups_exposed", "Groups that would stop if this zone or host failed.",
@@ -720,8 +762,9 @@ const Metrics& NodeAdmin::metrics() {
 
 // A process that does not respond is left out, as if it could not be scraped.
 void NodeAdmin::write_all_metrics(UniqueFunction<void(std::string)> done) {
-  const std::vector<NodeId> siblings = siblings_of(parts_.config);
-  if (siblings.empty()) {
+  std::vector<NodeId> siblings = siblings_of(parts_.config);
+  std::erase_if(siblings, [this](NodeId node) { return !parts_.node.peers().is_alive(node); });
+  if (parts_.config.processes == 1) {
     return Admin::write_all_metrics(std::move(done));
   }
   struct Gathering {
@@ -731,6 +774,9 @@ void NodeAdmin::write_all_metrics(UniqueFunction<void(std::string)> done) {
   const auto all =
       std::make_shared<Gathering>(Gathering{{{parts_.node.id(), ""}}, std::move(done)});
   metrics().write(all->texts.front().text);
+  if (siblings.empty()) {
+    return all->done(join_metrics(all->texts));
+  }
   for (const NodeId node : siblings) {
     parts_.node.requests().ask(
         node, std::string(1, static_cast<char>(kAsksForMetrics)), Duration::seconds(2),

@@ -22,6 +22,7 @@
 #include "server/config.h"
 #include "server/console/cluster_view.h"
 #include "server/console/sampler.h"
+#include "server/long_commands.h"
 #include "server/services.h"
 
 namespace quorate::server {
@@ -29,8 +30,9 @@ namespace quorate::server {
 // CatchUp: checks whether the local replicas have caught up with their leaders. A replica that lags
 // far behind can vote, but cannot help its group commit new entries.
 //
-// A follower does not know the leader's position. So the node sends an empty read to each leader,
-// and waits until the local replica has applied the index in the response.
+// The node sends an empty read to the leader of each group, and waits until the local replica has
+// applied the index in the response. This also holds for the groups that it leads itself: a leader
+// that is still replaying its log answers no request.
 
 class CatchUp {
  public:
@@ -73,6 +75,7 @@ class NodeAdmin final : public http::Admin {
     node::Placement& placement;
     Services& services;
     Metrics& metrics;
+    const LongCommands& long_commands;
   };
   explicit NodeAdmin(const Parts& parts);
 
@@ -112,6 +115,7 @@ class NodeAdmin final : public http::Admin {
   // Why the peer is not ready, according to a report received after `since`. Empty if it is ready.
   [[nodiscard]] std::string unready(NodeId peer, Instant since) const;
   void add_warnings(const meta::Map& known, http::ClusterStatus& status) const;
+  void add_long_commands(http::ClusterStatus& status) const;
   [[nodiscard]] bool is_lease_short() const;
   // Null while this node has no replica of the meta group, or the cluster is not bootstrapped.
   [[nodiscard]] const meta::Map* map() const { return parts_.placement.map(); }
@@ -122,7 +126,6 @@ class NodeAdmin final : public http::Admin {
   void command(const meta::Command& command, Done done);
   void collect();
   void collect_damage();
-  void collect_room();
   void collect_layout();
 
   Parts parts_;

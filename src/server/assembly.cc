@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <fstream>
 #include <iterator>
+#include <sstream>
 #include <string>
 
 #include "base/hash.h"
@@ -15,7 +16,6 @@
 #include "http/bind_page.h"
 #include "http/docs_page.h"
 #include "kv/api/http.h"
-#include "os/process.h"
 #include "server/access/audit.h"
 #include "server/access/gate.h"
 #include "server/access/node_access.h"
@@ -25,7 +25,9 @@
 #include "server/all_frontends.h"
 #include "server/all_services.h"
 #include "server/console/console.h"
+#include "server/disk_watch.h"
 #include "server/kv_work.h"
+#include "server/long_commands.h"
 #include "server/memory_watch.h"
 #include "server/node_caches.h"
 #include "server/processes.h"
@@ -52,6 +54,7 @@ uint64_t boot_number() {
 constexpr Duration kWatchInterval = Duration::millis(50);
 constexpr Duration kLagInterval = Duration::seconds(1);
 constexpr Duration kUnreadyTimeout = Duration::seconds(3);
+constexpr Duration kProgressInterval = Duration::seconds(2);
 constexpr Duration kRefusalInterval = Duration::seconds(30);
 constexpr Duration kAuditSyncInterval = Duration::seconds(1);
 // How long a shutdown waits for other nodes to take over this node's leaderships. The rest of the
@@ -97,6 +100,36 @@ std::vector<node::Peer> initial_nodes(const Config& config) {
                      config.http_advertise.value_or(config.http_listen).text(), ""});
   }
   return peers;
+}
+
+// Logs the beginning of each step of a start, and then its progress every few seconds.
+node::Options::Progress progress_logger(const Log& log, const env::Clock& clock) {
+  return [&log, &clock, last_step = std::string_view(), next_at = Instant()](
+             std::string_view step, uint64_t done, uint64_t total) mutable {
+    if (std::exchange(last_step, step) != step || clock.now() >= next_at) {
+      next_at = clock.now() + kProgressInterval;
+      log.info("loading", {{"step", step}, {"percent", done * 100 / std::max<uint64_t>(total, 1)}});
+    }
+  };
+}
+
+// The operator creates the file "skip-GROUP-INDEX-POSITION" in the data directory to skip a
+// command.
+constexpr std::string_view kSkipPrefix = "skip-";
+
+Result<node::CommandId> command_to_skip(const std::string& file_name) {
+  const std::string text = file_name.substr(kSkipPrefix.size());
+  uint32_t group = 0;
+  uint64_t index = 0;
+  uint32_t position = 0;
+  char dash = 0;
+  std::istringstream(text) >> group >> dash >> index >> dash >> position;
+  const node::CommandId command{GroupId(group), Index(index), position};
+  if (command.text() != text) {
+    return Status(Code::kInvalidArgument, "the data directory has a file " + file_name +
+                                              ", whose name must be skip-GROUP-INDEX-POSITION");
+  }
+  return command;
 }
 
 }  // namespace
@@ -194,6 +227,29 @@ bool Assembly::is_in_other_zone(NodeId peer) const {
   return node != nullptr && node->site.zone != config_.zone;
 }
 
+Status Assembly::prepare_crash_guard(node::Options& options) {
+  options.name_of_command = name_of_command;
+  const Result<std::vector<std::string>> names = disk_->list("");
+  RETURN_IF_ERROR(names);
+  for (const std::string& name : *names) {
+    if (name.starts_with(kSkipPrefix)) {
+      const Result<node::CommandId> command = command_to_skip(name);
+      RETURN_IF_ERROR(command);
+      options.skipped.push_back(*command);
+      log_.warning("recovery", {{"note", "command " + command->text() + " is skipped"}});
+    }
+  }
+  Result<std::unique_ptr<os::MappedFile>> file =
+      os::MappedFile::open(config_.data + "/crashes", sizeof(node::CrashFile));
+  if (!file.ok()) {  // the node is still useful, for example to free a full disk
+    log_.warning("recovery", {{"note", "crashes are not counted: " + file.status().message()}});
+    return Status::success();
+  }
+  crash_file_ = std::move(*file);
+  options.crash_file = static_cast<node::CrashFile*>(crash_file_->data());
+  return Status::success();
+}
+
 Status Assembly::open_node() {
   const Instant begun = clock_.now();
   loop_ = std::make_unique<os::Loop>(os::Loop::Options{config_.loop_spin});
@@ -212,6 +268,8 @@ Status Assembly::open_node() {
   options.boot = boot_number();
   options.program = kVersion;
   options.cache.shared = options_.shared_cache;
+  options.on_progress = progress_logger(log_, clock_);
+  RETURN_IF_ERROR(prepare_crash_guard(options));
   Result<std::unique_ptr<node::Node>> opened_node =
       node::Node::open({clock_, *loop_, *disk_, *packing_, registry_}, options);
   RETURN_IF_ERROR(opened_node);
@@ -233,17 +291,19 @@ Status Assembly::open_node() {
   key_groups_ = std::make_unique<KeyGroups>(*node_, *kv_);
   memory_ = std::make_unique<MemoryWatch>(MemoryWatch::Parts{*node_, metrics_, log_},
                                           memory_limit(config_), options_.owns_heap);
+  disk_watch_ = std::make_unique<DiskWatch>(DiskWatch::Parts{config_, *node_, metrics_, log_});
+  long_commands_ = std::make_unique<LongCommands>(*node_, log_);
   keyspaces_ = std::make_unique<kv::Keyspaces>(*kv_, *node_);
   services_ = std::make_unique<Services>(*node_, node_->clock(), *loop_);
   admin_ = std::make_unique<NodeAdmin>(NodeAdmin::Parts{config_, clock_, *loop_, *disk_, *net_,
                                                         *packing_, *node_, *placement_, *services_,
-                                                        metrics_});
+                                                        metrics_, *long_commands_});
   caches_ = std::make_unique<NodeCaches>(services_->of<service::cache::Verbs>(), *node_,
                                          RedisLink::World{loop_->context(), *loop_, clock_},
                                          [this] { return live_peers(admin_->status()); });
-  console_ = std::make_unique<Console>(
-      Sampler::Parts{clock_, *disk_, *node_, admin_->lag(), metrics_, router_, kVersion}, *loop_,
-      *admin_, services_->apis());
+  console_ = std::make_unique<Console>(Sampler::Parts{clock_, *disk_, *node_, admin_->lag(),
+                                                      *long_commands_, metrics_, router_, kVersion},
+                                       *loop_, *admin_, services_->apis());
   admin_->set_view(console_->view());
   log_.info("open", {{"node", config_.node},
                      {"data", config_.data},
@@ -397,6 +457,7 @@ void Assembly::watch() {
     diverged_told_ = diverged;
     log_.error("diverged", {{"replicas", diverged}, {"why", why}});
   }
+  chronicle_.observe_halts(node_->replicas().halted());
   const Instant now = clock_.now();
   if (now >= lag_at_) {
     lag_at_ = now + kLagInterval;
@@ -404,9 +465,12 @@ void Assembly::watch() {
     tell_refusals(now);
     tell_lost_writes();
     chronicle_.observe(admin_->status());
+    chronicle_.observe_clock(clock_);
     chronicle_.observe(node_->counters(), node_->retries(), now);
   }
   memory_->poll(now);
+  disk_watch_->poll(now);
+  long_commands_->poll(now, resp_ == nullptr ? nullptr : &resp_->server());
   loop_->start(now + kWatchInterval, [this] { watch(); });
 }
 

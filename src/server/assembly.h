@@ -27,6 +27,7 @@
 #include "os/disk.h"
 #include "os/loop.h"
 #include "os/net.h"
+#include "os/process.h"
 #include "resp/frontend.h"
 #include "rpc/packing_net.h"
 #include "server/chronicle.h"
@@ -40,6 +41,8 @@ namespace quorate::server {
 
 class Audit;
 class Console;
+class DiskWatch;
+class LongCommands;
 class MemoryWatch;
 class NodeAccess;
 class NodeAdmin;
@@ -103,6 +106,7 @@ class Assembly {
 
   [[nodiscard]] Status open_net();
   [[nodiscard]] bool is_in_other_zone(NodeId peer) const;
+  [[nodiscard]] Status prepare_crash_guard(node::Options& options);
   [[nodiscard]] Status open_node();
   [[nodiscard]] Status check_cluster(uint64_t cluster) const;
   [[nodiscard]] Status open_access();
@@ -132,8 +136,11 @@ class Assembly {
   std::unique_ptr<rpc::PackingNet> packing_;  // wraps net_ with compression
   std::unique_ptr<node::SpillFiles> spill_;
   state::Registry registry_;
+  std::unique_ptr<os::MappedFile> crash_file_;
   std::unique_ptr<node::Node> node_;
   std::unique_ptr<MemoryWatch> memory_;
+  std::unique_ptr<DiskWatch> disk_watch_;
+  std::unique_ptr<LongCommands> long_commands_;
   std::unique_ptr<node::Placement> placement_;
   std::unique_ptr<Services> services_;
   std::unique_ptr<NodeCaches> caches_;

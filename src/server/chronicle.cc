@@ -80,6 +80,15 @@ void Chronicle::observe(const node::Counters& counters, const node::Retries& ret
     log_.info("rebuild", {{"replicas", snapshots_installed_ - before},
                           {"what", "replaced by the snapshots of their leaders"}});
   }
+  if (std::exchange(states_unequal_, counters.states_unequal) != counters.states_unequal) {
+    log_.error("diverged", {{"why", "the state of a replica differs from that of its leader"}});
+  }
+  if (const uint64_t before = std::exchange(slow_disk_transfers_, counters.slow_disk_transfers);
+      before != slow_disk_transfers_) {
+    log_.warning("slow_disk",
+                 {{"groups", slow_disk_transfers_ - before},
+                  {"what", "their leaders move to nodes whose disks sync much faster"}});
+  }
   for (const auto& [work, kind] : retries.kinds) {
     Told& told = retries_[work];
     if (told.count != kind.count && now >= told.again) {
@@ -88,6 +97,37 @@ void Chronicle::observe(const node::Counters& counters, const node::Retries& ret
           {{"work", work}, {"failures", kind.count - told.count}, {"why", kind.last.message()}});
       told = {kind.count, now + kBetweenRetries};
     }
+  }
+}
+
+void Chronicle::observe_halts(const std::map<GroupId, std::string>& halted) {
+  for (const auto& [group, why] : halted) {
+    if (!halted_.contains(group)) {
+      log_.error("halted", {{"group", group.value()}, {"why", why}});
+    }
+  }
+  for (const auto& [group, why] : halted_) {
+    if (!halted.contains(group)) {
+      log_.warning("resumed", {{"group", group.value()}});
+    }
+  }
+  halted_ = halted;
+}
+
+void Chronicle::observe_clock(const env::Clock& clock) {
+  constexpr Duration kStepMin = Duration::seconds(1);
+  const Instant now = clock.now();
+  const Duration offset = Duration::micros(clock.wall().micros()) - Duration::nanos(now.nanos());
+  if (clock.now() - now > kStepMin / 10) {
+    return;  // the process was suspended between the two readings
+  }
+  const Duration step = offset - std::exchange(clock_offset_, offset).value_or(offset);
+  if (step >= kStepMin || step <= Duration() - kStepMin) {
+    log_.warning("clock",
+                 {{"step_ms", step.millis()},
+                  {"what",
+                   "the system clock was set. If most nodes agree, the cluster's time follows "
+                   "within eight times the step; until then, absolute expiry times are off"}});
   }
 }
 

@@ -1,0 +1,217 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A long command is named while it runs. If nodes keep dying in it, they halt its group, and the
+procedures of docs/operations/failures.md get that group running again."""
+import contextlib
+import re
+import shutil
+import socket
+import subprocess
+
+import pytest
+import redis
+
+from cluster import BINARY, STEADY, Cluster
+
+ONE_PARTITION = {**STEADY, "cluster.partitions": 1}
+# Long enough for a node to report the command, and for the test to react.
+SECONDS = 1.2
+MEMBERS = 500
+STARTED = " long_command group=1 command=zunionstore "
+ENDED = " long_command_ended group=1 command=zunionstore "
+
+
+@pytest.fixture
+def three(directory, keep):
+    with Cluster(directory, settings=ONE_PARTITION) as made:
+        yield made.start()
+        keep(made)
+
+
+def client_of(node):
+    return redis.Redis(port=node.resp, socket_timeout=120)
+
+
+def long_command(node, seconds=SECONDS):
+    """Stores a sorted set, and returns a write that takes about this much processor time."""
+    client = client_of(node)
+    client.zadd("z", {f"member-{number}": number for number in range(MEMBERS)})
+    copies, took = 1, 0
+    while took < 0.05:
+        copies *= 2
+        begun = processor_seconds(node)
+        # As a transaction, the probe has another name in the log.
+        client.pipeline().zunionstore("probe", ["z"] * copies).execute()
+        took = processor_seconds(node) - begun
+    copies = int(copies * seconds / took)
+    words = ["ZUNIONSTORE", "union", copies] + ["z"] * copies
+    return b"".join(redis.Connection().pack_command(*words))
+
+
+def processor_seconds(node):
+    with open(f"/proc/{node.process.pid}/schedstat", encoding="ascii") as file:
+        return int(file.read().split()[0]) / 1e9
+
+
+@contextlib.contextmanager
+def sent(node, command):
+    """Sends a command without waiting for its reply. Yields the address of the client."""
+    with socket.create_connection(("127.0.0.1", node.resp)) as connection:
+        connection.sendall(command)
+        yield "%s:%d" % connection.getsockname()
+
+
+def wait_for_line(cluster, node, text, after=0):
+    cluster.wait(lambda: "" if text in node.log_text()[after:] else f"no line has {text!r}", 120)
+
+
+def metrics_of(node):
+    return node.client(30).get("/metrics").body.decode()
+
+
+def links_down(node):
+    return re.search(r"^quorate_net_links_down_total (\d+)", metrics_of(node), re.M)[1]
+
+
+def cluster_status(node):
+    return subprocess.run([BINARY, "cluster", "status", "--node", f"127.0.0.1:{node.http}"],
+                          capture_output=True, text=True, timeout=60, check=False).stdout
+
+
+def test_a_long_command_and_its_client_are_named(three):
+    own, other = three.followers()
+    before = links_down(own)
+    with sent(own, long_command(own, 2 * SECONDS)) as address:
+        wait_for_line(three, own, STARTED)
+        assert re.search(rf'^quorate_node_long_command_ms{{group="1",command="zunionstore",'
+                         rf'client="{address}",user=""}} \d{{3,}}$', metrics_of(own), re.M)
+        assert re.search(rf"age_ms=\d{{3,}} client={address} ", own.log_text())
+        named = re.compile(rf"Node {own.number} has been running 'zunionstore' in group 1 for "
+                           rf"\d+ ms, for the client {address}")
+        three.wait(lambda: "" if named.search(cluster_status(other)) else "it is not in the status")
+        wait_for_line(three, own, ENDED)
+    three.wait(lambda: "still shown" if "long_command_ms" in metrics_of(own) else "")
+    assert links_down(own) == before, "a long command must not break the links between nodes"
+
+
+def test_a_long_script_is_named(three):
+    leader = three.leader()
+    with sent(leader, b'EVAL "while true do end" 0\r\n') as address:
+        wait_for_line(three, leader, f"client={address} ")
+    assert " long_command group=1 command=eval " in leader.log_text()
+
+
+def test_a_leader_is_not_ready_while_it_replays_its_log(directory, keep):
+    with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
+        node = cluster.start().nodes[1]
+        with sent(node, long_command(node)):
+            wait_for_line(cluster, node, STARTED)
+            node.kill()
+        length = len(node.log_text())
+        node.start()
+        reasons = set()
+
+        def look():
+            status = node.status()
+            reasons.add(status and status["ready_why"])
+            if status and status["ready"]:
+                assert status["groups"][1]["applied"] == status["groups"][1]["last"]
+                return ""
+            return "it is not ready"
+        cluster.wait(look, 120)
+        assert any("still replaying its log (entries left: " in (why or "") for why in reasons)
+        assert ' loading step="reading the log" percent=0' in node.log_text()[length:]
+        cluster.wait(lambda: "no snapshot" if "snapshots_taken_total 0" in metrics_of(node) else "")
+        restart([node])
+        wait_for_line(cluster, node, ' loading step="loading snapshots" ')
+        keep(cluster)
+
+
+def crash_twice(cluster, nodes):
+    """Kills the nodes twice in the same command, as the kernel would if memory ran out. Returns the
+    number of the command."""
+    first = nodes[0]
+    client_of(first).set("before", "kept")
+    command = long_command(first)
+    cluster.wait_healthy()
+    lengths = [len(node.log_text()) for node in nodes]
+    with sent(first, command):
+        for _ in range(2):
+            for node, length in zip(nodes, lengths):
+                wait_for_line(cluster, node, STARTED, length)
+            for node in nodes:
+                node.kill()
+            lengths = [len(node.log_text()) for node in nodes]
+            for node in nodes:
+                node.start()
+    for node in nodes:
+        wait_for_line(cluster, node, " halted group=1 ")
+    return re.search(r"crashed 2 times while it applied command (\S+) \(zunionstore\)",
+                     first.log_text())[1]
+
+
+def restart(nodes):
+    for node in nodes:
+        assert node.stop() == 0
+        node.start()
+
+
+def test_a_halted_group_says_so_and_runs_again_without_the_command(three):
+    nodes = list(three.nodes.values())
+    number = crash_twice(three, nodes)
+    for node in nodes:
+        for command in ("GET", "before"), ("SET", "after", 1):
+            with pytest.raises(redis.ResponseError, match="INTERNAL group 1 is halted"):
+                client_of(node).execute_command(*command)
+        assert "quorate_node_groups_halted 1\n" in metrics_of(node)
+    assert "group 1 is halted on this node" in cluster_status(nodes[0])
+    locks = [nodes[0].client(30).post(f"/v1/locks/lock/acquire?domain={n}", {"owner": "a"})
+             for n in range(12)]
+    assert {answer.status for answer in locks} == {200, 500}, "the other groups must serve"
+    for node in nodes:
+        (node.data / f"skip-{number}").touch()
+    restart(nodes)
+    three.wait_healthy()
+    client = client_of(nodes[0])
+    assert client.get("before") == b"kept" and not client.exists("union")
+    # A replica without the file must not meet the command again.
+    for node in nodes:
+        three.wait(lambda: "" if node.status()["groups"][1]["first"] > int(number.split("-")[1])
+                   else "the command is still in the log")
+    rebuild(three, three.followers()[0])
+    assert not any("diverged" in node.log_text() for node in nodes)
+
+
+def rebuild(cluster, node):
+    assert node.stop() == 0
+    shutil.rmtree(node.data)
+    node.start()
+    cluster.wait_healthy(120)
+
+
+def test_a_restart_retries_the_command(directory, keep):
+    with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
+        node = cluster.start().nodes[1]
+        crash_twice(cluster, [node])
+        length = len(node.log_text())
+        restart([node])
+        wait_for_line(cluster, node, ENDED, length)
+        cluster.wait_healthy()
+        assert client_of(node).zcard("union") == MEMBERS
+        keep(cluster)
+
+
+def test_a_single_halted_replica_forwards_requests_and_can_be_rebuilt(three):
+    node = three.followers()[0]
+    crash_twice(three, [node])
+    wait_for_line(three, three.leader(), ENDED)
+    assert client_of(node).zcard("union") == MEMBERS
+    rebuild(three, node)
+
+
+@pytest.mark.soak
+def test_replicas_that_skip_different_commands_do_not_differ_silently(three):
+    node = three.followers()[0]
+    (node.data / f"skip-{crash_twice(three, [node])}").touch()
+    restart([node])
+    wait_for_line(three, node, " diverged ")
+    three.wait_healthy(120)
