@@ -183,41 +183,7 @@ std::optional<std::string_view> argument(const Request& request, std::string_vie
   return header.empty() ? std::nullopt : request.header(header);
 }
 
-// Rejects a header that guards a write if the route would ignore it.
-static Status check_headers(const Request& request, std::span<const Parameter> known) {
-  struct Twin {
-    std::string_view header;
-    std::string_view parameter;  // a route with this parameter also reads the header
-    bool is_guard;
-  };
-  constexpr Twin kTwins[] = {{"Quorate-Fence", "fence", true},
-                             {"If-Match", "if_present", true},
-                             {"If-None-Match", "if_present", true},
-                             {"Quorate-Keyspace", "keyspace", true},
-                             {"Quorate-Ttl", "ttl", false}};
-  const auto knows = [known](std::string_view name) {
-    return std::ranges::find(known, name, &Parameter::name) != known.end();
-  };
-  for (const Twin& twin : kTwins) {
-    const auto value = request.header(twin.header);
-    if (!value.has_value()) {
-      continue;
-    }
-    const std::string header(twin.header);
-    const bool may_write = request.method != Method::kGet && !knows("consistency");
-    if (twin.is_guard && may_write && !knows(twin.parameter)) {
-      return wrong("this route does not support the header " + header);
-    }
-    if (header.starts_with("Quorate-") &&
-        request.query_value(twin.parameter).value_or(*value) != *value) {
-      return wrong("'" + std::string(twin.parameter) + "' differs from the header " + header);
-    }
-  }
-  return Status::success();
-}
-
 Status check_query(const Request& request, std::span<const Parameter> known) {
-  RETURN_IF_ERROR(check_headers(request, known));
   for (const auto& [name, value] : request.query) {
     if (std::any_of(known.begin(), known.end(), [&name = name](const Parameter& parameter) {
           return parameter.in == In::kQuery && parameter.name == name;
@@ -392,7 +358,7 @@ Result<CallOptions> read_call_options(const Request& request) {
 // Parses LOCK=TOKEN. The token follows the last =, because a name may contain more of them.
 Result<verb::Fence> read_fence(const Request& request) {
   verb::Fence fence;
-  const auto text = argument(request, "fence", "Quorate-Fence");
+  const auto text = request.query_value("fence");
   const auto domain = request.query_value("fence_domain");
   if (!text) {
     return domain ? Result<verb::Fence>(
@@ -417,8 +383,8 @@ Result<verb::Fence> read_fence(const Request& request) {
 
 Result<state::ReadMode> read_mode(const Request& request) {
   state::ReadMode mode;
-  const auto name = argument(request, "consistency", "Quorate-Consistency");
-  const auto bound = argument(request, "bound", "Quorate-Bound");
+  const auto name = request.query_value("consistency");
+  const auto bound = request.query_value("bound");
   if (name) {
     const auto* const found =
         std::find_if(kConsistencies.begin(), kConsistencies.end(),

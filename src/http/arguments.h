@@ -61,7 +61,7 @@ struct CallOptions {
 // Makes the error for an invalid request.
 [[nodiscard]] Status wrong(std::string text);
 [[nodiscard]] Result<CallOptions> read_call_options(const Request& request);
-// Reads fence (or the header Quorate-Fence) and fence_domain; returns none if they are missing.
+// Reads fence and fence_domain; returns none if they are missing.
 [[nodiscard]] Result<verb::Fence> read_fence(const Request& request);
 // Reads consistency and bound.
 [[nodiscard]] Result<state::ReadMode> read_mode(const Request& request);

@@ -276,7 +276,9 @@ Status who_am_i(AccessAdmin&, const Request& request, const Responder& responder
 constexpr Parameter kAccessName[] = {{"name", In::kPath, "string", "Of the user or token."}};
 constexpr Parameter kListed[] = {
     {"after", In::kQuery, "string", "The last name of the page before."},
-    {"hashes", In::kQuery, "boolean", "Also the hashes of the secrets, for a backup."}};
+    {"hashes", In::kQuery, "boolean", "Also the hashes of the secrets, for a backup."},
+    {"consistency", In::kQuery, "string", "linearizable (default), follower, bounded, eventual."},
+    {"bound", In::kQuery, "string", "With consistency=bounded: how stale the list may be."}};
 constexpr Parameter kRightsOver[] = {
     {"service", In::kQuery, "string", "Also tells what the caller may do in it, as \"may\"."},
     {"prefix", In::kQuery, "string", "The names that this is about; nothing: every name."}};

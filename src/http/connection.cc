@@ -294,6 +294,8 @@ void Connection::handle(const std::weak_ptr<Server::Shared>& server,
                         const std::shared_ptr<LiveExchange>& exchange) {
   if (const Status once = check_once_each(exchange->request()); !once.ok()) {
     exchange->send(error_response(once));
+  } else if (const Status headers = exchange->resolve_headers(); !headers.ok()) {
+    exchange->send(error_response(headers));
   } else {
     handle_unpacked(server, exchange);
   }

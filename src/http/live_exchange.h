@@ -23,6 +23,8 @@ class LiveExchange final : public Exchange, public std::enable_shared_from_this<
                                                    UniqueFunction<void()> gone) override;
 
   void set_match(Router::Route* route, Target target, Router::Match match);
+  // REQUIRES: set_match() was called.
+  [[nodiscard]] Status resolve_headers() { return http::resolve_headers(route_->text, request_); }
   // Removes the Content-Encoding of the body, one piece per call; returns nothing until that is
   // done. kTooLarge if the body has more than `bytes_max` bytes, kResourceExhausted if the server
   // has no room for it, kInvalidArgument if the coding is unknown or the body does not match it.

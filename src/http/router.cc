@@ -141,6 +141,70 @@ void read_parameters(const Segments& pattern, const Segments& path, Router::Matc
 
 }  // namespace
 
+namespace {
+
+// The headers that change the meaning of a request. A header without a parameter must be listed
+// under its own name.
+struct Guard {
+  std::string_view header;
+  std::string_view parameter = {};
+};
+constexpr Guard kGuards[] = {{"quorate-keyspace", "keyspace"},
+                             {"quorate-fence", "fence"},
+                             {"quorate-ttl", "ttl"},
+                             {"quorate-consistency", "consistency"},
+                             {"quorate-bound", "bound"},
+                             {"if-match"},
+                             {"if-none-match"},
+                             {"if-unmodified-since"}};
+
+// True if every route may get this header. Any other header of ours is a typing error, or a guard
+// of a later release.
+bool is_universal(std::string_view header, Method method) {
+  // A read may always return the full response instead of 304.
+  const bool reads = method == Method::kGet || method == Method::kHead;
+  return is_word(header, "quorate-timeout") || is_word(header, "quorate-cluster") ||
+         (reads && is_word(header, "if-none-match"));
+}
+
+bool lists(const RouteText& route, const Guard& guard) {
+  return std::ranges::any_of(route.parameters, [&guard](const Parameter& each) {
+    return each.in == In::kHeader ? is_word(each.name, guard.header)
+                                  : each.in == In::kQuery && each.name == guard.parameter;
+  });
+}
+
+}  // namespace
+
+Status resolve_headers(const RouteText& route, Request& request) {
+  for (const auto& [name, value] : request.headers) {
+    const bool is_candidate =
+        is_word(name.substr(0, 8), "quorate-") || is_word(name.substr(0, 3), "if-");
+    if (!is_candidate || is_universal(name, request.method)) {
+      continue;
+    }
+    const Guard* const guard = std::ranges::find_if(
+        kGuards, [&name = name](const Guard& each) { return is_word(name, each.header); });
+    const bool is_guard = guard != std::end(kGuards);
+    if (!is_guard && is_word(name.substr(0, 3), "if-")) {
+      continue;  // If-Modified-Since and If-Range only save bytes
+    }
+    if (!is_guard || !lists(route, *guard)) {
+      return Status(Code::kInvalidArgument,
+                    "this route does not support the header " + std::string(name));
+    }
+    const bool has_parameter = !guard->parameter.empty();
+    const auto given = has_parameter ? request.query_value(guard->parameter) : request.header(name);
+    if (!given.has_value()) {
+      request.query.emplace_back(guard->parameter, value);
+    } else if (*given != value) {
+      return Status(Code::kInvalidArgument, "the header " + std::string(name) +
+                                                " differs from an earlier one, or from the query");
+    }
+  }
+  return Status::success();
+}
+
 void Router::add(const RouteText& text, Handler handler) {
   const std::optional<Target> target = parse_target(text.pattern);
   ASSERT(target.has_value(), "a pattern begins with a slash");

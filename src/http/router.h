@@ -4,6 +4,9 @@
 // A pattern consists of literal segments and parameters: "/cluster/nodes/{id}". One parameter,
 // "{key...}", may match several segments with their slashes. Literal segments take precedence over
 // parameters, regardless of the order of the routes. A handler must not block.
+//
+// A route must list all its parameters. The list also decides which headers it obeys; see
+// resolve_headers().
 #pragma once
 
 #include <deque>
@@ -66,6 +69,9 @@ struct RouteText {
   bool administers = false;  // it configures or removes an object, so the audit log records it
   // The response is server-sent events. If its example is JSON, it may also be lines of JSON.
   bool streams = false;
+  bool destroys = false;  // it deletes a whole range of data, so the audit log records it
+  // The fields of a JSON response that its example does not show, like `body_more`.
+  std::string_view answer_more = {};
 };
 [[nodiscard]] constexpr RouteText waiting(RouteText text) {
   text.waits = true;
@@ -80,6 +86,12 @@ struct RouteText {
   text.reads = true;
   return text;
 }
+
+// Prepares a request for the handler of its route, so that no handler can ignore a header that
+// guards a write or selects data. A header that stands for a query parameter, such as
+// Quorate-Keyspace, becomes that parameter. Returns an error if the route lists neither the header
+// nor its parameter, or if the two differ.
+[[nodiscard]] Status resolve_headers(const RouteText& route, Request& request);
 
 class Router {
  public:

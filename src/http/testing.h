@@ -112,6 +112,10 @@ using TestHeaders = std::vector<std::pair<std::string_view, std::string_view>>;
   }
   request.query = std::move(parsed->query);
   request.parameters = std::move(match.parameters);
+  if (const Status status = resolve_headers(match.route->text, request); !status.ok()) {
+    exchange->send(error_response(status));
+    return exchange;
+  }
   match.route->handler(request, Responder(exchange));
   return exchange;
 }

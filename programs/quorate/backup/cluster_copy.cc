@@ -36,10 +36,15 @@ Result<json::object> ask(Session& session, client::Call call) {
 }
 
 Result<ClusterShape> shape_of(Session& session) {
-  const Result<json::object> status = ask(session, {.target = "/cluster/status"});
-  RETURN_IF_ERROR(status);
-  const size_t groups = get_list(*status, "groups").size();
-  return ClusterShape{get_bytes(*status, "cluster"), std::max<size_t>(groups, 1) - 1};
+  // This route has no consistency levels, so it refuses the header that ask() may add.
+  const Result<Answer> answer = session.call({.target = "/cluster/status", .reads = true});
+  RETURN_IF_ERROR(answer);
+  const json::object status = object_of(answer);
+  if (!status.contains("groups")) {
+    return Status(Code::kInternal, "the response is not the status of a cluster");
+  }
+  const size_t groups = get_list(status, "groups").size();
+  return ClusterShape{get_bytes(status, "cluster"), std::max<size_t>(groups, 1) - 1};
 }
 
 Result<std::vector<json::object>> keyspaces_of(Session& session) {

@@ -243,6 +243,9 @@ constexpr Parameter kConsistency = {"consistency", In::kQuery, "string",
                                     "linearizable (default), follower, bounded, eventual."};
 constexpr Parameter kBound = {"bound", In::kQuery, "string",
                               "With consistency=bounded: how stale it may be, such as 100ms."};
+constexpr Parameter kIfMatch = {"If-Match", In::kHeader, "string",
+                                "An ETag: as if_modified. *: as if_present."};
+constexpr Parameter kIfNoneMatch = {"If-None-Match", In::kHeader, "string", "*: as if_absent."};
 
 constexpr Parameter kGet[] = {
     {"key", In::kPath, "string", kv::kKeyName.text},
@@ -377,12 +380,10 @@ void describe_query(const std::vector<verb::FieldInfo>& fields, BoundRoute& rout
     const std::string_view type = field.type == verb::FieldType::kNumber ? "integer"
                                   : field.type == verb::FieldType::kFlag ? "boolean"
                                                                          : "string";
-    // If-None-Match and If-Match are no fields of the verb.
-    const std::string_view header = field.name == "if_absent"    ? " Or: If-None-Match: *."
-                                    : field.name == "if_present" ? " Or: If-Match: *."
-                                                                 : "";
-    route.parameters.push_back(
-        {field.name, in, type, route.texts.emplace_back(field.rule->text).append(header)});
+    route.parameters.push_back({field.name, in, type, field.rule->text});
+    if (field.name == "if_present") {  // the verb has a condition
+      route.parameters.insert(route.parameters.end(), {kIfMatch, kIfNoneMatch});
+    }
     if (in == In::kQuery && kv::takes_bytes(field.name)) {
       route.parameters.push_back(
           {route.texts.emplace_back(field.name).append("_base64"), in, type, kSameForBytes});
@@ -463,7 +464,7 @@ Status serve(const std::shared_ptr<BoundRoute>& route, const Request& request,
              const Responder& responder) {
   RETURN_IF_ERROR(check_query(request, route->text.parameters));
   RETURN_IF_ERROR(check_no_body(request, route->text));
-  if (const auto name = argument(request, "keyspace", "Quorate-Keyspace")) {
+  if (const auto name = request.query_value("keyspace")) {
     route->keyspaces.resolve(std::string(*name),
                              [route, responder](const Status& found, kv::KeyspaceId keyspace) {
                                if (found.ok()) {

@@ -89,7 +89,7 @@ std::optional<uint64_t> KvQuery::number(const Field& field) {
 }
 
 std::optional<Duration> KvQuery::duration(const Field& field) {
-  const auto text = argument(request_, field.name, field.name == "ttl" ? "Quorate-Ttl" : "");
+  const auto text = request_.query_value(field.name);
   return text ? value_for(*this, parse_duration(*text, field.name)) : std::nullopt;
 }
 

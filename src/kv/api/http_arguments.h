@@ -18,7 +18,7 @@
 namespace quorate::http {
 
 // KvQuery: the fields of a verb on one key. The key is in the path, the value is the body, and all
-// other fields are in the query string; ttl may also be the header Quorate-Ttl.
+// other fields are in the query string.
 class KvQuery final : public verb::FieldSource {
  public:
   KvQuery(const Request& request, kv::Texts& texts) : request_(request), texts_(texts) {}
@@ -67,7 +67,7 @@ class KvBody final : public verb::FieldSource {
   size_t known_count_ = 0;
 };
 
-// Reads Idempotency-Key, timeout, fence (or the header Quorate-Fence) and fence_domain.
+// Reads Idempotency-Key, timeout, fence and fence_domain.
 [[nodiscard]] Result<kv::WriteOptions> read_write_options(const Request& request);
 // Reads consistency, bound and timeout.
 [[nodiscard]] Result<kv::ReadOptions> read_read_options(const Request& request);
