@@ -160,12 +160,13 @@ Pending<T> read_at(Core& core, const Words& words, int slot, const GetOptions& h
   const std::string bound = std::to_string(how.bound.millis());
   Words all;
   switch (how.level) {
-    case ReadLevel::kLinearizable: break;
+    // Without a level, a node with `minority_reads` could return a stale value.
+    case ReadLevel::kLinearizable: all = {"READ", "LINEARIZABLE"}; break;
     case ReadLevel::kFollower: all = {"READ", "FOLLOWER"}; break;
     case ReadLevel::kBounded: all = {"READ", "BOUNDED", bound}; break;
     case ReadLevel::kEventual: all = {"READ", "EVENTUAL"}; break;
   }
-  call.request->slot = all.empty() ? slot : -1;
+  call.request->slot = how.level == ReadLevel::kLinearizable ? slot : -1;
   all.insert(all.end(), words.begin(), words.end());
   append_command(all, call.request->bytes);
   core.submit(call.request);

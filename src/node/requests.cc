@@ -136,8 +136,7 @@ state::LocalRead Requests::peek(GroupId id, state::ServiceId service, bool must_
 state::ReadMode Requests::mode_of(GroupId id, state::ServiceId service,
                                   state::ReadMode asked) const {
   constexpr Duration kElectionsTake = Duration::seconds(2);
-  if (context_.options.minority_reads != service ||
-      asked.consistency != state::Consistency::kLinearizable) {
+  if (context_.options.minority_reads != service || !asked.allows_minority) {
     return asked;
   }
   const auto since = replicas_.leaderless().find(id);

@@ -28,12 +28,10 @@ namespace quorate::resp {
 struct CommandOptions {
   state::CommandKey once = {};
   verb::Fence fence = {};  // points into the arguments
-  state::ReadMode mode = {};
+  state::ReadMode mode = state::kUnspecifiedRead;
 
   [[nodiscard]] bool need_log() const { return !once.none() || !fence.none(); }
-  [[nodiscard]] bool are_default() const {
-    return !need_log() && mode.consistency == state::Consistency::kLinearizable;
-  }
+  [[nodiscard]] bool are_default() const { return !need_log() && mode.allows_minority; }
 };
 
 // The reaction if the cluster has not answered a command. Ordinary Redis clients do not know our

@@ -67,6 +67,7 @@ bool Pipeline::flush() {
   sent_.commands.swap(next_.commands);
   sent_.tickets.swap(next_.tickets);
   sent_.slot = next_.slot;
+  sent_.mode = state::kUnspecifiedRead;  // a command after READ is sent alone
   sent_.is_put = next_.is_put;
   sent_.writes = std::exchange(next_.writes, false);
   sent_.has_speculative = std::exchange(next_.has_speculative, false);

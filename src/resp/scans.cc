@@ -66,7 +66,10 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
                                   .random = plan_.random}),
                body);
     place_.client().context().kv.proposer().query(
-        {.group = plan_.groups[group_], .service = state::ServiceId::kKv, .mode = {}, .body = body},
+        {.group = plan_.groups[group_],
+         .service = state::ServiceId::kKv,
+         .mode = state::kUnspecifiedRead,
+         .body = body},
         [self = shared_from_this()](const Status& status, std::string_view answer,
                                     const state::Origin&) {
           self->on_answer(kv::result_of<kv::Page>(status, answer));
@@ -332,7 +335,7 @@ void scan_slot(const Place& place, uint16_t slot, UniqueFunction<bool(std::strin
 
 void start_dbsize(Client& client, Arguments, Ticket ticket) {
   client.context().kv.stats(
-      {.keyspace = client.database()}, {.caller = client.caller()},
+      {.keyspace = client.database()}, client.read_options(),
       [place = place_of(client, ticket)](const Result<kv::Usage>& usage, const state::Origin&) {
         if (!usage.ok()) {
           return place.fail(usage.status());

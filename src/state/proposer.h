@@ -52,7 +52,12 @@ struct ReadMode {
   Duration bound;
   // If another node answers, the listeners of this one are notified of the group's next entry.
   bool wants_notification = false;
+  // A node that is cut off may serve a stale value if its operator has set `minority_reads`.
+  bool allows_minority = false;
 };
+
+// For a client's read of keys that names no consistency level.
+inline constexpr ReadMode kUnspecifiedRead = {Consistency::kLinearizable, {}, false, true};
 
 // For a query that is repeated when its group has changed.
 inline constexpr ReadMode kWithNotification = {Consistency::kLinearizable, {}, true};

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Zone failures, nodes that stay down, and reads in a minority partition."""
+import contextlib
 import re
+import socket
 import subprocess
 
 import redis
@@ -117,6 +119,20 @@ def test_others_take_over_from_a_dead_node_until_it_returns(directory):
         load.verify()
 
 
+def assert_strict_reads_fail(node):
+    for method, path, body in (("GET", "/v1/kv/a?consistency=linearizable&", None),
+                               ("GET", "/v1/caches/default/a?", None),
+                               ("POST", "/v1/kv:dump?", b'{"group":1}')):
+        assert node.client(30).call(method, path + "timeout=200ms", body).status >= 500, path
+    done = quorate(node, "kv", "get", "a", "--timeout", "300ms")
+    assert (done.returncode, done.stdout) == (3, "")
+    for words in b"READ LINEARIZABLE GET a", b"READ LINEARIZABLE KV.GET a", b"CACHE.GET default a":
+        with socket.create_connection(("127.0.0.1", node.resp), timeout=0.3) as link:
+            link.sendall(words + b"\r\n")
+            with contextlib.suppress(TimeoutError):
+                assert link.recv(100)[:1] in (b"", b"-"), words
+
+
 def test_only_a_minority_with_the_setting_reads_and_it_says_that_the_value_may_be_old(directory):
     def reads(node):
         return node.client(30).get("/v1/kv/a?timeout=500ms")
@@ -135,6 +151,7 @@ def test_only_a_minority_with_the_setting_reads_and_it_says_that_the_value_may_b
         cluster.wait(look)
         with redis.Redis(port=cluster.nodes[1].resp, socket_timeout=30) as client:
             assert client.get("a") == b"1"
+        assert_strict_reads_fail(cluster.nodes[1])
         assert reads(cluster.nodes[2]).status >= 500  # although it can reach node 1
         assert cluster.nodes[1].client(30).put("/v1/kv/a?timeout=500ms", b"2").status >= 500
 

@@ -191,7 +191,9 @@ class Keys:
 
     def read(self, method: str, path: str, parse: Callable[[Answer], T],
              body: Optional[bytes] = None, query: Optional[Query] = None) -> Call[T]:
-        call = Call(method, _with(self._reads, path, query or {}), body, parse=parse)
+        # Without a level, a node with `minority_reads` could return a stale value of a key.
+        level: Query = {"consistency": "linearizable"} if path.startswith("/v1/kv") else {}
+        call = Call(method, _with({**level, **self._reads}, path, query or {}), body, parse=parse)
         call.reads = True
         return call
 

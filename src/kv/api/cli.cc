@@ -331,7 +331,7 @@ Result<client::Answer> send_verb(Session& session, const VerbInfo& verb, const j
       call.headers.emplace_back("Content-Type", "application/octet-stream");
     }
   }
-  call.target = pass_read_flags(session, target).text();
+  call.target = (verb.is_query ? pass_read_flags(session, target) : target).text();
   return verb.is_query ? session.call(std::move(call)) : session.write(std::move(call));
 }
 

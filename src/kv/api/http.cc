@@ -120,9 +120,21 @@ auto writer_of(const V& verb) {
 
 // ---- requests -----------------------------------------------------------------------------------
 
+// Only the reads of keys and values may be served by a minority. Those that backups and exports
+// need are linearizable by default.
+Result<kv::ReadOptions> read_key_options(const Request& request) {
+  Result<kv::ReadOptions> options = read_read_options(request);
+  if (options.ok() && !request.query_value("consistency").has_value()) {
+    options->mode = state::kUnspecifiedRead;
+  }
+  return options;
+}
+
 template <class V>
 auto read_options_of(const Request& request) {
-  if constexpr (kv::kInfoOf<V>.is_query) {
+  if constexpr (requires { &V::with_values; }) {
+    return read_key_options(request);
+  } else if constexpr (kv::kInfoOf<V>.is_query) {
     return read_read_options(request);
   } else {
     return read_write_options(request);
@@ -567,7 +579,7 @@ void add_item_headers(const kv::Item& item, Response& response) {
 Status KvRows::get(const Asked& asked, const Responder& responder) {
   const Request& request = asked.request;
   Reading read;
-  const kv::ReadOptions options = read(read_read_options(request));
+  const kv::ReadOptions options = read(read_key_options(request));
   const bool meta = read(read_flag(request, "meta"));
   if (const auto limit = request.query_value("limit"); limit.has_value()) {
     (void)read(parse_number(*limit, "limit"));  // an invalid limit is an error for any type of key
@@ -1192,7 +1204,7 @@ Status KvRows::browse(const Asked& asked, const kv::Item& item, const Responder&
   constexpr uint64_t kElementsMax = 1'000;
   const Request& request = asked.request;
   Reading read;
-  const kv::ReadOptions options = read(read_read_options(request));
+  const kv::ReadOptions options = read(read_key_options(request));
   const uint64_t limit = read(parse_number(request.query_value("limit").value_or("100"), "limit"));
   RETURN_IF_ERROR(read.status());
   const uint64_t fitting = 1 + kRepliesBytes / (1 + item.value_bytes / (1 + item.count));

@@ -19,7 +19,9 @@ namespace {
 Routing to_log(kv::KeyspaceId keyspace) { return Region{.keyspace = keyspace}.routing(); }
 
 kv::ReadOptions reading(const Region& region, const CallOptions& options) {
-  return {.mode = options.mode,
+  ReadMode mode = options.mode;
+  mode.allows_minority = false;  // a cache promises the newest value
+  return {.mode = mode,
           .timeout = options.timeout,
           .caller = options.caller,
           .routing = region.routing()};
