@@ -36,7 +36,9 @@ void encode(const HomeRequest& request, std::string& out) {
   writer.varint(request.room.entries_max);
   writer.varint(request.room.bytes_max);
   writer.u8(static_cast<uint8_t>(request.room.eviction));
-  writer.raw(request.once.view());
+  writer.raw(request.once.key.view());
+  writer.varint(request.once.fingerprint);
+  writer.varint(request.once.item);
 }
 
 Result<HomeRequest> decode_home_request(std::string_view bytes) {
@@ -61,8 +63,10 @@ Result<HomeRequest> decode_home_request(std::string_view bytes) {
     const uint8_t eviction = reader.u8();
     const std::string_view once = reader.raw(state::CommandKey::kBytes);
     if (reader.ok()) {
-      request.once = state::CommandKey::from_bytes(once);
+      request.once.key = state::CommandKey::from_bytes(once);
     }
+    request.once.fingerprint = reader.varint();
+    request.once.item = reader.varint();
     request.condition = static_cast<HomeRequest::Condition>(condition);
     request.room.eviction = static_cast<Eviction>(eviction);
     request.ttl = Duration::micros(static_cast<int64_t>(ttl % (kTtlMicrosMax + 1)));
@@ -270,13 +274,16 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
   return is_full ? Readiness::kBusy : Readiness::kReady;
 }
 
-// Both errors use kPreconditionFailed, because the forwarder would retry kUnavailable.
+// No error uses kUnavailable, because the forwarder would retry that.
 Status HomeStore::refusal(GroupId group, const HomeRequest& request, Place place, Stamp now) const {
   const Place wanted{request.epoch,
                      request.verb == Step::kDrain ? Place::Stage::kClosing : Place::Stage::kOpen};
   if (place != wanted) {
     return Status(Code::kPreconditionFailed, std::string(row_of(Reason::kSettingsChanged).message),
                   Reason::kSettingsChanged);
+  }
+  if (reuses_key(group, request.once, now)) {
+    return Status(Code::kInvalidArgument, "this idempotency key was used for another request");
   }
   if (request.is_dirty() && check(group, request, now) == Readiness::kUnsavable) {
     return Status(Code::kPreconditionFailed,
@@ -341,16 +348,26 @@ HomeAnswer HomeStore::apply(GroupId group, const HomeRequest& request, Stamp now
 const HomeStore::Finished* HomeStore::finished(GroupId id, const HomeRequest& request,
                                                Stamp now) const {
   const auto& finished = groups_.at(id).finished;
-  const auto found = request.once.none() ? finished.end() : finished.find(request.once);
+  const auto found = request.once.key.none() ? finished.end() : finished.find(request.once);
   const bool is_known = found != finished.end() && now < found->second.at + kFinishedFor;
   return is_known ? &found->second : nullptr;
+}
+
+bool HomeStore::reuses_key(GroupId id, const WriteId& write, Stamp now) const {
+  if (write.key.none() || !serves(id)) {
+    return false;
+  }
+  const auto& finished = groups_.at(id).finished;
+  const auto first = finished.lower_bound({.key = write.key});
+  return first != finished.end() && first->first.key == write.key &&
+         first->first.fingerprint != write.fingerprint && now < first->second.at + kFinishedFor;
 }
 
 // Remembers the result of a write with an idempotency key. Claims are not remembered, because they
 // are only the first step of a write.
 void HomeStore::remember(GroupId id, const HomeRequest& request, const HomeAnswer& answer,
                          Stamp now) {
-  if (request.once.none() || request.claims()) {
+  if (request.once.key.none() || request.claims()) {
     return;
   }
   Group& group = groups_.at(id);

@@ -46,6 +46,14 @@ inline constexpr int kNumberBits = 40;
 [[nodiscard]] constexpr uint64_t first_number_of(Term term) { return term.value() << kNumberBits; }
 [[nodiscard]] constexpr Term term_of_number(uint64_t number) { return Term(number >> kNumberBits); }
 
+// Identifies a client's write, so that the home applies it only once.
+struct WriteId {
+  state::CommandKey key = {};  // the idempotency key of the call; none: the write has no id
+  uint64_t fingerprint = 0;    // of the whole call; it tells a reused key from a retry
+  uint64_t item = 0;           // the position of the write in a batch
+  auto operator<=>(const WriteId&) const = default;
+};
+
 struct HomeRequest {
   enum class Verb : uint8_t {
     kGet = 0,
@@ -72,9 +80,8 @@ struct HomeRequest {
   // The region's name if this is a write-back that must be saved later. Otherwise empty.
   std::string_view unsaved_of = {};
   RegionOptions room = {};
-  // The idempotency key of the client's write, or none. If the home has already applied that write,
-  // it responds with kRepeated and changes nothing.
-  state::CommandKey once = {};
+  // If the home has already applied this write, it responds with kRepeated and changes nothing.
+  WriteId once = {};
   uint64_t epoch = 0;  // of the settings by which the request was routed
   bool operator==(const HomeRequest&) const = default;
 
@@ -151,8 +158,8 @@ class HomeStore {
   [[nodiscard]] Readiness check(GroupId group, const HomeRequest& request, Stamp now) const;
   // Applies the request if check() returns kReady. Otherwise returns the key's current state.
   [[nodiscard]] HomeAnswer apply(GroupId group, const HomeRequest& request, Stamp now);
-  // Returns an error if the request was routed by other settings than those of `place`, or if
-  // check() returns kUnsavable.
+  // Returns an error if the request was routed by other settings than those of `place`, if it
+  // reuses the idempotency key of another call, or if check() returns kUnsavable.
   [[nodiscard]] Status refusal(GroupId group, const HomeRequest& request, Place place,
                                Stamp now) const;
   // Records that another node may cache the value from now on.
@@ -219,8 +226,8 @@ class HomeStore {
     bool is_handed_over = false;
     std::map<uint32_t, Keys> regions = {};
     std::map<uint32_t, uint64_t> unsaved_by_region = {};
-    std::map<state::CommandKey, Finished> finished = {};
-    std::deque<state::CommandKey> finish_order = {};
+    std::map<WriteId, Finished> finished = {};
+    std::deque<WriteId> finish_order = {};
   };
   struct Room {
     Region clean;
@@ -242,6 +249,7 @@ class HomeStore {
   // The remembered result of a duplicate write, or null if the write is new.
   [[nodiscard]] const Finished* finished(GroupId group, const HomeRequest& request,
                                          Stamp now) const;
+  [[nodiscard]] bool reuses_key(GroupId group, const WriteId& write, Stamp now) const;
   void remember(GroupId group, const HomeRequest& request, const HomeAnswer& answer, Stamp now);
   HomeAnswer sweep(GroupId group, const HomeRequest& request, Stamp now);
   void change(Item& item, const HomeRequest& request, uint64_t number, Stamp now);

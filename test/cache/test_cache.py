@@ -72,7 +72,8 @@ def test_a_stock_redis_client_knows_the_verbs(shared):
             value, version = client.execute_command("CACHE.GET", "default", "r", "VERSION")
             assert (value, client.execute_command("CACHE.CAS", "default", "r", "2", "VERSION",
                                                   version)) == (b"1", 1)
-            both = client.execute_command("CACHE.CASMANY", "default", "r", "3", version + 1,
+            _, version = client.execute_command("CACHE.GET", "default", "r", "VERSION")
+            both = client.execute_command("CACHE.CASMANY", "default", "r", "3", version,
                                           "none", "1", 9)
             assert [each[b"swapped"] for each in both] == [1, 0]
             assert client.execute_command("CACHE.PUT", "default", "r", "", "TTL", 60_000) == b"OK"
@@ -93,6 +94,14 @@ def test_a_pipeline_waits_for_the_settings_that_it_changes(shared):
             assert pipeline.execute() == [b"OK", b"OK", b"value"]
 
 
+def test_a_version_is_not_valid_for_a_key_that_was_created_again(shared):
+    with cache_of(shared) as cache:
+        version = cache.put("again", "1")
+        cache.delete("again")
+        cache.put("again", "2")
+        assert not cache.cas("again", "stale", version)
+
+
 def test_the_python_client_knows_every_verb(shared):
     with cache_of(shared) as cache:
         version = cache.put("ä", b"\xff\x00")
@@ -101,7 +110,7 @@ def test_the_python_client_knows_every_verb(shared):
         assert cache.cas("ä", "x", version) and cache.get("ä") == b"x"
         assert cache.get_item("none") is None
         item = cache.get_item("ä")
-        assert (item.value, item.version) == (b"x", version + 1)
+        assert item.value == b"x" and item.version > version
         assert cache.cas_many({"ä": ("y", item.version), "new": ("1", 0), "none": ("1", 7)}) == [
             True, True, False]
         assert cache.get_many(["ä", "new", "none"]) == {"ä".encode(): b"y", b"new": b"1"}

@@ -50,7 +50,7 @@ inline constexpr Rule kShownIfSet = {.omit_default = true};
 struct Entry {
   std::string_view key = {};  // set only in a list of entries
   std::string_view value = {};
-  uint64_t version = 0;  // grows with each write; 0 if there is no value
+  uint64_t version = 0;  // never repeats for a key; 0 if there is no value
   Stamp expires = Stamp::never();
   static void fields(auto& self, auto& io) {
     io("key", self.key, kShownIfSet);

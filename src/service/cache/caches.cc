@@ -39,10 +39,12 @@ kv::Lifetime lifetime_of(Duration ttl, const Region& region) {
   return chosen == Duration() ? kv::Lifetime() : kv::Lifetime::lasting(chosen);
 }
 
+// The version of a value is the revision of its last write. The key's own version would not do,
+// because it starts at 1 again after the key has expired or was deleted.
 Entry entry_of(std::string_view key, const kv::Item& item) {
   return item.value == kLoadingMark || item.is_collection()
              ? Entry{.key = key}
-             : Entry{key, item.value, item.version, item.expires};
+             : Entry{key, item.value, item.modified.value(), item.expires};
 }
 
 // Derives the idempotency key of item `at` from that of the call. It keeps the call's age, so that
@@ -124,7 +126,7 @@ uint64_t Caches::run(const Put& verb, const Region& region, const CallOptions& o
               .lifetime = lifetime_of(verb.ttl, region)},
       writing(region, options),
       [done = std::move(done)](const Result<kv::Written>& written, const Origin& origin) mutable {
-        done(written.ok() ? Result<Written>(Written{written->version})
+        done(written.ok() ? Result<Written>(Written{written->revision.value()})
                           : Result<Written>(written.status()),
              origin);
       });
@@ -134,7 +136,7 @@ uint64_t Caches::run(const Put& verb, const Region& region, const CallOptions& o
 uint64_t Caches::run(const Cas& verb, const Region& region, const CallOptions& options,
                      Done<Cas> done) {
   using Kind = kv::Condition::Kind;
-  const kv::Condition condition{.kind = verb.version == 0 ? Kind::kAbsent : Kind::kVersion,
+  const kv::Condition condition{.kind = verb.version == 0 ? Kind::kAbsent : Kind::kModified,
                                 .number = verb.version};
   keys_.write(
       kv::Put{.keyspace = region.keyspace,
@@ -146,7 +148,7 @@ uint64_t Caches::run(const Cas& verb, const Region& region, const CallOptions& o
       [done = std::move(done)](const Result<kv::Written>& written, const Origin& origin) mutable {
         const bool has_changed = written.status().code() == Code::kPreconditionFailed ||
                                  written.status().code() == Code::kAlreadyExists;
-        done(written.ok()  ? Result<Swapped>(Swapped{true, written->version})
+        done(written.ok()  ? Result<Swapped>(Swapped{true, written->revision.value()})
              : has_changed ? Result<Swapped>(Swapped{false, 0})
                            : Result<Swapped>(written.status()),
              origin);
@@ -387,7 +389,7 @@ uint64_t Caches::run(const Store& verb, const Region& region, const CallOptions&
       writing(region, options),
       [done = std::move(done)](const Result<kv::Written>& written, const Origin& origin) mutable {
         const bool is_void = written.status().code() == Code::kPreconditionFailed;
-        done(written.ok() ? Result<Written>(Written{written->version})
+        done(written.ok() ? Result<Written>(Written{written->revision.value()})
              : is_void    ? Result<Written>(Status(Code::kPreconditionFailed, kLoadAgain))
                           : Result<Written>(written.status()),
              origin);
@@ -492,19 +494,16 @@ Duration home_ttl(Duration ttl, const Region& region) {
   return ttl == Duration() ? region.settings.ttl : ttl;
 }
 
-// The idempotency key of item `at` of a call. It also depends on the value, so a different value
-// under the same key counts as a different write.
-CommandKey once(const CallOptions& options, const Region& region, std::string_view key,
-                std::string_view value = {}, size_t at = 0) {
+// Identifies the write of a call with an idempotency key. A batch must also number its items.
+template <class V>
+coherence::WriteId write_id_of(const V& verb, const CallOptions& options) {
   if (options.key.none()) {
     return {};
   }
-  std::string text(options.key.name());
-  for (const uint64_t number : {uint64_t{region.keyspace.value()}, hash64(value, at)}) {
-    text.append(std::to_string(number)).append(" ");
-  }
-  text.append(key);
-  return CommandKey::of(text);
+  std::string bytes;
+  write_verb<Command>(verb, bytes);
+  // The name leaves out the age, which differs between retries.
+  return {.key = CommandKey::of(options.key.name()), .fingerprint = hash64(bytes, 0)};
 }
 
 // Collects the results of writes to several keys. If only some succeed, the outcome is reported as
@@ -601,9 +600,7 @@ void Caches::run_at_home(const Put& verb, const Region& region, const CallOption
                          Done<Put> done) {
   homes_.write(
       homes_.place_of(region, verb.key, options.timeout),
-      {.value = verb.value,
-       .ttl = home_ttl(verb.ttl, region),
-       .once = once(options, region, verb.key, verb.value)},
+      {.value = verb.value, .ttl = home_ttl(verb.ttl, region), .once = write_id_of(verb, options)},
       [done = std::move(done)](const Status& status, const HomeAnswer& answer,
                                const Origin& origin) mutable {
         done(status.ok() ? Result<Written>(Written{answer.number}) : Result<Written>(status),
@@ -614,12 +611,11 @@ void Caches::run_at_home(const Put& verb, const Region& region, const CallOption
 void Caches::run_at_home(const PutMany& verb, const Region& region, const CallOptions& options,
                          Done<PutMany> done) {
   const auto all = std::make_shared<Joined<Counted>>(verb.items.size(), std::move(done));
-  size_t at = 0;
+  coherence::WriteId id = write_id_of(verb, options);
   for (const PutMany::Item& item : verb.items) {
+    ++id.item;
     homes_.write(homes_.place_of(region, item.key, options.timeout),
-                 {.value = item.value,
-                  .ttl = home_ttl(item.ttl, region),
-                  .once = once(options, region, item.key, item.value, at++)},
+                 {.value = item.value, .ttl = home_ttl(item.ttl, region), .once = id},
                  [all](const Status& status, const HomeAnswer& answer, const Origin& origin) {
                    all->answer.count += answer.is_done ? 1 : 0;
                    all->arrive(status, origin);
@@ -630,9 +626,10 @@ void Caches::run_at_home(const PutMany& verb, const Region& region, const CallOp
 void Caches::run_at_home(const Delete& verb, const Region& region, const CallOptions& options,
                          Done<Delete> done) {
   const auto all = std::make_shared<Joined<Counted>>(verb.keys.size(), std::move(done));
+  coherence::WriteId id = write_id_of(verb, options);
   for (const std::string_view key : verb.keys) {
-    homes_.write(homes_.place_of(region, key, options.timeout),
-                 {.removes = true, .once = once(options, region, key)},
+    ++id.item;
+    homes_.write(homes_.place_of(region, key, options.timeout), {.removes = true, .once = id},
                  [all](const Status& status, const HomeAnswer& answer, const Origin& origin) {
                    all->answer.count += answer.count;
                    all->arrive(status, origin);
@@ -648,7 +645,7 @@ void Caches::run_at_home(const Cas& verb, const Region& region, const CallOption
                 .ttl = home_ttl(verb.ttl, region),
                 .condition = verb.version == 0 ? Condition::kAbsent : Condition::kNumber,
                 .number = verb.version,
-                .once = once(options, region, verb.key, verb.value)},
+                .once = write_id_of(verb, options)},
                [done = std::move(done)](const Status& status, const HomeAnswer& answer,
                                         const Origin& origin) mutable {
                  const Swapped swapped{answer.is_done, answer.is_done ? answer.number : 0};
@@ -663,7 +660,7 @@ void Caches::run_at_home(const Store& verb, const Region& region, const CallOpti
                 .ttl = home_ttl(verb.ttl, region),
                 .condition = HomeRequest::Condition::kNumber,
                 .number = verb.load.value(),
-                .once = once(options, region, verb.key, verb.value)},
+                .once = write_id_of(verb, options)},
                [done = std::move(done)](const Status& status, const HomeAnswer& answer,
                                         const Origin& origin) mutable {
                  done(!status.ok() ? Result<Written>(status)

@@ -80,6 +80,21 @@ TEST_F(CachesTest, compare_and_swap_goes_by_the_version) {
   EXPECT_EQ(get("a"), "2");
 }
 
+TEST_F(CachesTest, a_version_does_not_come_back_after_a_deletion_or_an_expiry) {
+  const auto swaps = [this](const std::string& version) {
+    return ask(Cas{"default", "a", "stale", std::stoull(version)},
+               [](const Swapped& it) { return std::string(it.swapped ? "swapped" : "refused"); });
+  };
+  const std::string deleted = put("a", "1");
+  ASSERT_EQ(count(Delete{"default", {"a"}}), "1");
+  const std::string expired = put("a", "2", Duration::seconds(1));
+  EXPECT_EQ(swaps(deleted), "refused");
+  cluster.now = cluster.now + Duration::seconds(2);
+  const std::string current = put("a", "3");
+  EXPECT_EQ(swaps(expired), "refused");
+  EXPECT_EQ(swaps(current), "swapped");
+}
+
 TEST_F(CachesTest, many_keys_are_compared_and_swapped_one_by_one) {
   ASSERT_EQ(put("a", "1"), "1");
   const auto swap = [this](const CommandKey& key) {

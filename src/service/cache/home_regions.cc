@@ -303,7 +303,7 @@ void HomeRegions::save_claimed(const PlaceRef& place, const Write& write, uint64
                // Otherwise the home forgets the key, and the next read loads it.
                const bool is_unchanged = status.code() == Code::kUnavailable;
                end_claim(place, is_unchanged ? Step::kRestore : Step::kRemove, claim,
-                         status.ok() ? write.once : CommandKey());
+                         status.ok() ? write.once : coherence::WriteId());
                done(status,
                     {.is_done = status.ok(), .number = claim, .count = existed ? uint64_t{1} : 0},
                     Origin{place->group, {}, {}, {}});
@@ -344,7 +344,7 @@ void HomeRegions::release(const PlaceRef& place, uint64_t claim) {
 }
 
 void HomeRegions::end_claim(const PlaceRef& place, HomeRequest::Verb how, uint64_t claim,
-                            const CommandKey& once) {
+                            const coherence::WriteId& once) {
   ask(place,
       {.verb = how, .condition = HomeRequest::Condition::kNumber, .number = claim, .once = once},
       [](const Status&, const HomeAnswer&, const Origin&) {});

@@ -64,7 +64,7 @@ class HomeRegions {
     bool removes = false;
     HomeRequest::Condition condition = HomeRequest::Condition::kNone;
     uint64_t number = 0;
-    CommandKey once = {};    // the idempotency key, if any
+    coherence::WriteId once = {};
     bool is_loaded = false;  // the value comes from the store
     int overtaken = 0;       // how often the store has rejected it for a larger number
   };
@@ -87,7 +87,7 @@ class HomeRegions {
   void save_claimed(const PlaceRef& place, const Write& write, uint64_t claim, Done done);
   void save_again(const PlaceRef& place, const Write& write, uint64_t claim, Done done);
   void end_claim(const PlaceRef& place, HomeRequest::Verb how, uint64_t claim,
-                 const CommandKey& once = {});
+                 const coherence::WriteId& once = {});
   void keep(const PlaceRef& place, const Write& write, uint64_t claim, Done done);
 
   kv::Api& keys_;

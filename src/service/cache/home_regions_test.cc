@@ -177,32 +177,43 @@ TEST_F(AtHome, many_keys_and_a_prefix) {
 
 // A client has lost the response, and repeats its request when others have written.
 TEST_F(AtHome, a_write_with_an_idempotency_key_is_done_once) {
-  const CallOptions first{.key = CommandKey::of("first")};
-  const CallOptions again{.key = repeated(first.key, Duration::seconds(1))};
+  CallOptions first;
+  CallOptions again;
+  int keys = 0;
+  const auto new_key = [&] {
+    first.key = CommandKey::of(std::to_string(++keys));
+    again.key = repeated(first.key, Duration::seconds(1));
+  };
   const auto version_of = [](const Written& written) { return std::to_string(written.version); };
   const auto count = [](const Counted& counted) { return std::to_string(counted.count); };
   const auto swapped = [](const Swapped& it) { return std::to_string(it.swapped); };
   for (const char* const region : {"plain", "redis", "later"}) {
     SCOPED_TRACE(region);
+    new_key();
     const Cas create{region, "k", "0", 0};
     EXPECT_EQ(ask(create, swapped, first), "1");
     EXPECT_EQ(ask(create, swapped, again), "1") << "though there is a value by now";
+    new_key();
     const Put write{region, "k", "1"};
     const std::string version_then = ask(write, version_of, first);
     EXPECT_EQ(put(region, "2"), "stored");
     EXPECT_EQ(ask(write, version_of, again), version_then);
+    EXPECT_EQ(ask(Put{region, "k", "6"}, version_of, first), "invalid_argument");
+    EXPECT_EQ(ask(Put{region, "k", "1", Duration::seconds(5)}, version_of, again),
+              "invalid_argument");
     EXPECT_EQ(get(region), "2");
+    new_key();
+    const CallOptions many_again = again;
     const PutMany many{region, {{"k", "3", {}}, {"k", "4", {}}, {"k", "3", {}}}};
     EXPECT_EQ(ask(many, count, first), "3");
     EXPECT_EQ(get(region), "3");
+    new_key();
     const Delete removal{region, {"k"}};
     EXPECT_EQ(ask(removal, count, first), "1");
     EXPECT_EQ(put(region, "5"), "stored");
     EXPECT_EQ(ask(removal, count, again), "1");
-    EXPECT_EQ(ask(many, count, again), "3");
+    EXPECT_EQ(ask(many, count, many_again), "3");
     EXPECT_EQ(get(region), "5");
-    EXPECT_EQ(ask(Put{region, "k", "6"}, version_of, first) == version_then, false);
-    EXPECT_EQ(get(region), "6") << "another value is another write";
   }
 }
 

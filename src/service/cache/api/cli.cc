@@ -227,7 +227,7 @@ const Command kCommands[] = {
      "Store a value. When this ends, no node returns the old value any more.",
      "Example:\n  quorate cache put default user-7 ada --ttl 10m", kPutFlags, 2, 3, put},
     {"cas", "REGION KEY [VALUE|-]", "Store a value if the key still has the given version.",
-     "Example:\n  quorate cache cas default user-7 bob --version 1", kCasFlags, 2, 3, cas},
+     "Example:\n  quorate cache cas default user-8 bob --version 0", kCasFlags, 2, 3, cas},
     {"store", "REGION KEY [VALUE|-]",
      "Store a loaded value, unless the key has changed since load.",
      "Example:\n  quorate cache store default user-7 ada --load 17", kStoreFlags, 2, 3, store},
