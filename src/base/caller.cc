@@ -45,7 +45,7 @@ bool Caller::may(uint8_t wanted, Place place, std::string_view name) const {
       has |= grant.rights;
     }
   }
-  return (has & wanted) == wanted;
+  return suffices(has, wanted, place);
 }
 
 bool Caller::may_range(uint8_t wanted, Place place, std::string_view begin,
@@ -56,7 +56,22 @@ bool Caller::may_range(uint8_t wanted, Place place, std::string_view begin,
       has |= grant.rights;
     }
   }
-  return (has & wanted) == wanted;
+  return suffices(has, wanted, place);
+}
+
+bool Caller::suffices(uint8_t granted, uint8_t wanted, Place place) const {
+  const bool is_denied = (wanted & rights::kCategories) != 0 && (wanted & denied_in(place)) != 0;
+  return !is_denied && (wanted & ~(granted | rights::kCategories)) == 0;
+}
+
+uint8_t Caller::denied_in(Place place) const {
+  uint8_t denied = 0;
+  for (const Grant& grant : grants_) {
+    if (covers(grant, place)) {
+      denied |= grant.denied;
+    }
+  }
+  return denied;
 }
 
 std::vector<const Caller::Grant*> Caller::grants_in(Place place) const {

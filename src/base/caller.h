@@ -20,6 +20,10 @@ inline constexpr uint8_t kRead = 1;
 inline constexpr uint8_t kWrite = 2;
 inline constexpr uint8_t kAdmin = 4;
 inline constexpr uint8_t kAll = kRead | kWrite | kAdmin;
+// A category of requests, like @dangerous in Redis: they read or delete a whole range of keys at
+// once. Such a request wants this bit besides its rights. Callers have it unless a grant denies it.
+inline constexpr uint8_t kDangerous = 8;
+inline constexpr uint8_t kCategories = kDangerous;
 }  // namespace rights
 
 class Caller {
@@ -36,6 +40,9 @@ class Caller {
     uint64_t scope = kDefaultScope;
     std::string prefix;
     uint8_t rights = 0;
+    // Categories that the caller may not use in this service and scope. A denial applies to all
+    // prefixes, and no other grant overrides it.
+    uint8_t denied = 0;
     bool operator==(const Grant&) const = default;
   };
   struct Place {
@@ -52,6 +59,8 @@ class Caller {
   // The same for every name n with begin <= n < end. An empty `end` means no upper bound.
   [[nodiscard]] bool may_range(uint8_t wanted, Place place, std::string_view begin,
                                std::string_view end) const;
+  // The categories that are denied in a place.
+  [[nodiscard]] uint8_t denied_in(Place place) const;
   // The grants that apply to a place.
   [[nodiscard]] std::vector<const Grant*> grants_in(Place place) const;
   // True if the caller may manage the cluster itself: members, users, and everything else that
@@ -59,6 +68,8 @@ class Caller {
   [[nodiscard]] bool administers() const;
 
  private:
+  [[nodiscard]] bool suffices(uint8_t granted, uint8_t wanted, Place place) const;
+
   std::string name_;
   std::vector<Grant> grants_;
 };

@@ -85,9 +85,16 @@ Result<json::object> grant_of(std::string_view text, const std::string& scope) {
 Result<json::array> grants_of(const Arguments& arguments) {
   json::array grants;
   const std::string scope = arguments.value("--keyspace").value_or("");
+  const std::vector<std::string> denied = split_nodes(arguments.value("--deny").value_or(""));
+  if (!denied.empty() && !arguments.has("--grant")) {
+    return Status(Code::kInvalidArgument, "--deny needs --grant");
+  }
   for (const std::string& text : split_nodes(arguments.value("--grant").value_or(""))) {
-    const Result<json::object> grant = grant_of(text, scope);
+    Result<json::object> grant = grant_of(text, scope);
     RETURN_IF_ERROR(grant);
+    if (!denied.empty()) {
+      (*grant)["deny"] = json::array(denied.begin(), denied.end());
+    }
     grants.push_back(*grant);
   }
   return grants;
@@ -104,7 +111,11 @@ std::string shown_grant(const json::object& grant) {
   const std::string prefix = get_bytes(grant, "prefix");
   out += " of " + (service.empty() ? "all" : service);
   out += scope.empty() ? "" : " in " + scope;
-  return out + (prefix.empty() ? "" : " under '" + prefix + "'");
+  out += prefix.empty() ? "" : " under '" + prefix + "'";
+  for (const json::value& category : get_list(grant, "deny")) {
+    out += ", denied: " + json::serialize(category);
+  }
+  return out;
 }
 
 // ---- commands ----------------------------------------------------------------------------------
@@ -235,6 +246,8 @@ Exit show_self(Session& session) {
 
 constexpr Flag kScopeFlag = {"--keyspace", "NAME",
                              "limit the grant to this keyspace; '*': all keyspaces"};
+constexpr Flag kDenyFlag = {"--deny", "CATEGORY,...",
+                            "dangerous: withhold FLUSHALL, KEYS and similar commands"};
 
 Flag grant_flag() {
   static const std::string kText =
@@ -247,8 +260,10 @@ Flag grant_flag() {
 }  // namespace
 
 std::span<const Command> user_commands() {
-  static const Flag kFlags[] = {
-      {"--password-stdin", "", "read the password from standard input"}, grant_flag(), kScopeFlag};
+  static const Flag kFlags[] = {{"--password-stdin", "", "read the password from standard input"},
+                                grant_flag(),
+                                kScopeFlag,
+                                kDenyFlag};
   static const Command kCommands[] = {
       {"add", "NAME", "Create or change a user.",
        "New grants replace the old ones. Without --password-stdin, the password does not change.\n"
@@ -273,7 +288,8 @@ std::span<const Command> token_commands() {
   static const Flag kFlags[] = {
       {"--ttl", "DURATION", "12h or 30d, for example; default: it does not expire"},
       grant_flag(),
-      kScopeFlag};
+      kScopeFlag,
+      kDenyFlag};
   static const Command kCommands[] = {
       {"create", "NAME", "Create a token and print it. It cannot be shown again.",
        "  quorate token create ci --grant writer:kv:ci/ --ttl 30d\n"

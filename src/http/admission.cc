@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The part of a Connection that checks the sender of a request, and not its contents.
+#include "http/arguments.h"
 #include "http/connection.h"
 #include "http/credentials.h"
 #include "http/live_exchange.h"
@@ -43,6 +44,12 @@ Response refusal(const Status& status) {
 
 std::string action_of(std::string_view method, std::string_view target) {
   return std::string(method).append(" ").append(target.substr(0, target.find('?')));
+}
+
+std::string destruction_of(const Request& request) {
+  const auto keyspace = argument(request, "keyspace", "Quorate-Keyspace");
+  return action_of(name_of(request.method), request.target) +
+         (keyspace ? " " + std::string(*keyspace) : "");
 }
 
 // True for requests that change the cluster itself, or the settings of an object. The audit log
@@ -117,6 +124,11 @@ void Connection::enter_gate(const std::shared_ptr<LiveExchange>& exchange) {
             exchange->send(refusal(status));
             return;
           }
+        }
+        // The line is written before the call, whose outcome may never be known.
+        if (route.text.destroys) {
+          gate->note((*caller)->name(), exchange->request().peer,
+                     destruction_of(exchange->request()), "asked");
         }
         handle(server, exchange);
       });

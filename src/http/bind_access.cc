@@ -21,6 +21,7 @@ struct RightName {
 };
 constexpr RightName kRights[] = {
     {"read", rights::kRead}, {"write", rights::kWrite}, {"admin", rights::kAdmin}};
+constexpr RightName kCategories[] = {{"dangerous", rights::kDangerous}};
 
 // ---- reading -----------------------------------------------------------------------------------
 
@@ -40,24 +41,40 @@ Result<state::ServiceId> read_service(const std::string& name) {
   return wrong("'service' must be one of " + known + ", or be left out");
 }
 
-Result<uint8_t> read_rights(const json::object& object) {
-  const json::value* list = object.if_contains("rights");
-  if (list == nullptr || !list->is_array() || list->get_array().empty()) {
-    return wrong("'rights' must be a list of read, write, admin");
+// Returns the bits of a list of names, or nothing if the value is not a list of these names.
+std::optional<uint8_t> bits_of(const json::value& list, std::span<const RightName> names) {
+  if (!list.is_array()) {
+    return std::nullopt;
   }
   uint8_t bits = 0;
-  for (const json::value& value : list->get_array()) {
-    uint8_t bit = 0;
-    for (const RightName& right : kRights) {
-      const bool this_one = value.is_string() && std::string_view(value.get_string()) == right.name;
-      bit = this_one ? right.bit : bit;
+  for (const json::value& value : list.get_array()) {
+    const auto named = std::ranges::find_if(names, [&value](const RightName& each) {
+      return value.is_string() && std::string_view(value.get_string()) == each.name;
+    });
+    if (named == names.end()) {
+      return std::nullopt;
     }
-    if (bit == 0) {
-      return wrong("'rights' must be a list of read, write, admin");
-    }
-    bits |= bit;
+    bits |= named->bit;
   }
   return bits;
+}
+
+Result<uint8_t> read_rights(const json::object& object) {
+  const json::value* const list = object.if_contains("rights");
+  const uint8_t bits = list == nullptr ? 0 : bits_of(*list, kRights).value_or(0);
+  if (bits == 0) {
+    return wrong("'rights' must be a list of read, write, admin");
+  }
+  return bits;
+}
+
+Result<uint8_t> read_denied(const json::object& object) {
+  const json::value* const list = object.if_contains("deny");
+  const std::optional<uint8_t> bits = list == nullptr ? uint8_t{0} : bits_of(*list, kCategories);
+  if (!bits.has_value()) {
+    return wrong("'deny' must be a list of categories: dangerous");
+  }
+  return *bits;
 }
 
 Result<meta::Grant> read_grant(const json::value& value) {
@@ -65,13 +82,14 @@ Result<meta::Grant> read_grant(const json::value& value) {
     return wrong("a grant must be an object");
   }
   const json::object& object = value.get_object();
-  RETURN_IF_ERROR(check_fields(object, {"service", "scope", "prefix", "rights"}));
+  RETURN_IF_ERROR(check_fields(object, {"service", "scope", "prefix", "rights", "deny"}));
   Reading read;
   const std::string service = read(text_field(object, "service")).value_or("");
   meta::Grant grant;
   grant.scope = read(text_field(object, "scope")).value_or("");
   grant.prefix = read(text_field(object, "prefix")).value_or("");
   grant.rights = read(read_rights(object));
+  grant.denied = read(read_denied(object));
   grant.service = read(read_service(service));
   RETURN_IF_ERROR(read.status());
   if (service.empty() && !grant.scope.empty() && grant.scope != "*") {
@@ -99,6 +117,17 @@ Result<AccessAdmin::Grants> read_grants(const json::object& object) {
 
 // ---- writing -----------------------------------------------------------------------------------
 
+void write_bits(std::string_view field, uint8_t bits, std::span<const RightName> names,
+                JsonWriter& json) {
+  json.key(field).begin_array();
+  for (const RightName& each : names) {
+    if ((bits & each.bit) != 0) {
+      json.text(each.name);
+    }
+  }
+  json.end_array();
+}
+
 void write_grant(const meta::Grant& grant, JsonWriter& json) {
   json.begin_object();
   if (grant.service != state::ServiceId::kNode) {
@@ -107,13 +136,12 @@ void write_grant(const meta::Grant& grant, JsonWriter& json) {
   if (!grant.scope.empty()) {
     json.field("scope", grant.scope);
   }
-  json.field("prefix", grant.prefix).key("rights").begin_array();
-  for (const RightName& right : kRights) {
-    if ((grant.rights & right.bit) != 0) {
-      json.text(right.name);
-    }
+  json.field("prefix", grant.prefix);
+  write_bits("rights", grant.rights, kRights, json);
+  if (grant.denied != 0) {
+    write_bits("deny", grant.denied, kCategories, json);
   }
-  json.end_array().end_object();
+  json.end_object();
 }
 
 void write_principal(const meta::Principal& principal, bool with_hash, JsonWriter& json) {
@@ -283,7 +311,8 @@ constexpr Parameter kRightsOver[] = {
     {"service", In::kQuery, "string", "Also tells what the caller may do in it, as \"may\"."},
     {"prefix", In::kQuery, "string", "The names that this is about; nothing: every name."}};
 constexpr std::string_view kUserExample =
-    R"({"password":"...","grants":[{"service":"kv","prefix":"app/","rights":["read","write"]}]})";
+    R"({"password":"...","grants":[{"service":"kv","prefix":"app/","rights":["read","write"],)"
+    R"("deny":["dangerous"]}]})";
 constexpr std::string_view kUsersExample =
     R"({"users":[{"name":"ada","grants":[{"service":"kv","prefix":"app/",)"
     R"("rights":["read","write"]}]}],"more":false})";

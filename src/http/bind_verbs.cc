@@ -131,7 +131,8 @@ void bind(std::shared_ptr<Route> route, Router& router) {
                           .body_example = route->body,
                           .answer_example = route->answer,
                           .waits = route->verb.may_wait || verb.waits,
-                          .administers = route->verb.administers()};
+                          .administers = route->verb.administers(),
+                          .destroys = route->verb.destroys()};
   router.add(text, [route, text](const Request& request, const Responder& responder) {
     const Status status = check_query(request, text.parameters);
     if (status.ok()) {

@@ -123,6 +123,7 @@ struct Ran {  // run
   uint64_t timeout_millis = 0;       // for kBlocked; 0 means no timeout
   std::string_view again = {};       // for kBlocked: the command to retry; empty if unchanged
   redis::Lookups lookups = {};       // counted for a query; zero for a command
+  std::vector<std::string_view> destructive = {};  // for the audit log; see redis::Session
   static void fields(auto& self, auto& io) {
     io("end", self.end);
     io("held", self.held);
@@ -133,6 +134,7 @@ struct Ran {  // run
     io("is_holding", self.has_unacked_pop);
     io("hits", self.lookups.hits);
     io("misses", self.lookups.misses);
+    io("destructive", self.destructive);
     if (self.end == End::kBlocked) {
       io("timeout_millis", self.timeout_millis);
       io("again", self.again);

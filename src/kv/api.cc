@@ -610,6 +610,9 @@ Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Comma
     return Status::success();
   }
   const Caller::Place place{static_cast<uint8_t>(ServiceId::kKv), keyspace.value()};
+  if ((command.flags & redis::kDangerous) != 0 && !caller->may(rights::kDangerous, place, "")) {
+    return not_permitted(*caller, command.name, "");
+  }
   redis::KeyUses uses;
   command.add_keys(arguments, uses);
   if ((command.flags & redis::kAllKeys) != 0) {
@@ -642,6 +645,7 @@ redis::Access Api::access_of(const Caller* caller, KeyspaceId keyspace, uint16_t
   access.is_limited = !caller->may(redis::kReadWrite, place, "");
   if (with_grants) {
     access.user = caller->name();
+    access.denied = caller->denied_in(place);
     for (const Caller::Grant* const grant : caller->grants_in(place)) {
       access.grants.push_back({grant->prefix, grant->rights});
     }

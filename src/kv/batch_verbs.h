@@ -100,7 +100,7 @@ struct DeleteRange {
   static constexpr Verb kVerb = {
       .name = "delete_range",
       .text = "Delete keys by prefix or range, in small steps.",
-      .rights = rights::kWrite,
+      .rights = rights::kWrite | rights::kDangerous,
       .http = "POST /v1/kv:delete_range",
       .said = "{count} deleted",
       .details =
@@ -110,7 +110,7 @@ struct DeleteRange {
   Range range = {};
   uint64_t limit = 0;     // 0 means the maximum batch size
   bool is_flush = false;  // FLUSHDB and FLUSHALL send no keyspace notifications, as in Redis
-  void need(auto& needs) const { needs.range(rights::kWrite, keyspace, range.begin, range.end); }
+  void need(auto& needs) const { needs.range(kVerb.rights, keyspace, range.begin, range.end); }
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("", self.range);

@@ -204,6 +204,7 @@ Answer RedisPart::run(const Run& command, const ApplyContext& context) {
       undo_.end();
     }
     if (refusal.ok()) {
+      ran->destructive = std::move(session.destructive);  // scripts always take this path
       return std::move(*ran);
     }
   }

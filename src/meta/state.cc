@@ -5,6 +5,7 @@
 #include <utility>
 #include <variant>
 
+#include "base/caller.h"
 #include "base/hash.h"
 #include "base/limits.h"
 #include "meta/format.h"
@@ -89,6 +90,9 @@ Status check_principal(const Principal& principal) {
     if (grant.rights == 0 || (grant.rights & ~kRightsAll) != 0) {
       return Status(Code::kInvalidArgument,
                     "a grant must have at least one right, and only known ones");
+    }
+    if ((grant.denied & ~rights::kCategories) != 0) {
+      return Status(Code::kInvalidArgument, "a grant may only deny known categories");
     }
     if (grant.prefix.size() > limits::kNameBytesMax || grant.scope.size() > limits::kNameBytesMax) {
       return Status(Code::kTooLarge, "the prefix or scope of a grant is too long");

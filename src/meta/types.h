@@ -219,6 +219,7 @@ struct Grant {
   std::string prefix;                    // of names; empty: all
   uint8_t rights = 0;
   std::string scope = {};  // an object such as a keyspace; "*": all; empty: default
+  uint8_t denied = 0;      // categories of requests; see Caller::Grant
 
   bool operator==(const Grant&) const = default;
   static void fields(auto& self, auto& io) {
@@ -226,6 +227,7 @@ struct Grant {
     io("prefix", self.prefix);
     io("rights", self.rights);
     io("scope", self.scope);
+    io("denied", self.denied);
   }
 };
 

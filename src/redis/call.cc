@@ -128,6 +128,9 @@ Outcome execute(Session& session, const Command& command, Arguments arguments, R
 std::string_view access_error(const Access& access, const Command& command, Arguments arguments) {
   static constexpr char kNoRight[] =
       "NOPERM this user has no permissions to access one of the keys used as arguments";
+  if (access.denies(command)) {
+    return "ERR The user executing the script can't run this command or subcommand";
+  }
   if ((command.flags & kAllKeys) != 0) {
     if (!access.may(command.may_change() ? rights::kWrite : rights::kRead, {})) {
       return kNoRight;
@@ -181,6 +184,9 @@ Outcome Call::run(Arguments words, Reply& out) noexcept {
     }
     out.error(error);
     return Outcome::kDone;
+  }
+  if (is_destructive(inner->flags) && std::ranges::count(session.destructive, inner->name) == 0) {
+    session.destructive.push_back(inner->name);
   }
   // Nested commands never block.
   const bool may_block = std::exchange(session.may_block, false);

@@ -62,7 +62,11 @@ struct Access {
   std::vector<Grant> grants = {};
   uint32_t first_slot = 0;
   uint32_t end_slot = kSlots;
+  uint8_t denied = 0;  // categories (base/caller.h); only set together with `user`
 
+  [[nodiscard]] bool denies(const Command& command) const {
+    return (command.flags & kDangerous) != 0 && (denied & rights::kDangerous) != 0;
+  }
   // True if the client has these rights for the key. An empty name asks about all keys.
   [[nodiscard]] bool may(uint8_t rights, std::string_view name) const;
   [[nodiscard]] bool has_all_slots() const { return first_slot == 0 && end_slot == kSlots; }
@@ -72,6 +76,9 @@ struct Access {
     io("grants", self.grants);
     io("first_slot", self.first_slot);
     io("end_slot", self.end_slot);
+    if (!self.user.empty()) {
+      io("denied", self.denied);
+    }
   }
   bool operator==(const Access&) const = default;
 };
@@ -120,6 +127,8 @@ struct Session {
   uint64_t temporary_bytes = 0;  // allocated by the running commands
   Db effects_db = 0;             // the database that is selected at the end of `effects`
   Lookups lookups = {};
+  // The names of the destructive commands that scripts have called, each once.
+  std::vector<std::string_view> destructive = {};
 };
 
 enum class Outcome : uint8_t {

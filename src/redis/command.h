@@ -49,11 +49,18 @@ enum Flag : uint32_t {
   kPut = 1u << 20,             // with only a key and a value, it is the same as a kv::Put: SET
   kReadsOtherKeys = 1u << 21,  // besides those in its arguments, so it needs an Access: SORT_RO
   kSelectsDb = 1u << 22,       // changes the database of the connection
-  kFirstFrontendFlag = 1u << 23,
+  kDangerous = 1u << 23,       // a grant can deny it (rights::kDangerous): KEYS, FLUSHALL
+  kFirstFrontendFlag = 1u << 24,
 };
 inline constexpr uint32_t kStore = kWrite | kDenyOom;
 inline constexpr uint32_t kStoreFast = kStore | kFast;
 inline constexpr uint32_t kReadFast = kReadOnly | kFast;
+
+// True for a command that removes all keys or all scripts. The audit log records it.
+[[nodiscard]] constexpr bool is_destructive(uint32_t flags) {
+  return (flags & kDangerous) != 0 && (flags & kAllKeys) != 0 &&
+         (flags & (kWrite | kMayReplicate)) != 0;
+}
 
 // A key that a command uses, with the rights (base/caller.h) that it needs.
 struct KeyUse {

@@ -66,6 +66,7 @@ Session::Taken Client::take_command(Arguments arguments) {
   if (dispatch(*entry, arguments) == Taken::kLater) {
     return Taken::kLater;
   }
+  audit_if_destructive(*entry);
   ++context_.commands;
   context_.rate.add(connection_.used_at());
   ++commands_;
@@ -164,6 +165,10 @@ std::string Client::admission_error(const Table::Entry& entry, Arguments argumen
     if ((row.flags & kAdmin) != 0 && !caller()->administers()) {
       audit_denial();
       return "NOPERM only administrators of the cluster may use this command";
+    }
+    if ((row.flags & kDangerous) != 0 && !scope_.may(rights::kDangerous, "")) {
+      audit_denial();
+      return "NOPERM this user has no permissions to run the '" + entry.name + "' command";
     }
   }
   if (is_in_push_mode() && (row.flags & kInPushMode) == 0) {

@@ -100,6 +100,12 @@ class Client final : public Session {
     scope_.audit(action, outcome);
   }
   void audit_denial() const { audit(last_command(), "403"); }
+  // The line is written before the outcome is known, because it may never be.
+  void audit_if_destructive(const Table::Entry& entry) const {
+    if (redis::is_destructive(entry.row->flags)) {
+      audit(entry.name + " " + scope_.database_name(), "asked");
+    }
+  }
 
   // ---- tickets for kConcurrent handlers: none is returned if the command must wait --------------
   [[nodiscard]] std::optional<Ticket> begin_read(size_t expected_bytes = kUnknownBytes);

@@ -91,6 +91,8 @@ std::vector<std::string> categories_of(const Row& row) {
   }
   if ((row.flags & kAdmin) != 0) {
     names.emplace_back("@admin");
+  }
+  if ((row.flags & (kAdmin | kDangerous)) != 0) {
     names.emplace_back("@dangerous");
   }
   for (const std::string_view group :

@@ -505,6 +505,7 @@ Taken create_index(Client& client, Arguments arguments) {
   if (!ticket.has_value()) {
     return Taken::kLater;
   }
+  client.audit("kv.createindex " + std::string(arguments[1]), "asked");
   client.context().kv.create_index({.keyspace = client.database(),
                                     .index = arguments[1],
                                     .path = arguments[2],
@@ -520,6 +521,7 @@ Taken drop_index(Client& client, Arguments arguments) {
   if (!ticket.has_value()) {
     return Taken::kLater;
   }
+  client.audit("kv.dropindex " + std::string(arguments[1]), "asked");
   client.context().kv.drop_index({.keyspace = client.database(), .index = arguments[1]},
                                  client.write_options(),
                                  finish_with(client, *ticket, write_changed));

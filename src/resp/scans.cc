@@ -381,15 +381,15 @@ void start_flush(Client& client, Arguments arguments, Ticket ticket) {
 constexpr Row kScanCommands[] = {
     {"scan", -2, kReadOnly | kAfterCommit, 0, 0, 0, "generic", "2.8.0",
      "Iterates over the keys with a cursor.", start_scan},
-    {"keys", 2, kReadOnly | kAfterCommit, 0, 0, 0, "generic", "1.0.0",
+    {"keys", 2, kReadOnly | kDangerous | kAfterCommit, 0, 0, 0, "generic", "1.0.0",
      "Lists the keys that match a pattern.", start_keys},
     {"dbsize", 1, kReadOnly | kFast | kAfterCommit, 0, 0, 0, "server", "1.0.0", "Counts the keys.",
      start_dbsize},
     {"randomkey", 1, kReadOnly | kAfterCommit, 0, 0, 0, "generic", "1.0.0", "Returns a random key.",
      start_randomkey},
-    {"flushall", -1, kWrite, 0, 0, 0, "server", "1.0.0", "Deletes the keys of all databases.",
-     start_flush<true>},
-    {"flushdb", -1, kWrite, 0, 0, 0, "server", "1.0.0",
+    {"flushall", -1, kWrite | kAllKeys | kDangerous, 0, 0, 0, "server", "1.0.0",
+     "Deletes the keys of all databases.", start_flush<true>},
+    {"flushdb", -1, kWrite | kAllKeys | kDangerous, 0, 0, 0, "server", "1.0.0",
      "Deletes the keys of the selected database.", start_flush<false>},
 };
 

@@ -122,6 +122,13 @@ void Scope::use(const std::string& keyspace, Done done) {
       });
 }
 
+std::string Scope::database_name() const {
+  if (db_ != 0) {
+    return kv::name_of_database(db_);
+  }
+  return keyspace_name_.empty() ? std::string(Caller::kDefaultScopeName) : keyspace_name_;
+}
+
 void Scope::resolve_again() {
   const Instant now = connection_.used_at();
   if (now < resolved_at_ + kRecheckInterval) {

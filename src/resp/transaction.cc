@@ -206,6 +206,7 @@ void start_exec(Client& client, Arguments, Ticket ticket) {
     return fail(error);
   }
   for (const Transaction::Queued& queued : exec->contents->commands) {
+    client.audit_if_destructive(*queued.entry);
     if (!queued.is_in_machine) {
       exec->parts.push_back(client.connection().begin_part());
       exec->parts.push_back(client.connection().begin_part());

@@ -86,7 +86,7 @@ void answer(const Place& place, const VerbInfo& verb, const Result<verb::Printab
 
 // The line is written before the call, whose outcome may never be known.
 void audit_verb(Client& client, const VerbCommand& command, Arguments arguments) {
-  if (command.verb->administers()) {
+  if (command.verb->administers() || command.verb->destroys()) {
     client.audit(
         command.name + " " +
             std::string(arguments.size() > 1 ? arguments[1].substr(0, limits::kNameBytesMax) : ""),
@@ -160,7 +160,8 @@ Row row_of(const VerbCommand& command) {
   // Writes are pipelined by the slots of the names that they are about. Where the scope decides who
   // leads them, that would not keep them in order, so they are done one by one. So are changes of
   // settings: they take several steps, and decide where the next command goes.
-  const bool is_slow_write = !verb.is_query && (verb.is_ordered_by_scope || verb.administers());
+  const bool is_slow_write =
+      !verb.is_query && (verb.is_ordered_by_scope || verb.administers() || verb.destroys());
   const bool is_alone = verb.is_query || verb.may_wait || is_slow_write;
   if (is_slow_write) {
     flags |= kOnceToo;

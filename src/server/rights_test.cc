@@ -51,6 +51,7 @@ struct WrittenNeeds {
     std::string line = (wanted & rights::kRead) != 0 ? "read " : "";
     line += (wanted & rights::kWrite) != 0 ? "write " : "";
     line += (wanted & rights::kAdmin) != 0 ? "admin " : "";
+    line += (wanted & rights::kDangerous) != 0 ? "dangerous " : "";
     all.insert(line + (text.empty() ? "*" : "{" + std::string(text) + "}"));
   }
   void key(int wanted, std::string_view text) { name(wanted, "kv:" + std::string(text)); }

@@ -40,6 +40,10 @@ struct VerbInfo {
   [[nodiscard]] bool administers() const {
     return !is_query && (verb.rights & rights::kAdmin) != 0;
   }
+  // True if the verb deletes a whole range of data. The audit log records such calls too.
+  [[nodiscard]] bool destroys() const {
+    return !is_query && (verb.rights & rights::kDangerous) != 0;
+  }
 };
 
 namespace detail {

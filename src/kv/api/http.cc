@@ -435,6 +435,8 @@ void describe_route(const verb::VerbInfo& info, BoundRoute& route) {
   }
   route.text.pattern = route.texts.emplace_back(http.pattern);
   route.text.group = kKvGroup;
+  route.text.administers = info.administers();
+  route.text.destroys = info.destroys();
   route.text.summary = route.texts.emplace_back(verb.text)
                            .append(verb.details.empty() ? "" : " ")
                            .append(verb.details);

@@ -314,6 +314,9 @@ bool has_rights(const Job& job) {
   const Command* const command = find_command(job.words, error);
   KeyUses uses;
   if (command != nullptr) {
+    if (job.call.session.access.denies(*command)) {
+      return false;
+    }
     command->add_keys(job.words, uses);
     if ((command->flags & kAllKeys) != 0) {
       uses.push_back({"", command->may_change() ? rights::kWrite : rights::kRead});

@@ -175,8 +175,17 @@ void Audit::note(const AuditEvent& event) {
     ++left_out_;
     return;
   }
-  refusals_ -= event.turned_away ? 1 : 0;
-  append(event);
+  if (event.turned_away) {
+    --refusals_;
+    return append(event);
+  }
+  const auto [known, is_new] = repeats_.try_emplace(
+      {shown(event.caller), shown(event.peer), shown(event.action), shown(event.outcome)}, 0);
+  if (is_new) {
+    append(event);
+  } else {
+    ++known->second;
+  }
 }
 
 void Audit::append(const AuditEvent& event) {
@@ -231,6 +240,11 @@ void Audit::begin_new_file() {
 }
 
 void Audit::sync() {
+  for (const auto& [fields, count] : std::exchange(repeats_, {})) {
+    if (count > 0) {
+      append({fields[0], fields[1], fields[2], fields[3] + ", " + std::to_string(count) + " more"});
+    }
+  }
   if (left_out_ > 0) {
     const uint64_t count = std::exchange(left_out_, 0);
     const std::string action = std::to_string(count) + " more were not written down";

@@ -8,11 +8,14 @@
 //
 // A line is in the file when note() returns, and durable after the next sync(), at most a second
 // later. Denials are rate-limited, and the excess is only counted, so that failed logins cannot
-// fill the disk. At kFileBytesMax the file is rotated to audit-<number of its last line>.log, and
-// the chain continues in the new file.
+// fill the disk. Likewise, any other event that repeats exactly before the next sync() is counted.
+// At kFileBytesMax the file is rotated to audit-<number of its last line>.log, and the chain
+// continues in the new file.
 #pragma once
 
+#include <array>
 #include <cstdint>
+#include <map>
 #include <memory>
 #include <string>
 #include <string_view>
@@ -75,6 +78,8 @@ class Audit {
   int64_t second_ = 0;
   int64_t refusals_ = kRefusalsAtOnce;  // denials that may be logged now (token bucket)
   uint64_t left_out_ = 0;
+  // The events since the last sync(), by their fields, and how often each was repeated.
+  std::map<std::array<std::string, 4>, uint64_t> repeats_;
   bool unsynced_ = false;
   bool failed_ = false;
 };

@@ -178,6 +178,18 @@ TEST_F(AuditTest, who_knocks_keeps_no_deed_out) {
   EXPECT_EQ(audit->lines(), uint64_t{Audit::kRefusalsAtOnce} + 5);
 }
 
+TEST_F(AuditTest, an_action_that_repeats_is_counted_under_its_user) {
+  const auto audit = open();
+  for (int i = 0; i < 1'000; ++i) {
+    audit->note({"ada", "127.0.0.1:9", "resp flushdb default", "asked"});
+  }
+  audit->note({"bob", "127.0.0.1:8", "resp flushdb default", "asked"});
+  EXPECT_EQ(audit->lines(), 2u);
+  audit->sync();
+  EXPECT_EQ(audit->lines(), 3u);
+  EXPECT_NE(text().find("asked, 999 more"), std::string::npos);
+}
+
 TEST_F(AuditTest, a_half_written_line_is_dropped_at_open) {
   fill();
   store(text() + "{\"line\":4,\"at");

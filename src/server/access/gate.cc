@@ -49,6 +49,7 @@ CallerRef caller_of(const meta::Principal& principal, const meta::State& state) 
     made.service = static_cast<uint8_t>(grant.service);
     made.prefix = grant.prefix;
     made.rights = grant.rights;
+    made.denied = grant.denied;
     made.every_scope = grant.scope == "*" || grant.service == state::ServiceId::kNode;
     if (made.every_scope && !grant.scope.empty() && grant.scope != "*") {
       continue;  // a scope without a service, which the API once accepted, grants nothing

@@ -253,6 +253,7 @@ struct Invalidate {
   using Answer = Counted;
   static constexpr Verb kVerb = {.name = "invalidate",
                                  .text = "Delete all values whose keys begin with a prefix.",
+                                 .rights = rights::kWrite | rights::kDangerous,
                                  .http = "POST /v1/caches/{region}/invalidate",
                                  .reply = "count",
                                  .said = "deleted {count}"};
@@ -266,7 +267,7 @@ struct Invalidate {
     io("region", self.region, kRegion);
     io("prefix", self.prefix, kPrefix);
   }
-  void need(auto& needs) const { need_prefix(needs, rights::kWrite, prefix); }
+  void need(auto& needs) const { need_prefix(needs, kVerb.rights, prefix); }
   bool operator==(const Invalidate&) const = default;
 };
 

@@ -1,0 +1,122 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A grant can deny dangerous commands, and the audit log records the destructive ones, however
+they are sent."""
+import json
+import pathlib
+import subprocess
+
+import httpx
+import pytest
+import redis
+
+from cluster import BINARY, Cluster
+
+ROOT = "r" * 48
+LIBRARY = ("#!lua name=any\n"
+           "redis.register_function('run', function(_, all) return redis.call(unpack(all)) end)")
+SCRIPT = "return redis.call(unpack(ARGV))"
+FLUSHES = [("FLUSHALL",), ("FLUSHDB",)]
+ON_KEYS = [*FLUSHES, ("KEYS", "*"), ("SORT", "list"), ("SORT_RO", "list")]
+ON_SCRIPTS = [("SCRIPT", "FLUSH"), ("FUNCTION", "FLUSH"), ("FUNCTION", "RESTORE", "x", "FLUSH")]
+ROUTES = {"/v1/kv:delete_range": {"all": True}, "/v1/caches/default/invalidate": {"prefix": "l"}}
+
+
+def in_multi(client, words):
+    return client.pipeline().execute_command(*words).execute()
+
+
+WAYS = {
+    "plain": lambda client, words: client.execute_command(*words),
+    "multi": in_multi,
+    "script": lambda client, words: client.eval(SCRIPT, 0, *words),
+    "function": lambda client, words: client.fcall("run", 0, *words),
+    "script_in_multi": lambda client, words: in_multi(client, ("EVAL", SCRIPT, 0, *words)),
+}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    path = tmp_path_factory.mktemp("dangerous")
+    (path / "root.token").write_text(ROOT)
+    (path / "root.token").chmod(0o600)
+    settings = {"access.control": True, "access.root_token_file": str(path / "root.token"),
+                "cluster.partitions": 1}
+    with Cluster(path / "cluster", count=1, settings=settings) as cluster:
+        cluster.nodes[1].start()
+        cluster.wait(lambda: "" if cluster.nodes[1].ready() else "the node is not ready")
+        yield cluster.nodes[1]
+
+
+def token_of(node, name, *flags):
+    done = subprocess.run([BINARY, "token", "create", name, *flags, "--token", ROOT, "--node",
+                           f"127.0.0.1:{node.http}"], capture_output=True, text=True, timeout=60,
+                          check=True)
+    return done.stdout.strip()
+
+
+def connect(node, token):
+    client = redis.Redis(port=node.resp, password=token, socket_timeout=30)
+    client.function_load(LIBRARY, replace=True)
+    return client
+
+
+def post(node, token, path, body):
+    return httpx.post(f"http://127.0.0.1:{node.http}{path}", json=body, timeout=30,
+                      headers={"Authorization": f"Bearer {token}"})
+
+
+def audited(node, user):
+    text = next(pathlib.Path(node.directory).rglob("audit.log")).read_text()
+    lines = [line for line in map(json.loads, text.splitlines()) if line["caller"] == user]
+    assert all(line["peer"].startswith("127.0.0.1:") for line in lines)
+    return [line["deed"] for line in lines if line["outcome"] == "asked"]
+
+
+def test_no_way_leads_around_a_denial(node):
+    token = token_of(node, "careful", "--grant", "writer:kv:", "--deny", "dangerous")
+    client = connect(node, token)
+    client.rpush("list", 1)
+    attempts = [(way, words) for way in WAYS.values() for words in ON_KEYS]
+    attempts += [(WAYS[name], words) for name in ("plain", "multi") for words in ON_SCRIPTS]
+    attempts += [(WAYS["plain"], words) for words in (
+        ("CACHE.INVALIDATE", "default", "l"), ("KV.TXN", "THEN", 2, "SORT", "list"),
+        ("READ", "EVENTUAL", "SORT_RO", "list"), ("ONCE", "id", "EVAL", SCRIPT, 0, "FLUSHALL"))]
+    for way, words in attempts:
+        with pytest.raises(redis.ResponseError, match="no permissions|can't run|may not"):
+            way(client, words)
+    for path, body in ROUTES.items():
+        assert post(node, token, path, body).status_code == 403
+    assert client.eval("return redis.acl_check_cmd('flushall')", 0) is None
+    assert list(client.scan_iter()) == [b"list"] and client.delete("list") == 1
+    assert "flushall default" not in " ".join(audited(node, "careful"))
+
+
+def test_another_grant_does_not_override_a_denial(node):
+    grants = [{"rights": ["read", "write"]},
+              {"service": "kv", "prefix": "a", "rights": ["read"], "deny": ["dangerous"]}]
+    token = post(node, ROOT, "/access/tokens", {"name": "mixed", "grants": grants}).json()["token"]
+    with pytest.raises(redis.exceptions.NoPermissionError):
+        connect(node, token).flushall()
+    listed = httpx.get(f"http://127.0.0.1:{node.http}/access/tokens", timeout=30,
+                       headers={"Authorization": f"Bearer {ROOT}"}).json()["tokens"]
+    assert next(each for each in listed if each["name"] == "mixed")["grants"][1] == grants[1]
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_a_flush_is_audited(node, way):
+    client = connect(node, token_of(node, way, "--grant", "writer:kv:"))
+    for words in ON_KEYS:
+        WAYS[way](client, words)
+    where = "" if way in ("plain", "multi") else " in a script"
+    assert audited(node, way) == [f"resp flushall default{where}", f"resp flushdb default{where}"]
+
+
+def test_the_equivalents_of_a_flush_are_audited(node):
+    token = token_of(node, "other", "--grant", "writer:kv:")
+    for path, body in ROUTES.items():
+        assert post(node, token, path, body).is_success
+    client = connect(node, token)
+    client.execute_command("CACHE.INVALIDATE", "default", "l")
+    client.function_flush()
+    assert audited(node, "other") == [f"POST {path}" for path in ROUTES] + [
+        "resp cache.invalidate default", "resp function|flush default"]
