@@ -27,10 +27,11 @@ constexpr size_t kPieceBytesMin = 64;
 }  // namespace
 
 std::string& Output::end() {
-  if (pieces_.size() == writing_ || pieces_.back().size() >= kPieceBytes) {
-    pieces_.emplace_back().reserve(kPieceBytesMin);
+  if (pieces_.size() == writing_ || pieces_.back().shared != nullptr ||
+      pieces_.back().own.size() >= kPieceBytes) {
+    pieces_.emplace_back().own.reserve(kPieceBytesMin);
   }
-  return pieces_.back();
+  return pieces_.back().own;
 }
 
 void Output::add(std::string&& bytes) {
@@ -41,20 +42,24 @@ void Output::add(std::string&& bytes) {
   } else if (last.empty()) {
     last = std::exchange(bytes, {});
   } else {
-    pieces_.push_back(std::exchange(bytes, {}));
+    pieces_.push_back({.own = std::exchange(bytes, {})});
   }
+}
+
+void Output::add_shared(std::shared_ptr<const std::string> bytes) {
+  pieces_.push_back({.shared = std::move(bytes)});
 }
 
 size_t Output::bytes() const {
   size_t size = 0;
-  for (const std::string& piece : pieces_) {
-    size += piece.size();
+  for (const Piece& piece : pieces_) {
+    size += piece.bytes().size();
   }
   return size - offset_;
 }
 
 boost::asio::const_buffer Output::first() const {
-  const std::string& piece = pieces_.front();
+  const std::string& piece = pieces_.front().bytes();
   return {piece.data() + offset_, std::min(piece.size() - offset_, kWriteBytesMax)};
 }
 
@@ -64,7 +69,7 @@ std::vector<boost::asio::const_buffer> Output::begin_write() {
   size_t left = kWriteBytesMax;
   size_t skip = offset_;
   while (writing_ < pieces_.size() && left > 0 && buffers.size() < kWritePiecesMax) {
-    const std::string& piece = pieces_[writing_++];
+    const std::string& piece = pieces_[writing_++].bytes();
     buffers.emplace_back(piece.data() + skip, std::min(piece.size() - skip, left));
     left -= buffers.back().size();
     skip = 0;
@@ -76,11 +81,12 @@ void Output::sent(size_t size) {
   writing_ = 0;
   offset_ += size;
   size_t gone = 0;
-  while (gone < pieces_.size() && offset_ >= pieces_[gone].size()) {
-    offset_ -= pieces_[gone++].size();
+  while (gone < pieces_.size() && offset_ >= pieces_[gone].bytes().size()) {
+    offset_ -= pieces_[gone++].bytes().size();
   }
-  if (gone == pieces_.size() && gone > 0 && pieces_.back().capacity() <= kKeptBytesMax) {
-    pieces_.back().clear();
+  if (gone == pieces_.size() && gone > 0 && pieces_.back().shared == nullptr &&
+      pieces_.back().own.capacity() <= kKeptBytesMax) {
+    pieces_.back().own.clear();
     --gone;
   }
   pieces_.erase(pieces_.begin(), pieces_.begin() + static_cast<std::ptrdiff_t>(gone));

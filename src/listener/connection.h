@@ -46,6 +46,8 @@ class Output {
   [[nodiscard]] std::string& end();
   // Leaves `bytes` empty. A short string is copied and keeps its capacity.
   void add(std::string&& bytes);
+  // Adds bytes that other connections send too, without copying them.
+  void add_shared(std::shared_ptr<const std::string> bytes);
 
   [[nodiscard]] size_t bytes() const;
   // True if there is just one piece, which first() shows.
@@ -62,8 +64,14 @@ class Output {
   void drop();
 
  private:
-  std::vector<std::string> pieces_;  // their bytes stay in place when the vector grows
-  size_t writing_ = 0;               // the number of pieces in the current write
+  struct Piece {
+    std::string own = {};
+    std::shared_ptr<const std::string> shared = {};  // if set, `own` is empty
+    [[nodiscard]] const std::string& bytes() const { return shared != nullptr ? *shared : own; }
+  };
+
+  std::vector<Piece> pieces_;  // their bytes stay in place when the vector grows
+  size_t writing_ = 0;         // the number of pieces in the current write
   size_t offset_ = 0;
 };
 

@@ -4,8 +4,10 @@
 
 #include <functional>
 #include <map>
+#include <memory>
 #include <span>
 #include <string>
+#include <tuple>
 
 #include "kv/watches.h"
 #include "listener/wait_timer.h"
@@ -105,6 +107,9 @@ struct Context : Backend {
   kv::Watches key_watches{kv};
   listener::WaitTimer watch_timer{key_watches.loop(), clock, timer,
                                   listener::WaitTimer::Pace::kYielding};
+  // The large events of KV.WATCH that connections are still sending, by change and protocol
+  // version.
+  std::map<std::tuple<GroupId, Revision, int>, std::weak_ptr<const std::string>> large_changes;
   std::map<std::string_view, int64_t> ignored_settings;  // the values from CONFIG SET
 
   // The remaining fields are for INFO and CLIENT LIST.

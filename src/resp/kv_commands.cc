@@ -677,9 +677,22 @@ class WatchSink final : public kv::Watches::Sink {
       });
     }
   }
-  void on_change(GroupId, const kv::Change& change) override {
+  void on_change(GroupId group, const kv::Change& change) override {
+    constexpr size_t kSharedBytesMin = 64 * 1024;
     has_sent_change_ = true;
-    push([&](Reply& reply) { write_change(change, reply); });
+    const std::shared_ptr<Connection> connection = open_connection();
+    const bool is_large = change.value.size() + change.previous.size() >= kSharedBytesMin;
+    push([&](Reply& reply) {
+      reply.push(change.type == redis::Type::kString ? 7 : 9);
+      reply.bulk(name_of(change.kind));
+      reply.bulk(cursor());
+      if (!is_large) {
+        write_change(change, reply);
+      }
+    });
+    if (is_large && connection != nullptr) {
+      connection->push_shared(shared_change(group, change, *connection));
+    }
   }
   // Advances the cursor past changes that did not match. A client that gets no data for longer than
   // a second assumes that the node has failed.
@@ -725,14 +738,27 @@ class WatchSink final : public kv::Watches::Sink {
       reply.null();
     }
   }
-  void write_change(const kv::Change& change, Reply& reply) const {
-    constexpr size_t kBesides = 256;
-    reply.out().reserve(reply.out().size() + change.key.size() + change.value.size() +
-                        change.previous.size() + kBesides);
+  // Encodes a large change once for all watchers.
+  static std::shared_ptr<const std::string> shared_change(GroupId group, const kv::Change& change,
+                                                          Connection& connection) {
+    constexpr size_t kFramingBytes = 256;
+    auto& all = client_of(connection).context().large_changes;
+    std::erase_if(all, [](const auto& each) { return each.second.expired(); });
+    std::weak_ptr<const std::string>& known = all[{group, change.revision, connection.protocol()}];
+    if (!known.expired()) {
+      return known.lock();
+    }
+    const auto bytes = std::make_shared<std::string>();
+    bytes->reserve(change.key.size() + change.value.size() + change.previous.size() +
+                   kFramingBytes);
+    Reply reply(*bytes, connection.protocol());
+    write_change(change, reply);
+    known = bytes;
+    return bytes;
+  }
+  // Writes the part of an event that follows the cursor, and so is the same for all watchers.
+  static void write_change(const kv::Change& change, Reply& reply) {
     const bool is_collection = change.type != redis::Type::kString;
-    reply.push(is_collection ? 9 : 7);
-    reply.bulk(name_of(change.kind));
-    reply.bulk(cursor());
     reply.bulk(change.key);
     write_if(change.kind == kv::Change::Kind::kPut && !is_collection, change.value, reply);
     reply.integer(static_cast<int64_t>(change.version));

@@ -521,3 +521,21 @@ def test_short_of_memory_a_node_refuses_growth_and_serves_the_rest(directory, ke
             assert time.monotonic() < until
             time.sleep(0.1)
         keep(made)
+
+
+def test_watchers_share_the_bytes_of_a_large_change(directory):
+    with Cluster(directory, count=1) as cluster:
+        node = cluster.start().nodes[1]
+        node.client().insist("PUT", KEY, b"")
+        links = [watch_resp(node) for _ in range(100)]
+        assert all(b"ready" in link.recv(100) for link in links)
+        assert resp(node, ("SET", "{t}big", "y" * BIG)) == b"+OK\r\n"
+        before = resident(node)
+        # The first watcher gets the whole event. The others do not read.
+        with links[0].makefile("rb") as stream:
+            assert b"y" * BIG + b"\r\n" in iter(stream.readline, b"")
+            assert stream.readline() == b":2\r\n"
+        time.sleep(1.5)
+        assert most_resident(node) - before < 10 * BIG
+        for link in links:
+            link.close()

@@ -212,6 +212,15 @@ void Connection::note_error(Ticket ticket, std::string_view text) {
   shared_->note_error(text);
 }
 
+void Connection::push_shared(std::shared_ptr<const std::string> bytes) {
+  if (is_within_reply()) {
+    push([&bytes](Reply& reply) { reply.out().append(*bytes); });
+  } else if (is_open()) {
+    output().add_shared(std::move(bytes));
+    pushed();
+  }
+}
+
 void Connection::pushed() {
   wake();
   note_use(shared_->woken_at());

@@ -117,6 +117,8 @@ class Connection final : public listener::Connection {
       pushed();
     }
   }
+  // Continues the message of the last push() with bytes that other connections send too.
+  void push_shared(std::shared_ptr<const std::string> bytes);
   // Accepts no more commands, and closes the connection when those in flight have been answered.
   void end();
   // CLIENT REPLY: drops the replies of all later commands. Unmuting also cancels skip_next().
