@@ -257,11 +257,25 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
     done(Status(Code::kInvalidArgument, kSeveralGroups), {});
     return;
   }
+  WriteOptions each = options;
+  if (parts.size() > 1 && !options.key.none()) {
+    // A group only refuses a reused idempotency key if it has seen the first request. So that no
+    // group writes while others refuse, all groups get a command under the key: those without a
+    // part get one that does nothing. A batch for one group goes to that group only, so it must
+    // not share the key.
+    each.key = options.key.in_epoch(UINT64_MAX);
+    for (const GroupId group : groups_of(parts.front().second.keyspace, {})) {
+      if (std::ranges::find(parts, group, &std::pair<GroupId, Verb>::first) == parts.end()) {
+        send_control(group, Sweep{.limit = 0}, {.key = each.key, .timeout = each.timeout},
+                     [](const Result<Settled>&, const Origin&) {});
+      }
+    }
+  }
   auto join = std::make_shared<Join<Verb>>();
   join->done = std::move(done);
   join->left = parts.size();
   for (const auto& [group, part] : parts) {
-    propose(group, part_of(part), options,
+    propose(group, part_of(part), each,
             [join](const auto& answer, const Origin& origin) { join->on_part(answer, origin); });
   }
 }

@@ -180,7 +180,7 @@ class Api {
   // Sets the group of each partition of a keyspace. With an empty list, the keys are in all groups,
   // by slot. Must come before any other call that names the keyspace.
   void define(KeyspaceId keyspace, const std::vector<GroupId>& partitions);
-  // Sends a SetKeyspace, SetCompression, DropKeyspace, Release or Forget to one group.
+  // Sends a SetKeyspace, SetCompression, DropKeyspace, Release, Forget or Sweep to one group.
   void send_control(GroupId group, const Command& command, const WriteOptions& options,
                     DoneOf<SetKeyspace> done);
 

@@ -384,3 +384,18 @@ def test_looking_at_a_node_is_no_read(steady):
         seen = [reads(client) for _ in range(30)]
     changes = sum(before != after for before, after in zip(seen, seen[1:]))
     assert seen[0] and changes < 5, "a node that has just begun reads for itself now and then"
+
+
+def test_a_batch_with_a_reused_idempotency_key_writes_nothing(http):
+    by_group = {}
+    for key in (f"reused{number}" for number in range(40)):
+        by_group[http.get(f"/v1/kv/{key}").headers["Quorate-Group"]] = key
+    first, second, third = list(by_group.values())[:3]
+
+    def put_many(value, *keys):
+        return http.post("/v1/kv:put_many", headers={"Idempotency-Key": "reused"},
+                         json={"items": [{"key": key, "value": value} for key in keys]})
+    assert put_many("1", first, second).json() == {"count": 2}
+    assert put_many("2", second, third).status_code == 400
+    assert [http.get(f"/v1/kv/{key}").status_code for key in (second, third)] == [200, 404]
+    assert put_many("1", first, second).json() == {"count": 2}
