@@ -157,8 +157,10 @@ bool is_text(const json::value& value) {
 }
 bool is_truth(const json::value& value) { return value.is_bool(); }
 bool is_part(const json::value& value) { return value.is_object(); }
-bool is_list(const json::value& value) { return value.is_array(); }
 bool is_count(const json::value& value) { return value.is_int64() && value.get_int64() >= 0; }
+bool is_small_count(const json::value& value) {
+  return is_count(value) && value.get_int64() <= INT32_MAX;
+}
 bool are_texts(const json::value& value) {
   return value.is_array() && std::ranges::all_of(value.get_array(), is_text);
 }
@@ -172,62 +174,138 @@ bool is_environment(const json::value& value) {
                   variable.key().find_first_of(json::string_view("=\0", 2)) == json::string::npos;
          });
 }
+bool are_counts(const json::value& value) {
+  return value.is_array() && std::ranges::all_of(value.get_array(), is_small_count);
+}
+bool are_parts(const json::value& value) {
+  return value.is_array() && std::ranges::all_of(value.get_array(), is_part);
+}
+bool are_lists_of_parts(const json::value& value) {
+  return value.is_array() && std::ranges::all_of(value.get_array(), are_parts);
+}
+
+struct Schema;
 
 // The expected type of some fields. `names` is separated by spaces.
 struct Shape {
   std::string_view names;
   bool (*fits)(const json::value&);
   std::string_view expected;
+  const Schema* inner = nullptr;  // of the objects in the value
 };
+
+// The fields of an object: its own, and those of `base`.
+struct Schema {
+  std::span<const Shape> shapes;
+  const Schema* base = nullptr;
+};
+
 constexpr Shape kEnvironment = {"environment", is_environment,
                                 "an object of strings without NUL, and without = in a name"};
-constexpr Shape kPayloadShapes[] = {
+constexpr Shape kRuleShapes[] = {{"will_fail", is_truth, "true or false"},
+                                 {"skip_code", is_small_count, "a whole number"},
+                                 {"limit_after_start_ms", is_count, "a whole number"},
+                                 {"pass fail skip limit_starts", are_texts, "a list of strings"}};
+constexpr Schema kRuleSchema = {kRuleShapes};
+constexpr Shape kCommandShapes[] = {
     {"command", is_command, "a string or a list of strings, without NUL"},
-    {"folder adapter reports file", is_text, "a string without NUL"},
-    {"input case test", is_string, "a string"},
+    {"folder adapter reports", is_text, "a string without NUL"},
+    {"input", is_string, "a string"},
     {"input_base64", is_bytes, "base64"},
     kEnvironment,
     {"modify required_files", are_texts, "a list of strings"},
-    {"format time_limit_ms slots retries", is_count, "a whole number"},
+    {"time_limit_ms", is_count, "a whole number"},
+    {"rules", is_part, "an object", &kRuleSchema}};
+constexpr Schema kCommandSchema = {kCommandShapes};
+constexpr Shape kTestShapes[] = {{"name refusal", is_string, "a string"},
+                                 {"slots", is_small_count, "a whole number"},
+                                 {"expected_ms", is_count, "a whole number"},
+                                 {"serial disabled", is_truth, "true or false"},
+                                 {"locks", are_texts, "a list of strings"},
+                                 {"after needs cleans_up", are_counts, "a list of whole numbers"}};
+constexpr Schema kTestSchema = {kTestShapes, &kCommandSchema};
+constexpr Shape kResourceShapes[] = {{"type", is_text, "a string without NUL"},
+                                     {"slots", is_small_count, "a whole number"}};
+constexpr Schema kResourceSchema = {kResourceShapes};
+constexpr Shape kPayloadShapes[] = {
+    {"file", is_text, "a string without NUL"},
+    {"case test", is_string, "a string"},
+    {"format slots retries", is_small_count, "a whole number"},
     {"listed separate_errors", is_truth, "true or false"},
-    {"rules program", is_part, "an object"},
-    {"group resources", is_list, "a list"}};
+    {"program", is_part, "an object", &kCommandSchema},
+    {"group", are_parts, "a list of objects", &kTestSchema},
+    {"resources", are_lists_of_parts, "a list of lists of objects", &kResourceSchema}};
+constexpr Schema kPayloadSchema = {kPayloadShapes, &kCommandSchema};
+constexpr Shape kSetupShapes[] = {{"command folder", is_text, "a string without NUL"},
+                                  {"lock keep", are_texts, "a list of strings"}};
+constexpr Schema kSetupSchema = {kSetupShapes};
 constexpr Shape kSharedShapes[] = {
     {"folder marker key", is_text, "a string without NUL"},
     kEnvironment,
     {"pytest", are_texts, "a list of strings"},
-    {"format pytest_time_limit_millis", is_count, "a whole number"},
+    {"format", is_small_count, "a whole number"},
+    {"pytest_time_limit_millis", is_count, "a whole number"},
     {"pytest_whole drop_output_of_successes", is_truth, "true or false"},
-    {"setup", is_part, "an object"}};
+    {"setup", is_part, "an object", &kSetupSchema}};
+constexpr Schema kSharedSchema = {kSharedShapes};
 
-// Parses and validates an object. Unknown or mistyped fields are errors: ignoring one could run the
-// command in the wrong directory or without an argument.
+const Shape* find_shape(const Schema& schema, const std::string& name) {
+  const auto shape = std::ranges::find_if(schema.shapes, [&name](const Shape& each) {
+    return name.find(' ') == name.npos &&
+           (" " + std::string(each.names) + " ").find(" " + name + " ") != name.npos;
+  });
+  if (shape != schema.shapes.end()) {
+    return &*shape;
+  }
+  return schema.base == nullptr ? nullptr : find_shape(*schema.base, name);
+}
+
+// Checks an object, or all objects in nested lists. The error's message lacks its subject.
+Status check_schema(const json::value& value, const Schema& schema) {
+  if (value.is_array()) {
+    for (const json::value& each : value.get_array()) {
+      RETURN_IF_ERROR(check_schema(each, schema));
+    }
+    return Status::success();
+  }
+  const json::object& object = value.get_object();
+  for (const json::key_value_pair& field : object) {
+    const std::string name(field.key());
+    const Shape* const shape = find_shape(schema, name);
+    if (shape == nullptr) {
+      return Status(Code::kInvalidArgument, "has the unknown field \"" + name + "\"");
+    }
+    if (!shape->fits(field.value())) {
+      return Status(Code::kInvalidArgument,
+                    "is wrong: \"" + name + "\" must be " + std::string(shape->expected));
+    }
+    if (shape->inner != nullptr) {
+      RETURN_IF_ERROR(check_schema(field.value(), *shape->inner));
+    }
+  }
+  return object.contains("input") && object.contains("input_base64")
+             ? Status(Code::kInvalidArgument, "has its \"input\" twice")
+             : Status::success();
+}
+
+// Parses and validates an object. Unknown, repeated or mistyped fields are errors at any depth:
+// ignoring one could run the command in the wrong directory or without an argument.
 Result<json::object> parse_object(std::string_view text, const std::string& what,
-                                  std::span<const Shape> shapes) {
+                                  const Schema& schema) {
   const auto wrong = [&what](const std::string& why) {
     return Status(Code::kInvalidArgument, what + " " + why);
   };
-  boost::system::error_code error;
-  json::value value = json::parse({text.data(), text.size()}, error);
-  if (error || !value.is_object()) {
-    return wrong("is not a JSON object");
+  Result<json::object> object = client::parse_user_object(text);
+  if (!object.ok()) {
+    return wrong(object.status().message());
   }
-  if (const uint32_t format = count_of(value.get_object(), "format", 1); format > kPayloadFormat) {
+  if (const uint32_t format = count_of(*object, "format", 1); format > kPayloadFormat) {
     return wrong("has format " + std::to_string(format) + ", and this worker reads format " +
                  std::to_string(kPayloadFormat) + ": upgrade the worker");
   }
-  for (const json::key_value_pair& field : value.get_object()) {
-    const std::string name(field.key());
-    const auto shape = std::ranges::find_if(shapes, [&name](const Shape& each) {
-      return name.find(' ') == name.npos &&
-             (" " + std::string(each.names) + " ").find(" " + name + " ") != name.npos;
-    });
-    if (shape == shapes.end()) {
-      return wrong("has the unknown field \"" + name + "\"");
-    }
-    if (!shape->fits(field.value())) {
-      return wrong("is wrong: \"" + name + "\" must be " + std::string(shape->expected));
-    }
+  json::value value = std::move(*object);
+  if (const Status status = check_schema(value, schema); !status.ok()) {
+    return wrong(status.message());
   }
   return std::move(value.get_object());
 }
@@ -285,28 +363,38 @@ Command read_command(const json::object& object) {
   return command;
 }
 
-// Reads indexes of other tests in the group, and drops those that are out of range.
-std::vector<uint32_t> read_items(const json::object& object, std::string_view name, size_t count) {
+// Reads indexes of other tests in the group.
+std::vector<uint32_t> read_items(const json::object& object, std::string_view name) {
   std::vector<uint32_t> items;
   for (const json::value& each : array_of(object, name)) {
-    if (each.is_int64() && each.get_int64() >= 0 &&
-        each.get_int64() < static_cast<int64_t>(count)) {
-      items.push_back(static_cast<uint32_t>(each.get_int64()));
-    }
+    items.push_back(static_cast<uint32_t>(each.get_int64()));
   }
   return items;
 }
 
-Test read_test(const json::object& object, size_t count) {
+Status check_test(const Test& test, size_t group_size) {
+  const auto wrong = [&test](const std::string& why) {
+    return Status(Code::kInvalidArgument, "the test \"" + test.name + "\" of the task " + why);
+  };
+  for (const auto* const others : {&test.after, &test.needs, &test.cleans_up}) {
+    if (std::ranges::any_of(*others, [group_size](uint32_t at) { return at >= group_size; })) {
+      return wrong("refers to a test that is not in its group");
+    }
+  }
+  return test.command.words.empty() && test.refusal.empty() ? wrong("has no \"command\"")
+                                                            : Status::success();
+}
+
+Test read_test(const json::object& object) {
   Test test;
   test.name = text_of(object, "name");
   test.command = read_command(object);
   test.slots = count_of(object, "slots", 1);
   test.is_serial = truth_of(object, "serial");
   test.locks = texts_of(array_of(object, "locks"));
-  test.after = read_items(object, "after", count);
-  test.needs = read_items(object, "needs", count);
-  test.cleans_up = read_items(object, "cleans_up", count);
+  test.after = read_items(object, "after");
+  test.needs = read_items(object, "needs");
+  test.cleans_up = read_items(object, "cleans_up");
   test.expected = duration_of(object, "expected_ms");
   test.refusal = text_of(object, "refusal");
   test.is_disabled = truth_of(object, "disabled");
@@ -317,11 +405,9 @@ std::vector<runner::ResourceGroup> read_resources(const json::object& object) {
   std::vector<runner::ResourceGroup> groups;
   for (const json::value& list : array_of(object, "resources")) {
     runner::ResourceGroup& group = groups.emplace_back();
-    for (const json::value& each : list.is_array() ? list.get_array() : json::array()) {
-      if (each.is_object()) {
-        group.push_back(
-            {text_of(each.get_object(), "type"), count_of(each.get_object(), "slots", 1)});
-      }
+    for (const json::value& each : list.get_array()) {
+      group.push_back(
+          {text_of(each.get_object(), "type"), count_of(each.get_object(), "slots", 1)});
     }
   }
   return groups;
@@ -356,11 +442,8 @@ std::string to_json(const Payload& payload) {
 }
 
 Result<Payload> read_payload(std::string_view text) {
-  const Result<json::object> object = parse_object(text, "the payload of the task", kPayloadShapes);
+  const Result<json::object> object = parse_object(text, "the payload of the task", kPayloadSchema);
   RETURN_IF_ERROR(object);
-  if (object->contains("input") && object->contains("input_base64")) {
-    return Status(Code::kInvalidArgument, "the payload of the task has its \"input\" twice");
-  }
   Payload payload;
   payload.command = read_command(*object);
   if (const json::value* const program = object->if_contains("program");
@@ -373,13 +456,8 @@ Result<Payload> read_payload(std::string_view text) {
   payload.is_listed = truth_of(*object, "listed");
   const json::array& group = array_of(*object, "group");
   for (const json::value& each : group) {
-    payload.group.push_back(
-        read_test(each.is_object() ? each.get_object() : json::object(), group.size()));
-    const Test& test = payload.group.back();
-    if (test.command.words.empty() && test.refusal.empty()) {
-      return Status(Code::kInvalidArgument,
-                    "the test \"" + test.name + "\" of the task has no \"command\"");
-    }
+    payload.group.push_back(read_test(each.get_object()));
+    RETURN_IF_ERROR(check_test(payload.group.back(), group.size()));
   }
   payload.slots = count_of(*object, "slots", 1);
   payload.retries = count_of(*object, "retries", 0);
@@ -421,7 +499,7 @@ Result<Shared> read_shared(std::string_view text) {
     return shared;
   }
   const Result<json::object> object =
-      parse_object(text, "the shared part of the run", kSharedShapes);
+      parse_object(text, "the shared part of the run", kSharedSchema);
   RETURN_IF_ERROR(object);
   shared.folder = text_of(*object, "folder");
   shared.environment = environment_lines(*object);

@@ -79,14 +79,27 @@ TEST(payload, a_person_can_write_one) {
         R"("command": ["rm", 5])", R"("input_base64": "?")", R"("time_limit_ms": "5s")",
         R"("command": "a\u0000b")", R"("folder": "/\u0000b")", R"("environment": {"A=B": "c"})",
         R"("input": "a", "input_base64": "Yg==")"}) {
-    EXPECT_FALSE(read_payload(R"({"command": "true", )" + field + "}").ok()) << field;
+    EXPECT_FALSE(read_payload(R"({"file": "a", )" + field + "}").ok()) << field;
     EXPECT_FALSE(read_shared("{" + field + "}").ok()) << field;
   }
-  // References to tests that do not exist would crash the plan.
-  const Result<Payload> group =
-      read_payload(R"({"group": [{"name": "a", "command": ["a"], "needs": [0, 1, -1, "x"]}]})");
-  ASSERT_TRUE(group.ok());
-  EXPECT_EQ(group->group[0].needs, (std::vector<uint32_t>{0}));
+}
+
+TEST(payload, nested_and_repeated_fields_are_checked) {
+  const auto with = [](const std::string& field) {
+    return read_payload(R"({"command": "true", )" + field + "}");
+  };
+  EXPECT_TRUE(with(R"("group": [{"name": "a", "command": ["a"], "needs": [0]}])").ok());
+  for (const std::string field :
+       {R"("command": "false")", R"("environment": {"A": "1", "A": "2"})",
+        R"("rules": {"will_fial": true})", R"("rules": {"pass": "ok"})",
+        R"("program": {"command": "a", "folder": 7})", R"("program": {"rules": {"skip_code": -1}})",
+        R"("group": [7])", R"("group": [{"command": "a", "foldr": "b"}])",
+        R"("group": [{"command": "a", "needs": [1]}])",
+        R"("group": [{"command": "a", "after": [-1]}])", R"("resources": [{"type": "gpu"}])",
+        R"("resources": [[{"type": "gpu", "slots": "2"}]])", R"("slots": 4294967297)"}) {
+    EXPECT_FALSE(with(field).ok()) << field;
+  }
+  EXPECT_FALSE(read_shared(R"({"setup": {"command": ["make"]}})").ok());
 }
 
 TEST(packed, everything_fits_and_short_texts_stay_readable) {

@@ -6,6 +6,7 @@
 #include <cstdint>
 #include <cstring>
 #include <numeric>
+#include <set>
 
 namespace quorate {
 namespace {
@@ -253,6 +254,47 @@ std::string upper_case(std::string_view text) {
     return c >= 'a' && c <= 'z' ? static_cast<char>(c - ('a' - 'A')) : c;
   });
   return raised;
+}
+
+namespace {
+
+// Returns the closing quote of a string in valid JSON. REQUIRES: `at` is its opening quote.
+size_t end_of_json_string(std::string_view text, size_t at) {
+  // A quote is escaped if an odd number of backslashes stands before it.
+  do {
+    at = text.find('"', at + 1);
+  } while ((at - text.find_last_not_of('\\', at - 1)) % 2 == 0);
+  return at;
+}
+
+}  // namespace
+
+size_t count_json_fields(std::string_view text) {
+  size_t colons = 0;
+  for (size_t at = 0; at < text.size(); ++at) {
+    at = text[at] == '"' ? end_of_json_string(text, at) : at;
+    colons += text[at] == ':' ? 1 : 0;
+  }
+  return colons;
+}
+
+std::string repeated_json_name(std::string_view text) {
+  std::vector<std::set<std::string_view>> names;
+  std::string_view last;
+  for (size_t at = 0; at < text.size(); ++at) {
+    if (text[at] == '"') {
+      const size_t end = end_of_json_string(text, at);
+      last = text.substr(at, end + 1 - at);
+      at = end;
+    } else if (text[at] == '{') {
+      names.emplace_back();
+    } else if (text[at] == '}') {
+      names.pop_back();
+    } else if (text[at] == ':' && !names.back().insert(last).second) {
+      return std::string(last);
+    }
+  }
+  return "in two ways of writing it";
 }
 
 }  // namespace quorate

@@ -59,4 +59,10 @@ template <std::integral Number>
 [[nodiscard]] std::string_view closest(std::string_view word,
                                        const std::vector<std::string_view>& known);
 
+// If a JSON object has two fields with one name, a parser keeps one of them silently. Its result
+// then has fewer fields than the text. REQUIRES: the text is valid JSON.
+[[nodiscard]] size_t count_json_fields(std::string_view text);
+// Returns the first repeated name with its quotes, for an error message.
+[[nodiscard]] std::string repeated_json_name(std::string_view text);
+
 }  // namespace quorate

@@ -7,8 +7,6 @@
 #include <boost/json/parse.hpp>
 #include <charconv>
 #include <cmath>
-#include <set>
-#include <vector>
 
 #include "base/limits.h"
 #include "base/text.h"
@@ -64,18 +62,6 @@ std::string list_names(std::initializer_list<std::string_view> names) {
 // milliseconds.
 constexpr size_t kJsonValuesMax = 250'000;
 
-// If an object has two fields with one name, the parser keeps one of them silently. These functions
-// find such a name.
-
-// Returns the closing quote of a string in valid JSON. REQUIRES: `at` is its opening quote.
-size_t end_of_string(std::string_view text, size_t at) {
-  // A quote is escaped if an odd number of backslashes stands before it.
-  do {
-    at = text.find('"', at + 1);
-  } while ((at - text.find_last_not_of('\\', at - 1)) % 2 == 0);
-  return at;
-}
-
 // The tree of a JSON value needs ten times its bytes, and a few compressed bytes can contain
 // millions of values. This is checked before parsing, so the text may be anything.
 bool has_too_many_values(std::string_view text) {
@@ -96,15 +82,6 @@ bool has_too_many_values(std::string_view text) {
   return false;
 }
 
-size_t colons_of(std::string_view text) {
-  size_t colons = 0;
-  for (size_t at = 0; at < text.size(); ++at) {
-    at = text[at] == '"' ? end_of_string(text, at) : at;
-    colons += text[at] == ':' ? 1 : 0;
-  }
-  return colons;
-}
-
 size_t fields_of(const json::value& value) {
   size_t fields = 0;
   if (const json::object* const object = value.if_object()) {
@@ -118,26 +95,6 @@ size_t fields_of(const json::value& value) {
     }
   }
   return fields;
-}
-
-// Returns the first repeated name, as it is written there.
-std::string repeated_in(std::string_view text) {
-  std::vector<std::set<std::string_view>> names;
-  std::string_view last;
-  for (size_t at = 0; at < text.size(); ++at) {
-    if (text[at] == '"') {
-      const size_t end = end_of_string(text, at);
-      last = text.substr(at, end + 1 - at);
-      at = end;
-    } else if (text[at] == '{') {
-      names.emplace_back();
-    } else if (text[at] == '}') {
-      names.pop_back();
-    } else if (text[at] == ':' && !names.back().insert(last).second) {
-      return std::string(last);
-    }
-  }
-  return "in two ways of writing it";
 }
 
 }  // namespace
@@ -222,8 +179,9 @@ Result<json::object> parse_object(std::string_view body) {
   if (!value.is_object()) {
     return Status(Code::kInvalidArgument, "the body must be a JSON object");
   }
-  if (colons_of(body) != fields_of(value)) {
-    return Status(Code::kInvalidArgument, "the body has a field twice: " + repeated_in(body));
+  if (count_json_fields(body) != fields_of(value)) {
+    return Status(Code::kInvalidArgument,
+                  "the body has a field twice: " + repeated_json_name(body));
   }
   return std::move(value.get_object());
 }

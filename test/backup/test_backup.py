@@ -264,8 +264,8 @@ def test_export_and_import_are_each_other_turned_round(source, directory, tmp_pa
                           (b'{"key":"a","gone":false}', b"'gone' must be true"),
                           (b'{"key":"a","value":"1","gone":true}', b"only one of"),
                           (b'{"key":"b"}', b"without a value"),
-                          (b'{"value":"1"}', b"without a key"),
-                          (b'["b"]', b"no JSON object")]:
+                          (b'{"value":"1"}', b"needs a key"),
+                          (b'["b"]', b"not a JSON object")]:
             wrong = run(target, "kv", "import", "-", stdin=b'{"key":"a","value":"1"}\n\n' + line)
             assert wrong.returncode == 2 and b"line 3: " in wrong.stderr and why in wrong.stderr
         assert run(target, "kv", "get", "b").returncode == 1

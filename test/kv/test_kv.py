@@ -399,3 +399,12 @@ def test_a_batch_with_a_reused_idempotency_key_writes_nothing(http):
     assert put_many("2", second, third).status_code == 400
     assert [http.get(f"/v1/kv/{key}").status_code for key in (second, third)] == [200, 404]
     assert put_many("1", first, second).json() == {"count": 2}
+
+
+@pytest.mark.parametrize("line", [
+    '{"key":"a","value":"1","value":"2"}', '{"key":"a","value":7}', '{"key":"","value":"1"}',
+    '{"key":"a","value_base64":"?"}', '{"key":"a","value":"1","ttl":"soon"}'])
+def test_an_import_names_the_line_that_is_wrong(kv, line):
+    done = kv("import", stdin=('{"key":"unwritten","value":"1"}\n' + line).encode())
+    assert done.returncode == 2 and b"line 2: " in done.stderr, done
+    assert kv("get", "unwritten").returncode == 1

@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "cli/client/json_bytes.h"
 
+#include <boost/json/parse.hpp>
+#include <boost/json/serialize.hpp>
+
 #include "base/text.h"
 
 namespace quorate::client {
@@ -23,6 +26,18 @@ std::string get_bytes(const json::object& object, const std::string& name) {
   return coded && coded->is_string()
              ? base64_decode(std::string_view(coded->get_string())).value_or("")
              : std::string();
+}
+
+Result<json::object> parse_user_object(std::string_view text) {
+  boost::system::error_code error;
+  json::value value = json::parse({text.data(), text.size()}, error);
+  if (error || !value.is_object()) {
+    return Status(Code::kInvalidArgument, "is not a JSON object");
+  }
+  if (count_json_fields(text) != count_json_fields(json::serialize(value))) {
+    return Status(Code::kInvalidArgument, "has a field twice: " + repeated_json_name(text));
+  }
+  return std::move(value.get_object());
 }
 
 }  // namespace quorate::client

@@ -9,6 +9,7 @@
 
 #include "base/limits.h"
 #include "base/text.h"
+#include "cli/client/json_bytes.h"
 #include "cli/files.h"
 #include "cli/requests.h"
 #include "cli/table.h"
@@ -217,12 +218,11 @@ Result<json::array> items_of_lines(std::string_view text) {
     if (part.find_first_not_of(" \t\r") == std::string_view::npos) {
       continue;
     }
-    json::value item = parse_json(part);
-    if (!item.is_object()) {
-      return Status(Code::kInvalidArgument,
-                    "line " + std::to_string(line) + " is not a JSON object");
+    Result<json::object> item = client::parse_user_object(part);
+    if (!item.ok()) {
+      return item.status().saying("line " + std::to_string(line) + " " + item.status().message());
     }
-    items.push_back(std::move(item));
+    items.push_back(std::move(*item));
   }
   return items;
 }

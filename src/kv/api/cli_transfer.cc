@@ -4,6 +4,9 @@
 #include <boost/json/array.hpp>
 #include <boost/json/serialize.hpp>
 
+#include "base/limits.h"
+#include "base/text.h"
+#include "cli/client/json_bytes.h"
 #include "cli/files.h"
 #include "cli/requests.h"
 #include "cli/table.h"
@@ -100,13 +103,33 @@ Status check_line(const json::object& entry) {
              : Status(Code::kInvalidArgument, "an entry without a value");
 }
 
-Status add_line(std::string_view line, Upload& upload) {
-  const json::value entry = parse_json(line);
-  if (!entry.is_object()) {
-    return Status(Code::kInvalidArgument, "no JSON object");
+// The node would refuse these too, but as part of a batch, and so without the number of the line.
+Status check_values(const json::object& entry) {
+  for (const std::string name : {"key", "value"}) {
+    const json::value* const coded = entry.if_contains(name + "_base64");
+    if (coded != nullptr && (entry.contains(name) || !base64_decode(coded->get_string()))) {
+      return Status(Code::kInvalidArgument,
+                    "'" + name + "_base64' must be base64, and must not come with '" + name + "'");
+    }
   }
-  RETURN_IF_ERROR(check_line(entry.get_object()));
-  return upload.add(entry.get_object());
+  const size_t key_bytes = get_bytes(entry, "key").size();
+  if (key_bytes == 0 || key_bytes > limits::kKeyBytesMax) {
+    return Status(Code::kInvalidArgument, "an entry needs a key of 1 to " +
+                                              std::to_string(limits::kKeyBytesMax) + " bytes");
+  }
+  return entry.contains("ttl")
+             ? parse_span(get_bytes(entry, "ttl"), "'ttl'", {.min = Duration::millis(1)}).status()
+             : Status::success();
+}
+
+Status add_line(std::string_view line, Upload& upload) {
+  const Result<json::object> entry = client::parse_user_object(line);
+  if (!entry.ok()) {
+    return entry.status().saying("the entry " + entry.status().message());
+  }
+  RETURN_IF_ERROR(check_line(*entry));
+  RETURN_IF_ERROR(check_values(*entry));
+  return upload.add(*entry);
 }
 
 Status import_lines(Lines& lines, Upload& upload) {
