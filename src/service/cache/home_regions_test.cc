@@ -346,6 +346,27 @@ TEST_F(AtHome, a_node_that_stops_saves_at_once_and_knows_when_it_is_done) {
   caches.on_wait([] {});
 }
 
+TEST_F(AtHome, a_slow_store_gets_a_bounded_number_of_saves) {
+  ASSERT_EQ(configure({.region = "slow",
+                       .backing = BackingKind::kRedis,
+                       .redis = kServer,
+                       .write_back = Duration::millis(1)}),
+            "created");
+  redis.holds = true;
+  for (int key = 0; key < 2'100; ++key) {
+    ASSERT_EQ(put("slow", "v", std::to_string(key)), "stored");
+  }
+  for (int poll = 0; poll < 6; ++poll) {
+    pass(Duration::millis(20));
+  }
+  EXPECT_EQ(redis.held.size(), 2'000u);
+  redis.holds = false;
+  redis.release();
+  pass(Duration::millis(20));
+  EXPECT_EQ(redis.values.size(), 2'100u);
+  EXPECT_TRUE(caches.is_saved());
+}
+
 TEST_F(AtHome, info_has_the_settings_and_the_usage_of_each_node) {
   const auto shown = [](const RegionInfo& info) {
     return std::to_string(info.write_back.millis()) + " ms, " + std::to_string(info.nodes.size());

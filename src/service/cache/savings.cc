@@ -11,6 +11,8 @@ namespace {
 constexpr Duration kSaveCheckInterval = Duration::millis(20);
 // The most writes of one region that a poll sends.
 constexpr size_t kSavedTogether = 500;
+// The most writes of one region that wait for its store. Each holds a copy of its value.
+constexpr size_t kSavesInFlightMax = 4 * kSavedTogether;
 constexpr int kOrphanTries = 3;
 // A rejection, such as an exceeded quota, usually lasts until an operator acts.
 constexpr Duration kPauseAfterRefusal = Duration::seconds(1);
@@ -72,8 +74,11 @@ void Savings::save_region(const Region& region) {
   if (backing == nullptr) {
     return;
   }
+  const uint32_t number = region.keyspace.value();
+  const size_t in_flight = in_flight_.contains(number) ? in_flight_.at(number) : 0;
+  const size_t room = kSavesInFlightMax - std::min(in_flight, kSavesInFlightMax);
   for (const Unsaved& write :
-       front_->store().take_unsaved(region.keyspace.value(), old, kSavedTogether)) {
+       front_->store().take_unsaved(number, old, std::min(room, kSavedTogether))) {
     save(region, write, [this, write, alive = alive_](const Status& status, bool) {
       if (*alive) {
         note(write, status);
@@ -132,12 +137,13 @@ void Savings::save(const Region& region, const Unsaved& write, Backing::Saved do
   const bool is_forever = write.expires == Stamp::never();
   const Duration left = is_forever ? Duration() : write.expires - regions_.now();
   const bool is_removal = write.is_removal || (!is_forever && left <= Duration());
-  ++in_flight_;
+  ++in_flight_[write.region];
   homes_.backing_of(region)->save(
       {region, write.group, write.key, write.attempt}, {!is_removal, write.value, left},
-      [this, alive = alive_, done = std::move(done)](const Status& status, bool existed) mutable {
-        if (*alive) {
-          --in_flight_;
+      [this, alive = alive_, number = write.region, done = std::move(done)](const Status& status,
+                                                                            bool existed) mutable {
+        if (*alive && --in_flight_.at(number) == 0) {
+          in_flight_.erase(number);
         }
         done(status, existed);
       });

@@ -27,7 +27,7 @@ class Savings final : public Polled {
   // Saves everything without delay from now on, because the node is about to stop.
   void hurry();
   [[nodiscard]] bool is_done() const {
-    return front_ == nullptr || (in_flight_ == 0 && !front_->store().has_unsaved());
+    return front_ == nullptr || (in_flight_.empty() && !front_->store().has_unsaved());
   }
   void poll(Instant now) override;
   [[nodiscard]] Instant next_poll() const override { return next_; }
@@ -49,7 +49,7 @@ class Savings final : public Polled {
   Instant next_ = Instant::never();
   Instant now_;                               // the time of the last poll
   std::map<uint32_t, Instant> paused_until_;  // regions whose store has rejected a value
-  size_t in_flight_ = 0;
+  std::map<uint32_t, size_t> in_flight_;      // saves by region; no count is zero
   bool hurries_ = false;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
