@@ -159,6 +159,9 @@ Status Runs::check_tasks(const Run* run, const Submit& command, uint64_t first,
     }
   }
   const Pool* const pool = book_.find_pool(command.pool);
+  if (pool != nullptr) {
+    std::erase_if(needs, [pool](const std::string& key) { return pool->shapes.contains(key); });
+  }
   const size_t shapes = pool == nullptr ? 0 : pool->shapes.size();
   if (shapes + needs.size() > limits::kTaskShapesMax) {
     return Status(Code::kQuotaExceeded, "the tasks of the pool have too many different needs");

@@ -92,6 +92,8 @@ TEST_F(TaskRuns, a_pool_has_only_so_many_different_needs) {
     add(run, {.memory = memory});
   }
   EXPECT_EQ(refusal_of(apply(Submit{.run = "r", .tasks = {{.cpu = 2}}})), Code::kQuotaExceeded);
+  EXPECT_EQ(refusal_of(apply(Submit{.run = "r", .tasks = {{.memory = 7}}})), Code::kOk)
+      << "the pool already has these needs";
 }
 
 }  // namespace

@@ -14,7 +14,7 @@ namespace {
 
 // The assumed duration of a task if it is unknown.
 constexpr Duration kUnknownTime = Duration::millis(100);
-// The backoff stops doubling once it has reached this.
+// Doubling does not take the backoff beyond this. A run may ask for a longer first pause.
 constexpr Duration kPauseMax = Duration::seconds(3'600);
 // Ending a task costs one extra step for this many dependencies.
 constexpr size_t kOthersPerStep = 50;
@@ -26,7 +26,7 @@ Duration time_of(const Submit::Task& task) {
 Duration pause_after(uint64_t failures, Duration first) {
   Duration pause = first;
   for (; failures > 1 && pause < kPauseMax && pause > Duration(); --failures) {
-    pause = pause * 2;
+    pause = std::min(pause * 2, kPauseMax);
   }
   return pause;
 }

@@ -47,6 +47,16 @@ TEST_F(TaskCourse, the_pause_before_a_retry_doubles) {
   EXPECT_EQ(run.record->counts.flaky, 1u);
 }
 
+TEST_F(TaskCourse, the_pause_before_a_retry_grows_to_an_hour_at_most) {
+  run.record->settings.backoff = Duration::seconds(2'000);
+  const TaskNumber task = add(run, {.retries = 3});
+  for (const int64_t seconds : {2'000, 3'600, 3'600}) {
+    EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Fate::kRepeated);
+    EXPECT_EQ(due.next(), context.at + Duration::seconds(seconds));
+    tasks.run_due(run, task, next());
+  }
+}
+
 TEST_F(TaskCourse, a_task_that_is_given_back_has_its_earlier_attempt_again) {
   const TaskNumber task = add(run, {.retries = 1});
   EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Fate::kRepeated);
