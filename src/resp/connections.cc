@@ -361,7 +361,7 @@ struct KillFilter {
   }
 };
 
-std::string parse_filter(Arguments words, KillFilter& filter) {
+std::string parse_filter(Client& client, Arguments words, KillFilter& filter) {
   for (size_t at = 0; at < words.size(); at += 2) {
     if (at + 1 == words.size()) {
       return kSyntaxError;
@@ -371,6 +371,9 @@ std::string parse_filter(Arguments words, KillFilter& filter) {
     if (is_word(words[at], "id")) {
       if (!parse_integer(value, id) || id < 1) {
         return "ERR client-id should be greater than 0";
+      }
+      if (std::string error = localize_client_id(client, id); !error.empty()) {
+        return error;
       }
       filter.id = static_cast<uint64_t>(id);
     } else if (is_word(words[at], "addr")) {
@@ -480,17 +483,24 @@ void run_client_info(Client& client, Arguments, Reply& reply) {
   reply.verbatim(described(client.connection(), client.context().clock.now()));
 }
 
+// The processes of a machine share the Redis port, so they look like one server to a client. But
+// each sees only its own connections.
 void run_client_kill(Client& client, Arguments arguments, Reply& reply) {
+  constexpr char kOtherProcesses[] =
+      "ERR this port is shared by several processes, and CLIENT KILL cannot reach the clients of "
+      "the others; use CLIENT KILL ID";
+  const bool shares_port = client.connection().id() >= kIdsPerNode;
   KillFilter filter;
   if (arguments.size() == 3) {  // the old syntax: CLIENT KILL address
     filter.address = arguments[2];
     filter.skip_me = false;
     if (kill(client, filter) == 0) {
-      return reply.error("ERR No such client");
+      return reply.error(shares_port ? kOtherProcesses : "ERR No such client");
     }
     return reply.ok();
   }
-  if (const std::string error = parse_filter(arguments.subspan(2), filter); !error.empty()) {
+  if (const std::string error = parse_filter(client, arguments.subspan(2), filter);
+      !error.empty()) {
     reply.error(error);
     return;
   }
@@ -499,7 +509,14 @@ void run_client_kill(Client& client, Arguments arguments, Reply& reply) {
     reply.error("ERR No such user '" + std::string(*filter.user) + "'");
     return;
   }
-  reply.integer(kill(client, filter));
+  if (!shares_port || filter.id.has_value()) {
+    return reply.integer(kill(client, filter));
+  }
+  // An address names one client, so the reply is complete if this process has it.
+  if (filter.address.has_value() && kill(client, filter) == 1) {
+    return reply.integer(1);
+  }
+  reply.error(kOtherProcesses);
 }
 
 void run_client_unblock(Client& client, Arguments arguments, Reply& reply) {
@@ -513,6 +530,9 @@ void run_client_unblock(Client& client, Arguments arguments, Reply& reply) {
   }
   if (!parse_integer(arguments[2], id)) {
     return reply.error(kNotAnInteger);
+  }
+  if (const std::string error = localize_client_id(client, id); !error.empty()) {
+    return reply.error(error);
   }
   for (const std::shared_ptr<Connection>& each : client.context().server.all()) {
     if (each->id() == static_cast<uint64_t>(id) && client_of(*each).is_blocked()) {
@@ -586,6 +606,22 @@ constexpr Row kConnectionCommands[] = {
 };
 
 }  // namespace
+
+std::string localize_client_id(Client& client, int64_t& id) {
+  const uint64_t node = id < 0 ? 0 : static_cast<uint64_t>(id) / kIdsPerNode;
+  if (node == 0 || node == client.connection().id() / kIdsPerNode) {
+    return {};
+  }
+  const ClusterView view = client.context().topology.view();
+  if (node == view.self.value()) {
+    id %= static_cast<int64_t>(kIdsPerNode);
+  } else if (std::ranges::any_of(
+                 view.nodes, [node](const NodeView& each) { return each.id.value() == node; })) {
+    return "ERR that client is connected to node " + std::to_string(node) +
+           ", and this connection is to node " + std::to_string(view.self.value());
+  }
+  return {};
+}
 
 std::string clients_for_peer(Context& context) {
   const uint64_t offset = kIdsPerNode * context.topology.view().self.value();

@@ -55,6 +55,9 @@ void run_help(Client& client, Arguments arguments, Reply& reply);
 // Returns the lines of CLIENT LIST for another node. Their ids start with the id of this node, so
 // that CLIENT KILL on the other node cannot mistake them for its own clients.
 [[nodiscard]] std::string clients_for_peer(Context& context);
+// Converts an id from any node's CLIENT LIST to the id of a connection of this process. Returns the
+// text of an error if the id belongs to another node or process, or nothing.
+[[nodiscard]] std::string localize_client_id(Client& client, int64_t& id);
 
 // ---- info.cc ------------------------------------------------------------------------------------
 void start_info(Client& client, Arguments arguments, Ticket ticket);

@@ -7,6 +7,7 @@ import signal
 import socket
 import subprocess
 
+import pytest
 import redis
 
 from cluster import BINARY, Cluster
@@ -102,6 +103,13 @@ def test_clients_need_not_know_which_process_they_reach(directory):
             with redis.Redis(port=node.resp, socket_timeout=60) as client:
                 ids.append(client.client_id())
         assert len(set(ids)) == len(ids) and {each // 10**10 for each in ids} == {1, 1001}
+        with redis.Redis(port=node.resp, socket_timeout=60,
+                         single_connection_client=True) as client:
+            other = next(each for each in ids if each // 10**10 != client.client_id() // 10**10)
+            for words in (("KILL", "ID", other), ("UNBLOCK", other), ("KILL", "TYPE", "normal"),
+                          ("KILL", "ADDR", "127.0.0.1:1"), ("TRACKING", "ON", "REDIRECT", other)):
+                with pytest.raises(redis.ResponseError, match="to node|several processes"):
+                    client.execute_command("CLIENT", *words)
 
 
 def test_there_are_fewer_processes_only_after_one_was_removed(directory):

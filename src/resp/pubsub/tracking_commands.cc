@@ -109,6 +109,9 @@ std::string add_prefixes(Arguments added, Tracker::Options& options) {
 
 // A client may only send invalidations to a connection of its own user.
 std::string find_target(Client& client, int64_t id, Tracker::Options& options) {
+  if (std::string error = localize_client_id(client, id); !error.empty()) {
+    return error;
+  }
   const auto user = [](Client& it) { return it.caller() == nullptr ? "" : it.caller()->name(); };
   for (const std::shared_ptr<Connection>& each : client.context().server.all()) {
     if (each->id() == static_cast<uint64_t>(id) && user(client_of(*each)) == user(client)) {
