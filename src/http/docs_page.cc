@@ -224,7 +224,9 @@ void write_operation(const RouteText& text, JsonWriter& json) {
   const std::string_view type = is_json(text.answer_example)               ? "application/json"
                                 : text.answer_example.starts_with("<!doc") ? "text/html"
                                                                            : "text/plain";
-  write_content({text.streams ? "text/event-stream" : type, text.answer_example, true}, json);
+  write_content(
+      {text.streams ? "text/event-stream" : type, text.answer_example, true, text.answer_more},
+      json);
   if (text.streams && is_json(text.answer_example)) {
     write_content({"application/x-ndjson", text.answer_example, true}, json);
   }

@@ -9,6 +9,7 @@ import venv
 
 import httpx
 import pytest
+import redis
 
 from cluster import Cluster
 
@@ -147,6 +148,29 @@ def test_answers_are_as_described(directory):
                     assert complaint(content[kind]["schema"], answer.json()) == "", path
                 checked += 1
     assert checked >= 15
+
+
+def test_the_description_of_keys_is_complete(directory):
+    def schema(part):
+        return part["content"]["application/json"]["schema"]
+    with Cluster(directory, count=1) as cluster:
+        node = cluster.start().nodes[1]
+        with redis.Redis(port=node.resp, socket_timeout=30) as client:
+            client.hset("hash", mapping=dict.fromkeys(map(str, range(300)), 1))
+            client.set("bytes", b"\xff", ex=100)
+        with httpx.Client(base_url=f"http://127.0.0.1:{node.http}", timeout=30) as http:
+            paths = http.get("/openapi.json").json()["paths"]
+            found = http.post("/v1/kv:get_many", json={"keys": ["bytes", "missing"]}).json()
+            described = schema(paths["/v1/kv:get_many"]["post"]["responses"]["200"])
+            assert complaint(described, found) == ""
+            for key in "hash", "bytes":
+                item = http.get(f"/v1/kv/{key}", headers={"Accept": "application/json"}).json()
+                assert set(item) <= set(
+                    schema(paths["/v1/kv/{key}"]["get"]["responses"]["200"])["properties"])
+            said = http.post("/v1/kv:txn", json={"compare": [{"no such": 1}]}).json()["error"]
+            compare = schema(paths["/v1/kv:txn"]["post"]["requestBody"])["properties"]["compare"]
+            assert set(said["message"].split("known here: ")[1].split(", ")) == set(
+                compare["items"]["properties"])
 
 
 def test_the_description_has_the_bounds_of_parameters(directory):

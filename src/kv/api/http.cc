@@ -286,14 +286,29 @@ constexpr Parameter kDump[] = {kConsistency, kBound, kTimeoutParameter};
 constexpr std::string_view kItem =
     R"({"key":"a","value":"1","version":1,"created":7,"modified":7,"bytes":1,)"
     R"("expires_at_ms":null,"ttl_ms":null})";
+constexpr std::string_view kItemMore =
+    R"({"key_base64":"AP8=","value_base64":"AP8=","expires_at_ms":1,"ttl_ms":1,"type":"hash",)"
+    R"("count":1,"next":"a","elements":[{"id":"1-0","field":"a","field_base64":"AP8=",)"
+    R"("value":"1","value_base64":"AP8=","score":"1","fields":[{"field":"a","value":"1"}]}]})";
+constexpr std::string_view kTxnMore =
+    R"({"fence":{"lock":"seats","lock_base64":"AP8=","token":7,"domain":0},)"
+    R"("compare":[{"key":"a","key_base64":"AP8=","version":1,"created":7,"modified":7,)"
+    R"("value":"1","value_base64":"AP8=","exists":true,"is":"="}]})";
 
 constexpr KvRoute kKvRoutes[] = {
     declared<kv::Put>(&KvRows::put),
-    {{Method::kGet, "/v1/kv/{key...}", kKvGroup,
-      "The value, byte for byte; with Accept: application/json all that is known. A list, set, "
-      "zset, hash or stream is always JSON: type, count, a page of elements, and next if more may "
-      "follow.",
-      kGet, Body::kNone, "", kItem, Access::kKnown, "", true},
+    {{.method = Method::kGet,
+      .pattern = "/v1/kv/{key...}",
+      .group = kKvGroup,
+      .summary =
+          "The value, byte for byte; with Accept: application/json all that is known. A list, set, "
+          "zset, hash or stream is always JSON: type, count, a page of elements, and next if more "
+          "may "
+          "follow.",
+      .parameters = kGet,
+      .answer_example = kItem,
+      .answers_raw = true,
+      .answer_more = kItemMore},
      &KvRows::get},
     declared<kv::Delete>(),
     declared<kv::Touch>(),
@@ -319,7 +334,7 @@ constexpr KvRoute kKvRoutes[] = {
       R"("else":[{"op":"get","key":"{u7}:seat"}]})",
       R"({"held":true,"revision":9,"answers":[{"version":1,"revision":8,"bytes":3},)"
       R"({"value":1,"version":1,"revision":9}]})",
-      Access::kKnown, R"({"fence":{"lock":"seats","lock_base64":"AP8=","token":7,"domain":0}})"},
+      Access::kKnown, kTxnMore},
      &KvRows::txn},
     {streaming(
          {Method::kGet, "/v1/kv:watch", kKvGroup,
@@ -441,7 +456,11 @@ void describe_route(const verb::VerbInfo& info, BoundRoute& route) {
                            .append(verb.details.empty() ? "" : " ")
                            .append(verb.details);
   (kv::has_json_body(verb) ? describe_body : describe_query)(verb::fields_of(info), route);
-  route.text.answer_example = route.texts.emplace_back(example_of_answer(info));
+  std::string& example = route.texts.emplace_back(example_of_answer(info));
+  if (verb.name == kv::GetMany::kVerb.name) {
+    example.insert(example.rfind(']'), ",null");  // the item of a missing key
+  }
+  route.text.answer_example = example;
   std::vector<Parameter>& parameters = route.parameters;
   if (info.can_be_fenced) {
     parameters.insert(parameters.end(), {kFence, kFenceDomain});
