@@ -36,9 +36,9 @@ Status unknown(std::string_view name, std::span<const Flag> own, std::span<const
 // The values of a repeated list flag are concatenated. For any other flag the last value wins, so
 // that users can override the flags of an alias or a script.
 Status set_flag(const Flag& flag, std::string_view value, Arguments& arguments) {
-  // Any other empty value probably comes from an unset shell variable.
-  constexpr std::string_view kMayBeEmpty[] = {"TEXT", "PREFIX", "CURSOR"};
-  if (value.empty() && std::ranges::count(kMayBeEmpty, flag.value) == 0) {
+  // An empty value probably comes from an unset shell variable. As a prefix, it would select all
+  // keys.
+  if (value.empty()) {
     return Status(Code::kInvalidArgument, "the value of " + std::string(flag.name) + " is empty");
   }
   std::string& kept = arguments.flags[std::string(flag.name)];

@@ -131,7 +131,25 @@ std::string page(std::string_view group, const Command& command) {
   return text + "\nFlags of every command:\n" + describe_flags(kCommonFlags);
 }
 
-Exit wrong_usage(std::string_view text, std::string_view see, Io& io) {
+std::string json_of_error(const Status& status) {
+  boost::json::object error = {{"code", std::string(row_of(status.code()).name)},
+                               {"message", status.message()}};
+  if (status.reason() != Reason::kNone) {
+    error["reason"] = std::string(row_of(status.reason()).name);
+  }
+  return boost::json::serialize(boost::json::object{{"error", error}}) + "\n";
+}
+
+// Finds --json even in a command line that cannot be parsed.
+bool asks_for_json(const std::vector<std::string>& words) {
+  return std::ranges::find(words, "--json") < std::ranges::find(words, "--");
+}
+
+// With --json, a program reads the error from standard output, like any other.
+Exit wrong_usage(std::string_view text, std::string_view see, bool json, Io& io) {
+  if (json) {
+    io.out(json_of_error(Status(Code::kInvalidArgument, std::string(text))));
+  }
   io.error("quorate: " + std::string(text) + "\nSee: quorate " + std::string(see) + "\n");
   return Exit::kUsage;
 }
@@ -180,13 +198,14 @@ std::string missing_name(const Command& command, const std::vector<std::string>&
 Exit run_found(std::string_view group, const Command& command,
                const std::vector<std::string>& words, Io& io) {
   const std::string see = "help " + path_of(group, command);
+  const bool json = asks_for_json(words);
   Result<Arguments> arguments = parse_arguments(words, command.flags, kCommonFlags);
   if (arguments.ok() && arguments->has("--help")) {
     io.out(page(group, command));
     return Exit::kDone;
   }
   if (!arguments.ok()) {
-    return wrong_usage(arguments.status().message(), see, io);
+    return wrong_usage(arguments.status().message(), see, json, io);
   }
   const std::vector<std::string>& given = arguments->words;
   if (given.size() < command.words_min || given.size() > command.words_max) {
@@ -195,15 +214,15 @@ Exit run_found(std::string_view group, const Command& command,
                                   : "unexpected argument: " + given[command.words_max];
     return wrong_usage(
         wrong + "\nusage: quorate " + path_of(group, command) + " " + std::string(command.usage),
-        see, io);
+        see, json, io);
   }
   const std::string missing = missing_name(command, given);
   if (!missing.empty()) {
-    return wrong_usage(missing, see, io);
+    return wrong_usage(missing, see, json, io);
   }
   Result<client::Options> options = read_client_options(*arguments);
   if (!options.ok()) {
-    return wrong_usage(options.status().message(), see, io);
+    return wrong_usage(options.status().message(), see, json, io);
   }
   options->on_retry = retry_reporter(*options, io);
   Session session(std::move(*arguments), *options, see, io);
@@ -233,7 +252,7 @@ std::string_view hint_for(const Status& status) {
       {"wrong version number",
        "\nThis port does not use TLS: leave out --tls and --tls-authority, and unset "
        "QUORATE_TLS_AUTHORITY."},
-      {"may not open '",
+      {"may not call open on '",
        "\nYou need rights over the name of the owner, too: choose one with --owner NAME."}};
   for (const auto& [part, hint] : kHints) {
     if (status.message().find(part) != std::string::npos) {
@@ -334,7 +353,7 @@ Status Session::stream(const client::Call& call, Duration silence, const client:
   return client_.stream(call, silence, piece);
 }
 
-Exit Session::usage_error(std::string_view text) { return wrong_usage(text, see_, io_); }
+Exit Session::usage_error(std::string_view text) { return wrong_usage(text, see_, json(), io_); }
 
 Exit Session::fail_input(const Status& status) {
   return status.code() == Code::kInvalidArgument ? usage_error(status.message()) : fail(status);
@@ -348,12 +367,7 @@ void Session::tell_done(std::string_view verb, uint64_t count) {
 
 Exit Session::fail(const Status& status) {
   if (json()) {
-    boost::json::object error = {{"code", std::string(row_of(status.code()).name)},
-                                 {"message", status.message()}};
-    if (status.reason() != Reason::kNone) {
-      error["reason"] = std::string(row_of(status.reason()).name);
-    }
-    io_.out(boost::json::serialize(boost::json::object{{"error", error}}) + "\n");
+    io_.out(json_of_error(status));
   } else {
     io_.error("quorate: " + status.to_string() + std::string(hint_for(status)) + "\n");
   }
@@ -378,7 +392,7 @@ Exit run_command(std::string_view group, std::string_view intro, std::span<const
     const std::string_view meant = closest(name, known);
     return wrong_usage("no such command: " + std::string(group) + " " + name +
                            (meant.empty() ? "" : "; did you mean " + std::string(meant) + "?"),
-                       "help " + std::string(group), io);
+                       "help " + std::string(group), asks_for_json(words), io);
   }
   if (helps) {
     io.out(page(group, *command));

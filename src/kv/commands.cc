@@ -162,7 +162,7 @@ FieldError RateLimit::error() const {
 
 FieldError CreateIndex::error() const {
   return check_path(path).ok() ? FieldError()
-                               : invalid("'path' must be names of fields with dots between them");
+                               : invalid("'field' must be names of fields with dots between them");
 }
 
 Stamp Lifetime::end(Stamp at, Stamp current) const {

@@ -6,9 +6,9 @@
 namespace quorate::verb {
 
 Status not_permitted(const Caller& caller, std::string_view verb, std::string_view name) {
-  std::string text = caller.name() + " may not " + std::string(verb);
+  std::string text = caller.name() + " may not call " + std::string(verb);
   if (!name.empty() && is_plain_text(name)) {
-    text += " '" + std::string(name) + "'";
+    text += " on '" + std::string(name) + "'";
   }
   return Status(Code::kPermissionDenied, std::move(text));
 }

@@ -91,7 +91,7 @@ template <class V>
   return io.scope();
 }
 
-// Returns an error such as "ada may not extend 'jobs'".
+// Returns an error such as "ada may not call extend on 'jobs'".
 [[nodiscard]] Status not_permitted(const Caller& caller, std::string_view verb,
                                    std::string_view name);
 
@@ -159,7 +159,7 @@ class Needs {
   template <class V>
   void verb(const V& verb) {
     if constexpr (!Declared<V>) {
-      verb_ = "use an internal command";
+      verb_ = "an internal command";
       refuse("");
     } else {
       verb_ = V::kVerb.name;

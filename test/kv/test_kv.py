@@ -408,3 +408,15 @@ def test_an_import_names_the_line_that_is_wrong(kv, line):
     done = kv("import", stdin=('{"key":"unwritten","value":"1"}\n' + line).encode())
     assert done.returncode == 2 and b"line 2: " in done.stderr, done
     assert kv("get", "unwritten").returncode == 1
+
+
+@pytest.mark.parametrize("words", [("get", "a", "--bogus"), ("gte", "a"), ("get",),
+                                   ("scan", "--prefix", ""), ("watch", "--after", "")])
+def test_a_wrong_command_line_is_reported_as_json(kv, words):
+    done = kv(*words, "--json", within=10)
+    assert done.returncode == 2 and json.loads(done.stdout)["error"]["code"] == "invalid_argument"
+
+
+def test_an_invalid_index_names_the_field_of_the_request(http):
+    response = http.post("/v1/kv:create_index", json={"index": "a", "field": "a..b"})
+    assert response.json()["error"]["message"].startswith("'field'")

@@ -1138,7 +1138,7 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     const Caller* const caller = writing_.caller;
     const Caller::Place place{static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()};
     if (is_for_all && caller != nullptr && !caller->may(rights::kAdmin, place, "")) {
-      return verb::not_permitted(*caller, "administer", "");
+      return verb::not_permitted(*caller, is_setting ? "config set" : command->name, "");
     }
     RETURN_IF_ERROR(is_setting ? Status() : kv::Api::permit(caller, keyspace_, *command, words));
     const std::vector<GroupId> groups =

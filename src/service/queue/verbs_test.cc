@@ -260,7 +260,7 @@ TEST(queue_verbs, queues_of_others_and_internal_verbs_are_out_of_reach) {
   for (const Query& query : kAllowed) {
     EXPECT_EQ(permitted(ada, query), Code::kOk) << query.index();
   }
-  EXPECT_EQ(permit(&ada, ServiceId::kQueue, Drop{"b"}).message(), "ada may not drop 'b'");
+  EXPECT_EQ(permit(&ada, ServiceId::kQueue, Drop{"b"}).message(), "ada may not call drop on 'b'");
   EXPECT_TRUE(permit(nullptr, ServiceId::kQueue, Drop{"b"}).ok());
 }
 
