@@ -400,3 +400,18 @@ def test_ends_may_be_as_far_away_as_they_were(source, directory, tmp_path):
         done = run(target, "restore", str(archive), "--at", at, "--shift-ends", "--json")
         assert done.returncode == 0, done.stderr
         assert json.loads(done.stdout)["stored"] == 2
+
+
+def test_a_lost_end_stays_visible_until_there_is_a_new_base(source, tmp_path):
+    catch_up(source, tmp_path)
+    (tmp_path / "archived").unlink()
+    # Directories with the temporary names of the next bases end the archiver before it has one.
+    obstacles = [tmp_path / f"base-{number:08}.qb.part" / "obstacle" for number in range(2, 9)]
+    for obstacle in obstacles:
+        obstacle.mkdir(parents=True)
+    assert run(source, "backup", "follow", str(tmp_path), "--once").returncode != 0
+    assert run(source, "backup", "verify", str(tmp_path)).returncode == 1
+    for obstacle in obstacles:
+        os.removedirs(obstacle)
+    catch_up(source, tmp_path)
+    assert run(source, "backup", "verify", str(tmp_path)).returncode == 0

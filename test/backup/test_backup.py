@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Online backups and their restore into another cluster; export and import."""
 import json
+import os
 import subprocess
 import threading
 
@@ -273,3 +274,15 @@ def test_export_and_import_are_each_other_turned_round(source, directory, tmp_pa
         assert done.returncode == 0, done.stderr
         left = json.loads(run(target, "kv", "ttl", "b", "--json").stdout)["ttl_ms"]
         assert 3_500_000 < left <= 3_600_000
+
+
+def test_a_backup_refuses_what_is_not_a_local_file(source, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for command in "create", "follow", "verify", "restore":
+        for target in "-", "s3://bucket/monday.qb":
+            done = run(source, "backup", command, target, *["--once"][:command == "follow"])
+            assert done.returncode == 2 and b"not a local path" in done.stderr, done
+    os.mkfifo("pipe")
+    done = run(source, "backup", "create", "pipe")
+    assert done.returncode == 1 and b"not a regular file" in done.stderr, done
+    assert os.listdir() == ["pipe"] and (tmp_path / "pipe").is_fifo()

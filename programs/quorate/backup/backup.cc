@@ -20,6 +20,18 @@ namespace {
 
 namespace json = boost::json;
 
+// Runs a command only if its argument is a local path. A URL or "-" would be taken for a file name.
+template <Exit (*kRun)(Session&)>
+Exit with_local_path(Session& session) {
+  const std::string& path = session.arguments().words[0];
+  if (path == "-" || path.find("://") != std::string::npos) {
+    return session.usage_error("'" + path +
+                               "' is not a local path: backups cannot use standard input or "
+                               "output, or a URL. Use a file, and copy it with another tool");
+  }
+  return kRun(session);
+}
+
 // ---- create, follow ----------------------------------------------------------------------------
 
 struct Copied {
@@ -205,14 +217,14 @@ const Command kCommands[] = {
      "monday.qb\n"
      "If a majority of the nodes was lost for good, save what a node has that is left:\n"
      "  quorate backup rescue.qb --survivor --node 10.0.0.1:8001",
-     kCreateFlags, 1, 1, create},
+     kCreateFlags, 1, 1, with_local_path<create>},
     {"follow", "DIR", "Keep an archive: a backup, and every change since then.",
      "You can restore any moment since the first base: quorate restore DIR --at TIME. Stop it "
      "with\n"
      "ctrl-C; when you start it again, it continues where its files end. Examples:\n"
      "  quorate backup follow /var/backups/quorate --keep 7d\n"
      "  quorate backup follow /var/backups/quorate --once    # from cron",
-     kFollowFlags, 1, 1, follow},
+     kFollowFlags, 1, 1, with_local_path<follow>},
     {"verify",
      "FILE|DIR",
      "Check every checksum of a backup or an archive, and that nothing is missing.",
@@ -221,7 +233,7 @@ const Command kCommands[] = {
      {},
      1,
      1,
-     verify},
+     with_local_path<verify>},
     {"restore", "FILE|DIR", "Restore a backup, or a moment of an archive, into an empty cluster.",
      "The cluster can have any size. Versions and revisions start again at 1. What consumers had\n"
      "is delivered again. Users, tokens, caches and stream jobs that exist are not changed.\n"
@@ -232,7 +244,7 @@ const Command kCommands[] = {
      "  quorate restore /var/backups/quorate --at 3:120 --keyspace orders\n"
      "Keys that somebody deleted, in a cluster that is in use:\n"
      "  quorate restore /var/backups/quorate --at 2026-01-31T10:00:00Z --prefix user:7",
-     kRestoreFlags, 1, 1, restore},
+     kRestoreFlags, 1, 1, with_local_path<restore>},
 };
 
 }  // namespace

@@ -47,6 +47,11 @@ Status make_durable(std::FILE* file, const std::string& path) {
 
 Result<BackupWriter> BackupWriter::open(const std::string& path) {
   RETURN_IF_ERROR(check_no_directory(path));
+  // The rename at the end would replace a pipe or a device with a file.
+  if (std::error_code error; std::filesystem::is_other(path, error)) {
+    return Status(Code::kInvalidArgument,
+                  path + " is not a regular file: a backup cannot be streamed");
+  }
   Result<File> file = create_file(part_of(path));
   RETURN_IF_ERROR(file);
   (void)::fchmod(::fileno(file->get()), S_IRUSR | S_IWUSR);  // all that is stored stands in it

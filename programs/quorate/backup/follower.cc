@@ -228,7 +228,14 @@ Status Follower::write_times() {
 Status Follower::sync() {
   RETURN_IF_ERROR(file_->sync());
   synced_ = {positions_, times_, {}};
-  return archive_.note_archived(positions_);
+  return note_archived(positions_);
+}
+
+// If the file `archived` was lost, nobody knows where the old changes should end. A new file would
+// hide that, so it is only written once a new base has made those changes unnecessary.
+Status Follower::note_archived(const Revisions& revisions) {
+  const bool is_lost = !archive_.archived().ok() && !archive_.bases().empty() && !has_base_;
+  return is_lost ? Status::success() : archive_.note_archived(revisions);
 }
 
 // ---- bases -------------------------------------------------------------------------------------
@@ -242,7 +249,7 @@ Status Follower::begin_base() {
       fs::remove(at->path(), error);
     }
   }
-  RETURN_IF_ERROR(archive_.note_archived({}));  // no base is ever without that file
+  RETURN_IF_ERROR(note_archived({}));  // no base is ever without that file
   Result<BackupWriter> file = BackupWriter::open(archive_.base_path(++last_number_));
   RETURN_IF_ERROR(file);
   copy_ = std::make_unique<ClusterCopy>(session_, std::move(*file), shape_);

@@ -55,6 +55,7 @@ class Follower {
   [[nodiscard]] boost::json::array groups() const;
   [[nodiscard]] Status write_times();
   [[nodiscard]] Status sync();
+  [[nodiscard]] Status note_archived(const Revisions& revisions);
   [[nodiscard]] Status turn(bool& idle);
   [[nodiscard]] bool is_done(bool idle) const;
   void say(const std::string& event, const std::string& text);
