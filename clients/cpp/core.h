@@ -158,10 +158,14 @@ Pending<T> read_at(Core& core, const Words& words, int slot, const GetOptions& h
                    Result<T> (*read)(Reply)) {
   const Call<T> call(read, how.timeout == Duration() ? core.timeout() : how.timeout);
   const std::string bound = std::to_string(how.bound.millis());
+  const bool reads_keys =
+      words.front() == "GET" || words.front() == "PTTL" || words.front().starts_with("KV.");
   Words all;
   switch (how.level) {
-    // Without a level, a node with `minority_reads` could return a stale value.
-    case ReadLevel::kLinearizable: all = {"READ", "LINEARIZABLE"}; break;
+    // Without a level, a node with `minority_reads` could return a stale value of a key.
+    case ReadLevel::kLinearizable:
+      all = reads_keys ? Words{"READ", "LINEARIZABLE"} : Words();
+      break;
     case ReadLevel::kFollower: all = {"READ", "FOLLOWER"}; break;
     case ReadLevel::kBounded: all = {"READ", "BOUNDED", bound}; break;
     case ReadLevel::kEventual: all = {"READ", "EVENTUAL"}; break;
