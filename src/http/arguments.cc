@@ -7,8 +7,6 @@
 #include <boost/json/parse.hpp>
 #include <charconv>
 #include <cmath>
-#include <set>
-#include <vector>
 
 #include "base/limits.h"
 #include "base/text.h"
@@ -64,18 +62,6 @@ std::string list_names(std::initializer_list<std::string_view> names) {
 // milliseconds.
 constexpr size_t kJsonValuesMax = 250'000;
 
-// If an object has two fields with one name, the parser keeps one of them silently. These functions
-// find such a name.
-
-// Returns the closing quote of a string in valid JSON. REQUIRES: `at` is its opening quote.
-size_t end_of_string(std::string_view text, size_t at) {
-  // A quote is escaped if an odd number of backslashes stands before it.
-  do {
-    at = text.find('"', at + 1);
-  } while ((at - text.find_last_not_of('\\', at - 1)) % 2 == 0);
-  return at;
-}
-
 // The tree of a JSON value needs ten times its bytes, and a few compressed bytes can contain
 // millions of values. This is checked before parsing, so the text may be anything.
 bool has_too_many_values(std::string_view text) {
@@ -96,15 +82,6 @@ bool has_too_many_values(std::string_view text) {
   return false;
 }
 
-size_t colons_of(std::string_view text) {
-  size_t colons = 0;
-  for (size_t at = 0; at < text.size(); ++at) {
-    at = text[at] == '"' ? end_of_string(text, at) : at;
-    colons += text[at] == ':' ? 1 : 0;
-  }
-  return colons;
-}
-
 size_t fields_of(const json::value& value) {
   size_t fields = 0;
   if (const json::object* const object = value.if_object()) {
@@ -118,26 +95,6 @@ size_t fields_of(const json::value& value) {
     }
   }
   return fields;
-}
-
-// Returns the first repeated name, as it is written there.
-std::string repeated_in(std::string_view text) {
-  std::vector<std::set<std::string_view>> names;
-  std::string_view last;
-  for (size_t at = 0; at < text.size(); ++at) {
-    if (text[at] == '"') {
-      const size_t end = end_of_string(text, at);
-      last = text.substr(at, end + 1 - at);
-      at = end;
-    } else if (text[at] == '{') {
-      names.emplace_back();
-    } else if (text[at] == '}') {
-      names.pop_back();
-    } else if (text[at] == ':' && !names.back().insert(last).second) {
-      return std::string(last);
-    }
-  }
-  return "in two ways of writing it";
 }
 
 }  // namespace
@@ -183,41 +140,7 @@ std::optional<std::string_view> argument(const Request& request, std::string_vie
   return header.empty() ? std::nullopt : request.header(header);
 }
 
-// Rejects a header that guards a write if the route would ignore it.
-static Status check_headers(const Request& request, std::span<const Parameter> known) {
-  struct Twin {
-    std::string_view header;
-    std::string_view parameter;  // a route with this parameter also reads the header
-    bool is_guard;
-  };
-  constexpr Twin kTwins[] = {{"Quorate-Fence", "fence", true},
-                             {"If-Match", "if_present", true},
-                             {"If-None-Match", "if_present", true},
-                             {"Quorate-Keyspace", "keyspace", true},
-                             {"Quorate-Ttl", "ttl", false}};
-  const auto knows = [known](std::string_view name) {
-    return std::ranges::find(known, name, &Parameter::name) != known.end();
-  };
-  for (const Twin& twin : kTwins) {
-    const auto value = request.header(twin.header);
-    if (!value.has_value()) {
-      continue;
-    }
-    const std::string header(twin.header);
-    const bool may_write = request.method != Method::kGet && !knows("consistency");
-    if (twin.is_guard && may_write && !knows(twin.parameter)) {
-      return wrong("this route does not support the header " + header);
-    }
-    if (header.starts_with("Quorate-") &&
-        request.query_value(twin.parameter).value_or(*value) != *value) {
-      return wrong("'" + std::string(twin.parameter) + "' differs from the header " + header);
-    }
-  }
-  return Status::success();
-}
-
 Status check_query(const Request& request, std::span<const Parameter> known) {
-  RETURN_IF_ERROR(check_headers(request, known));
   for (const auto& [name, value] : request.query) {
     if (std::any_of(known.begin(), known.end(), [&name = name](const Parameter& parameter) {
           return parameter.in == In::kQuery && parameter.name == name;
@@ -256,8 +179,9 @@ Result<json::object> parse_object(std::string_view body) {
   if (!value.is_object()) {
     return Status(Code::kInvalidArgument, "the body must be a JSON object");
   }
-  if (colons_of(body) != fields_of(value)) {
-    return Status(Code::kInvalidArgument, "the body has a field twice: " + repeated_in(body));
+  if (count_json_fields(body) != fields_of(value)) {
+    return Status(Code::kInvalidArgument,
+                  "the body has a field twice: " + repeated_json_name(body));
   }
   return std::move(value.get_object());
 }
@@ -392,7 +316,7 @@ Result<CallOptions> read_call_options(const Request& request) {
 // Parses LOCK=TOKEN. The token follows the last =, because a name may contain more of them.
 Result<verb::Fence> read_fence(const Request& request) {
   verb::Fence fence;
-  const auto text = argument(request, "fence", "Quorate-Fence");
+  const auto text = request.query_value("fence");
   const auto domain = request.query_value("fence_domain");
   if (!text) {
     return domain ? Result<verb::Fence>(
@@ -417,8 +341,8 @@ Result<verb::Fence> read_fence(const Request& request) {
 
 Result<state::ReadMode> read_mode(const Request& request) {
   state::ReadMode mode;
-  const auto name = argument(request, "consistency", "Quorate-Consistency");
-  const auto bound = argument(request, "bound", "Quorate-Bound");
+  const auto name = request.query_value("consistency");
+  const auto bound = request.query_value("bound");
   if (name) {
     const auto* const found =
         std::find_if(kConsistencies.begin(), kConsistencies.end(),

@@ -251,11 +251,25 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
     done(Status(Code::kInvalidArgument, kSeveralGroups), {});
     return;
   }
+  WriteOptions each = options;
+  if (parts.size() > 1 && !options.key.none()) {
+    // A group only refuses a reused idempotency key if it has seen the first request. So that no
+    // group writes while others refuse, all groups get a command under the key: those without a
+    // part get one that does nothing. A batch for one group goes to that group only, so it must
+    // not share the key.
+    each.key = options.key.in_epoch(UINT64_MAX);
+    for (const GroupId group : groups_of(parts.front().second.keyspace, {})) {
+      if (std::ranges::find(parts, group, &std::pair<GroupId, Verb>::first) == parts.end()) {
+        send_control(group, Sweep{.limit = 0}, {.key = each.key, .timeout = each.timeout},
+                     [](const Result<Settled>&, const Origin&) {});
+      }
+    }
+  }
   auto join = std::make_shared<Join<Verb>>();
   join->done = std::move(done);
   join->left = parts.size();
   for (const auto& [group, part] : parts) {
-    propose(group, part_of(part), options,
+    propose(group, part_of(part), each,
             [join](const auto& answer, const Origin& origin) { join->on_part(answer, origin); });
   }
 }
@@ -603,6 +617,9 @@ Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Comma
     return Status::success();
   }
   const Caller::Place place{static_cast<uint8_t>(ServiceId::kKv), keyspace.value()};
+  if ((command.flags & redis::kDangerous) != 0 && !caller->may(rights::kDangerous, place, "")) {
+    return not_permitted(*caller, command.name, "");
+  }
   redis::KeyUses uses;
   command.add_keys(arguments, uses);
   if ((command.flags & redis::kAllKeys) != 0) {
@@ -635,6 +652,7 @@ redis::Access Api::access_of(const Caller* caller, KeyspaceId keyspace, uint16_t
   access.is_limited = !caller->may(redis::kReadWrite, place, "");
   if (with_grants) {
     access.user = caller->name();
+    access.denied = caller->denied_in(place);
     for (const Caller::Grant* const grant : caller->grants_in(place)) {
       access.grants.push_back({grant->prefix, grant->rights});
     }

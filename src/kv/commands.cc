@@ -162,7 +162,7 @@ FieldError RateLimit::error() const {
 
 FieldError CreateIndex::error() const {
   return check_path(path).ok() ? FieldError()
-                               : invalid("'path' must be field names separated by dots");
+                               : invalid("'field' must be field names separated by dots");
 }
 
 Stamp Lifetime::end(Stamp at, Stamp current) const {

@@ -29,12 +29,10 @@ namespace quorate::resp {
 struct CommandOptions {
   state::CommandKey once = {};
   verb::Fence fence = {};  // points into the arguments
-  state::ReadMode mode = {};
+  state::ReadMode mode = state::kUnspecifiedRead;
 
   [[nodiscard]] bool need_log() const { return !once.none() || !fence.none(); }
-  [[nodiscard]] bool are_default() const {
-    return !need_log() && mode.consistency == state::Consistency::kLinearizable;
-  }
+  [[nodiscard]] bool are_default() const { return !need_log() && mode.allows_minority; }
 };
 
 // The reaction if the cluster has not answered a command. Ordinary Redis clients do not know our
@@ -109,6 +107,12 @@ class Client final : public Session {
     scope_.audit(action, outcome);
   }
   void audit_denial() const { audit(last_command(), "403"); }
+  // The line is written before the outcome is known, because it may never be.
+  void audit_if_destructive(const Table::Entry& entry) const {
+    if (redis::is_destructive(entry.row->flags)) {
+      audit(entry.name + " " + scope_.database_name(), "asked");
+    }
+  }
 
   // ---- tickets for kConcurrent handlers: none is returned if the command must wait --------------
   [[nodiscard]] std::optional<Ticket> begin_read(size_t expected_bytes = kUnknownBytes);

@@ -67,6 +67,7 @@ bool Pipeline::flush() {
   sent_.commands.swap(next_.commands);
   sent_.tickets.swap(next_.tickets);
   sent_.slot = next_.slot;
+  sent_.mode = state::kUnspecifiedRead;  // a command after READ is sent alone
   sent_.is_put = next_.is_put;
   sent_.writes = std::exchange(next_.writes, false);
   sent_.has_speculative = std::exchange(next_.has_speculative, false);
@@ -174,6 +175,9 @@ void Pipeline::send_later(Duration pause) {
 // ---- answers ------------------------------------------------------------------------------------
 
 void Pipeline::on_answer(const kv::Ran& ran) {
+  for (const std::string_view name : ran.destructive) {
+    scope_.audit(std::string(name) + " " + scope_.database_name() + " in a script", "asked");
+  }
   const bool needs_log = ran.end == kv::Ran::End::kWrites || ran.end == kv::Ran::End::kTooLong;
   if (needs_log && ran.sizes.empty()) {
     // A long read runs speculatively, where it can yield.

@@ -67,7 +67,10 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
                                   .random = plan_.random}),
                body);
     place_.client().context().kv.proposer().query(
-        {.group = plan_.groups[group_], .service = state::ServiceId::kKv, .mode = {}, .body = body},
+        {.group = plan_.groups[group_],
+         .service = state::ServiceId::kKv,
+         .mode = state::kUnspecifiedRead,
+         .body = body},
         [self = shared_from_this()](const Status& status, std::string_view answer,
                                     const state::Origin&) {
           self->on_answer(kv::result_of<kv::Page>(status, answer));
@@ -333,7 +336,7 @@ void scan_slot(const Place& place, uint16_t slot, UniqueFunction<bool(std::strin
 
 void start_dbsize(Client& client, Arguments, Ticket ticket) {
   client.context().kv.stats(
-      {.keyspace = client.database()}, {.caller = client.caller()},
+      {.keyspace = client.database()}, client.read_options(),
       [place = place_of(client, ticket)](const Result<kv::Usage>& usage, const state::Origin&) {
         if (!usage.ok()) {
           return place.fail(usage.status());
@@ -379,15 +382,15 @@ void start_flush(Client& client, Arguments arguments, Ticket ticket) {
 constexpr Row kScanCommands[] = {
     {"scan", -2, kReadOnly | kAfterCommit, 0, 0, 0, "generic", "2.8.0",
      "Iterates over the keys with a cursor.", start_scan},
-    {"keys", 2, kReadOnly | kAfterCommit, 0, 0, 0, "generic", "1.0.0",
+    {"keys", 2, kReadOnly | kDangerous | kAfterCommit, 0, 0, 0, "generic", "1.0.0",
      "Lists the keys that match a pattern.", start_keys},
     {"dbsize", 1, kReadOnly | kFast | kAfterCommit, 0, 0, 0, "server", "1.0.0", "Counts the keys.",
      start_dbsize},
     {"randomkey", 1, kReadOnly | kAfterCommit, 0, 0, 0, "generic", "1.0.0", "Returns a random key.",
      start_randomkey},
-    {"flushall", -1, kWrite, 0, 0, 0, "server", "1.0.0", "Deletes the keys of all databases.",
-     start_flush<true>},
-    {"flushdb", -1, kWrite, 0, 0, 0, "server", "1.0.0",
+    {"flushall", -1, kWrite | kAllKeys | kDangerous, 0, 0, 0, "server", "1.0.0",
+     "Deletes the keys of all databases.", start_flush<true>},
+    {"flushdb", -1, kWrite | kAllKeys | kDangerous, 0, 0, 0, "server", "1.0.0",
      "Deletes the keys of the selected database.", start_flush<false>},
 };
 

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Online backups and their restore into another cluster; export and import."""
 import json
+import os
 import subprocess
 import threading
 
@@ -264,7 +265,7 @@ def test_export_and_import_are_each_other_turned_round(source, directory, tmp_pa
                           (b'{"key":"a","gone":false}', b"'gone' must be true"),
                           (b'{"key":"a","value":"1","gone":true}', b"only one of"),
                           (b'{"key":"b"}', b"has no value"),
-                          (b'{"value":"1"}', b"has no key"),
+                          (b'{"value":"1"}', b"needs a key"),
                           (b'["b"]', b"not a JSON object")]:
             wrong = run(target, "kv", "import", "-", stdin=b'{"key":"a","value":"1"}\n\n' + line)
             assert wrong.returncode == 2 and b"line 3: " in wrong.stderr and why in wrong.stderr
@@ -273,3 +274,15 @@ def test_export_and_import_are_each_other_turned_round(source, directory, tmp_pa
         assert done.returncode == 0, done.stderr
         left = json.loads(run(target, "kv", "ttl", "b", "--json").stdout)["ttl_ms"]
         assert 3_500_000 < left <= 3_600_000
+
+
+def test_a_backup_refuses_what_is_not_a_local_file(source, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for command in "create", "follow", "verify", "restore":
+        for target in "-", "s3://bucket/monday.qb":
+            done = run(source, "backup", command, target, *["--once"][:command == "follow"])
+            assert done.returncode == 2 and b"not a local path" in done.stderr, done
+    os.mkfifo("pipe")
+    done = run(source, "backup", "create", "pipe")
+    assert done.returncode == 1 and b"not a regular file" in done.stderr, done
+    assert os.listdir() == ["pipe"] and (tmp_path / "pipe").is_fifo()

@@ -120,9 +120,21 @@ auto writer_of(const V& verb) {
 
 // ---- requests -----------------------------------------------------------------------------------
 
+// Only the reads of keys and values may be served by a minority. Those that backups and exports
+// need are linearizable by default.
+Result<kv::ReadOptions> read_key_options(const Request& request) {
+  Result<kv::ReadOptions> options = read_read_options(request);
+  if (options.ok() && !request.query_value("consistency").has_value()) {
+    options->mode = state::kUnspecifiedRead;
+  }
+  return options;
+}
+
 template <class V>
 auto read_options_of(const Request& request) {
-  if constexpr (kv::kInfoOf<V>.is_query) {
+  if constexpr (requires { &V::with_values; }) {
+    return read_key_options(request);
+  } else if constexpr (kv::kInfoOf<V>.is_query) {
     return read_read_options(request);
   } else {
     return read_write_options(request);
@@ -243,6 +255,9 @@ constexpr Parameter kConsistency = {"consistency", In::kQuery, "string",
                                     "linearizable (default), follower, bounded, eventual."};
 constexpr Parameter kBound = {"bound", In::kQuery, "string",
                               "Maximum staleness for consistency=bounded, such as 100ms."};
+constexpr Parameter kIfMatch = {"If-Match", In::kHeader, "string",
+                                "An ETag: as if_modified. *: as if_present."};
+constexpr Parameter kIfNoneMatch = {"If-None-Match", In::kHeader, "string", "*: as if_absent."};
 
 constexpr Parameter kGet[] = {
     {"key", In::kPath, "string", kv::kKeyName.text},
@@ -275,14 +290,29 @@ constexpr Parameter kDump[] = {kConsistency, kBound, kTimeoutParameter};
 constexpr std::string_view kItem =
     R"({"key":"a","value":"1","version":1,"created":7,"modified":7,"bytes":1,)"
     R"("expires_at_ms":null,"ttl_ms":null})";
+constexpr std::string_view kItemMore =
+    R"({"key_base64":"AP8=","value_base64":"AP8=","expires_at_ms":1,"ttl_ms":1,"type":"hash",)"
+    R"("count":1,"next":"a","elements":[{"id":"1-0","field":"a","field_base64":"AP8=",)"
+    R"("value":"1","value_base64":"AP8=","score":"1","fields":[{"field":"a","value":"1"}]}]})";
+constexpr std::string_view kTxnMore =
+    R"({"fence":{"lock":"seats","lock_base64":"AP8=","token":7,"domain":0},)"
+    R"("compare":[{"key":"a","key_base64":"AP8=","version":1,"created":7,"modified":7,)"
+    R"("value":"1","value_base64":"AP8=","exists":true,"is":"="}]})";
 
 constexpr KvRoute kKvRoutes[] = {
     declared<kv::Put>(&KvRows::put),
-    {{Method::kGet, "/v1/kv/{key...}", kKvGroup,
-      "Read the raw value of a key. With Accept: application/json, the response also has its "
-      "metadata. A list, set, zset, hash or stream is always returned as JSON: type, count, a page "
-      "of elements, and the cursor next if more may follow.",
-      kGet, Body::kNone, "", kItem, Access::kKnown, "", true},
+    {{.method = Method::kGet,
+      .pattern = "/v1/kv/{key...}",
+      .group = kKvGroup,
+      .summary =
+          "Read the raw value of a key. With Accept: application/json, the response also has its "
+          "metadata. A list, set, zset, hash or stream is always returned as JSON: type, count, a "
+          "page "
+          "of elements, and the cursor next if more may follow.",
+      .parameters = kGet,
+      .answer_example = kItem,
+      .answers_raw = true,
+      .answer_more = kItemMore},
      &KvRows::get},
     declared<kv::Delete>(),
     declared<kv::Touch>(),
@@ -308,7 +338,7 @@ constexpr KvRoute kKvRoutes[] = {
       R"("else":[{"op":"get","key":"{u7}:seat"}]})",
       R"({"held":true,"revision":9,"answers":[{"version":1,"revision":8,"bytes":3},)"
       R"({"value":1,"version":1,"revision":9}]})",
-      Access::kKnown, R"({"fence":{"lock":"seats","lock_base64":"AP8=","token":7,"domain":0}})"},
+      Access::kKnown, kTxnMore},
      &KvRows::txn},
     {streaming({Method::kGet, "/v1/kv:watch", kKvGroup,
                 "Stream changes as JSON lines or server-sent events. Each change is sent once, in "
@@ -379,12 +409,10 @@ void describe_query(const std::vector<verb::FieldInfo>& fields, BoundRoute& rout
     const std::string_view type = field.type == verb::FieldType::kNumber ? "integer"
                                   : field.type == verb::FieldType::kFlag ? "boolean"
                                                                          : "string";
-    // If-None-Match and If-Match are no fields of the verb.
-    const std::string_view header = field.name == "if_absent"    ? " Or: If-None-Match: *."
-                                    : field.name == "if_present" ? " Or: If-Match: *."
-                                                                 : "";
-    route.parameters.push_back(
-        {field.name, in, type, route.texts.emplace_back(field.rule->text).append(header)});
+    route.parameters.push_back({field.name, in, type, field.rule->text});
+    if (field.name == "if_present") {  // the verb has a condition
+      route.parameters.insert(route.parameters.end(), {kIfMatch, kIfNoneMatch});
+    }
     if (in == In::kQuery && kv::takes_bytes(field.name)) {
       route.parameters.push_back(
           {route.texts.emplace_back(field.name).append("_base64"), in, type, kSameForBytes});
@@ -424,11 +452,17 @@ void describe_route(const verb::VerbInfo& info, BoundRoute& route) {
   }
   route.text.pattern = route.texts.emplace_back(http.pattern);
   route.text.group = kKvGroup;
+  route.text.administers = info.administers();
+  route.text.destroys = info.destroys();
   route.text.summary = route.texts.emplace_back(verb.text)
                            .append(verb.details.empty() ? "" : " ")
                            .append(verb.details);
   (kv::has_json_body(verb) ? describe_body : describe_query)(verb::fields_of(info), route);
-  route.text.answer_example = route.texts.emplace_back(example_of_answer(info));
+  std::string& example = route.texts.emplace_back(example_of_answer(info));
+  if (verb.name == kv::GetMany::kVerb.name) {
+    example.insert(example.rfind(']'), ",null");  // the item of a missing key
+  }
+  route.text.answer_example = example;
   std::vector<Parameter>& parameters = route.parameters;
   if (info.can_be_fenced) {
     parameters.insert(parameters.end(), {kFence, kFenceDomain});
@@ -466,7 +500,7 @@ Status serve(const std::shared_ptr<BoundRoute>& route, const Request& request,
              const Responder& responder) {
   RETURN_IF_ERROR(check_query(request, route->text.parameters));
   RETURN_IF_ERROR(check_no_body(request, route->text));
-  if (const auto name = argument(request, "keyspace", "Quorate-Keyspace")) {
+  if (const auto name = request.query_value("keyspace")) {
     route->keyspaces.resolve(std::string(*name),
                              [route, responder](const Status& found, kv::KeyspaceId keyspace) {
                                if (found.ok()) {
@@ -569,7 +603,7 @@ void add_item_headers(const kv::Item& item, Response& response) {
 Status KvRows::get(const Asked& asked, const Responder& responder) {
   const Request& request = asked.request;
   Reading read;
-  const kv::ReadOptions options = read(read_read_options(request));
+  const kv::ReadOptions options = read(read_key_options(request));
   const bool meta = read(read_flag(request, "meta"));
   if (const auto limit = request.query_value("limit"); limit.has_value()) {
     (void)read(parse_number(*limit, "limit"));  // an invalid limit is an error for any type of key
@@ -1108,7 +1142,7 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     const Caller* const caller = writing_.caller;
     const Caller::Place place{static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()};
     if (is_for_all && caller != nullptr && !caller->may(rights::kAdmin, place, "")) {
-      return verb::not_permitted(*caller, "administer", "");
+      return verb::not_permitted(*caller, is_setting ? "config set" : command->name, "");
     }
     RETURN_IF_ERROR(is_setting ? Status() : kv::Api::permit(caller, keyspace_, *command, words));
     const std::vector<GroupId> groups =
@@ -1195,7 +1229,7 @@ Status KvRows::browse(const Asked& asked, const kv::Item& item, const Responder&
   constexpr uint64_t kElementsMax = 1'000;
   const Request& request = asked.request;
   Reading read;
-  const kv::ReadOptions options = read(read_read_options(request));
+  const kv::ReadOptions options = read(read_key_options(request));
   const uint64_t limit = read(parse_number(request.query_value("limit").value_or("100"), "limit"));
   RETURN_IF_ERROR(read.status());
   const uint64_t fitting = 1 + kRepliesBytes / (1 + item.value_bytes / (1 + item.count));
