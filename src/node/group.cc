@@ -328,7 +328,7 @@ GroupView Group::view() const {
   view.applied = applied();
   view.last = raft().last_index();
   view.first = raft().first_index();
-  view.digest = state_.is_occupied() ? 0 : machine().digest();
+  view.digest = state_.is_between_entries() ? machine().digest() : 0;
   view.quiet = raft().quiet();
   view.holes = raft().has_holes();
   view.halted = state_.is_halted();
