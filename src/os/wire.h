@@ -30,7 +30,7 @@
 namespace quorate::os {
 
 inline constexpr uint32_t kHelloMagic = 0x45545251;  // "QRTE"
-inline constexpr uint16_t kWireVersion = 3;
+inline constexpr uint16_t kWireVersion = 4;
 inline constexpr size_t kHelloBytes = 36;          // without `other`
 inline constexpr size_t kHelloOtherBytesMax = 80;  // an address of IPv6 with its zone and port
 inline constexpr size_t kFrameHeaderBytes = 8;
