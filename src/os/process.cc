@@ -68,9 +68,9 @@ void keep_freed_memory() {
   // Setting M_TRIM_THRESHOLD disables glibc's dynamic mmap threshold. So set that threshold too, to
   // the largest value that glibc would choose. Larger blocks are mapped and unmapped individually.
   constexpr int kMappedBytesMin = 32 * 1024 * 1024;
-  const bool was_set =
-      ::mallopt(M_TRIM_THRESHOLD, -1) == 1 && ::mallopt(M_MMAP_THRESHOLD, kMappedBytesMin) == 1;
-  ASSERT(was_set, "both are within what the allocator takes");
+  // Another allocator, such as that of a sanitizer, may refuse these settings.
+  (void)::mallopt(M_TRIM_THRESHOLD, -1);
+  (void)::mallopt(M_MMAP_THRESHOLD, kMappedBytesMin);
 }
 
 // The sweep has made the heap a little longer, so the allocator may shorten it now.

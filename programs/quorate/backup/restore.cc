@@ -22,7 +22,7 @@
 #include "programs/quorate/backup/plan.h"
 #include "programs/quorate/backup/queue_copy.h"
 #include "programs/quorate/backup/settings_copy.h"
-#include "redis/call.h"
+#include "redis/collection.h"
 #include "redis/store.h"
 #include "state/table.h"
 
