@@ -137,7 +137,8 @@ def main():
     divisor = 10 if options.quick else 1
     with both_servers() as (_, peer):
         print(f"{'resident bytes':34}{'Quorate':>9}"
-              f"{'Redis ' + connect(peer.resp).info()['redis_version']:>14}{'ratio':>7}{'limit':>7}")
+              f"{'Redis ' + connect(peer.resp).info()['redis_version']:>14}"
+              f"{'ratio':>7}{'limit':>7}")
     misses = 0
     for name, (make, count, each, limit) in ROWS.items():
         if options.only in name:

@@ -230,14 +230,14 @@ TEST(wal_crash, a_file_shorter_than_it_was_made_makes_every_tail_suspect) {
 }
 
 // Acknowledges entries up to number 5 of group 1 in the newest segment, and returns its path.
-std::string write_into_a_new_segment(Written& log, size_t spares, size_t bytes_to_roll) {
+std::string write_into_a_new_segment(Written& log, size_t spares, size_t filler_bytes) {
   log.options.spare_segments = spares;
   log.restart();
   log.mark();  // lets the log create its spares
-  if (bytes_to_roll == 0) {
+  if (filler_bytes == 0) {
     log.restart();
   }
-  log.append(1, 5, {std::string(bytes_to_roll, 'f')});
+  log.append(1, 5, {std::string(filler_bytes, 'f')});
   EXPECT_TRUE(log.flush().ok());
   log.crash(Crash::kLose);
   std::string newest;
@@ -250,10 +250,10 @@ std::string write_into_a_new_segment(Written& log, size_t spares, size_t bytes_t
 // The segment is a spare or a new file. It begins with a restart, with a batch that does not fit
 // into the one before, or with a batch that is larger than a segment.
 TEST(wal_crash, a_truncated_deleted_or_zeroed_newest_segment_makes_every_tail_suspect) {
-  for (const auto& [spares, bytes_to_roll] :
+  for (const auto& [spares, filler_bytes] :
        {std::pair<size_t, size_t>{0, 0}, {1, 0}, {0, 65'200}, {1, 65'200}, {1, 70'000}}) {
     Written log;
-    const std::string path = write_into_a_new_segment(log, spares, bytes_to_roll);
+    const std::string path = write_into_a_new_segment(log, spares, filler_bytes);
     const auto image = log.disk.image();
     const std::string& bytes = image.at(path);
     const uint64_t end = batches_of(log.disk, path).back().end;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Generated attacks on every row of the table of Redis commands. Each example of
-// testdata/commands.txt has its words repeated up to the limits of a request, and replaced by the
+// testdata/commands.list has its words repeated up to the limits of a request, and replaced by the
 // largest possible ones. It runs alone, in a transaction and in a script, on three shapes of data.
 //
 // The machine has a fraction of the real budget, so that an attack which exhausts it ends quickly.
@@ -46,7 +46,7 @@ constexpr bool kIsMeasured = QUORATE_IS_RELEASE;
 const std::vector<Words>& examples() {
   static const std::vector<Words> kExamples = [] {
     std::vector<Words> all;
-    std::ifstream file(testing::in_tree(QUORATE_TESTDATA "/commands.txt"));
+    std::ifstream file(testing::in_tree(QUORATE_TESTDATA "/commands.list"));
     for (std::string line; std::getline(file, line) && !line.starts_with("# The remaining");) {
       if (std::istringstream words(line); !line.empty() && line.front() != '#') {
         all.emplace_back(std::istream_iterator<std::string>(words),

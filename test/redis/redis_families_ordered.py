@@ -47,7 +47,8 @@ LISTS = ({**NUMBERS, "element": ["a", "b", "c", "d", "", "1", "x" * 300], "keys"
 
 def sized(chance):
     """Returns one of few values, with a size around the limit of a block (512 bytes)."""
-    return "x" * chance.choice((0, 0, 0, 0, 60, 126, 250, 509, 510, 2000)) + str(chance.randrange(6))
+    size = chance.choice((0, 0, 0, 0, 60, 126, 250, 509, 510, 2000))
+    return "x" * size + str(chance.randrange(6))
 
 
 # These grow beyond their heads and shrink into them again. LINSERT and LREM split and empty blocks.

@@ -27,12 +27,12 @@ REQUEST_BYTES_MAX = 15 << 20
 WORDS_MAX = {"alone": 1_000_000, "handler": 32_000, "multi": 100, "script": 7_000}
 MULTI_COMMANDS_MAX = 10_000
 LARGEST = [b"%d" % (2**63 - 1), b"*a" * 2048, b"1" * (8 << 20)]
-EXAMPLES = pathlib.Path(__file__).parents[1] / "fuzz/testdata/commands.txt"
+EXAMPLES = pathlib.Path(__file__).parents[1] / "fuzz/testdata/commands.list"
 END = b"the end of the attack"
 
 
 def expand(example, count):
-    """Repeats the groups of an example; commands.txt explains the notation."""
+    """Repeats the groups of an example; commands.list explains the notation."""
     words, group = [], None
     for word in example:
         if word == b"[":
