@@ -134,7 +134,6 @@ std::string value_here(Client& client, const Setting& setting) {
 bool admit_to_settings(const Place& place) {
   const bool may = place.client().scope().may(rights::kAdmin, "");
   if (!may) {
-    place.client().audit_denial();
     place.fail("NOPERM only administrators of the keyspace may use this command");
   }
   return may;
@@ -267,6 +266,9 @@ void start_config_set(Client& client, Arguments arguments, Ticket ticket) {
                         why);
     }
     all.push_back({setting, setting->name, std::string(arguments[at + 1])});
+  }
+  for (const Listed& listed : all) {
+    client.audit("config|set " + std::string(listed.name), "asked");
   }
   set_settings(place, all, 0);
 }

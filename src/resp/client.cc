@@ -17,6 +17,7 @@ constexpr size_t kPacedBytes = 1'000'000;
 // A reply of this size is sent without asking the output budget.
 constexpr size_t kSmallReplyBytes = 16 * 1024;
 
+constexpr char kScriptDenial[] = "ERR The user executing the script can't";
 constexpr char kNoRoom[] =
     "BUSY too many replies of this node wait for clients that do not read them; try again";
 constexpr char kCannotBlock[] =
@@ -48,6 +49,10 @@ Session::Taken Client::take_command(Arguments arguments) {
   // This condition only keeps admission_error() off the common path.
   if (context_.gate != nullptr || is_in_push_mode() || (row.flags & kNoInline) != 0 ||
       arguments.size() > kHandlerArgumentsMax) {
+    // An earlier UNSUBSCRIBE may be about to end the push mode.
+    if (subscriber_.state() == Subscriber::State::kUnsubscribing) {
+      return Taken::kLater;
+    }
     error = admission_error(*entry, arguments);
     if (!error.empty()) {
       return refuse(error);
@@ -66,7 +71,9 @@ Session::Taken Client::take_command(Arguments arguments) {
   if (dispatch(*entry, arguments) == Taken::kLater) {
     return Taken::kLater;
   }
-  audit_if_destructive(*entry);
+  if (context_.gate != nullptr) {
+    audit_call(*entry);
+  }
   ++context_.commands;
   context_.rate.add(connection_.used_at());
   ++commands_;
@@ -75,6 +82,22 @@ Session::Taken Client::take_command(Arguments arguments) {
     entry->calls_total->add();
   }
   return Taken::kYes;
+}
+
+// The line is written before the outcome is known, because it may never be.
+void Client::audit_call(const Table::Entry& entry) const {
+  if (redis::is_destructive(entry.row->flags)) {
+    audit(entry.name + " " + scope_.database_name(), "asked");
+  } else if ((entry.row->flags & kAdmin) != 0) {
+    audit(entry.name, "asked");
+  }
+}
+
+// Every reply passes through here, so no handler has to log its own denials.
+void Client::on_error(std::string_view command, std::string_view text) {
+  if (text.starts_with("NOPERM ") || text.starts_with(kScriptDenial)) {
+    audit(command.empty() ? last_command() : command, "403");
+  }
 }
 
 Session::Taken Client::dispatch(Table::Entry& entry, Arguments arguments) {
@@ -163,11 +186,9 @@ std::string Client::admission_error(const Table::Entry& entry, Arguments argumen
       return "NOAUTH Authentication required.";
     }
     if ((row.flags & kAdmin) != 0 && !caller()->administers()) {
-      audit_denial();
       return "NOPERM only administrators of the cluster may use this command";
     }
     if ((row.flags & kDangerous) != 0 && !scope_.may(rights::kDangerous, "")) {
-      audit_denial();
       return "NOPERM this user has no permissions to run the '" + entry.name + "' command";
     }
   }
@@ -293,7 +314,6 @@ std::string Client::command_error(const redis::Command& command, Arguments argum
   if (caller() != nullptr) {
     if (const Status status = kv::Api::permit(caller(), keyspace(), command, arguments);
         !status.ok()) {
-      audit_denial();
       return "NOPERM " + status.message();
     }
   }
@@ -387,7 +407,7 @@ bool Client::read_locally(Table::Entry& entry, Arguments arguments, GroupId grou
                        [&](Reply& place) { place.out().append(buffer); });
     return true;
   }
-  entry.stats.count_if_error(out, begin);
+  connection_.report_if_error(&entry.stats, out, begin);
   if (entry.stats.seconds != nullptr) {
     entry.stats.seconds->record(context_.clock.now() - connection_.used_at());
   }
@@ -548,9 +568,6 @@ void Client::finish(Ticket ticket, const Status& status, OnUnanswered reaction,
   }
   if (reaction == OnUnanswered::kClose && is_unanswered(status)) {
     return connection_.close();
-  }
-  if (status.code() == Code::kPermissionDenied) {
-    audit_denial();
   }
   connection_.finish(ticket, [&](Reply& reply) { write_refusal(status, reply); });
 }

@@ -60,6 +60,7 @@ class Client final : public Session {
   [[nodiscard]] Taken take_command(Arguments arguments) override;
   [[nodiscard]] bool send_gathered() override;
   void on_gone() override;
+  void on_error(std::string_view command, std::string_view text) override;
   [[nodiscard]] bool is_waiting() const override { return give_up_ || is_blocked(); }
 
   // ---- parts and state --------------------------------------------------------------------------
@@ -105,13 +106,6 @@ class Client final : public Session {
   Taken refuse(std::string_view error);
   void audit(std::string_view action, std::string_view outcome) const {
     scope_.audit(action, outcome);
-  }
-  void audit_denial() const { audit(last_command(), "403"); }
-  // The line is written before the outcome is known, because it may never be.
-  void audit_if_destructive(const Table::Entry& entry) const {
-    if (redis::is_destructive(entry.row->flags)) {
-      audit(entry.name + " " + scope_.database_name(), "asked");
-    }
   }
 
   // ---- tickets for kConcurrent handlers: none is returned if the command must wait --------------
@@ -161,6 +155,7 @@ class Client final : public Session {
     kExclusive,  // overlaps with nothing
   };
 
+  void audit_call(const Table::Entry& entry) const;
   [[nodiscard]] bool must_wait_for_rights();
   [[nodiscard]] Taken refuse_unknown(Arguments arguments, const std::string& error);
   [[nodiscard]] std::string admission_error(const Table::Entry& entry, Arguments arguments);

@@ -176,7 +176,7 @@ void Pipeline::send_later(Duration pause) {
 
 void Pipeline::on_answer(const kv::Ran& ran) {
   for (const std::string_view name : ran.destructive) {
-    scope_.audit(std::string(name) + " " + scope_.database_name() + " in a script", "asked");
+    scope_.audit(std::string(name) + " " + scope_.keyspace_name() + " in a script", "asked");
   }
   const bool needs_log = ran.end == kv::Ran::End::kWrites || ran.end == kv::Ran::End::kTooLong;
   if (needs_log && ran.sizes.empty()) {

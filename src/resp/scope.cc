@@ -46,8 +46,8 @@ void Scope::log_in(const listener::Credentials& credentials, Done done) {
                            credentials_ = credentials;
                            checked_at_ = backend_.clock.now();
                          } else {
-                           backend_.gate->note("", connection_.peer(),
-                                               "resp auth " + credentials.user, "refused");
+                           // The user name is not logged: it may be a misplaced password.
+                           backend_.gate->note("", connection_.peer(), "resp auth", "refused");
                          }
                          done(admitted);
                        });
@@ -123,9 +123,10 @@ void Scope::use(const std::string& keyspace, Done done) {
 }
 
 std::string Scope::database_name() const {
-  if (db_ != 0) {
-    return kv::name_of_database(db_);
-  }
+  return db_ != 0 ? kv::name_of_database(db_) : keyspace_name();
+}
+
+std::string Scope::keyspace_name() const {
   return keyspace_name_.empty() ? std::string(Caller::kDefaultScopeName) : keyspace_name_;
 }
 

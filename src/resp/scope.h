@@ -65,6 +65,7 @@ class Scope {
   [[nodiscard]] redis::Db db() const { return db_; }
   // The keyspace that stores the selected database.
   [[nodiscard]] kv::KeyspaceId database() const { return kv::keyspace_of(keyspace_, db_); }
+  [[nodiscard]] std::string keyspace_name() const;
   [[nodiscard]] std::string database_name() const;
   [[nodiscard]] bool is_keyspace_dropped() const { return is_keyspace_dropped_; }
 

@@ -86,6 +86,7 @@ Table::Entry& Table::add(const Row& row, const Row* parent) {
   entry.parent = parent;
   entry.name = parent == nullptr ? std::string(row.name)
                                  : std::string(parent->name) + "|" + std::string(row.name);
+  entry.stats.name = entry.name;
   return entry;
 }
 

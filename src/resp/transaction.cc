@@ -206,7 +206,11 @@ void start_exec(Client& client, Arguments, Ticket ticket) {
     return fail(error);
   }
   for (const Transaction::Queued& queued : exec->contents->commands) {
-    client.audit_if_destructive(*queued.entry);
+    if (redis::is_destructive(queued.entry->row->flags) ||
+        (queued.entry->row->flags & kAdmin) != 0) {
+      client.audit(queued.entry->name + " " + client.scope().keyspace_name() + " in a transaction",
+                   "asked");
+    }
     if (!queued.is_in_machine) {
       exec->parts.push_back(client.connection().begin_part());
       exec->parts.push_back(client.connection().begin_part());

@@ -65,11 +65,15 @@ def post(node, token, path, body):
                       headers={"Authorization": f"Bearer {token}"})
 
 
-def audited(node, user):
-    text = next(pathlib.Path(node.directory).rglob("audit.log")).read_text()
-    lines = [line for line in map(json.loads, text.splitlines()) if line["caller"] == user]
+def audit_log(node):
+    return next(pathlib.Path(node.directory).rglob("audit.log")).read_text()
+
+
+def audited(node, user, outcome="asked"):
+    lines = map(json.loads, audit_log(node).splitlines())
+    lines = [line for line in lines if (line["caller"], line["outcome"]) == (user, outcome)]
     assert all(line["peer"].startswith("127.0.0.1:") for line in lines)
-    return [line["deed"] for line in lines if line["outcome"] == "asked"]
+    return [line["deed"] for line in lines]
 
 
 def test_no_way_leads_around_a_denial(node):
@@ -107,7 +111,7 @@ def test_a_flush_is_audited(node, way):
     client = connect(node, token_of(node, way, "--grant", "writer:kv:"))
     for words in ON_KEYS:
         WAYS[way](client, words)
-    where = "" if way in ("plain", "multi") else " in a script"
+    where = {"plain": "", "multi": " in a transaction"}.get(way, " in a script")
     assert audited(node, way) == [f"resp flushall default{where}", f"resp flushdb default{where}"]
 
 
@@ -120,3 +124,34 @@ def test_the_equivalents_of_a_flush_are_audited(node):
     client.function_flush()
     assert audited(node, "other") == [f"POST {path}" for path in ROUTES] + [
         "resp cache.invalidate default", "resp function|flush default"]
+
+
+def test_a_transaction_is_not_logged_with_a_database_that_it_has_left(node):
+    client = connect(node, token_of(node, "selects", "--grant", "writer:kv:"))
+    client.execute_command("SELECT", 3)
+    client.pipeline().execute_command("SELECT", 5).flushdb().execute()
+    assert audited(node, "selects") == ["resp flushdb default in a transaction"]
+
+
+def test_every_denial_is_audited(node):
+    token = token_of(node, "narrow", "--grant", "writer:kv:mine:")
+    client = redis.Redis(port=node.resp, password=token, socket_timeout=30)
+    denied = [("GET", "a"), ("KEYS", "*"), ("SCAN", 0), ("DBSIZE",), ("KV.SCAN",),
+              ("CACHE.INVALIDATE", "default", "a"), ("EVAL", SCRIPT, 0, "GET", "a")]
+    for words in denied:
+        with pytest.raises(redis.ResponseError):
+            client.execute_command(*words)
+    assert audited(node, "narrow", "403") == [f"resp {words[0].lower()}" for words in denied]
+
+
+def test_administration_is_audited(node):
+    client = connect(node, ROOT)
+    client.config_set("notify-keyspace-events", "")
+    client.client_list()
+    assert audited(node, "root") == ["resp config|set notify-keyspace-events", "resp client|list"]
+
+
+def test_a_token_that_is_sent_as_a_user_name_is_not_logged(node):
+    with pytest.raises(redis.AuthenticationError):
+        redis.Redis(port=node.resp, username=ROOT, password="x", socket_timeout=30).ping()
+    assert set(audited(node, "", "refused")) == {"resp auth"} and ROOT not in audit_log(node)

@@ -159,6 +159,12 @@ def test_watch_notices_it_behind_more_changes_than_the_history_holds(shared):
     assert watcher.ask("exec") is None
 
 
+def test_a_command_may_be_pipelined_after_the_last_unsubscribe(shared):
+    with socket.create_connection(("127.0.0.1", shared.nodes[1].resp), timeout=30) as link:
+        link.sendall(b"SUBSCRIBE brief\r\nUNSUBSCRIBE\r\nSET brief 1\r\nQUIT\r\n")
+        assert link.makefile("rb").read().endswith(b":0\r\n+OK\r\n+OK\r\n")
+
+
 def test_notifications_are_a_setting_of_the_keyspace(shared):
     first, second = Link(shared.nodes[1]), Link(shared.nodes[2])
     assert first.ask("config set notify-keyspace-events KEA hash-max-ziplist-value 7") == "OK"

@@ -371,11 +371,19 @@ constexpr KvRoute kKvRoutes[] = {
               R"("value":"2","version":2}]})",
               Access::kAdmin, R"({"limit":1000})"}),
      &KvRows::trail},
-    {{Method::kPost, "/v1/kv:commands", kKvGroup,
-      "Run the Redis commands that read and rebuild keys, for import, export and restore. The body "
-      "has commands in RESP, and the response has one reply for each. Commands on the same key run "
-      "in order. Resend any command whose reply is the error NOTRUN.",
-      kCommands, Body::kRaw, "*2\r\n$4\r\nTYPE\r\n$1\r\na\r\n", "", Access::kKnown, "", true},
+    {{.method = Method::kPost,
+      .pattern = "/v1/kv:commands",
+      .group = kKvGroup,
+      .summary = "Run the Redis commands that read and rebuild keys, for import, export and "
+                 "restore. The body "
+                 "has commands in RESP, and the response has one reply for each. Commands on the "
+                 "same key run "
+                 "in order. Resend any command whose reply is the error NOTRUN.",
+      .parameters = kCommands,
+      .body = Body::kRaw,
+      .body_example = "*2\r\n$4\r\nTYPE\r\n$1\r\na\r\n",
+      .answers_raw = true,
+      .destroys = true},
      &KvRows::commands},
     declared<kv::Find, &kv::Api::find>(),
     declared<kv::Indexes, &kv::Api::indexes>(),

@@ -205,10 +205,15 @@ void Connection::charge_part(size_t bytes) {
   parts_room_ = std::max(parts_room_ - std::min(parts_room_, bytes), kShortPartBytes);
 }
 
-void Connection::note_error(Ticket ticket, std::string_view text) {
-  if (CallStats* const stats = slot(ticket).stats) {
+void Connection::report_error(CallStats* stats, std::string_view text) {
+  if (stats != nullptr) {
     ++stats->failed;
   }
+  session_->on_error(stats == nullptr ? std::string_view() : stats->name, text);
+}
+
+void Connection::note_error(Ticket ticket, std::string_view text) {
+  report_error(slot(ticket).stats, text);
   shared_->note_error(text);
 }
 

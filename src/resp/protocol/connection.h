@@ -35,11 +35,7 @@ using Ticket = uint64_t;
 struct CallStats {
   Histogram* seconds = nullptr;  // from arrival to reply; may be null
   uint64_t failed = 0;           // calls that were answered with an error
-
-  // `begin` is the position of a reply in `out`.
-  void count_if_error(const std::string& out, size_t begin) {
-    failed += out.size() > begin && out[begin] == '-' ? 1 : 0;
-  }
+  std::string_view name;         // of the command
 };
 
 class Connection final : public listener::Connection {
@@ -70,8 +66,12 @@ class Connection final : public listener::Connection {
     if (direct.is_full()) {
       replace_by_error(direct, start);
     }
-    if (stats != nullptr) {
-      stats->count_if_error(direct.out(), start.bytes);
+    report_if_error(stats, direct.out(), start.bytes);
+  }
+  // Must follow every use of reply(). `begin` is the position of the reply in `out`.
+  void report_if_error(CallStats* stats, const std::string& out, size_t begin) {
+    if (out.size() > begin && out[begin] == '-') {
+      report_error(stats, std::string_view(out).substr(begin + 1));
     }
   }
   // Reserves the slot of a future reply. `stats` may be null. The `expected` bytes count as output
@@ -181,6 +181,7 @@ class Connection final : public listener::Connection {
   [[nodiscard]] std::string& place_of(Ticket ticket);
   static void replace_by_error(Reply& reply, Reply::Mark start);
   void charge_part(size_t bytes);
+  void report_error(CallStats* stats, std::string_view text);
   void note_error(Ticket ticket, std::string_view text);
   void finished(Ticket ticket);
   void pushed();

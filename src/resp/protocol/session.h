@@ -29,6 +29,9 @@ class Session {
   // Called, possibly several times, when no more commands will be read: the client has
   // disconnected, or the server stops. Commands that wait for an event must end now.
   virtual void on_gone() {}
+  // Called for every error reply. `command` is empty if the reply has no CallStats. `text` begins
+  // with the error's code.
+  virtual void on_error(std::string_view /*command*/, std::string_view /*text*/) {}
   // True if the only command in flight waits for an event that may take long, such as a lock.
   [[nodiscard]] virtual bool is_waiting() const { return false; }
 };

@@ -467,7 +467,6 @@ void start_subscribe(Client& client, Arguments arguments, Ticket ticket) {
   const Arguments names = arguments.subspan(1);
   for (const std::string_view name : names) {
     if (!may_subscribe(client.scope(), topic_of(kKind, name))) {
-      client.audit_denial();
       return place_of(client, ticket)
           .fail(
               "NOPERM this user has no permissions to access one of the channels used as "
