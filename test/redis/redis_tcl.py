@@ -50,12 +50,13 @@ def known_differences():
 
 def run_unit(source, unit, port, skipped):
     """Returns the numbers of passed and skipped tests, and a text for each failure."""
+    base_port = free_port() + 32  # the suite itself listens 32 below its base port
     with tempfile.NamedTemporaryFile("w") as skipfile:
         skipfile.write("".join(name + "\n" for name in skipped))
         skipfile.flush()
         done = subprocess.run(
             ["tclsh", "tests/test_helper.tcl", "--host", "127.0.0.1", "--port", str(port),
-             "--baseport", str(free_port()), "--ignore-encoding", "--ignore-digest", "--durable",
+             "--baseport", str(base_port), "--ignore-encoding", "--ignore-digest", "--durable",
              "--tags", LEFT_OUT, "--skipfile", skipfile.name, "--single", f"unit/{unit}",
              "--timeout", str(SECONDS_WITHOUT_PROGRESS)],
             cwd=source, capture_output=True, text=True, errors="replace", check=False,
