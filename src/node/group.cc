@@ -192,6 +192,7 @@ void Group::abandon() {
 // ---- time ---------------------------------------------------------------------------------------
 
 void Group::tick(Instant now) {
+  ticked_at_ = now;
   if (raft().deadline() <= now) {
     log_.raft().tick(now);
     turns_.mark_dirty(*this);
@@ -221,7 +222,8 @@ Instant Group::next_tick(Instant now) const {
   if (queries_.pending() != 0 || gate_->is_blocking() || wants_compaction()) {
     return now;
   }
-  const Instant next = std::min(raft().deadline(), now + kTickEvery);
+  // This is called after every turn. Counted from now, steady traffic would delay the tick forever.
+  const Instant next = std::min(raft().deadline(), ticked_at_ + kTickEvery);
   return leads() ? std::min(next, expiry_.next_check(now, kTickEvery)) : next;
 }
 

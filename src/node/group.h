@@ -255,6 +255,7 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   Queries queries_;
   Writes writes_;
   StateCheck state_check_;
+  Instant ticked_at_;
   uint64_t wake_count_ = 0;  // the machine's wake count when followers were last told
   uint64_t fetch_hint_ = 0;  // passed from one step of fetch_ahead() to the next
   int settle_waits_ = 0;     // turns for which apply_committed() has been put off
