@@ -2,6 +2,7 @@
 #include "server/disk_watch.h"
 
 #include <algorithm>
+#include <map>
 
 #include "os/process.h"
 #include "server/all_services.h"
@@ -23,6 +24,15 @@ constexpr Duration kDiskPollPausePerGroup = Duration::micros(250);
 // state, so that snapshots write no more than 10 MB/s on average.
 constexpr Duration kCompactionPauseMin = Duration::seconds(1);
 constexpr uint64_t kCompactedBytesPerMilli = 10'000;
+
+// Returns the size of each group's snapshot, which also contains the data that is spilled to files.
+std::map<GroupId, uint64_t> snapshot_sizes(node::Node& node) {
+  std::map<GroupId, uint64_t> sizes;
+  for (const wal::SnapshotInfo& info : node.storage().snapshots().list()) {
+    sizes[info.group] = std::max(sizes[info.group], info.bytes);
+  }
+  return sizes;
+}
 
 }  // namespace
 
@@ -56,18 +66,20 @@ void DiskWatch::poll(Instant now) {
 }
 
 // The log may preallocate two more segments. A snapshot is complete before the previous one is
-// removed, and a node writes one at a time.
+// removed, and a node writes one at a time. No segment is freed until all groups have taken a
+// snapshot, so the data that is only in the log needs its space twice.
 uint64_t DiskWatch::reserve_bytes(const std::vector<GroupId>& groups, uint64_t disk_bytes) const {
-  uint64_t snapshot = 0;
+  std::map<GroupId, uint64_t> saved = snapshot_sizes(parts_.node);
+  uint64_t largest = 0;
+  uint64_t growth = 0;
   for (const GroupId id : groups) {
-    snapshot = std::max<uint64_t>(snapshot, parts_.node.group(id)->machine().memory_bytes());
-  }
-  // A snapshot also contains the data that is spilled to files.
-  for (const wal::SnapshotInfo& info : parts_.node.storage().snapshots().list()) {
-    snapshot = std::max(snapshot, info.bytes);
+    const uint64_t bytes =
+        std::max<uint64_t>(saved[id], parts_.node.group(id)->machine().memory_bytes());
+    largest = std::max(largest, bytes);
+    growth += std::min(bytes - saved[id], parts_.node.storage().wal().bytes_of(id));
   }
   const uint64_t log = 2 * parts_.config.segment_bytes + kWritesInFlightBytes;
-  return std::min(log, disk_bytes / kLogReserveParts) + snapshot;
+  return std::min(log, disk_bytes / kLogReserveParts) + largest + growth;
 }
 
 bool DiskWatch::are_peers_short(const std::vector<GroupId>& groups) const {
@@ -112,12 +124,16 @@ void DiskWatch::compact_log(const std::vector<GroupId>& groups, uint64_t free_by
     return;
   }
   written_at_compaction_ += written;
+  const std::map<GroupId, uint64_t> saved = snapshot_sizes(parts_.node);
   uint64_t state_bytes = 0;
   for (const GroupId id : groups) {
     node::Group& group = *parts_.node.group(id);
-    // A snapshot that does not fit would take the last space from the log.
-    if (const uint64_t bytes = group.machine().memory_bytes(); bytes < free_bytes) {
-      state_bytes += bytes;
+    // A snapshot that does not fit would take the last space from the log. Growth is refused, so
+    // the previous snapshot is a closer estimate than the memory, which includes the history.
+    const uint64_t memory = group.machine().memory_bytes();
+    const auto previous = saved.find(id);
+    if ((previous == saved.end() ? memory : std::min(memory, previous->second)) < free_bytes) {
+      state_bytes += memory;
       group.request_snapshot();
     }
   }
