@@ -62,12 +62,13 @@ def small_cluster(directory, disks):
 
 
 def exhaust(cluster, nodes):
-    """Writes more than the logs have preallocated, until the nodes with full disks have exited. It
-    overwrites a value, which is not refused."""
+    """Writes more than the logs have preallocated, until most nodes with full disks have exited;
+    without a majority, nothing is written to the rest. It overwrites a value, which is not
+    refused."""
     client = cluster.nodes[1].client(5)
 
     def look():
-        if all(not node.running for node in nodes):
+        if 2 * sum(not node.running for node in nodes) > len(nodes):
             return ""
         try:
             client.put("/v1/kv/large?timeout=1s", bytes(1 << 20))
@@ -76,7 +77,7 @@ def exhaust(cluster, nodes):
         return "they go on with full disks"
     cluster.wait(look)
     client.close()
-    for node in nodes:
+    for node in (each for each in nodes if not each.running):
         assert node.process.returncode == 1, "a failure that a restart may mend"
         assert "No space left on device" in node.log_text()
 
