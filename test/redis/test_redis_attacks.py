@@ -129,12 +129,14 @@ def longest_block(node, probe, is_done, quiet_probes):
     return longest
 
 
-def measure(node, probe, attack):
-    """Returns the processor time, the longest block of the loop, and the additional memory."""
-    request = attack.request()
-    pathlib.Path(f"/proc/{node.process.pid}/clear_refs").write_text("5")  # resets the peak
-    seconds_before, bytes_before = loop_seconds(node), resident(node)
+def measure(node, probe, request, preparation=()):
+    """Returns the processor time, the longest block of the loop, and the additional memory. The
+    commands of the preparation are sent first, on the same connection."""
     with socket.create_connection(("127.0.0.1", node.resp)) as link:
+        for command in preparation:
+            converse(link, encoded([command]))
+        pathlib.Path(f"/proc/{node.process.pid}/clear_refs").write_text("5")  # resets the peak
+        seconds_before, bytes_before = loop_seconds(node), resident(node)
         client = threading.Thread(target=converse, args=(link, request))
         client.start()
         # A command that waits for data never ends, but the node becomes idle.
@@ -156,7 +158,7 @@ def run_attacks(cluster, share, timed):
         for attack in random.sample(attacks, int(len(attacks) * share)):
             # Only a time that is too long in each of three attempts is the attack's fault.
             for _ in range(3 if timed else 1):
-                seconds, blocked, extra = measure(node, probe, attack)
+                seconds, blocked, extra = measure(node, probe, attack.request())
                 assert extra < EXTRA_BYTES_MAX, str(attack)
                 if blocked < BLOCKED_SECONDS_MAX:
                     break
@@ -186,3 +188,57 @@ def test_a_node_survives_a_sample_of_the_attacks(single):
 @pytest.mark.soak
 def test_no_attack_takes_too_much_time_or_memory(single):
     run_attacks(single, 1, timed=True)
+
+
+# ---- small requests that meet the large state of earlier requests --------------------------------
+
+def batches(command, count, words_of=lambda number: [b"%d" % number]):
+    """Returns commands that have `count` numbered arguments between them."""
+    return [[*command, *(word for number in range(first, min(count, first + 10_000))
+                         for word in words_of(number))] for first in range(0, count, 10_000)]
+
+
+def script(source):
+    return [b"eval", source, b"0"]
+
+
+SUBSCRIPTIONS = batches([b"subscribe"], 500_000)
+KEYS = batches([b"mset"], 1_000_000, lambda number: [b"%d" % number, b"v"])
+TRACKED = [[b"hello", b"3"], [b"client", b"tracking", b"on"], *KEYS, *batches([b"mget"], 1_000_000)]
+LONG_KEYS = [[b"mset", *(word for number in range(first, first + 1_000)
+                         for word in (b"a" * 4_000 + b"%d" % number, b"v"))]
+             for first in range(0, 10_000, 1_000)]
+MEMBERS = batches([b"sadd", b"s"], 1_000_000)
+SEQUENCES = {
+    "close a subscriber": (SUBSCRIPTIONS, [b"ping"]),
+    "unsubscribe from all": (SUBSCRIPTIONS, [b"unsubscribe"]),
+    "reset a subscriber": (SUBSCRIPTIONS, [b"reset"]),
+    "list the channels": ([[b"hello", b"3"], *SUBSCRIPTIONS], [b"pubsub", b"channels", b"*"]),
+    "flush tracked keys": (TRACKED, [b"flushall"]),
+    "stop tracking": (TRACKED, [b"client", b"tracking", b"off"]),
+    "close a watcher": (batches([b"watch"], 1_000_000), [b"ping"]),
+    "list all keys": (KEYS, [b"keys", b"*"]),
+    "match long keys": (LONG_KEYS, [b"keys", b"*a" * 2_000 + b"b"]),
+    "read a large set": (MEMBERS, [b"smembers", b"s"]),
+    "read a large set in a script": (MEMBERS, script(b"return redis.call('smembers', 's')")),
+    "compare long strings": ([], script(
+        b"local s = string.rep('\\0', 2^23) s = s .. s .. s return s < s .. 'x'")),
+    "sort long strings": ([], script(
+        b"local s = string.rep('\\0', 2^23) "
+        b"coroutine.wrap(function() table.sort({s .. 'c', s .. 'b', s .. 'a', s}) end)()")),
+    "rehash colliding keys": ([], script(
+        b"local t = {} for i = 1, 1e6 do "
+        b"t[struct.unpack('<d', struct.pack('<I4I4', 2^30 - i, 2^30 + i))] = 1 end")),
+}
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("name", SEQUENCES)
+def test_no_request_blocks_the_loop_after_others_have_built_up_state(single, name):
+    preparation, command = SEQUENCES[name]
+    node = single.start().running()[0]
+    probe = Connection(node.resp)
+    with probe.socket:
+        seconds, blocked, extra = measure(node, probe, encoded([command]), preparation)
+    print(f"\n{name}: {seconds:.2f} s, blocked for {blocked:.3f} s, {extra >> 20} MiB more")
+    assert seconds < SECONDS_MAX and blocked < BLOCKED_SECONDS_MAX and extra < EXTRA_BYTES_MAX
