@@ -157,10 +157,13 @@ void List::append(End end, std::string_view element) {
   if (size > kBlockBytesMax) {
     return append_row(end, {element});
   }
-  const size_t old_size = block.bytes.size();
-  Writer(block.bytes).bytes(element);
   if (end == End::kFirst) {
-    std::ranges::rotate(block.bytes, block.bytes.begin() + static_cast<ptrdiff_t>(old_size));
+    std::string bytes;
+    bytes.reserve(size + block.bytes.size());
+    Writer(bytes).bytes(element);
+    block.bytes = std::move(bytes.append(block.bytes));
+  } else {
+    Writer(block.bytes).bytes(element);
   }
   ++block.count;
 }
@@ -189,6 +192,9 @@ void List::write_row(Position position, const Elements& elements) {
 void List::pop(End end, uint64_t max, const Visit& visit) {
   while (max > 0 && count > 0) {
     const Blocks block(*this, end);
+    if (max == 1 && block.end().has_value()) {
+      return pop_from_head(block_at(*block.end()), end, visit);
+    }
     const Elements elements = block.elements();
     const size_t popped = std::min<size_t>(max, elements.size());
     for (size_t done = 0; done < popped; ++done) {
@@ -203,6 +209,20 @@ void List::pop(End end, uint64_t max, const Visit& visit) {
     count -= popped;
     max -= popped;
   }
+}
+
+// This is the usual pop of a job queue. It edits the encoded block in place.
+void List::pop_from_head(EndBlock& block, End end, const Visit& visit) {
+  call().maybe_yield(1 + block.count / 2);
+  Reader reader(block.bytes);
+  for (uint64_t skipped = 1; end == End::kLast && skipped < block.count; ++skipped) {
+    (void)reader.bytes();
+  }
+  const size_t left_before = reader.left();
+  visit(reader.bytes());
+  block.bytes.erase(block.bytes.size() - left_before, left_before - reader.left());
+  --block.count;
+  --count;
 }
 
 // ---- reading ------------------------------------------------------------------------------------

@@ -63,6 +63,7 @@ class List final : public Collection {
   [[nodiscard]] uint64_t count_in_rows() const { return count - ends_[0].count - ends_[1].count; }
   // Returns the block with this index, and reduces `index` to the position within that block.
   [[nodiscard]] Blocks seek(uint64_t& index);
+  void pop_from_head(EndBlock& block, End end, const Visit& visit);
 
   // These keep `count` unchanged.
   void append(End end, std::string_view element);
