@@ -173,6 +173,16 @@ void* Sandbox::allocate(void* sandbox, void* old, size_t old_size, size_t size) 
   return block + 1;
 }
 
+// A full collection of a million objects would block the event loop, so this collects in steps and
+// yields between them. The cycle that is under way may have marked objects that have died since, so
+// a second cycle follows.
+void Sandbox::collect_garbage(lua_State* lua) {
+  constexpr int kStepKibibytes = 64;
+  for (int cycles = 0; cycles < 2; cycles += lua_gc(lua, LUA_GCSTEP, kStepKibibytes)) {
+    maybe_yield();
+  }
+}
+
 // Calls are counted too, because a C function may make many calls without executing an instruction.
 void Sandbox::hook(lua_State* lua, lua_Debug* event) {
   Sandbox& self = of(lua);
@@ -183,7 +193,7 @@ void Sandbox::hook(lua_State* lua, lua_Debug* event) {
   self.work(ticks * static_cast<size_t>(lua_gethookcount(lua)));
   // Lua does not collect when memory runs out, and its collector lags behind large strings.
   if (self.bytes_ > self.collect_at_) {
-    lua_gc(lua, LUA_GCCOLLECT, 0);
+    self.collect_garbage(lua);
     self.collect_at_ =
         self.bytes_ + std::max((kHeapBytesMax - self.bytes_) / 4, kHeapBytesMax / 64);
   }

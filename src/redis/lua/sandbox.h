@@ -70,6 +70,7 @@ class Sandbox {
   bool attempt(lua_CFunction body, int& status);
   void maybe_yield();
   void check_hash_collisions();
+  void collect_garbage(lua_State* lua);
   void clear(state::Yielder* yielder);
 
   lua_State* state_ = nullptr;
