@@ -18,6 +18,8 @@ constexpr size_t kUnreadBytesMax = 32 * 1024 * 1024;
 // All subscriptions of a node. Each counts with its name twice, and with the nodes of its trees.
 constexpr size_t kSubscribedBytesMax = 128 * 1024 * 1024;
 constexpr size_t kSubscriptionBytes = 256;
+// UNSUBSCRIBE, RESET and closing the connection end all its subscriptions without yielding.
+constexpr size_t kConnectionSubscriptionsMax = 65'536;
 // One message is matched against all patterns, and sent to all their subscribers, without yielding.
 // A pattern has a weight of one for every 64 bytes.
 constexpr size_t kPatternWeightMax = 10'000;
@@ -172,12 +174,17 @@ std::string_view Subscribers::limit_error(const Subscriber& subscriber, Kind kin
                                           Arguments names) const {
   size_t bytes = bytes_;
   size_t weight = pattern_weight_;
+  size_t own = subscriber.topics().size();
   for (const std::string_view name : names) {
     if (name.size() > limits::kRedisPatternBytesMax) {
       return "TOOLARGE a channel or a pattern has at most 4096 bytes";
     }
     bytes += bytes_of(name);
     weight += kind == Kind::kPattern ? weight_of(name) : 0;
+    own += subscriber.topics().contains(topic_of(kind, name)) ? 0 : 1;
+  }
+  if (own > kConnectionSubscriptionsMax) {
+    return "TOOLARGE a connection can have at most 65536 subscriptions; use another connection";
   }
   const size_t patterns = pattern_subscriptions_ + (kind == Kind::kPattern ? names.size() : 0);
   if (bytes > kSubscribedBytesMax || weight > kPatternWeightMax ||

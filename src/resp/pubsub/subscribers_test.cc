@@ -74,6 +74,21 @@ TEST(subscribers, the_patterns_of_a_node_are_limited_because_each_message_meets_
   EXPECT_EQ(rig.peer("a").ask(command_of(words)), "-OOM too many subscriptions at this node\r\n");
 }
 
+TEST(subscribers, the_subscriptions_of_one_connection_are_limited) {
+  Rig rig;
+  for (int first = 0; first < 65'536; first += 16'384) {
+    std::vector<std::string> words = {"SUBSCRIBE"};
+    for (int channel = first; channel < first + 16'384; ++channel) {
+      words.push_back(std::to_string(channel));
+    }
+    rig.peer("a").ask(command_of(words));
+    rig.run();
+  }
+  EXPECT_NE(rig.ask("SUBSCRIBE more").find("-TOOLARGE"), std::string::npos);
+  EXPECT_EQ(rig.ask("SUBSCRIBE 7").find("-TOOLARGE"), std::string::npos);
+  EXPECT_EQ(rig.ask("SUBSCRIBE more", "b").find("-TOOLARGE"), std::string::npos);
+}
+
 TEST(subscribers, the_feed_yields_after_a_message_that_took_long) {
   struct SlowListener final : Feed::Listener {
     explicit SlowListener(TestClock& time) : clock(time) {}
