@@ -66,6 +66,10 @@ struct Run {
   redis::Access access = {};
   // The client's node is short of memory, so a speculative command is undone if it adds data.
   bool must_not_grow = false;
+  // The address and the user of the client of a speculative Run. Only the leader executes it, and
+  // the leader names these if it takes long.
+  std::string_view client = {};
+  std::string_view user = {};
   // An atomic Run executes `otherwise` in place of `commands` unless all these conditions hold.
   std::vector<Watched> watched = {};
   std::vector<Compare> compares = {};
@@ -98,6 +102,10 @@ struct Run {
     io("access", self.access);
     if (self.is_speculative) {
       io("must_not_grow", self.must_not_grow);
+    }
+    if (self.is_speculative) {
+      io("client", self.client);
+      io("user", self.user);
     }
     if (self.kind == Kind::kAtomic) {
       io("watched", self.watched, kTxnPart);

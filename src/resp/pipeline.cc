@@ -126,6 +126,9 @@ void Pipeline::send() {
   // queue must still run while memory is short.
   run.must_not_grow = run.is_speculative && !is_once && backend_.is_short_of_memory();
   run.commands = sent_.commands;
+  const bool names_client = run.is_speculative && !is_once;
+  run.client = names_client ? connection_.peer() : std::string_view();
+  run.user = names_client && options.caller ? options.caller->name() : std::string_view();
   run.access = backend_.kv.access_of(options.caller, run.keyspace, sent_.slot, run.is_speculative);
   auto done = [this, owner = connection_.shared_from_this()](const Result<kv::Ran>& ran,
                                                              const state::Origin&) {

@@ -212,7 +212,7 @@ std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& comman
   if (!run.has_value()) {
     return std::nullopt;
   }
-  return RedisCommands{name_of_run(*run), run->commands};
+  return RedisCommands{name_of_run(*run), run->commands, run->client, run->user};
 }
 
 node::Costs kv_costs() {

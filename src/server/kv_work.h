@@ -17,6 +17,8 @@ namespace quorate::server {
 struct RedisCommands {
   std::string name;          // for the operator, such as "multi copy del"
   std::string_view encoded;  // as their connection has sent them; points into the command
+  std::string_view client;   // see kv::Run::client
+  std::string_view user;
 };
 // Returns nothing unless the command executes Redis commands.
 [[nodiscard]] std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& command);

@@ -56,7 +56,10 @@ void LongCommands::add(GroupId group, const node::PausedCommand& paused,
                        const resp::Server* clients) {
   Command& command = commands_[group] = {paused.since, name_of_command(paused.command)};
   const std::optional<RedisCommands> run = redis_commands_in(paused.command);
-  if (run.has_value() && clients != nullptr) {
+  if (run.has_value() && !run->client.empty()) {
+    command.client = run->client;
+    command.user = run->user;
+  } else if (run.has_value() && clients != nullptr) {
     for (const std::shared_ptr<resp::Connection>& connection : clients->all()) {
       if (connection->session() == nullptr) {
         continue;

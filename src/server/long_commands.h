@@ -3,7 +3,8 @@
 // the log, the metrics and `quorate cluster status` can name them.
 //
 // The log entry of a command does not identify its client. So the client is known only if it is
-// connected to the Redis port of this node, and still waits for the reply.
+// connected to the Redis port of this node, and still waits for the reply. A script is different:
+// it runs only on the leader, and its request names the client.
 #pragma once
 
 #include <map>

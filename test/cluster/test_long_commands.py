@@ -93,9 +93,9 @@ def test_a_long_command_and_its_client_are_named(three):
     assert links_down(own) == before, "a long command must not break the links between nodes"
 
 
-def test_a_long_script_is_named(three):
+def test_the_leader_names_a_long_script_and_its_client_at_another_node(three):
     leader = three.leader()
-    with sent(leader, b'EVAL "while true do end" 0\r\n') as address:
+    with sent(three.followers()[0], b'EVAL "while true do end" 0\r\n') as address:
         wait_for_line(three, leader, f"client={address} ")
     assert " long_command group=1 command=eval " in leader.log_text()
 
