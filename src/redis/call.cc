@@ -21,7 +21,8 @@ struct Ending {
   std::string error;
 };
 
-// Unwinding the stack takes about ten microseconds.
+// The steps that a failed command is charged for its exception. Unwinding the stack takes about ten
+// microseconds.
 constexpr uint64_t kExceptionSteps = 100;
 
 constexpr char kReplyTooLarge[] = "TOOLARGE the response would have more than 15 MiB; ask for less";
@@ -39,9 +40,10 @@ constexpr std::string_view kForeignChannel =
     "ERR this keyspace has several partitions, and a script can only publish to the channels of "
     "its own; give the channel the hash tag of its keys";
 
-// Returns the error as a status if it belongs in Session::limit, otherwise ok. A command that
-// rejects input which Redis accepts must use one of these errors. EXISTS only counts for a unique
-// index; otherwise it reports a condition that the client asked for.
+// Returns the error as a status if it reports a limit that Redis does not have, and otherwise ok.
+// Such an error undoes the whole script or transaction (see Session::limit). So a command that
+// rejects input which Redis accepts must use one of the errors below. The code EXISTS only counts
+// if a unique index is violated; otherwise it reports a condition that the client asked for.
 Status limit_in(std::string_view error) {
   const Status status = parse_error(error);
   const bool is_limit = status.code() == Code::kTooLarge || status.code() == Code::kQuotaExceeded ||
@@ -59,7 +61,8 @@ void add_effect(Session& session, Arguments arguments) {
   append_command(arguments, *session.effects);
 }
 
-// The reply is charged afterwards, so it only reduces the budget of the following commands.
+// Charges the budget for the size of a reply. This happens after the command has run, so it cannot
+// fail that command. It only leaves less budget for the next commands of a transaction or script.
 void charge_reply(Session& session, size_t bytes) {
   if (session.store != nullptr) {
     session.steps += std::min(bytes, limits::kRedisReplyBytesMax) / 64;
@@ -77,8 +80,9 @@ void perform(Session& session, const Command& command, Arguments arguments, Repl
   command.function(call);
   Call::require_ok(session.limit);
   Call::require(!reply.is_full(), kReplyTooLarge);
-  // Only commands that changed something are replicated. A speculative command is not, because its
-  // nested commands have already recorded their own effects.
+  // During speculative execution, record the command for the log if it has changed something. A
+  // command with kSpeculative, such as EVAL, is not recorded itself: the commands that it has
+  // called have been recorded already.
   if (session.effects != nullptr && !is_speculative && session.view.revision() != revision) {
     add_effect(session, arguments);
   }
@@ -156,7 +160,8 @@ std::string_view access_error(const Access& access, const Command& command, Argu
     if (command.group != kMessageGroup) {
       return "ERR Script attempted to access a non local key in a cluster node";
     }
-    // In another partition, the message could overtake earlier ones of its channel.
+    // This is a channel whose hash slot belongs to another group. A message that is published
+    // through this group could overtake earlier messages of the channel, so refuse it.
     if (command.may_change()) {
       return kForeignChannel;
     }
@@ -293,7 +298,8 @@ uint64_t Call::random() {
 void Call::pause() {
   require(!reply.is_full(), kReplyTooLarge);
   if (session.steps > session.steps_max) {
-    // A write that is over budget fails. A read is retried on a path that can yield.
+    // A write that exceeds its budget fails with TOOLARGE. A read cannot pause, and has a small
+    // budget. It ends with kTooLong, so that the caller runs it again where it can pause.
     require(session.store == nullptr, kTooManySteps);
     end_like(Outcome::kTooLong);
   }
@@ -329,8 +335,9 @@ void Call::charge_changes() {
 Key Call::find(Address at, bool with_value) {
   const Key key = key_error(at.key).empty() ? session.view.find(at, with_value) : Key();
   ++(key.found ? session.lookups.hits : session.lookups.misses);
-  // The value is not copied here, so it is normally free. But a read cannot yield, and so must not
-  // return many large values. The cap ensures that a read of a single value is never over budget.
+  // A lookup does not copy the value, so the size of the value is normally not charged. A read is
+  // charged for it, because a read cannot pause and so must not return many large values. The cap
+  // of 1 MiB ensures that reading a single value never exceeds the budget.
   constexpr size_t kCountedBytesMax = 1024 * 1024;
   const bool counts_value = key.was_decompressed || (with_value && session.store == nullptr);
   const size_t bytes = counts_value ? std::min(key.value.size(), kCountedBytesMax) : 0;

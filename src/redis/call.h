@@ -45,8 +45,9 @@ inline constexpr char kWrongType[] =
     "WRONGTYPE Operation against a key holding the wrong kind of value";
 inline constexpr char kCrossSlot[] = "CROSSSLOT Keys in request don't hash to the same slot";
 
-// The keys that a client may use in this group. The client's node has already checked its top-level
-// commands. This is for nested commands, such as those that a script calls.
+// The client's permissions, and the hash slots that this group serves. The node that received the
+// request has already checked the top-level command. These fields are for nested commands, such as
+// those that a script calls, whose keys are not known in advance.
 struct Access {
   struct Grant {
     std::string_view prefix = {};
@@ -62,12 +63,15 @@ struct Access {
   std::vector<Grant> grants = {};
   uint32_t first_slot = 0;
   uint32_t end_slot = kSlots;
-  uint8_t denied = 0;  // categories (base/caller.h); only set together with `user`
+  // The command categories that the user must not run, as bits such as rights::kDangerous
+  // (base/caller.h). Only set if `user` is set.
+  uint8_t denied = 0;
 
   [[nodiscard]] bool denies(const Command& command) const {
     return (command.flags & kDangerous) != 0 && (denied & rights::kDangerous) != 0;
   }
-  // True if the client has these rights for the key. An empty name asks about all keys.
+  // True if the client has all of `rights` for the key `name`. An empty name asks whether the
+  // client has these rights for every key of the keyspace.
   [[nodiscard]] bool may(uint8_t rights, std::string_view name) const;
   [[nodiscard]] bool has_all_slots() const { return first_slot == 0 && end_slot == kSlots; }
   static void fields(auto& self, auto& io) {
@@ -89,14 +93,15 @@ struct Blocked {
   std::vector<std::string> again = {};  // the command to retry; empty: the same command
 };
 
-// The cost of looking up a key or a row, which in a large table is a cache miss.
+// The steps that a command's Budget is charged for looking up a key or a collection element. In a
+// large table, such a lookup is a CPU cache miss.
 inline constexpr uint64_t kLookupSteps = 4;
 
 // The limits of one command, one transaction or one script.
 struct Budget {
-  // See Call::maybe_yield().
+  // The limit on work. A step is about 100 ns of CPU time; Call::maybe_yield() charges the steps.
   uint64_t steps = 56'000'000;
-  // Undo records, growth of the state and temporary data together.
+  // The limit on the sum of the undo records, the growth of the state, and temporary data.
   uint64_t memory_bytes = 448 * 1024 * 1024;
 };
 
@@ -112,29 +117,34 @@ struct Session {
   uint64_t steps_max = UINT64_MAX;
   uint64_t memory_bytes_max = UINT64_MAX;
   bool may_block = false;  // false in transactions and scripts
-  // These two are set during speculative execution. Each command that changes something is appended
-  // to `effects`, which is replicated in place of the script.
+  // These two are only set during speculative execution, in which the leader runs a script and then
+  // undoes it. Each write command of the script that changes something is appended to `effects`.
+  // The log stores these commands instead of the script, so followers never run Lua.
   Interpreter* interpreter = nullptr;
   std::string* effects = nullptr;
 
   std::optional<Blocked> blocked = {};
-  // Set if a command has hit a limit that Redis does not have. Applications do not expect such an
-  // error in the middle of a script or transaction, so the whole of it is undone. The owner of the
-  // session must reset this before the next one.
+  // Holds the error if a command has hit a limit that Redis does not have, such as a quota. Redis
+  // applications do not expect such an error in the middle of a script or transaction, so the whole
+  // script or transaction is undone. The owner of the session must reset this field before it runs
+  // the next script or transaction.
   Status limit = {};
   uint64_t steps = 0;
-  uint64_t changed_bytes = 0;    // the last Store::Cost::memory_bytes
+  uint64_t changed_bytes = 0;    // the store's Cost::memory_bytes at the last charge
   uint64_t temporary_bytes = 0;  // allocated by the running commands
   Db effects_db = 0;             // the database that is selected at the end of `effects`
   Lookups lookups = {};
-  // The names of the destructive commands that scripts have called, each once.
+  // The names of the commands such as FLUSHALL that scripts have called, without duplicates. The
+  // audit log records them.
   std::vector<std::string_view> destructive = {};
 };
 
 enum class Outcome : uint8_t {
   kDone,     // the command succeeded or replied with an error
   kStopped,  // stopped by its Yielder: nothing changed, and the reply is an error
-             // A command that is attempted as a read can end in these ways, without a reply:
+             // The last two outcomes only occur if a command was attempted as a read
+             // (Session::store is null). No reply was written, and the caller must run the command
+             // again with a store.
   kWrites,   // it needs to change the state
   kTooLong,  // it needs more than Session::steps_max, or an interpreter
 };
@@ -144,7 +154,8 @@ enum class Outcome : uint8_t {
 void help(Call& call, std::string_view name, std::span<const Command> subcommands);
 // Returns the error text if the key name is invalid, otherwise an empty string.
 [[nodiscard]] std::string_view key_error(std::string_view key);
-// Formats a status as "CODE message". Appends " [reason]" if Redis has no code for its reason.
+// Formats a status as the text of a Redis error: "CODE message". If the status has a reason for
+// which Redis has no error code, the name of the reason is appended in square brackets.
 [[nodiscard]] std::string error_text(const Status& status);
 // The inverse of error_text(). An unknown code becomes kInvalidArgument.
 [[nodiscard]] Status parse_error(std::string_view text);
@@ -195,14 +206,16 @@ class Call {
   }
   static void require_ok(const Status& status);
   static void require_string_size(uint64_t bytes);
-  // Propagates the outcome of a nested command that was not kDone.
+  // Aborts this command with the outcome of a nested command (see run()) that did not return kDone.
   [[noreturn]] static void end_like(Outcome outcome);
 
   // ---- time, randomness and work ----------------------------------------------------------------
   [[nodiscard]] Stamp now() const { return session.now; }
   // Returns the next random number. In a write, it depends only on the replicated state.
   [[nodiscard]] uint64_t random();
-  // Charges work, in steps of about 100 ns or 256 copied bytes. May yield, or abort the command.
+  // Charges `steps` to the command's budget. A step is about 100 ns, or 256 copied bytes. The call
+  // may pause the command so that the event loop can serve other groups. It aborts the command if
+  // the budget is used up, or if the command was told to stop.
   void maybe_yield(uint64_t steps = 1) {
     const uint64_t before = session.steps;
     session.steps += steps;
@@ -211,20 +224,23 @@ class Call {
     }
   }
   void maybe_yield_for(size_t bytes) { maybe_yield(1 + bytes / 256); }
-  // Like maybe_yield(), for work that was charged in advance because its exact amount may differ
-  // between replicas.
+  // Like maybe_yield(), but charges nothing. It is for work whose exact amount may differ between
+  // replicas, such as the comparisons of a sort. The caller has charged an estimate in advance.
   void maybe_yield_prepaid(uint64_t steps);
-  // Charges temporary memory, until deallocate() or the end of the command.
+  // Counts `bytes` of temporary data against the memory budget, until deallocate() or the end of
+  // the command. It allocates nothing itself, and fails the command if the budget is exceeded.
   void allocate(uint64_t bytes);
   void deallocate(uint64_t bytes) { session.temporary_bytes -= bytes; }
-  // Charges the changes of the store since the last call.
+  // Charges the budget for the work and memory that the store has used for changes since the last
+  // call.
   void charge_changes();
 
   // ---- keys -------------------------------------------------------------------------------------
   // A name is a key of the selected database; an Address may name another.
   [[nodiscard]] Address address(std::string_view key) const { return {session.db, key}; }
-  // find(key) and find(at) may omit the value of a string. The overload with a type, and
-  // find_string(), fail with WRONGTYPE if the key has another type.
+  // These look up a key. The value of a string is only guaranteed to be returned with `with_value`,
+  // or by the two functions that expect a type. Those two fail with WRONGTYPE if the key has
+  // another type.
   [[nodiscard]] Key find(std::string_view key) { return find(address(key)); }
   [[nodiscard]] Key find(Address at, bool with_value = false);
   [[nodiscard]] Key find(std::string_view key, Type type);
@@ -243,7 +259,8 @@ class Call {
   // not the target.
   void move(Address source, Address target);
   void copy(Address source, Address target);
-  // Returns the store for writing. In a read, this aborts the command with Outcome::kWrites.
+  // Returns the store for writing. If the command is being attempted as a read, there is no store,
+  // and this aborts the command with Outcome::kWrites so that the caller can run it as a write.
   [[nodiscard]] Store& store() const;
 
   // ---- other clients ----------------------------------------------------------------------------
@@ -254,8 +271,8 @@ class Call {
   // Asks the client's node to retry the command whenever one of its keys changes. The command must
   // still write a reply, which the client gets on timeout or if blocking is not allowed.
   void block(Blocked blocked);
-  // A blocking pop registers the command that restores the popped elements, in case its response is
-  // lost.
+  // A blocking pop calls this with the command that would put the popped elements back, such as an
+  // LPUSH. The group runs that command if the reply of the pop may not have reached the client.
   void add_unacked_pop(Arguments putting_back);
 
   // Runs a nested command with the client's rights, and appends its reply or error. Never throws.

@@ -12,7 +12,8 @@
 namespace quorate::redis {
 namespace {
 
-// The extra bytes are for the tag and the numbers that precede a member.
+// The longest name of a row. The 64 extra bytes are for the tag, and for the hash or score that
+// precedes the member in the name.
 constexpr size_t kRowNameBytesMax = limits::kRedisMemberBytesMax + 64;
 // The approximate memory of a row in addition to its name and value.
 constexpr uint64_t kRowOverheadBytes = 16;
@@ -26,7 +27,8 @@ std::string behind(std::string prefix) {
   return prefix;
 }
 
-// Each level of the index may compare the whole key.
+// The budget steps for a search in the table. Long keys cost more, because each level of the
+// table's index may compare the whole key.
 uint64_t steps_to_seek(size_t key_bytes) { return kSeekSteps + key_bytes / 64; }
 // Repositioning a cursor is cheaper, because its search path is still in the CPU cache.
 uint64_t steps_to_seek_again(size_t key_bytes) { return 2 + key_bytes / 64; }
@@ -101,7 +103,7 @@ Collection::Collection(Call& call, Address at, Type type, Open open)
     count = head.count;
     bytes_ = head.bytes;
     fields = head.fields;
-    // A command may hold many collections at once.
+    // Charge the copy of the head, because a command such as SUNION may open many collections.
     allocate(fields.size());
     call.maybe_yield(fields.size() / 256);
     expires = key.expires;
@@ -118,8 +120,8 @@ size_t Collection::score_bytes() const { return type_ == Type::kSortedSet ? Scor
 
 bool Collection::save() {
   const bool stays = count > 0 || type_ == Type::kStream;
-  // A new collection that ended up empty may have had rows. Write its head first, so that the
-  // removal below also frees them.
+  // A new collection may have written rows and then ended up empty. Its head is written even so,
+  // because removing the key below only frees the rows that a stored head refers to.
   if (stays || (!found_ && id_ != 0)) {
     encode_fields();
     std::string value;
@@ -163,7 +165,8 @@ Rows::Decoded Rows::decoded() const {
   return cached;
 }
 
-// An overlong name is truncated so that it keeps its sort position but equals no stored name.
+// Returns the table key of a row. A name that is too long is cut to one byte more than the limit:
+// it then still sorts at the same position, but cannot equal any stored name.
 std::string Rows::key_of(std::string_view name) const {
   name = name.substr(0, kRowNameBytesMax + 1);
   call_->maybe_yield_for(tag_.size() + name.size());
@@ -192,7 +195,7 @@ bool Rows::put(std::string_view name, std::string_view value) const {
   Call::require(value.size() <= limits::kValueBytesMax, "TOOLARGE an element has at most 8 MiB");
   Store& store = call_->store();
   if (owner_ != nullptr && owner_->id_ == 0) {
-    owner_->id_ = store.revision() + 1;  // the revision of this change
+    owner_->id_ = store.revision() + 1;  // the revision of this write, so the id is unique
     owner_->prefix_ = rows_prefix(owner_->id_);
   }
   const std::string key = key_of(name);
@@ -287,7 +290,7 @@ Rows::Cursor::Cursor(Call& call, Decoded decoded, uint64_t rank)
   move_to(rank);
 }
 
-// The rank before the first row wraps around, and so is beyond the last.
+// Moving back from rank 0 wraps around to UINT64_MAX, which makes the cursor invalid.
 void Rows::Cursor::move_to(uint64_t rank) {
   rank_ = rank;
   is_valid_ = rank < decoded_->rows().size();

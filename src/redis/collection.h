@@ -22,13 +22,14 @@ namespace quorate::redis {
 
 class Collection;
 
-// The cost of a seek in the ordered table.
+// The steps that a command's budget is charged for one search in the ordered table of rows.
 inline constexpr uint64_t kSeekSteps = 6;
 
-// The rows whose names begin with a given tag. All names in this interface omit the tag. Arguments
-// may point into rows. put() fails if a name is longer than limits::kRedisMemberBytesMax, or a
-// value longer than limits::kValueBytesMax. Rows is a view that is cheap to copy; its collection
-// must outlive it.
+// A row is a table record that stores part of a collection, such as one member of a set. Rows gives
+// access to those rows of one collection whose names begin with a given tag, such as "m" for
+// members. All names in this interface omit the tag. Arguments may point into rows. put() fails if
+// a name is longer than limits::kRedisMemberBytesMax, or a value longer than
+// limits::kValueBytesMax. Rows is a view that is cheap to copy; its collection must outlive it.
 //
 // A compact set or sorted set has no stored rows. It can still be read through this class, which
 // then uses a decoded copy, but only Members can change it.
@@ -36,21 +37,23 @@ class Rows {
  public:
   using Decoded = std::shared_ptr<const compact::DecodedRows>;
 
-  // The metadata rows of the keyspace, which belong to no collection.
+  // Opens metadata rows of the keyspace, such as its scripts or settings. They belong to no key.
   Rows(Call& call, MetaRows meta_rows, std::string_view tag = {});
 
-  // The view is valid until the next change.
+  // Returns the value of the row, or nullopt. The view is valid until the store next changes.
   [[nodiscard]] std::optional<std::string_view> find(std::string_view name) const;
   // Returns true if the row is new.
   bool put(std::string_view name, std::string_view value) const;
   // Returns true if the row existed.
   bool erase(std::string_view name) const;
-  // The number of rows before this name, and the number of all rows. Both cost a seek.
+  // rank() returns the number of rows that sort before `name`, and size() the number of all rows.
+  // Neither is cached: both search the table.
   [[nodiscard]] uint64_t rank(std::string_view name) const;
   [[nodiscard]] uint64_t size() const;
 
-  // A cursor stays valid when rows change, even if its own row is erased. In a compact collection,
-  // it does not see those changes.
+  // Iterates over the rows in the order of their names. A cursor stays valid when rows change, even
+  // if its own row is erased. In a small set that has no stored rows (compact.h), the cursor reads
+  // a decoded copy, and so does not see later changes.
   class Cursor {
    public:
     [[nodiscard]] bool valid() const { return is_valid_; }
@@ -72,13 +75,14 @@ class Rows {
     void move_to(uint64_t rank);
 
     Call* call_;
-    Decoded decoded_;    // null for stored rows
-    uint64_t rank_ = 0;  // in decoded_
+    Decoded decoded_;    // the copy that is read if the collection is compact; otherwise null
+    uint64_t rank_ = 0;  // the position in decoded_
     state::Table::Cursor at_;
     uint64_t revision_ = 0;  // at_ is only valid while the store has this revision
     std::string key_;
     size_t prefix_ = 0;
-    size_t charged_bytes_ = 128;  // a longer key is charged as temporary memory
+    // The size of key_ that is paid for. Growth beyond it is charged to the memory budget.
+    size_t charged_bytes_ = 128;
     bool is_valid_ = false;
   };
   [[nodiscard]] Cursor first() const;
@@ -92,7 +96,8 @@ class Rows {
   friend class Collection;
   Rows(Call& call, Collection& owner, std::string_view tag)
       : call_(&call), owner_(&owner), tag_(tag) {}
-  // Returns null unless the collection is compact.
+  // If the collection is a compact set or sorted set, this returns its members decoded into the
+  // form of rows. Otherwise it returns null.
   [[nodiscard]] Decoded decoded() const;
   [[nodiscard]] std::string key_of(std::string_view name) const;
   [[nodiscard]] const state::Table& table() const { return call_->session.view.table(); }
@@ -118,12 +123,13 @@ class Collection {
 
   [[nodiscard]] bool found() const { return found_; }
   [[nodiscard]] std::string_view key() const { return at_.key; }
-  // The size of its head and rows, as quotas count it.
+  // The size of the key's value (the head) plus all rows of the collection, as quotas count it.
   [[nodiscard]] uint64_t bytes() const { return bytes_ + fields.size(); }
   [[nodiscard]] Rows rows(std::string_view tag) { return {call_, *this, tag}; }
-  // Writes the head. Call it after changing rows or the members below, and only then, because
-  // watchers see it as a change. If `count` is 0, it removes the key (except a stream) and returns
-  // false.
+  // Writes the head, which is the value that is stored under the collection's key. Call it after
+  // changing rows or the public fields below, and only then, because watchers see it as a change of
+  // the key. If `count` is 0, it removes the key instead and returns false; only a stream may be
+  // empty.
   bool save();
 
   uint64_t count = 0;  // the number of elements, maintained by the subclass
@@ -132,16 +138,18 @@ class Collection {
 
  protected:
   [[nodiscard]] Call& call() const { return call_; }
-  // True once the collection has had a row.
+  // True once the collection has stored an element in a separate table record (a row). It stays
+  // true if the rows are erased again.
   [[nodiscard]] bool has_rows() const { return id_ != 0; }
   // The size of a member's score: 0 unless this is a sorted set.
   [[nodiscard]] size_t score_bytes() const;
-  // Must follow each change of a compact set's fields.
+  // Drops the cached decoded form of a compact set. Call it after each change of `fields`.
   void forget_decoded_rows() { decoded_ = {}; }
 
  private:
   friend class Rows;
-  // Called by save(), for a subclass that keeps its part of the head in other members.
+  // save() calls this before it writes the head. A subclass that keeps its state in members of its
+  // own overrides it to encode them into `fields`.
   virtual void encode_fields() {}
   void allocate(uint64_t bytes);
 
@@ -156,7 +164,8 @@ class Collection {
   std::array<Rows::Decoded, 2> decoded_;  // by DecodedRows::Order
 };
 
-// False if a collection lacks some of the rows that its head counts.
+// Checks a collection for corruption: returns false if its rows in the table add up to fewer bytes
+// than its head has recorded.
 [[nodiscard]] bool has_all_rows(const state::Table& table, const Head& head);
 
 // Big-endian numbers sort bytewise in numeric order.

@@ -64,7 +64,8 @@ const Directory& directory() {
   return kDirectory;
 }
 
-// Redis formats the word as a C string, so it ends at the first zero byte.
+// Quotes a word for an error message. Redis formats the word as a C string, so we also cut it at
+// the first zero byte.
 std::string quoted_part(std::string_view word, size_t bytes_max) {
   return "'" + std::string(word.substr(0, std::min(word.find('\0'), bytes_max))) + "'";
 }
@@ -134,7 +135,8 @@ uint64_t offset_in(std::string_view word) {
   return is_offset ? static_cast<uint64_t>(number) : UINT64_MAX;
 }
 
-// A command that would exceed the largest string is refused before it copies anything.
+// Returns the size of a string after it is padded up to `offset`. An offset beyond the size limit
+// of a value gives 0, because the command is then refused before it copies anything.
 uint64_t padded_size(uint64_t size, uint64_t offset) {
   return offset <= limits::kValueBytesMax ? std::max(size, offset) : 0;
 }

@@ -35,21 +35,25 @@ enum Flag : uint32_t {
   kBlocking = 1u << 11,      // may call Call::block()
   kMayReplicate = 1u << 12,  // changes the state, but no key by itself: PUBLISH, EVAL
                              // The remaining flags do not exist in Redis.
-  kBlind = 1u << 13,         // its response reveals no value, so it needs no read right
-  kAllKeys = 1u << 14,       // needs its right for every key of the keyspace: KEYS, FLUSHDB
-  kEveryGroup = 1u << 15,    // runs in each group of the keyspace: SCRIPT LOAD
-  kInternal = 1u << 16,      // for nodes and other commands; its name begins with an underscore
-  // The result may differ between replicas, because it depends on Lua or libm. The leader executes
-  // such a command speculatively and replicates its effects, so it must make all changes through
-  // Call::run().
+  // The reply reveals no stored value, so the write right is enough to run the command.
+  kBlind = 1u << 13,
+  kAllKeys = 1u << 14,     // needs its right for every key of the keyspace: KEYS, FLUSHDB
+  kEveryGroup = 1u << 15,  // runs in each group of the keyspace: SCRIPT LOAD
+  // Only nodes and other commands may send the command. Its name begins with an underscore.
+  kInternal = 1u << 16,
+  // The result may differ between replicas, because it depends on Lua or libm. So only the leader
+  // runs such a command, and the log stores the write commands that it has called (speculative
+  // execution). The command must therefore make all its changes through Call::run().
   kSpeculative = 1u << 17,
   // These tell a connection how to route the command.
-  kRunsLua = 1u << 18,         // must run speculatively even if it only reads
-  kStopsScript = 1u << 19,     // must reach the group while a script occupies it: SCRIPT KILL
-  kPut = 1u << 20,             // with only a key and a value, it is the same as a kv::Put: SET
-  kReadsOtherKeys = 1u << 21,  // besides those in its arguments, so it needs an Access: SORT_RO
-  kSelectsDb = 1u << 22,       // changes the database of the connection
-  kDangerous = 1u << 23,       // a grant can deny it (rights::kDangerous): KEYS, FLUSHALL
+  kRunsLua = 1u << 18,      // only the leader can run it, even if it only reads
+  kStopsScript = 1u << 19,  // is served even while a script is running: SCRIPT KILL
+  kPut = 1u << 20,          // SET: without options, it can be sent as the faster kv::Put
+  // The command reads keys that its arguments do not name, so the client's rights (Access) must be
+  // sent along with it: SORT_RO.
+  kReadsOtherKeys = 1u << 21,
+  kSelectsDb = 1u << 22,  // changes the database of the connection
+  kDangerous = 1u << 23,  // a grant can deny it (rights::kDangerous): KEYS, FLUSHALL
   kFirstFrontendFlag = 1u << 24,
 };
 inline constexpr uint32_t kStore = kWrite | kDenyOom;
@@ -89,22 +93,26 @@ using Copied = uint64_t (*)(Arguments arguments, uint64_t size);
 [[nodiscard]] inline uint64_t all_copied(Arguments, uint64_t size) { return size; }
 // True if one of the arguments from position `first` on is this word, in any case.
 [[nodiscard]] bool has_option(Arguments arguments, size_t first, std::string_view lower_word);
-// The command returns the old value if it has the option GET.
+// A Copied estimate for commands such as SET, which only copy the old value if they have the option
+// GET. The options begin at argument kFirstOption.
 template <size_t kFirstOption>
 [[nodiscard]] uint64_t copied_with_get(Arguments arguments, uint64_t size) {
   return has_option(arguments, kFirstOption, "get") ? size : 0;
 }
-// The command pads the string with zeros up to the offset in its second argument.
+// Copied estimates for SETRANGE and SETBIT, which copy the string and pad it with zeros up to the
+// offset in their second argument.
 [[nodiscard]] uint64_t copied_up_to_byte(Arguments arguments, uint64_t size);
 [[nodiscard]] uint64_t copied_up_to_bit(Arguments arguments, uint64_t size);
-// The command returns the range in its second and third arguments.
+// A Copied estimate for GETRANGE, which copies the range given by its second and third arguments.
 [[nodiscard]] uint64_t range_copied(Arguments arguments, uint64_t size);
 
+// Describes which arguments of a command are keys, as in the reply of Redis's COMMAND.
 struct Keys {
   int first = 0;  // position among the arguments; 0: none
   int last = 0;   // negative: counted from the end
   int step = 0;
-  // Appends the keys if their positions depend on the arguments, or if they need different rights.
+  // Set if first, last and step are not enough: if the positions of the keys depend on other
+  // arguments, or if the keys need different rights. The function appends each key with its rights.
   // It must tolerate any arguments of the right arity. If they are malformed, the command itself
   // must fail.
   void (*find)(Arguments arguments, KeyUses& uses) = nullptr;
@@ -117,7 +125,8 @@ struct Keys {
 inline constexpr Keys kNoKey = {};
 inline constexpr Keys kOneKey = {1, 1, 1};
 inline constexpr Keys kEachKey = {1, -1, 1};
-// For `find`: appends the keys that follow the key count at position `at`.
+// A helper for Keys::find, for arguments of the form "numkeys key [key ...]" as in EVAL. `at` is
+// the position of numkeys.
 void add_counted_keys(Arguments arguments, size_t at, uint8_t rights, KeyUses& uses);
 
 struct Command {
@@ -134,12 +143,14 @@ struct Command {
   [[nodiscard]] bool may_change() const { return (flags & (kWrite | kMayReplicate)) != 0; }
   // REQUIRES: the arguments match the arity.
   void add_keys(Arguments arguments, KeyUses& uses) const;
-  // Returns the estimate of its row. Without one, a write that may meet a string is assumed to copy
-  // it, and a read is not.
+  // Returns the function that estimates how many bytes the command copies: `keys.copied` if it is
+  // set. By default, a write that can apply to a string is assumed to copy the whole string, and
+  // any other command to copy nothing.
   [[nodiscard]] Copied copied() const;
 };
 
-// True if the command is refused while a node is short of memory.
+// True if the command may make the state larger: it has kDenyOom, or it is a script that may write.
+// A node that is short of memory refuses such commands.
 [[nodiscard]] constexpr bool may_grow(const Command& command) {
   constexpr uint32_t kScript = kSpeculative | kMayReplicate;
   return (command.flags & kDenyOom) != 0 || (command.flags & (kScript | kReadOnly)) == kScript;

@@ -12,7 +12,8 @@ namespace {
 
 bool is_integer(uint64_t header) { return header % 2 == 1; }
 
-// Only the canonical form of an integer is encoded as one, so that decoding restores the bytes.
+// Returns the varint that begins an encoded member. Only an integer in canonical form ("7", but not
+// "07" or "+7") is stored as a number, so that decoding restores the exact bytes.
 uint64_t header_of(std::string_view member) {
   constexpr int64_t kIntegerLimit = int64_t{1} << 62;
   int64_t number = 0;

@@ -17,11 +17,13 @@
 
 namespace quorate::redis::compact {
 
-// Each change rewrites the whole head, so a collection gets rows when it exceeds one of these.
+// The limits of the compact encoding. Each change rewrites all members, so a set that exceeds
+// either limit is converted to separate table records (rows) for its members.
 inline constexpr uint64_t kCountMax = 128;
 inline constexpr size_t kBytesMax = 2 * 1024;
 
-// Iterates over encoded members. Its views are valid until the fields change, or the next next().
+// Iterates over encoded members. The views that it returns are valid until `fields` changes or the
+// iterator moves.
 class Iterator {
  public:
   // `score_bytes` is 0 for a set.
@@ -35,7 +37,7 @@ class Iterator {
 
   [[nodiscard]] std::string_view member();
   [[nodiscard]] std::string_view score() const { return score_; }
-  // The position of the member and its score in the fields.
+  // The byte range of `fields` that the current member and its score occupy.
   [[nodiscard]] size_t offset() const { return offset_; }
   [[nodiscard]] size_t size() const { return fields_.size() - reader_.left() - offset_; }
 
@@ -69,7 +71,8 @@ class DecodedRows {
   [[nodiscard]] const std::vector<Row>& rows() const { return rows_; }
   // The number of rows before this name.
   [[nodiscard]] size_t rank(std::string_view name) const;
-  // The nominal memory, which is the same on all replicas.
+  // The memory that the budget is charged for this object. It does not use sizeof or capacities, so
+  // that all replicas compute the same number.
   [[nodiscard]] size_t bytes() const { return bytes_.size() + 32 * rows_.size(); }
 
  private:

@@ -33,7 +33,8 @@ class Interpreter {
  public:
   struct Source {
     std::string_view hash;
-    std::string_view code;  // without the "#!" line; may be invalidated by the first write
+    // Without the "#!" line; may point into the store, so a write invalidates it.
+    std::string_view code;
   };
   struct Function {
     std::string name;
@@ -52,7 +53,8 @@ class Interpreter {
 
   // Fails unless the script compiles.
   virtual void compile(Call& call, Source script) = 0;
-  // Runs a library, and returns what it has registered.
+  // Runs the top-level code of a function library (FUNCTION LOAD), and returns the functions that
+  // the code has registered.
   [[nodiscard]] virtual std::vector<Function> load(Call& call, Source library) = 0;
   // Writes the script's result or error to the reply. An error does not undo the script's writes.
   virtual void run(Call& call, const Invocation& invocation) = 0;

@@ -13,7 +13,7 @@ namespace quorate::redis {
 namespace {
 
 constexpr uint64_t kPackedCountMax = 128;
-// The shortest element of a reply has six bytes.
+// More random elements than this cannot fit into a reply, because each takes at least six bytes.
 constexpr uint64_t kRandomCountMax = limits::kRedisReplyBytesMax / 6;
 
 }  // namespace
@@ -139,13 +139,13 @@ bool is_packed(Collection& collection) {
 void scan_members(Call& call, Collection& collection, size_t each, const WriteMember& write) {
   const uint64_t cursor = scan_cursor(call, 2);
   const ScanOptions options = scan_options(call, collection.found() ? 3 : call.size(), false);
-  const bool is_set = each == 1;  // Redis 7.0 packs no set of strings
+  const bool is_set = each == 1;  // Redis 7.0 never stores a set as a listpack
   const uint64_t max = !is_set && is_packed(collection) ? kPackedCountMax : options.count;
   const Rows rows = collection.rows(kMemberTag);
   std::string begin;
   append_big_endian(cursor, begin, sizeof(uint32_t));
-  // The reply begins with the next cursor, so the end of the page is found first. A page never ends
-  // between two members with the same hash.
+  // The reply begins with the next cursor, so find the end of the page first. The cursor is a
+  // member's hash, so a page must not end between two members with the same hash.
   const uint64_t first = rows.rank(begin);
   const Rows::Cursor last = rows.at_rank(first + std::min(max, collection.count + 1) - 1);
   const bool has_more = last.valid() && first + max < collection.count;

@@ -18,7 +18,8 @@
 namespace quorate::redis {
 
 inline constexpr std::string_view kMemberTag = "m";
-// The rows of a sorted set by score: its score, then the member.
+// A sorted set has a second row for each member, to keep the members in score order. The name of
+// that row is this tag, the score, and the member.
 inline constexpr std::string_view kOrderTag = "s";
 
 // Convert between a member and the name of its row.
@@ -46,7 +47,8 @@ class Members : public Collection {
 
  private:
   void put_rows(std::string_view member, std::string_view score) const;
-  // Returns an iterator over the compact encoding, and charges a scan of it.
+  // Returns an iterator over the members of a compact set, and charges the budget for reading all
+  // of them.
   [[nodiscard]] compact::Iterator scan() const;
 };
 
@@ -56,7 +58,7 @@ class Pattern {
   Pattern(Call& call, std::string_view text);
   [[nodiscard]] bool matches(std::string_view name) const;
 
-  // The costs of a Glob.
+  // The budget steps for compiling a pattern of `bytes` bytes, and for matching a name against it.
   [[nodiscard]] static uint64_t steps_to_compile(size_t bytes) { return 4 * bytes; }
   [[nodiscard]] static uint64_t steps_to_match(size_t bytes, size_t name_bytes) {
     return name_bytes * (1 + bytes / 64) / 32;
@@ -83,12 +85,14 @@ struct ScanOptions {
 [[nodiscard]] bool is_packed(Collection& collection);
 inline constexpr size_t kPackedBytesMax = 64;
 
-// Writes the whole reply of SSCAN, HSCAN or ZSCAN. `write` appends `each` elements for a member.
+// scan_members() writes the whole reply of SSCAN, HSCAN or ZSCAN. It calls `write` for each member,
+// which must append `each` reply elements: 1 for a set, and 2 for a hash or sorted set.
 using WriteMember = std::function<void(std::string_view member, std::string_view value)>;
 void scan_members(Call& call, Collection& collection, size_t each, const WriteMember& write);
 
-// Returns the ranks of `count` distinct random elements out of `size`, or all ranks in order if
-// count >= size. A negative count returns exactly -count ranks, which may repeat.
+// Chooses elements for SRANDMEMBER and its relatives. Returns `count` distinct random positions
+// (ranks) below `size`, or all positions in order if count >= size. A negative count returns
+// exactly -count positions, which may repeat.
 [[nodiscard]] std::vector<uint64_t> random_ranks(Call& call, uint64_t size, int64_t count);
 
 }  // namespace quorate::redis

@@ -38,8 +38,10 @@ uint64_t count_subscribers(const View& view, Subscription kind, std::string_view
   return sum;
 }
 
-// A notification may be sent where the machine cannot yield, for each of many expired keys. So this
-// takes a bounded time, and says yes in doubt. The nodes match each message again in any case.
+// Returns false only if nobody is subscribed to the channel. The check must be quick, because it
+// may run for each of many expired keys at a point where the state machine cannot pause. So it only
+// compares the literal prefixes of a few patterns, and returns true in doubt. That is harmless:
+// each node matches a message again before it delivers it.
 bool may_have_receivers(const View& view, std::string_view channel) {
   constexpr size_t kPatternsMax = 32;
   const std::string prefix = subscriptions_prefix(view, Subscription::kPattern);
@@ -130,7 +132,8 @@ void count_patterns(Call& call) {
 
 void pubsub_help(Call& call) { help(call, "PUBSUB", find_command("pubsub")->subcommands); }
 
-// _subscribe listener kind name count: sets the number of subscribed clients at this listener.
+// The internal command `_subscribe listener kind name count`. A node process (the listener) reports
+// that `count` of its clients are subscribed to the channel or pattern `name`.
 void set_subscribers(Call& call) {
   uint64_t listener = 0;
   uint64_t count = 0;
@@ -161,7 +164,8 @@ void channel_keys(Arguments arguments, KeyUses& uses) {
   }
 }
 
-// The names of channels are shown only to a client that may read all names.
+// PUBSUB CHANNELS reveals the names of all channels, so it needs the read right for all names,
+// which the empty key stands for.
 void every_channel(Arguments, KeyUses& uses) { uses.push_back({"", rights::kRead}); }
 
 constexpr uint32_t kAnyState = kLoading | kStale;

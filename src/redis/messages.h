@@ -17,7 +17,8 @@
 
 namespace quorate::redis {
 
-// The command group whose "keys" are channels. A channel's slot only matters for publishing.
+// The Command::group of the Pub/Sub commands. Their "keys" are channel names. The hash slot of a
+// channel only decides which Raft group publishes to it; any group can count its subscribers.
 inline constexpr std::string_view kMessageGroup = "pubsub";
 
 enum class Subscription : char { kChannel = 'c', kPattern = 'p', kShard = 's' };
@@ -29,10 +30,12 @@ inline constexpr std::string_view kPolicySetting = "maxmemory-policy";
 // Returns the value of a setting, or an empty string if it was never set.
 [[nodiscard]] std::string_view setting_of(const View& view, std::string_view name);
 
-// Publishes the keyspace notifications that are enabled. Reports its work to `charge`, in steps.
+// Publishes the keyspace notifications for an event, if notify-keyspace-events enables them. It
+// calls `charge` with the budget steps that its work costs.
 void notify(Store& store, Event event, std::string_view name, Address at,
             const std::function<void(uint64_t steps)>& charge);
-// The listener of a subscription, from the table key of its row.
+// Extracts the id of the subscribed node process (the listener) from the table key of a
+// subscription.
 [[nodiscard]] uint64_t listener_of(std::string_view table_key);
 
 }  // namespace quorate::redis

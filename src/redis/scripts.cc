@@ -24,7 +24,8 @@ constexpr uint64_t kMetaRowsBytesMax = 64 * 1024 * 1024;
 // The limit on SCRIPT LOAD for a user who may not write all keys. Only SCRIPT FLUSH removes such
 // scripts, so a restricted user must not be able to use up the space.
 constexpr uint64_t kUserBytesMax = 8 * 1024 * 1024;
-// The overhead that is charged per script or function, which bounds their number.
+// Each script or function counts this many bytes against the limits above, in addition to its
+// source. That also bounds the number of tiny scripts.
 constexpr uint64_t kMetaRowBytes = 256;
 constexpr size_t kHashDigits = 40;
 constexpr size_t kAgeBytes = sizeof(uint64_t);
@@ -42,7 +43,9 @@ Interpreter& interpreter_of(const Call& call) {
   return *call.session.interpreter;
 }
 
-// Runs an internal command. Returns its error text, or an empty string.
+// Runs an internal write command such as `_script`. Only the leader runs the commands that need
+// Lua, so they must make their changes this way to have them replicated. Returns the error text, or
+// an empty string.
 std::string change(Call& call, const Texts& words) {
   std::string text;
   Reply reply(text, 2);
@@ -63,7 +66,8 @@ std::string eight_bytes(uint64_t number) {
   return bytes;
 }
 
-// Updates the byte count in row `b`, and returns the new total.
+// Updates the total size of the stored scripts or functions, which is kept in the row named "b".
+// Returns the new total.
 uint64_t account(Call& call, MetaRows meta_rows, uint64_t added, uint64_t removed) {
   const Rows rows(call, meta_rows);
   const uint64_t sum = read_big_endian(rows.find("b").value_or("")) + added - removed;
@@ -208,7 +212,8 @@ void erase_script(Call& call, const std::string& hash) {
   }
 }
 
-// _script hash source eval|load [user]
+// The internal command `_script hash source eval|load [user]`, which stores a script. With a user,
+// the script counts against that user's limit.
 void put_script(Call& call) {
   Call::require(call[1].size() == kHashDigits, kSyntaxError);
   erase_script(call, std::string(call[1]));
@@ -254,8 +259,8 @@ void load_script(Call& call) {
   call.reply.bulk(hash);
 }
 
-// With several partitions, only scripts from SCRIPT LOAD are reported: EVAL stores a script in just
-// one partition.
+// SCRIPT EXISTS. If the keyspace has several partitions, only scripts from SCRIPT LOAD are
+// reported. EVAL stores a script in just one partition, so EVALSHA could fail in the others.
 void have_scripts(Call& call) {
   const Rows sources(call, MetaRows::kScripts, "s");
   call.reply.array(call.size() - 2);
@@ -270,8 +275,9 @@ void kill_nothing(Call&) { Call::fail("NOTBUSY No scripts in execution right now
 
 // ---- functions ----------------------------------------------------------------------------------
 
-// _library name hash source [function flags description]...
-// The flags are one byte. A description is empty, or a plus sign and its text.
+// The positions of the words in the internal command that stores a library: `_library name hash
+// source [function flags description]...`. The flags are one byte. A description is empty if there
+// is none, and otherwise "+" followed by its text.
 enum LibraryWord : size_t { kLibraryName = 1, kLibraryHash, kLibrarySource, kFirstFunction };
 constexpr size_t kWordsPerFunction = 3;
 
@@ -297,7 +303,8 @@ bool erase_library(Call& call, std::string_view name) {
   return libraries.erase(name);
 }
 
-// RESTORE needs this, because Call::run() refuses FUNCTION FLUSH in one of several partitions.
+// The internal command `_no_libraries`, for FUNCTION RESTORE with FLUSH. RESTORE cannot call
+// FUNCTION FLUSH, because Call::run() refuses that command if the keyspace has several partitions.
 void erase_libraries(Call& call) {
   clear_meta_rows(call, MetaRows::kFunctions);
   call.reply.ok();
@@ -468,7 +475,8 @@ void count_functions(Call& call) {
   call.reply.field("functions_count", Rows(call, MetaRows::kFunctions, "f").size());
 }
 
-// dump = CRC32C of the rest u64, each source as bytes
+// FUNCTION DUMP. The payload is the CRC32C of the rest as a u64, followed by the source of each
+// library with its length. This is not the format of Redis.
 void dump_libraries(Call& call) {
   std::string sources;
   for (Rows::Cursor at = Rows(call, MetaRows::kFunctions, "l").first(); at.valid(); at.next()) {

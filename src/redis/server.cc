@@ -60,7 +60,7 @@ std::string one_of(Call& call, std::initializer_list<std::string_view> values) {
              "') - argument(s) must be one of the following: " + listed);
 }
 
-// _set name value
+// The internal command `_set name value`, by which CONFIG SET changes a setting of the keyspace.
 void put_setting(Call& call) {
   std::string value;
   if (call[1] == kNotifySetting) {
@@ -76,7 +76,7 @@ void put_setting(Call& call) {
   call.reply.ok();
 }
 
-// _get name
+// The internal command `_get name`, which returns a setting of the keyspace.
 void get_setting(Call& call) {
   call.reply.bulk(Rows(call, MetaRows::kSettings).find(call[1]).value_or(""));
 }

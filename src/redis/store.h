@@ -38,7 +38,7 @@ inline constexpr Db kDatabases = 16;
 
 struct Head {
   uint64_t id = 0;
-  uint64_t count = 0;  // of elements
+  uint64_t count = 0;  // the number of elements
   uint64_t bytes = 0;
   std::string_view fields = {};
 };
@@ -53,7 +53,9 @@ enum class MetaRows : char {
   kSubscriptions = 's',
 };
 inline constexpr char kRowMark = 4;
-// The table key prefixes of all rows of a collection, and of all metadata rows of a keyspace.
+// rows_prefix() returns the prefix that the table keys of all rows of the collection `id` share.
+// meta_rows_prefix() returns the prefix of all metadata rows (settings, scripts, ...) of a
+// keyspace.
 [[nodiscard]] std::string rows_prefix(uint64_t id);
 [[nodiscard]] std::string meta_rows_prefix(uint32_t keyspace);
 
@@ -64,9 +66,9 @@ struct Key {
   Stamp expires = Stamp::never();
   // View::find() sets the following fields, and Store::put() ignores them.
   uint64_t version = 0;   // the number of changes since the key was created
-  uint64_t created = 0;   // a revision
+  uint64_t created = 0;   // the revision at which the key was created
   uint64_t modified = 0;  // the revision of the last change
-  uint64_t bytes = 0;     // of the value, or of a collection with all its rows
+  uint64_t bytes = 0;     // the size of a string, or of a collection with all its rows
   uint64_t count = 0;     // the elements of a collection
   bool was_decompressed = false;
 };
@@ -85,8 +87,9 @@ class View {
   // Without `with_value`, the value of a string may be missing.
   [[nodiscard]] virtual Key find(Address at, bool with_value) const = 0;
   [[nodiscard]] virtual const state::Table& table() const = 0;
-  // Each key of a database, even an expired one, has a table entry named by this prefix and the
-  // key.
+  // Returns the prefix of the database's keys in table(). Each key is stored under this prefix
+  // followed by its name. A scan of the table also finds keys that have expired but are not yet
+  // removed.
   [[nodiscard]] virtual std::string keys_prefix(Db db) const = 0;
   [[nodiscard]] virtual uint32_t keyspace() const = 0;
   // Grows with each change of a key or a row, and with each message.
@@ -97,13 +100,14 @@ class View {
   [[nodiscard]] Db databases() const { return keyspace() == 0 ? kDatabases : 1; }
 };
 
-// Arguments may point into the table.
+// Adds the writing operations to View. Their string arguments may point into the table itself.
 class Store : public View {
  public:
-  // Replaces a key. If it had a head with another id, the old rows are removed. Fails if the value
-  // violates a unique index.
+  // Creates or replaces a key. If the old value was a different collection (its head has another
+  // id), the elements of that collection are removed. Fails if the value violates a unique index.
   [[nodiscard]] virtual Status put(Address at, const Key& key) = 0;
-  // REQUIRES: the key exists. With `keeps_rows`, the caller must put its head under another key.
+  // REQUIRES: the key exists. With `keeps_rows`, the elements of a collection stay in the table, as
+  // RENAME needs. The caller must then store the key's value (the head) under another key.
   virtual void remove(Address at, bool keeps_rows) = 0;
   // REQUIRES: the key is found, and the time is in the future.
   virtual void expire(Address at, Stamp expires) = 0;
@@ -113,8 +117,8 @@ class Store : public View {
   virtual void erase_row(const state::Table::Place& place) = 0;
   // Publishes a message to the subscribers on all nodes.
   virtual void emit(std::string_view channel, std::string_view message, bool is_sharded) = 0;
-  // Stores the encoded command that reverts a pop. The group runs it if the pop is not
-  // acknowledged.
+  // Stores the encoded command that would put the elements of a blocking pop back. The group runs
+  // the command unless the client's node confirms that it has delivered the reply.
   virtual void add_unacked_pop(Db db, std::string_view command) = 0;
 
   // A command makes its changes between begin() and commit() or undo(). These calls may be nested.
@@ -123,8 +127,9 @@ class Store : public View {
   [[nodiscard]] virtual Status commit() = 0;
   virtual void undo() = 0;
 
-  // The store measures its changes, including those that it makes by itself, such as the entries of
-  // indexes and the removal of expired keys. All replicas get the same numbers.
+  // The work and memory that changes have used, to be charged to the command's budget. This
+  // includes the changes that the store makes by itself, such as index entries and the removal of
+  // expired keys. All replicas get the same numbers.
   struct Cost {
     uint64_t steps = 0;         // since the last call, or the last begin() or undo()
     uint64_t memory_bytes = 0;  // undo records and growth since the outermost begin()

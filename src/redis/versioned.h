@@ -22,8 +22,8 @@ struct Condition {
     kNone = 0,
     kAbsent = 1,    // fails with already_exists
     kPresent = 2,   // fails with not_found
-    kVersion = 3,   // this and the next two fail with precondition_failed
-    kModified = 4,  // the revision of its last change
+    kVersion = 3,   // this kind and the next two fail with precondition_failed
+    kModified = 4,  // compares the revision of the key's last change
     kValue = 5,
   };
   Kind kind = Kind::kNone;
@@ -82,10 +82,12 @@ struct KvOptions {
 // Checks the number of keys of a KV.* command, and their names.
 [[nodiscard]] std::string check_kv_keys(const KeyUses& uses);
 
-// Writes a key as a map. An empty `name` is left out. The caller appends `more` pairs.
+// Writes a key's value, version, revisions and expiry as a map. The field "key" is left out if
+// `name` is empty. The map's size includes `more` additional pairs, which the caller must append.
 void write_kv_item(std::string_view name, const Key& key, bool with_value, size_t more,
                    Reply& reply);
-// Writes the reply of KV.GET, which is null for a missing key. -1 is an unknown staleness.
+// Writes the reply of KV.GET, which is null for a missing key. `staleness_millis` says how far the
+// replica may be behind the leader, or is -1 if that is unknown.
 void write_kv_get_reply(const Key& key, bool with_value, int64_t staleness_millis, Reply& reply);
 
 }  // namespace quorate::redis

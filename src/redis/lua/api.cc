@@ -15,7 +15,8 @@ namespace {
 // The arguments of one command must fit into a log entry.
 constexpr size_t kCommandBytesMax = limits::kRedisReplyBytesMax;
 constexpr size_t kFunctionsMax = 10'000;
-// Connection-level commands, which are not in the command table.
+// Commands that the connection handles itself, so they are not in the command table. A script that
+// calls one of them gets "not allowed from script", as in Redis, instead of "unknown command".
 constexpr std::string_view kConnectionCommands[] = {
     "acl",        "asking",     "auth",      "bgrewriteaof", "bgsave",   "client",
     "cluster",    "command",    "config",    "debug",        "discard",  "exec",
@@ -25,7 +26,7 @@ constexpr std::string_view kConnectionCommands[] = {
     "slowlog",    "ssubscribe", "subscribe", "sunsubscribe", "sync",     "unsubscribe",
     "unwatch",    "wait",       "watch"};
 
-// Replaces the value on top by a table that has it as its only field.
+// Replaces the value on top of the Lua stack by the table {name = value}.
 int wrap(lua_State* lua, const char* name) {
   lua_createtable(lua, 0, 1);
   lua_insert(lua, -2);
@@ -37,7 +38,7 @@ std::string_view trimmed(std::string_view error) {
   return error.substr(0, error.find_last_not_of("\r\n") + 1);
 }
 
-// Pushes an error table. A one-word text gets the prefix "ERR".
+// Pushes the table {err = text}. A text of one word has no error code, and gets the prefix "ERR".
 int push_error(lua_State* lua, std::string_view text) {
   push_text(lua, text.find(' ') == text.npos ? "ERR " : "");
   push_text(lua, trimmed(text));
@@ -108,7 +109,7 @@ class ResultWriter {
   explicit ResultWriter(lua_State* lua)
       : lua_(lua), sandbox_(Sandbox::of(lua)), job_(sandbox_.job()), reply_(job_.call.reply) {}
 
-  // Pops the value.
+  // Writes the value on top of the Lua stack as a reply, and pops it.
   void write(int depth) {
     const int at = lua_gettop(lua_);
     const size_t before = reply_.out().size();
@@ -144,8 +145,9 @@ class ResultWriter {
     return job_.text;
   }
 
-  // Reply supports neither big numbers nor verbatim formats other than "txt". For these, we write
-  // the most similar type and patch the bytes that differ.
+  // Writes a table that stands for a single value, such as {err = "..."} or {double = 1.5}. Returns
+  // false for any other table. Reply supports neither big numbers nor verbatim formats other than
+  // "txt", so for these we write the most similar type and patch the bytes that differ.
   bool write_scalar(int table) {
     const size_t begin = reply_.out().size();
     const bool is_resp3 = reply_.protocol() == 3;
@@ -359,7 +361,8 @@ bool is_within(lua_State* lua, int64_t low, int64_t high) {
   return whole_of(lua_tonumber(lua, 1)) >= low && whole_of(lua_tonumber(lua, 1)) <= high;
 }
 
-// A client must not be able to flood a node's log, so the text is discarded.
+// redis.log(). It checks its arguments but discards the text, because a client must not be able to
+// flood a node's log.
 int drop_log(lua_State* lua) {
   demand(lua, lua_gettop(lua) >= 2, "ERR redis.log() requires two arguments or more.");
   demand(lua, lua_isnumber(lua, 1) != 0, "ERR First argument must be a number (log level).");
@@ -374,7 +377,8 @@ int set_protocol(lua_State* lua) {
   return 0;
 }
 
-// Every change is replicated, whatever a script asks for.
+// redis.set_repl(). It only checks its argument: every change is replicated, whatever a script asks
+// for.
 int set_replication(lua_State* lua) {
   demand(lua, lua_gettop(lua) == 1, "ERR redis.set_repl() requires two arguments.");
   demand(lua, is_within(lua, 0, 3),

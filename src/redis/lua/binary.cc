@@ -10,7 +10,8 @@
 namespace quorate::redis::lua {
 namespace {
 
-// Integers may be wider than 8 bytes. The extra bytes are written as zeros and ignored on reading.
+// Appends an integer of `size` bytes. The struct library allows sizes above 8; the extra bytes are
+// written as zeros, and ignored on reading.
 void add_integer(Text& text, uint64_t number, size_t size, bool is_big_endian = true) {
   for (size_t at = 0; at < size; ++at) {
     const size_t place = is_big_endian ? size - 1 - at : at;
@@ -47,8 +48,8 @@ double fraction_of(uint64_t bits, size_t size) {
 // A table that is nested more deeply is packed as nil.
 constexpr int kPackedDepthMax = 16;
 
-// Writes a type code and a number. Consecutive codes stand for widths of `size` bytes, twice that,
-// and so on.
+// Writes a MessagePack type code and a number in the smallest width that fits. `code` stands for a
+// width of `size` bytes, and each following code for twice the width: 0xcc is uint8, 0xcd uint16.
 void pack_head(Text& text, uint64_t number, int code, size_t size) {
   for (; size < 8 && number >> (8 * size) != 0; size *= 2) {
     ++code;
@@ -105,7 +106,7 @@ void pack_table(lua_State* lua, Text& text, int depth) {
   }
 }
 
-// Pops the value.
+// Appends the value on top of the Lua stack as MessagePack, and pops it.
 void pack_value(lua_State* lua, Text& text, int depth) {
   const int type = lua_type(lua, -1);
   if (type == LUA_TSTRING) {
@@ -199,7 +200,8 @@ struct Unpacker {
   }
 };
 
-// With a limit or an offset, the first result is the next offset, or -1 at the end.
+// Implements cmsgpack.unpack, unpack_one and unpack_limit. If a limit or an offset is given, the
+// first Lua result is the offset at which to continue, or -1 at the end of the input.
 int unpack_messages(lua_State* lua, int64_t limit, int64_t offset) {
   const std::string_view bytes = check_text(lua, 1);
   const auto size = static_cast<int>(bytes.size());

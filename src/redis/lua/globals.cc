@@ -13,11 +13,14 @@ extern "C" {
 namespace quorate::redis::lua {
 namespace {
 
-// Fields of the registry: the tables behind the proxy of the globals, and its metatable.
+// Keys in the Lua registry. The first two name the real tables of globals: for running scripts, and
+// for loading a function library. Scripts only see a read-only proxy, whose metatable is stored
+// under the third key.
 constexpr char kAllGlobals[] = "globals";
 constexpr char kLoadingGlobals[] = "loading";
 constexpr char kGlobalsMetatable[] = "metatable";
-// The heap limits the number of elements, but a sparse table can report a much larger length.
+// The most elements that fit into the Lua heap. A sparse table can report a much larger length, and
+// a library function that loops up to that length would run for too long without yielding.
 constexpr int64_t kElementsMax = kHeapBytesMax / 16;
 
 // ---- proxies ------------------------------------------------------------------------------------
@@ -29,19 +32,21 @@ int refuse_global(lua_State* lua) {
                     luaL_checkstring(lua, 2));
 }
 
-// Makes a missing field of the table on top an error.
+// Gives the table on top of the stack a metatable that raises an error if a missing field is read.
 void make_strict(lua_State* lua) {
   lua_newtable(lua);
   add_functions(lua, {{"__index", refuse_global}});
   lua_setmetatable(lua, -2);
 }
 
-// Replaces the table on top by an empty read-only proxy. getmetatable() of the proxy returns a
-// proxy of an empty table, whose own metatable reads as false.
+// Replaces the table on top of the stack by a read-only proxy: an empty table whose metatable
+// forwards reads and refuses writes. A script cannot get at that metatable; getmetatable() returns
+// another read-only, empty table instead.
 //
-// The table is element 1 of the real metatable. A map from proxy to table would be hashed by
-// address. The order of garbage collection, and with it the points at which a script yields, would
-// then differ between two runs of the simulator with the same seed.
+// unwrap() finds the original table as element 1 of the proxy's metatable. A separate map from
+// proxy to table would be hashed by address. The order of garbage collection, and with it the
+// points at which a script yields, would then differ between two runs of the simulator with the
+// same seed.
 void protect(lua_State* lua, bool shows_metatable = true) {
   const int table = lua_gettop(lua);
   lua_newtable(lua);
@@ -62,7 +67,8 @@ void protect(lua_State* lua, bool shows_metatable = true) {
   lua_replace(lua, table);
 }
 
-// If the first argument is a proxy, this replaces it by its table.
+// If the first argument is a read-only proxy (see protect()), this replaces it by the table behind
+// the proxy and returns true.
 bool unwrap(lua_State* lua) {
   if (!lua_istable(lua, 1) || luaL_getmetafield(lua, 1, "__newindex") == 0) {
     return false;
@@ -103,7 +109,8 @@ int64_t length_of_first(lua_State* lua) {
   return static_cast<int>(lua_objlen(lua, 1));
 }
 
-// For table.insert and table.remove. A call with kWithPosition arguments includes a position.
+// Guards table.insert and table.remove, which shift all elements after a position without yielding:
+// it bounds that work and charges it. A call has a position if it has kWithPosition arguments.
 template <int kWithPosition>
 void guard_shift(lua_State* lua) {
   guard_change(lua);
@@ -124,7 +131,8 @@ void guard_unpack(lua_State* lua) {
   Sandbox::of(lua).work(static_cast<size_t>(std::max<int64_t>(count, 0)));
 }
 
-// Supplies a default comparator, so that each comparison triggers the call hook and can yield.
+// Guards table.sort. It supplies a comparator if there is none, so that each comparison is a
+// function call. That triggers the sandbox's hook, which lets a long sort yield or be stopped.
 void guard_sort(lua_State* lua) {
   luaL_argcheck(lua, length_of_first(lua) <= kElementsMax, 1, "array too big");
   if (lua_isnoneornil(lua, 2)) {
@@ -136,7 +144,8 @@ void guard_sort(lua_State* lua) {
   }
 }
 
-// The library negates the number of digits, which overflows (CVE-2024-31449).
+// Guards bit.tohex by clamping the number of digits. The library negates a negative number of
+// digits, which overflows for INT_MIN (CVE-2024-31449).
 void guard_tohex(lua_State* lua) {
   if (lua_isnumber(lua, 2) != 0) {
     const double digits = lua_tonumber(lua, 2);
@@ -147,7 +156,8 @@ void guard_tohex(lua_State* lua) {
 
 // ---- replacements -------------------------------------------------------------------------------
 
-// pcall. As in Redis, it returns a command's error as a string instead of a table.
+// Replaces Lua's pcall. As in Redis, it returns the error of a failed redis.call() as a string
+// instead of the table {err = "..."}.
 int call_protected(lua_State* lua) {
   luaL_checkany(lua, 1);
   const bool is_ok = lua_pcall(lua, lua_gettop(lua) - 1, LUA_MULTRET, 0) == 0;
@@ -211,7 +221,7 @@ int join_elements(lua_State* lua) {
   return 1;
 }
 
-// The generator is lrand48() of POSIX, as in Redis, so a seed gives the same numbers.
+// math.random. The generator is lrand48() of POSIX, as in Redis, so a seed gives the same numbers.
 int draw_number(lua_State* lua) {
   uint64_t& state = Sandbox::of(lua).job().random;
   state = (state * 0x5deece66d + 0xb) & 0xffff'ffff'ffff;

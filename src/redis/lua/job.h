@@ -27,12 +27,14 @@ struct Job {
   Call& call;
   const Interpreter::Invocation& invocation;
 
-  // A script may set these for itself.
+  // Settings that a script may change for its own run: with redis.setresp(), math.randomseed(), and
+  // the configuration functions of cjson (indexed by JsonSetting).
   int protocol = 2;
   uint64_t random = 0;
   std::array<int, 9> json = {0, 2, 10, 1000, 1000, 14, 1, 0, 1};
 
-  // State for FUNCTION LOAD, whose work is limited.
+  // These are used while a library's top-level code runs (FUNCTION LOAD). The two counters enforce
+  // the limits on its running time and on the size of its descriptions.
   bool is_loading = false;
   uint64_t yield_points = 0;
   std::vector<Interpreter::Function> functions = {};
@@ -51,7 +53,7 @@ void set_global(lua_State* lua, const char* name);
 // Switches between the restricted globals of a loading library and the full set.
 void choose_globals(lua_State* lua, bool is_loading);
 
-// Each adds its functions to the table on top.
+// Each of these adds the functions of one library to the table on top of the Lua stack.
 void add_patterns(lua_State* lua);
 void add_json(lua_State* lua);
 void add_message_pack(lua_State* lua);
@@ -60,7 +62,7 @@ void add_redis(lua_State* lua, bool is_loading);
 
 // The field of the registry in which redis.register_function() puts callbacks by their names.
 inline constexpr char kCallbacks[] = "callbacks";
-// Writes the value on top as the reply of the job.
+// Writes the value on top of the Lua stack as the reply of the running command.
 void write_result(lua_State* lua);
 [[nodiscard]] std::array<char, 40> sha1_digits(std::string_view bytes);
 

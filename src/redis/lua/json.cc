@@ -22,7 +22,7 @@ class JsonWriter {
   JsonWriter(lua_State* lua, Text& text)
       : lua_(lua), text_(text), settings_(Sandbox::of(lua).job().json) {}
 
-  // Pops the value.
+  // Writes the value on top of the Lua stack as JSON, and pops it.
   void write(int depth) {
     const int type = lua_type(lua_, -1);
     if (type == LUA_TSTRING) {
@@ -137,7 +137,7 @@ class JsonWriter {
   const decltype(Job::json)& settings_;
 };
 
-// The text ends at its first zero byte.
+// Parses JSON into Lua values. The input is a C string, so it ends at its first zero byte.
 class JsonReader {
  public:
   JsonReader(lua_State* lua, const char* text)
@@ -151,7 +151,7 @@ class JsonReader {
   }
 
  private:
-  // Punctuation tokens use their own character as their kind.
+  // The kind of a token. For punctuation such as '{' or ',', the kind is the character itself.
   enum Kind : char { kString = '"', kScalar = 's', kWrong = '!' };
 
   void expect(char kind, const char* expected) {
@@ -256,7 +256,7 @@ class JsonReader {
     }
   }
 
-  // The number in "\uXXXX", or -1.
+  // Parses an escape of the form "\uXXXX". Returns its UTF-16 code unit, or -1 if it is malformed.
   static int code_unit(const char* at) {
     uint16_t unit = 0;
     return strnlen(at, 6) == 6 && at[0] == '\\' && at[1] == 'u' &&
@@ -312,7 +312,7 @@ int decode_json(lua_State* lua) {
   return 1;
 }
 
-// Sets a setting if its argument is given, and pushes its value.
+// Changes a cjson setting if the Lua argument at `at` is not nil, and pushes the current value.
 void exchange_setting(lua_State* lua, int at, JsonSetting setting) {
   int& value = Sandbox::of(lua).job().json[setting];
   if (setting == kSparseConverts || setting >= kKeepsBuffer) {

@@ -31,7 +31,8 @@ bool is_in_class(unsigned char byte, unsigned char letter) {
   }
 }
 
-// An item stands for one byte: "a", ".", "%d" or "[^a-z]".
+// True if `byte` matches `item`, which is a piece of a pattern that matches exactly one byte, such
+// as "a", ".", "%d" or "[^a-z]".
 bool is_in_item(unsigned char byte, std::string_view item) {
   const auto at = [&](size_t index) { return static_cast<unsigned char>(item[index]); };
   if (item[0] != '[') {
@@ -70,7 +71,8 @@ class Matcher {
     return false;
   }
 
-  // The first capture of a pattern that has none is the whole match.
+  // Pushes the capture with this zero-based index. If the pattern has no captures, index 0 stands
+  // for the whole match.
   void push_capture(int index) const {
     if (index >= count_) {
       require(index == 0, "invalid capture index");
@@ -111,7 +113,8 @@ class Matcher {
     }
   }
 
-  // Returns the end of the match.
+  // Matches `pattern` against the subject from offset `at`. Returns the offset at which the match
+  // ends, or kNoMatch.
   size_t match(size_t at, const char* pattern, int depth) {
     require(depth <= kPatternDepthMax, "pattern too complex");
     while (sandbox_.work(), at != kNoMatch && *pattern != '\0') {
@@ -138,7 +141,8 @@ class Matcher {
     return at;
   }
 
-  // `pattern` points to the quantifier after the item.
+  // Matches a repeated item and then the rest of the pattern, with backtracking. `pattern` points
+  // to the quantifier (?, *, + or -) that follows the item.
   size_t repeat(size_t at, std::string_view item, const char* pattern, int depth) {
     const char sign = *pattern++;
     size_t found = kNoMatch;
@@ -182,7 +186,8 @@ class Matcher {
     return found;
   }
 
-  // Takes "%bxy", "%f[set]" or "%1" from the pattern.
+  // Consumes and matches "%bxy" (balanced delimiters), "%f[set]" (a frontier) or "%1" (an earlier
+  // capture).
   size_t match_special(size_t at, const char*& pattern) {
     const char kind = pattern[1];
     pattern += 2;
@@ -282,7 +287,8 @@ int find_pattern(lua_State* lua) {
   return kGivesPlace ? 2 + matcher.push_captures(0) : matcher.push_captures(1);
 }
 
-// Its upvalues are the subject, the pattern, and the next position.
+// The iterator that string.gmatch returns. Its upvalues are the subject, the pattern, and the
+// offset at which the next search begins.
 int next_match(lua_State* lua) {
   Matcher matcher(lua, text_at(lua, lua_upvalueindex(1)));
   const auto from = static_cast<size_t>(lua_tointeger(lua, lua_upvalueindex(3)));

@@ -18,12 +18,15 @@ constexpr char kHeapIsFull[] =
     "OOM the script needs more than 64 MiB of memory; it has changed nothing";
 constexpr int kHookMask = LUA_MASKCOUNT | LUA_MASKCALL;
 constexpr size_t kInstructionsPerHookMax = 1000;
-// The allocator cannot adjust a coroutine's hook, so that hook runs after each instruction.
+// The debug hook counts a script's instructions. After a large allocation, the allocator makes the
+// hook run at once, but it can only do so for the main Lua thread. So in a coroutine, the hook runs
+// after every instruction.
 constexpr int kInstructionsPerCoroutineHook = 1;
-// One instruction may read a whole string or table. So each instruction costs one extra tick per
-// this many bytes of the largest block.
+// A single Lua instruction may read a whole string or table, for example to compare two strings. So
+// each instruction is charged one extra tick per this many bytes of the largest allocation so far.
 constexpr size_t kBytesPerInstructionTick = 2048;
-// A state that has had a larger block is not kept, because its hook would slow later scripts.
+// A Lua state that has ever made a larger allocation is not reused. Its instructions count as
+// expensive (see above), so the hook would run often and slow down later scripts.
 constexpr size_t kKeptBlockBytesMax = 1024 * 1024;
 // Limits FUNCTION LOAD to several tenths of a second.
 constexpr uint64_t kLoadingYieldPointsMax = 10'000;
@@ -36,7 +39,8 @@ constexpr size_t kNodeBytes = 40;
 constexpr size_t kNextNodeOffset = 32;
 // A smaller table is rehashed quickly, even if all its keys collide.
 constexpr size_t kLargeHashNodes = 4096;
-// Each step along a chain takes a few nanoseconds.
+// A script is aborted if rehashing its tables could take more steps along collision chains than
+// this. A step takes a few nanoseconds.
 constexpr size_t kRehashStepsMax = 10'000'000;
 
 bool is_large_hash_part(size_t bytes) {
@@ -101,10 +105,11 @@ void Sandbox::maybe_yield() {
   }
 }
 
-// Lua rehashes a table without calling the hook, in a time that is quadratic in the length of its
-// collision chains, and a script can choose colliding keys. A rehash begins with an allocation, but
-// the allocator is not told for which table. So this measures the chains of all large ones. A block
-// that is no hash part has no pointers to itself, and counts as one without chains.
+// Aborts a script that has filled a table with colliding keys. Lua rehashes a table without calling
+// the hook, in a time that is quadratic in the length of the collision chains, so this could block
+// the event loop. A rehash begins with an allocation, but the allocator is not told for which
+// table. So this measures the chains of all large tables. An allocation that merely has the size of
+// a hash part contains no pointers into itself, and so counts as having no chains.
 void Sandbox::check_hash_collisions() {
   for (const std::string_view nodes : hash_parts_) {
     const auto begin = reinterpret_cast<uintptr_t>(nodes.data());
@@ -173,7 +178,8 @@ void* Sandbox::allocate(void* sandbox, void* old, size_t old_size, size_t size) 
   return block + 1;
 }
 
-// Calls are counted too, because a C function may make many calls without executing an instruction.
+// Lua calls this hook every few instructions, to count the script's work. It is also called for
+// each function call, because a C function may make many calls without executing an instruction.
 void Sandbox::hook(lua_State* lua, lua_Debug* event) {
   Sandbox& self = of(lua);
   const size_t ticks = 1 + self.largest_ / kBytesPerInstructionTick;
@@ -181,7 +187,8 @@ void Sandbox::hook(lua_State* lua, lua_Debug* event) {
     return self.work(4 + ticks);
   }
   self.work(ticks * static_cast<size_t>(lua_gethookcount(lua)));
-  // Lua does not collect when memory runs out, and its collector lags behind large strings.
+  // Force a garbage collection as the heap fills up. Lua 5.1 does not collect when an allocation
+  // fails, and its incremental collector falls behind if a script creates large strings.
   if (self.bytes_ > self.collect_at_) {
     lua_gc(lua, LUA_GCCOLLECT, 0);
     self.collect_at_ =
@@ -213,7 +220,8 @@ bool Sandbox::compile(lua_State* lua, std::string_view code, const char* name) {
     *size = piece.size();
     return piece.data();
   };
-  lua_gc(lua, LUA_GCSTOP, 0);  // the parser does not anchor the chunk's name (CVE-2025-49844)
+  // The garbage collector could free the chunk's name during parsing (CVE-2025-49844).
+  lua_gc(lua, LUA_GCSTOP, 0);
   const int status = lua_load(lua, read, &pieces, name);
   lua_gc(lua, LUA_GCRESTART, 0);
   return status == 0;

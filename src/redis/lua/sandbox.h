@@ -17,7 +17,8 @@
 
 namespace quorate::redis::lua {
 
-// The maximum nesting of replies, JSON and MessagePack, which recurse on a fiber's stack.
+// The maximum nesting depth of replies, JSON and MessagePack. The converters are recursive, and
+// must not overflow the stack of the fiber on which a script runs.
 inline constexpr int kNestingMax = 1000;
 inline constexpr size_t kHeapBytesMax = 64 * 1024 * 1024;
 
@@ -35,13 +36,14 @@ class Sandbox {
     return *static_cast<Sandbox*>(self);
   }
 
-  // Calls `body` with an empty stack, in a new state if there is none. If it raises an error, the
-  // command fails with that text.
+  // Calls `body` with an empty Lua stack, and first creates the Lua state if there is none. If
+  // `body` raises a Lua error, the Redis command fails with the text of that error.
   void enter(Job& job, lua_CFunction body);
   // Jumps out of enter(), bypassing any pcall, and frees the state. The command ends with
   // `outcome`; if that is kDone, it fails with `error`.
   [[noreturn]] void abandon(Outcome outcome, const char* error = nullptr);
-  // Counts work in ticks of about 10 ns. May yield, or call abandon().
+  // Records that the script has done `ticks` of work, each about 10 ns. After enough work, it lets
+  // the event loop run, and calls abandon() if the script must stop.
   void work(size_t ticks = 1) {
     ticks_ += ticks;
     if (ticks_ >= kTicksPerYield) {
@@ -51,7 +53,8 @@ class Sandbox {
   void work_for(size_t bytes) { work(4 + bytes / 16); }
   // Like luaL_loadbuffer(), but never loads bytecode. Returns false if it has pushed an error.
   [[nodiscard]] bool compile(lua_State* lua, std::string_view code, const char* name);
-  // Must precede the creation of a coroutine, which inherits the hook.
+  // Call this before a script creates a coroutine. The coroutine inherits the debug hook that
+  // counts instructions, and this sets the hook to an interval that is safe for it.
   static void prepare_coroutine(lua_State* lua);
 
   [[nodiscard]] Job& job() const { return *job_; }
@@ -66,7 +69,8 @@ class Sandbox {
 
   static void* allocate(void* sandbox, void* old, size_t old_size, size_t size);
   static void hook(lua_State* lua, lua_Debug* event);
-  // Returns false after abandon().
+  // Runs `body` under setjmp, and sets `status` to Lua's result. Returns false if abandon() was
+  // called.
   bool attempt(lua_CFunction body, int& status);
   void maybe_yield();
   void check_hash_collisions();
@@ -77,7 +81,8 @@ class Sandbox {
   size_t bytes_ = 0;
   size_t largest_ = 0;  // the largest block that the state has ever allocated
   size_t collect_at_ = 0;
-  // The blocks whose size is that of the hash part of a large table.
+  // The allocations that, judging by their size, may be the hash part of a large Lua table.
+  // check_hash_collisions() inspects them.
   std::vector<std::string_view> hash_parts_;
 
   Job* job_ = nullptr;
@@ -100,7 +105,7 @@ class Text {
 
   void add(std::string_view bytes);
   void add(char byte) { add({&byte, 1}); }
-  // Leaves the string in its slot, which becomes the top.
+  // Stores the finished string in the object's stack slot, and pops everything above that slot.
   void finish();
   [[nodiscard]] size_t size() const { return size_; }
 

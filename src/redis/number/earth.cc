@@ -18,12 +18,13 @@ constexpr double kRadiusMeters = 6372797.560856;
 constexpr double kHalfEquatorMeters = 20037726.37;
 constexpr double kRadiansPerDegree = std::numbers::pi / 180;
 
-// A coordinate from -reach to reach, cut into 2^level strips.
+// One axis of the geohash grid: the degrees from -reach to +reach, cut into 2^level equal strips.
 struct Axis {
   double reach;
   int level;
 
-  // The upper bound itself falls into an extra strip.
+  // Returns the index of the strip that contains `degrees`. Exactly +reach gives 2^level, which is
+  // one past the last strip.
   [[nodiscard]] uint32_t strip_of(Score degrees) const {
     return static_cast<uint32_t>(std::ldexp((degrees.value() + reach) / (2 * reach), level));
   }
@@ -34,7 +35,8 @@ struct Axis {
   [[nodiscard]] Score middle_of(uint32_t strip) const {
     return Score(std::clamp((begin_of(strip) + end_of(strip)) / 2, -reach, reach));
   }
-  // Strips wrap around.
+  // Returns the previous (`way` is -1), the same (0) or the next (1) strip. The first and the last
+  // strip are neighbours.
   [[nodiscard]] uint32_t beside(uint32_t strip, int way) const {
     return way == 0 ? strip : (strip + static_cast<uint32_t>(way)) & ((1u << level) - 1);
   }

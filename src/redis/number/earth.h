@@ -29,7 +29,8 @@ struct Place {
   [[nodiscard]] Score score() const;
   // The standard geohash, with 11 characters.
   [[nodiscard]] std::string geohash() const;
-  // `unit` is a length in meters.
+  // Returns the distance in multiples of `unit`, which is a length in meters: 1000 gives
+  // kilometers.
   [[nodiscard]] Score distance_to(Place other, Score unit) const;
 };
 
@@ -43,7 +44,7 @@ struct Area {
 
   // Returns half-open score ranges that cover the area, in the order in which Redis searches them.
   [[nodiscard]] std::vector<std::pair<Score, Score>> cover() const;
-  // The distance of a place from the center in units, if it is inside.
+  // If the place is inside the area, returns its distance from the center in multiples of `unit`.
   [[nodiscard]] std::optional<Score> distance_of(Place place) const;
 };
 

@@ -34,17 +34,19 @@ class Score {
   [[nodiscard]] static Score from_bytes(std::string_view bytes);
 
   Score() = default;  // zero
-  // These two are only for this folder.
+  // Only the code in this folder may use these two, so that all floating-point arithmetic stays
+  // here.
   explicit Score(double value) : value_(value) {}
   [[nodiscard]] double value() const { return value_; }
 
-  // With 17 digits, or "inf" or "-inf".
+  // Formats the score with up to 17 significant digits, or as "inf" or "-inf".
   [[nodiscard]] std::string text() const;
   // Returns bytes that sort in numeric order; -0 becomes 0. REQUIRES: is_number().
   [[nodiscard]] std::string bytes() const;
   // Truncates towards zero. Returns nullopt if the magnitude exceeds 2^62.
   [[nodiscard]] std::optional<int64_t> whole() const;
-  // False for the sum of opposite infinities, and the product of zero and an infinity.
+  // False for NaN, which results from adding opposite infinities or multiplying zero by an
+  // infinity.
   [[nodiscard]] bool is_number() const { return value_ == value_; }
 
   [[nodiscard]] Score operator+(Score other) const;

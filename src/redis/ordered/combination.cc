@@ -15,7 +15,8 @@
 namespace quorate::redis::ordered {
 namespace {
 
-// The memory for a source: its collection, its cursor and their places in the containers.
+// The memory that the budget is charged for each input key: its Collection, its cursor, and their
+// entries in the containers.
 constexpr uint64_t kSourceBytes = 640;
 
 Score or_zero(Score score) { return score.is_number() ? score : Score(); }
@@ -80,8 +81,8 @@ Combination::Combination(Call& call, Kind kind) : call_(call), kind_(kind) {
   for (size_t at = keys_at + sources_.size(); at < call.size();) {
     at = read_option(at);
   }
-  // An intersection iterates over the smallest set. A union also adds scores in this order, so that
-  // it rounds like Redis.
+  // Sort the inputs by size, because an intersection iterates over the smallest set. Redis also
+  // adds the scores of a union in this order, and the order affects floating-point rounding.
   if (kind != kDifference) {
     call.maybe_yield(sources_.size() * std::bit_width(sources_.size()));
     std::ranges::stable_sort(sources_, [&call](const Source& a, const Source& b) {
@@ -157,7 +158,8 @@ void Combination::filter(const Emit& emit) const {
 }
 
 void Combination::write_sorted() const {
-  std::map<std::string, Score> sorted;  // a row does not keep the sign of zero
+  // Maps the sort key (score and member) to the score, because the sort key turns -0 into 0.
+  std::map<std::string, Score> sorted;
   size_t bytes = 0;
   search([&](Scored scored) {
     bytes += sorted.emplace(scored.row(), scored.score).first->first.size();

@@ -32,7 +32,8 @@ class Reading {
  private:
   size_t read_option(size_t at);
   [[nodiscard]] EntryId read_position(size_t index) const;
-  // These return false if they have written nothing.
+  // These two write the entries of one stream that come after the id `after`. They return false if
+  // the stream has nothing new, and then write nothing.
   bool serve(std::string_view key, EntryId after) const;
   bool serve_group(Stream& stream, EntryId after) const;
   void write_key(std::string_view key) const;
@@ -47,7 +48,8 @@ class Reading {
   uint64_t count_max_ = UINT64_MAX;
   bool needs_acknowledgements_ = true;
   Arguments keys_;
-  std::vector<EntryId> positions_;  // for a group, kGreatestId stands for ">"
+  // For each key, the id after which to read. In XREADGROUP, kGreatestId stands for ">".
+  std::vector<EntryId> positions_;
 };
 
 Reading::Reading(Call& call) : call_(call) {

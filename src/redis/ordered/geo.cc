@@ -102,9 +102,11 @@ class Search {
     std::string row;
     Score distance;
   };
-  // The memory for a hit without its name, including its words in a _GEOSTORE.
+  // The memory that the budget is charged for each search result, in addition to the member's name.
+  // It includes the arguments that store() builds for the result.
   static constexpr uint64_t kHitBytes = 192;
-  // Sorted by distance times `direction_`, and then by the order in which they were found.
+  // The search results. The key is the distance times `direction_`, which is 1 for ASC, -1 for DESC
+  // and 0 for unsorted. Results with equal keys stay in the order in which they were found.
   using Hits = std::multimap<Score, Hit>;
 
   // These return the position after the arguments that they have parsed.
@@ -124,7 +126,7 @@ class Search {
   const size_t key_at_ = form_ == kByOptions && may_store_ ? 2 : 1;
   const SortedSet set_{call_, call_[key_at_]};
   Area area_;
-  std::optional<Form> center_;  // the way in which it was given
+  std::optional<Form> center_;  // whether the center was given as coordinates or as a member
   bool has_size_ = false;
   bool with_distance_ = false;
   bool with_score_ = false;
@@ -293,7 +295,8 @@ void Search::store(const Hits& hits) const {
   }
 }
 
-// _GEOSTORE key event [score member ...]
+// The internal command `_GEOSTORE key event [score member ...]`, which replaces `key` by the result
+// of a search. The log stores this command, so that followers need not compute distances.
 void geostore(Call& call) {
   SortedSet result(call, call[1], Collection::kReplace);
   for (size_t at = 3; at < call.size(); at += 2) {
@@ -307,7 +310,8 @@ void geosearch(Call& call) {
   Search(call, kForm).run();
 }
 
-// The options begin at kOptionsAt. If STORE is repeated, the last one wins.
+// Finds the keys of GEORADIUS and GEORADIUSBYMEMBER, whose options begin at argument kOptionsAt. If
+// STORE is repeated, only the last one names the target.
 template <size_t kOptionsAt>
 void georadius_keys(Arguments arguments, KeyUses& uses) {
   uses.push_back({arguments[1], rights::kRead});

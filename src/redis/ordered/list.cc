@@ -10,14 +10,17 @@
 namespace quorate::redis::ordered {
 namespace {
 
-// Each push and pop rewrites the two blocks of the head, so they must be small.
+// The limits of a block of elements. The first and the last block are stored in the key's own
+// value, which each push and pop rewrites, so blocks must be small.
 constexpr size_t kBlockBytesMax = 512;
 constexpr uint64_t kBlockCountMax = 128;
-// It takes 2^63 pushes at one end to run out of positions.
+// The first stored block gets a position in the middle of the 96-bit range, and neighbours are kGap
+// apart per element. So it takes 2^63 pushes at one end to run out of positions.
 constexpr List::Position kFirstPosition = List::Position{1} << 95;
 constexpr List::Position kGap = List::Position{1} << 32;
 
-// A bound of the encoded size of an element that fits into a block.
+// The size of an element in a block, including its length prefix. It is only exact for elements
+// that are small enough to share a block.
 size_t size_in_block(std::string_view element) {
   return element.size() + (element.size() < 0x80 ? 1 : 2);
 }
@@ -60,7 +63,8 @@ void require_element_size(std::string_view element) {
 
 }  // namespace
 
-// A cursor over the blocks that are not empty: one of the head, then the rows, then the other.
+// A cursor over the non-empty blocks of a list. It visits the end block that is stored in the key's
+// value (the head), then the blocks that are stored as rows, and then the other end block.
 class List::Blocks {
  public:
   // Starts at the first block from one end.
@@ -69,12 +73,13 @@ class List::Blocks {
       next();
     }
   }
-  // Both start in the middle, and move towards the last element.
+  // These two start at the given row, or at the last block. They move towards the end of the list.
   Blocks(List& list, Rows::Cursor row) : list_(list), row_(std::move(row)) {}
   explicit Blocks(List& list) : list_(list), end_(End::kLast) {}
 
   [[nodiscard]] bool valid() const { return end_.has_value() || row_.has_value(); }
-  // Exactly one of these is set while the cursor is valid.
+  // While the cursor is valid, it is either at one of the two end blocks (end() is set) or at a row
+  // (row() is set).
   [[nodiscard]] const std::optional<End>& end() const { return end_; }
   [[nodiscard]] const std::optional<Rows::Cursor>& row() const { return row_; }
 
@@ -185,7 +190,9 @@ void List::write_row(Position position, const Elements& elements) {
   }
 }
 
-// The rest of a row moves into the head. So rows only leave as a whole, and the list stays regular.
+// If a pop takes only some elements of a row, the others become the end block in the key's value.
+// So a row is always removed as a whole, the positions of the remaining rows still match their
+// element counts, and an index can still be found with one seek (see list.h).
 void List::pop(End end, uint64_t max, const Visit& visit) {
   while (max > 0 && count > 0) {
     const Blocks block(*this, end);
@@ -309,7 +316,7 @@ uint64_t List::erase(End from, uint64_t max, std::string_view element) {
 
 // Replaces the elements of a block. If they no longer fit, the block is split.
 void List::replace(const Blocks& block, const Elements& elements) {
-  // The views may point into the block, or into the table.
+  // Copy the elements first, because they may point into the block that is about to be changed.
   const std::vector<std::string> copies(elements.begin(), elements.end());
   if (const std::optional<End> end = block.end()) {
     block_at(*end) = {};
@@ -328,7 +335,8 @@ void List::replace(const Blocks& block, const Elements& elements) {
   is_regular_ = is_regular_ && fits && copies.size() == block.count();
   Position position = position_of(*block.row());
   rows_.erase(block.row()->name());
-  // A split leaves both parts half full, so that further insertions do not split them again.
+  // When splitting, fill a block to at most two thirds of the total, so that the new blocks have
+  // room and the next insertion does not split them again.
   const size_t part_bytes_max = fits ? SIZE_MAX : std::min(bytes * 2 / 3, kBlockBytesMax);
   Elements part;
   size_t part_bytes = 0;
@@ -346,12 +354,13 @@ void List::replace(const Blocks& block, const Elements& elements) {
   }
 }
 
-// Returns a position between this one and the next row's. If there is none, it spreads the
-// following rows evenly: the fewest that leave a gap of about their number. That keeps the
-// amortized cost low (Dietz and Sleator, "Two algorithms for maintaining order in a list").
+// Returns an unused position between `position` and the next row. If there is no room, it moves
+// some of the following rows apart: the smallest number n of rows that can be spaced more than n
+// apart. That keeps the amortized cost low (Dietz and Sleator, "Two algorithms for maintaining
+// order in a list").
 List::Position List::free_position_after(Position position) {
   std::vector<std::pair<std::string, std::string>> moved;
-  Position gap = kGap;  // if all rows up to the last one move
+  Position gap = kGap;  // used if the loop reaches the end of the list
   for (Rows::Cursor row = rows_.at_or_after(name_at(position + 1)); row.valid(); row.next()) {
     const Position even_gap = (position_of(row) - position) / (moved.size() + 2);
     if (even_gap > moved.size()) {

@@ -29,9 +29,9 @@ namespace quorate::redis::ordered {
 
 class List final : public Collection {
  public:
-  // Receives an element, and must not change the store.
+  // A callback that receives each element. It must not change the store.
   using Visit = std::function<void(std::string_view element)>;
-  using Position = unsigned __int128;  // of a row
+  using Position = unsigned __int128;  // the sort key of a stored block (a row)
 
   List(Call& call, std::string_view key, Open open = kAsItIs);
 
@@ -61,10 +61,11 @@ class List final : public Collection {
   void encode_fields() override;
   [[nodiscard]] EndBlock& block_at(End end) { return ends_[static_cast<size_t>(end)]; }
   [[nodiscard]] uint64_t count_in_rows() const { return count - ends_[0].count - ends_[1].count; }
-  // Returns the block with this index, and reduces `index` to the position within that block.
+  // Returns a cursor at the block that contains element `index` of the list, and changes `index` to
+  // the element's position within that block.
   [[nodiscard]] Blocks seek(uint64_t& index);
 
-  // These keep `count` unchanged.
+  // These helpers rearrange blocks but do not update `count`; their callers must do that.
   void append(End end, std::string_view element);
   void append_row(End end, const Elements& elements);
   void write_row(Position position, const Elements& elements);

@@ -26,7 +26,8 @@ struct Span {
 }
 inline void step(Rows::Cursor& at, End from) { from == End::kFirst ? at.next() : at.previous(); }
 
-// Calls `visit` with a cursor at each row of a span, which it may erase.
+// Calls `visit` with a cursor at each row of `span`, which is counted from the end `from`. `visit`
+// may erase the current row.
 void walk(const Rows& rows, End from, Span span, const auto& visit) {
   if (span.count == 0) {
     return;
@@ -37,7 +38,7 @@ void walk(const Rows& rows, End from, Span span, const auto& visit) {
   for (; at.valid(); step(at, from)) {
     visit(at);
     if (--span.count == 0) {
-      break;  // advancing after a change would cost a seek
+      break;  // skip the last step: after an erase, it would cost a search
     }
   }
 }
@@ -47,20 +48,23 @@ void finish(Call& call, Collection& collection, Event event, std::string_view na
 
 // Parses an integer argument. Fails with `error` if it is malformed or less than `least`.
 [[nodiscard]] uint64_t at_least(const Call& call, size_t at, int64_t least, std::string_view error);
-// Both return milliseconds.
+// Both parse the timeout in argument `at`, given in the unit of their name, and return
+// milliseconds.
 [[nodiscard]] int64_t timeout_in_seconds(const Call& call, size_t at);
 [[nodiscard]] int64_t timeout_in_millis(const Call& call, size_t at);
 
-// A pop from the first of several keys that exists.
+// The parsed arguments of a command such as BLPOP or ZMPOP, which pops from the first of `keys`
+// that exists.
 struct Pop {
   Arguments keys;
   End end;
   std::optional<uint64_t> count = {};          // set if the reply is a list of elements
   std::optional<int64_t> timeout_millis = {};  // set for blocking commands
 
-  // Reads "key ... timeout".
+  // Parses the arguments "key [key ...] timeout", as in BLPOP.
   [[nodiscard]] static Pop blocking(const Call& call, End end);
-  // Reads "[timeout] numkeys key ... end [COUNT count]", with these words for the ends.
+  // Parses the arguments "[timeout] numkeys key ... end [COUNT count]", as in LMPOP and BLMPOP.
+  // `first` and `last` are the words for the two ends, such as "left" and "right".
   [[nodiscard]] static Pop multiple(const Call& call, std::string_view first,
                                     std::string_view last);
   // Returns the first key that exists. If none does, writes a null reply and blocks if requested.

@@ -17,7 +17,8 @@ struct Scored {
   std::string_view member;
   Score score;
 
-  // Convert to and from the name of the member's row in the score order.
+  // A sorted set keeps its order in rows named by the encoded score followed by the member. These
+  // two convert to and from such a name.
   [[nodiscard]] std::string row() const { return score.bytes().append(member); }
   [[nodiscard]] static Scored of_row(std::string_view row) {
     return {row.substr(Score::kBytes), Score::from_bytes(row)};
@@ -49,7 +50,8 @@ struct Addition {
 
   // Returns false if the word is not an option.
   bool parse_option(std::string_view word);
-  // Adds to the command's key, and writes the reply.
+  // Adds or updates these members in the sorted set that the first argument names, and writes the
+  // reply of ZADD.
   void run(Call& call, std::span<const Scored> added) const;
 };
 
@@ -67,7 +69,8 @@ class MemberList {
   const bool with_scores_;
 };
 
-// Replaces a key by a set that was opened with kReplace, and replies with its size.
+// Saves `result`, which was opened with kReplace, over the target key of a command such as
+// ZUNIONSTORE, and replies with its size. An empty result deletes the key.
 void store_result(Call& call, SortedSet& result, std::string_view event);
 
 // These are ZUNION, ZINTER and ZDIFF, each also with STORE, and ZINTERCARD.

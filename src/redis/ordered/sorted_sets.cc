@@ -102,14 +102,16 @@ class Bound {
  public:
   Bound(const Call& call, size_t at, By by, End side);
 
-  // index() is for ranges by rank. Otherwise, rank_in() returns the number of members below the
-  // cut.
+  // For a range by rank, index() returns the bound as the client gave it. For a range by score or
+  // name, the bound splits the set in two, and rank_in() returns the number of members in the lower
+  // part.
   [[nodiscard]] int64_t index() const { return index_; }
   [[nodiscard]] uint64_t rank_in(const SortedSet& set, By by) const;
 
  private:
   int64_t index_ = 0;
-  std::optional<std::string> cut_;  // the smallest score or name above the cut; nullopt for "+"
+  // The smallest score or name that belongs to the upper part; nullopt for the bound "+".
+  std::optional<std::string> cut_;
 };
 
 Bound::Bound(const Call& call, size_t at, By by, End side) {
@@ -141,8 +143,8 @@ uint64_t Bound::rank_in(const SortedSet& set, By by) const {
   if (score == Score::from_bytes(set.order.last().name())) {
     return set.order.rank(Scored{*cut_, score}.row());
   }
-  // The scores differ. A lexical range is still meaningful if the names ascend too, so use binary
-  // search.
+  // The members have different scores, so the name cannot be looked up directly. A range by name
+  // still makes sense if the names ascend with the scores, so use binary search over the ranks.
   uint64_t low = 0;
   for (uint64_t high = set.count; low < high;) {
     const uint64_t middle = low + (high - low) / 2;
@@ -182,7 +184,7 @@ class Range {
   Bound high_;
 };
 
-// The options of ZRANGE. Older commands such as ZREVRANGEBYSCORE imply the first two.
+// The options of ZRANGE. Older commands such as ZREVRANGEBYSCORE preset `by` and `from`.
 struct RangeOptions {
   std::optional<By> by = {};
   std::optional<End> from = {};
@@ -356,7 +358,7 @@ void zscan(Call& call) {
       call.reply.field(member, Score::from_bytes(score).text());
     });
   }
-  // Redis returns a packed set in the order of its scores.
+  // Redis returns a small sorted set (a listpack) in a single page, in the order of its scores.
   const ScanOptions options = scan_options(call, 3, false);
   call.reply.array(2);
   call.reply.bulk("0");

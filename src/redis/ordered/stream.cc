@@ -23,10 +23,12 @@ void write_id(EntryId id, Writer& writer) {
   writer.varint(id.sequence);
 }
 
-// XADD rewrites the last block, and XTRIM the first, so they must be small.
+// The size limit of a block of entries. XADD rewrites the whole last block, and XTRIM the first, so
+// blocks must be small.
 constexpr size_t kStreamBlockBytesMax = 512;
 
-// `first` is null for the first entry of a block.
+// Decodes one entry of a block. An entry is stored relative to `first`, the first entry of its
+// block; pass null to decode that first entry itself.
 Entry read_entry(Reader& reader, const Entry* first) {
   Entry entry{read_id(reader), reader.bytes(), reader.bytes()};
   if (first != nullptr) {
@@ -44,7 +46,8 @@ void append_entry(const Entry& entry, const Entry* first, std::string& out) {
   writer.bytes(entry.values);
 }
 
-// Truncates an overlong name so that it is still too long, and matches no group or consumer.
+// Cuts a name that is too long to one byte over the limit. That bounds the work of a lookup, and
+// the name still matches no existing group or consumer.
 std::string_view shortened(std::string_view name) {
   return name.substr(0, limits::kKeyBytesMax + 1);
 }

@@ -42,7 +42,7 @@ struct EntryId {
   [[nodiscard]] static EntryId of_row(std::string_view name);
   [[nodiscard]] std::string text() const;
   [[nodiscard]] std::string row() const;
-  // Both wrap around.
+  // The adjacent ids. They wrap around, so the id after kGreatestId is kLeastId.
   [[nodiscard]] EntryId next() const { return {millis + (sequence == UINT64_MAX), sequence + 1}; }
   [[nodiscard]] EntryId previous() const { return {millis - (sequence == 0), sequence - 1}; }
   auto operator<=>(const EntryId&) const = default;
@@ -52,12 +52,13 @@ inline constexpr EntryId kGreatestId = {UINT64_MAX, UINT64_MAX};
 
 // These fail the command if the text is not a valid id.
 [[nodiscard]] EntryId id_of(std::string_view text, uint64_t sequence = 0);
-// This also takes "-" and "+".
+// Like id_of(), but also accepts "-" and "+" for the smallest and the largest id.
 [[nodiscard]] EntryId id_or_bound_of(std::string_view text, uint64_t sequence = 0);
 // Parses the first or last id of a range. A "(" before the id makes the bound exclusive.
 [[nodiscard]] EntryId bound_of(std::string_view text, End side);
 
-// An entry of a stream, with the encoded words of its block.
+// An entry of a stream. `names` and `values` are sequences of length-prefixed strings, and point
+// into the block from which the entry was decoded.
 struct Entry {
   EntryId id;
   std::string_view names;
@@ -75,21 +76,23 @@ class Stream : public Collection {
   void add(EntryId id, Arguments words);
   // Returns false if there is no such entry.
   bool erase(EntryId id);
-  // Removes the oldest entries while they are less than `kept`, at most `max`. Returns their
-  // number.
+  // Removes up to `max` of the oldest entries. If `kept` is set, it only removes entries with a
+  // smaller id. Returns the number of removed entries.
   uint64_t trim(uint64_t max, std::optional<EntryId> kept);
   // Use this instead of save(). It does nothing if no field or row has changed.
   void save_changes();
 
   // Returns the id of the first or last entry, or kLeastId if the stream is empty.
   [[nodiscard]] EntryId id_at(End end) const;
-  // True if an entry with this id or a later one was deleted, and an earlier one is left.
+  // True if XDEL has left a gap at or after `id`: such an entry was deleted, and an older entry
+  // still exists. A consumer group cannot count the entries that it has read across such a gap.
   [[nodiscard]] bool has_holes_from(EntryId id) const;
-  // The number of entries that were ever added up to this id, or kUnknown.
+  // Returns how many entries with an id up to `id` were ever added, including removed ones, or
+  // kUnknown if that cannot be determined.
   [[nodiscard]] uint64_t added_until(EntryId id) const;
 
-  // Visits the entries of a range from one end, until `visit` returns false. It may change the rows
-  // of groups.
+  // Visits the entries from `first` to `last`, beginning at the end `from`, until `visit` returns
+  // false. `visit` may change consumer groups, but not the entries.
   void for_each(EntryId first, EntryId last, End from,
                 const std::function<bool(const Entry&)>& visit) const;
   [[nodiscard]] bool has(EntryId id) const;
@@ -108,7 +111,8 @@ class Stream : public Collection {
  private:
   friend class Group;
   [[nodiscard]] std::vector<Entry> decode(std::string_view block) const;
-  // Replaces the entries of a row, or of the last block if `row` is not valid.
+  // Re-encodes a block with these entries. The block is the one stored at `row`, or the newest
+  // block (last_block_) if the cursor is not valid.
   void replace(const Rows::Cursor& row, std::span<const Entry> entries);
 
   const Rows blocks_ = rows("e");
@@ -123,7 +127,8 @@ struct Pending {
   uint64_t deliveries = 1;
 };
 
-// A group is stored in the rows of its stream, so the stream must be saved after a change.
+// A consumer group. Its data is stored in rows of the stream, so call Stream::save_changes() after
+// changing it.
 class Group {
  public:
   Group(Stream& stream, std::string_view name);
@@ -133,7 +138,7 @@ class Group {
   void destroy();
   // Notes that a consumer is active, and creates it if it is new.
   void see(std::string_view consumer) const;
-  // Returns the number of its pending entries.
+  // Removes a consumer and its pending entries, and returns the number of those entries.
   uint64_t remove(std::string_view consumer) const;
   // Adds an entry to the pending list, or reassigns it.
   void assign(EntryId id, const Pending& to) const;
@@ -144,7 +149,7 @@ class Group {
 
   [[nodiscard]] bool found() const { return found_; }
   [[nodiscard]] std::optional<Pending> find(EntryId id) const;
-  // The rows of a consumer's pending entries, whose names are ids like those of `pending`.
+  // Returns the rows that list the pending entries of one consumer. Each row's name is an entry id.
   [[nodiscard]] Rows pending_of(std::string_view consumer) const;
   // The number of entries that are yet to be delivered, if it can be determined.
   [[nodiscard]] std::optional<uint64_t> lag() const;
@@ -154,7 +159,7 @@ class Group {
   const Rows consumers;
   const Rows pending;
   EntryId last_id;
-  uint64_t read = Stream::kUnknown;  // the entries that were added up to `last_id`
+  uint64_t read = Stream::kUnknown;  // "entries-read" of XINFO GROUPS
 
  private:
   Stream& stream_;

@@ -16,8 +16,9 @@ void finish_stream(Call& call, Stream& stream, std::string_view event) {
 
 // ---- entries ------------------------------------------------------------------------------------
 
-// The options of XADD and XTRIM. With "~", Redis trims whole blocks of entries. Here it only limits
-// the number of entries that one command removes, so that the encoding stays invisible.
+// The trimming options of XADD and XTRIM. With "~", Redis only removes whole blocks of entries. We
+// trim exactly, so that the result does not depend on our encoding; "~" only limits how many
+// entries one command removes.
 class Trim {
  public:
   // Parses the option at `at` and advances past it. Returns false if there is none.
@@ -89,7 +90,7 @@ void xadd(Call& call) {
     }
     is_option = trim.read(call, at);
   }
-  // The id is "*", "5-*" or complete.
+  // The id is "*" (generate all of it), "5-*" (generate the sequence number), or given in full.
   const std::string_view text = at < call.size() ? call[at] : "*";
   const bool has_millis = text != "*";
   const bool has_sequence =
@@ -311,7 +312,8 @@ void write_progress(Call& call, const Group& group) {
   }
 }
 
-// Writes two fields on the pending entries of a group, or of one of its consumers.
+// Writes the fields "pel-count" and "pending" of XINFO STREAM FULL, for a whole group or for one of
+// its consumers.
 void write_pending(Call& call, const Group& group, std::optional<std::string_view> consumer,
                    uint64_t max) {
   const Rows rows = consumer.has_value() ? group.pending_of(*consumer) : group.pending;

@@ -23,7 +23,7 @@ void put_bit(std::string& value, uint64_t offset, bool bit) {
   }
 }
 
-// With a width, "#3" is the offset of the fourth field.
+// Parses a bit offset. BITFIELD passes the `width` of its field, and then "#3" means 3 * width.
 uint64_t bit_offset(std::string_view text, int64_t width = 0) {
   const bool is_counted = width > 0 && text.starts_with('#');
   const int64_t factor = is_counted ? width : 1;
@@ -66,7 +66,8 @@ Span bit_span(int64_t first, int64_t last, uint64_t unit, std::string_view value
   return {span.begin * unit, span.end * unit};
 }
 
-// The next bits of a span: 64 if they are byte-aligned, otherwise one. Their order is unspecified.
+// The next bits of a span, for counting or skipping: 64 bits if the span begins at a byte boundary
+// and is long enough, otherwise a single bit. The order of the bits in `bits` is unspecified.
 struct Word {
   uint64_t bits;
   uint64_t width;

@@ -6,7 +6,8 @@
 namespace quorate::redis::plain {
 namespace {
 
-// Each change of a small hash rewrites all of it.
+// The limits of a small hash, which is stored in a single value. Each change rewrites that whole
+// value, so a larger hash is converted to one table record (a row) per field.
 constexpr uint64_t kSmallFieldsMax = 128;
 constexpr size_t kSmallBytesMax = 4 * 1024;
 

@@ -25,8 +25,8 @@ class Hash : public Collection {
   [[nodiscard]] bool is_small() const { return is_small_; }
 
  private:
-  // A field of a small hash, and its position in the head. A missing field has size 0 and lies at
-  // the end.
+  // A field of a small hash, with the byte range that it occupies in Collection::fields. If the
+  // field does not exist, the range is empty and lies at the end, where a new field is appended.
   struct Field {
     Value value;
     size_t offset;

@@ -28,7 +28,7 @@ constexpr size_t kHeaderBytes = 16;
 constexpr size_t kDenseBytes = kHeaderBytes + kRegisters * 6 / 8;
 constexpr size_t kSparseBytesMax = 3'000;
 constexpr uint8_t kSparseRankMax = 32;
-// The cost of one pass over all registers.
+// The steps that the command's budget is charged for one pass over all registers.
 constexpr uint64_t kStepsPerSketch = 512;
 
 // MurmurHash64A with Redis's seed.
@@ -69,7 +69,7 @@ uint8_t dense_rank(std::string_view value, size_t index) {
   return four >> index % 4 * 6 & 63;
 }
 
-// Returns true if the register was lower.
+// Raises a register of the dense value to `wanted.rank`. Returns true if the value has changed.
 bool raise_dense(std::string& value, Register wanted) {
   const uint8_t old = dense_rank(value, wanted.index);
   if (wanted.rank > old) {
@@ -111,7 +111,7 @@ class Sketch {
     }
   }
 
-  // Returns true if the register was lower.
+  // Raises a register to `wanted.rank`. Returns true if the register has changed.
   bool raise(Register wanted) {
     uint8_t& rank = ranks_[wanted.index];
     return std::exchange(rank, std::max(rank, wanted.rank)) < wanted.rank;
@@ -195,7 +195,8 @@ class Sketch {
   bool is_dense_ = false;
 };
 
-// The dense form is changed in place, which is much faster.
+// A dense value is updated directly, which is much faster than decoding all registers into a
+// Sketch. Only a sparse or missing value is decoded.
 void pfadd(Call& call) {
   const Key key = find_sketch(call, call[1]);
   std::string dense(is_dense(key) ? key.value : "");

@@ -32,7 +32,8 @@ KvOptions options_from(const Call& call, size_t at, uint32_t accepted) {
 
 bool is_internal(const Call& call) { return (call.command.flags & kInternal) != 0; }
 
-// Internal replies carry a key with all its fields, and its expiry time in microseconds.
+// Writes a key for the reply of an internal _KV.* command. Unlike the public reply, it has all
+// fields of the key, and the expiry time is in microseconds.
 void write_whole_key(const Key& key, bool with_value, Reply& reply) {
   if (!key.found) {
     return reply.null();
@@ -71,8 +72,8 @@ Key find_for_write(Call& call, const KvOptions& options, std::string& copy) {
   return key;
 }
 
-// Sends the notifications of a write, and returns the revision of the write. That is not the
-// latest revision, because each notification has one of its own.
+// Sends the keyspace notifications for a write, and returns the revision of that write. The store's
+// current revision may be higher, because each notification also takes a revision.
 uint64_t notify_write(Call& call, std::string_view key, std::string_view event, const Ttl& ttl) {
   call.notify(Event::kString, event, key);
   if (ttl.kind == Ttl::Kind::kRelative || ttl.kind == Ttl::Kind::kAbsolute) {
@@ -168,7 +169,8 @@ void kv_setrange(Call& call) {
   write_part(call, call.find_string(call[1]), offset, "setrange");
 }
 
-// Returns false for a missing key, and for a key that has no TTL to remove.
+// Sets the key's expiry time, or removes its TTL if `expires` is never(). Returns false if the key
+// is missing, or has no TTL to remove.
 bool set_expiry(Call& call, std::string_view key, Stamp expires) {
   return expires == Stamp::never() ? persist_key(call, key) : expire_key(call, key, expires);
 }
@@ -237,7 +239,7 @@ void kv_mtouch(Call& call) {
       call.arguments.subspan(2), [&](auto key) { return set_expiry(call, key, expires); }));
 }
 
-// ---- the rows -----------------------------------------------------------------------------------
+// ---- the command table --------------------------------------------------------------------------
 
 // GET and IFVALUE reveal something about the value, so they need the right to read it.
 template <size_t kOptionsAt>

@@ -64,11 +64,13 @@ using Value = std::optional<std::string_view>;
 void tell_value(Reply& reply, Value value);
 // Returns a copy of the string, padded with zero bytes to at least this size.
 [[nodiscard]] std::string grown(Call& call, std::string_view value, uint64_t size);
-// Writes `part` into the string `key`, which the first argument names, and returns its new size.
+// Writes `part` at `offset` into the string that the command's first argument names, and returns
+// the new size. `key` must be the result of looking up that string.
 [[nodiscard]] uint64_t overwrite(Call& call, const Key& key, uint64_t offset,
                                  std::string_view part);
 
-// These change a key, and send the notifications. The first three return true if they did.
+// These change a key and send the keyspace notifications. The first three return true if the key
+// was changed.
 bool delete_key(Call& call, std::string_view key);
 bool expire_key(Call& call, std::string_view key, Stamp expires);
 bool persist_key(Call& call, std::string_view key);

@@ -43,7 +43,8 @@ namespace {
 
 // ---- several sets -------------------------------------------------------------------------------
 
-// Receives the row of each member of a result. Returns false to stop.
+// A callback for each member of a union, intersection or difference. It receives the member's row
+// name (its hash, then the member), and returns false to stop.
 using TakeRow = std::function<bool(std::string_view row)>;
 using Sets = std::deque<Set>;
 
@@ -70,7 +71,7 @@ class Merge {
 
   [[nodiscard]] bool valid() const { return !heap_.empty(); }
   [[nodiscard]] std::string_view row() const { return heap_.front().at.name(); }
-  // Moves to the first row that is not less than this one.
+  // Advances all sets until the smallest current row is not less than `wanted`.
   void skip_to(std::string_view wanted) {
     while (valid() && row() < wanted) {
       std::ranges::pop_heap(heap_, is_later);

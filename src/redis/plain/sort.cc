@@ -13,7 +13,8 @@
 namespace quorate::redis::plain {
 namespace {
 
-// The memory for an item without its texts, including its share of the buffer for sorting.
+// The memory that the budget is charged for each Item, in addition to its strings. It includes the
+// item's share of the temporary buffer of the sort.
 constexpr uint64_t kSortItemBytes = 128;
 
 bool has_star(std::string_view pattern) { return pattern.find('*') != std::string_view::npos; }
@@ -78,8 +79,9 @@ class Sort {
     }
   };
 
-  // A BY or GET pattern can name any key, and no node has checked those. So it needs access to all
-  // keys.
+  // Returns the BY or GET pattern in argument `at`. A pattern with "*" can name any key, and the
+  // checks of rights and hash slots before the command did not cover those keys. So the client must
+  // have the read right for all keys, and this group must have all hash slots.
   [[nodiscard]] std::string_view pattern_at(size_t at) const {
     const Access& access = call_.session.access;
     if (has_star(call_[at]) && !(access.has_all_slots() && access.may(rights::kRead, {}))) {
@@ -162,8 +164,8 @@ class Sort {
         item.number = *number;
       }
     }
-    // Charge the sort in advance, because the number of comparisons depends on the standard
-    // library.
+    // Charge an estimate in advance. The real number of comparisons depends on the standard
+    // library, and the charge must be the same on all replicas.
     call_.maybe_yield(steps_per_pass * std::bit_width(items_.size()));
     std::ranges::stable_sort(items_, [this](const Item& a, const Item& b) {
       return descends_ ? is_less(b, a) : is_less(a, b);
@@ -211,7 +213,8 @@ class Sort {
 
 void sort_key(Call& call) { Sort(call).run(); }
 
-// This must skip the operands of options exactly as Sort does.
+// Finds the keys of SORT for the check of rights. It must skip the operands of options exactly as
+// the class Sort does, or a client could hide the STORE target from the check.
 void keys_of_sort(Arguments arguments, KeyUses& uses) {
   uses.push_back({arguments[1], rights::kRead});
   std::optional<std::string_view> target;

@@ -10,7 +10,8 @@
 namespace quorate::redis {
 
 struct Part {
-  char kind = 0;  // the first byte: + - : $ * _ # , ( = % ~ > |; the nulls of RESP2 are '_', too
+  // The RESP type byte: + - : $ * _ # , ( = % ~ > |. The nulls of RESP2 are reported as '_', too.
+  char kind = 0;
   std::string_view text = {};
   int64_t number = 0;  // an integer's value, or the size of an aggregate whose elements follow
 };

@@ -10,7 +10,7 @@ namespace quorate::redis {
 namespace {
 
 constexpr int kResp3 = 3;
-// The weight of an error, regardless of its text.
+// The size that Reply::weight() counts for an error, regardless of its text.
 constexpr size_t kErrorWeight = 64;
 
 }  // namespace

@@ -15,7 +15,8 @@ namespace quorate::redis {
 
 class Reply {
  public:
-  // Appends to `out`. A bulk string that would exceed `weight_max` is left out: see is_full().
+  // Appends to `out`. `weight_max` limits the size of the reply (see weight()). Bulk strings beyond
+  // the limit are left out, so the caller must check is_full() and discard such a reply.
   Reply(std::string& out, int protocol, size_t weight_max = SIZE_MAX)
       : out_(out), protocol_(protocol), weight_max_(weight_max) {}
 
@@ -31,12 +32,12 @@ class Reply {
   void boolean(bool value);
   // A double, already formatted as text.
   void number(std::string_view digits);
-  // Text for people, such as that of INFO.
+  // A verbatim string: text for people to read, such as the reply of INFO.
   void verbatim(std::string_view text);
   void array(size_t size) { head('*', size); }
   void map(size_t pairs);
   void set(size_t size);
-  // A pair of a map.
+  // Writes one name and value of a map.
   void field(std::string_view name, std::string_view value) {
     bulk(name);
     bulk(value);
@@ -48,7 +49,7 @@ class Reply {
   // An out-of-band push message. In RESP2 it is an array.
   void push(size_t size);
 
-  // A position to which the reply can return.
+  // A saved position in the reply. return_to() discards everything that was written after it.
   struct Mark {
     size_t bytes;
     size_t weight;
@@ -57,8 +58,9 @@ class Reply {
   void return_to(Mark mark);
   // Inserts an array header before the elements that were written since `mark`.
   void array_since(Mark mark, size_t size);
-  // The approximate size so far. Each error counts as a fixed size, so that replicas on different
-  // releases agree even if their error texts differ.
+  // The approximate size of the reply so far, in bytes. Each error counts as a fixed size. The size
+  // decides whether a command fails with TOOLARGE, so replicas on different releases must agree on
+  // it even if their error texts differ.
   [[nodiscard]] size_t weight() const { return weight_; }
   // True if the reply is over its limit, and so incomplete.
   [[nodiscard]] bool is_full() const { return weight_ > weight_max_; }
